@@ -83,6 +83,8 @@ pub(crate) enum Request {
     /// Subscribes to the changes of a job. The watched number only signals that a change has occurred.
     Watch(pb::JobRequest, Answer<(JobId, watch::Receiver<u64>)>),
     Cancel(pb::JobRequest, Answer<pb::JobDetail>),
+    Suspend(pb::JobRequest, Answer<pb::JobDetail>),
+    Resume(Box<pb::ResumeJobRequest>, UpdateCaller, Answer<pb::SubmitReply>),
     Trigger(pb::TriggerSnapshotRequest, Answer<pb::Snapshot>),
     Stop(pb::StopJobRequest, Answer<pb::Snapshot>),
     Update(Box<pb::UpdateJobRequest>, UpdateCaller, Answer<pb::JobUpdate>),
@@ -111,7 +113,7 @@ pub(crate) enum Request {
     Access(Box<AccessChange>, Answer<()>),
 }
 
-/// The client that requests an update.
+/// The client that updates or resumes a job.
 #[derive(Debug)]
 pub(crate) struct UpdateCaller {
     pub(crate) caller: std::sync::Arc<weir_access::Caller>,

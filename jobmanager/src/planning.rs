@@ -21,7 +21,7 @@ use weir_types::graph::{JobGraph, TableRows};
 use weir_types::ids::{JobId, RequestId};
 use weir_types::quota::or_default;
 use weir_types::restart::RestartStrategy;
-use weir_types::restore::RestorePlan;
+use weir_types::restore::{ClaimMode, RestorePlan};
 use weir_types::{Code, Error, Result};
 use weir_workers::WorkerHost;
 
@@ -45,6 +45,9 @@ const INFERRED_TABLES_MAX: usize = 64;
 const TITLE_CHARACTERS: usize = 40;
 /// How long a submission that uses streams waits for the store. This is long enough for a restart of the store.
 const STORE_PATIENCE: Duration = Duration::from_secs(5);
+/// The warning for a job that is resumed although it has never had a snapshot.
+const NO_SNAPSHOT: &str = "the job never completed a snapshot, so it starts with empty state, at the positions that the \
+     options of its tables select now";
 
 /// Plans scripts with bounded concurrency.
 #[derive(Clone)]
@@ -308,35 +311,75 @@ impl Drop for Ahead {
     }
 }
 
-/// Plans a job, checks the resources that it needs, and returns it with warnings for the user. The job may take over
-/// resources of the `ended` jobs.
-pub(crate) async fn new_job(
-    planner: &Planner,
-    store: &StoreClient,
-    node: &Node<Machine>,
-    request_id: RequestId,
-    (request, reach): (pb::SubmitRequest, AccessScope),
-    restoring: Option<(Restoring, Roots)>,
-    ended: &BTreeSet<JobId>,
-) -> Result<(NewJob, Vec<String>), Unprepared> {
-    let planner = &planner.for_caller(&reach);
-    let (id, mut planned, mut graph) = script(planner, &request, &reach).await?;
-    if graph.has_streams() {
-        store.wait_ready(STORE_PATIENCE).await?;
-        reach.check_groups(store, &graph).await?;
+/// A job to submit, with the leader's knowledge of the cluster.
+pub(crate) struct JobOrder {
+    pub(crate) id: RequestId,
+    pub(crate) request: pb::SubmitRequest,
+    pub(crate) scope: AccessScope,
+    pub(crate) restoring: Option<(Restoring, Roots)>,
+    /// The jobs whose resources the new job may take over.
+    pub(crate) ended: BTreeSet<JobId>,
+    pub(crate) origin: JobOrigin,
+}
+
+/// The source of a new job's plan, and the job that it resumes.
+pub(crate) enum JobOrigin {
+    /// The request's script.
+    Script,
+    /// The request's script, which replaces that of an ended job.
+    ChangedJob(JobId),
+    /// The stored plan of an ended job. Its stored script lacks secrets and command-line settings.
+    UnchangedJob(JobId, Box<JobPlan>),
+}
+
+impl JobOrigin {
+    pub(crate) fn predecessor(&self) -> Option<&JobId> {
+        match self {
+            Self::Script => None,
+            Self::ChangedJob(job) | Self::UnchangedJob(job, _) => Some(job),
+        }
     }
-    let restoring = match restoring {
-        None => None,
-        Some((restoring, roots)) => {
-            restore::check_streams(store, &restoring).await?;
-            let mut held = restore::read(&restoring, &roots).await?;
-            let aliases = planner.uid_aliases(&held, &request, &id, &graph, ended).await?;
-            (planned, graph) = planner.fitted(&held, &request, (planned, graph), aliases).await?;
-            reach.confine(&mut graph).await?;
-            planned.warnings.extend(planner.migrate(&request.owner, &mut held, &mut graph).await?);
-            Some((restoring, held))
+}
+
+/// The plan of a job whose resources have not been checked yet.
+pub(crate) struct JobPlan {
+    pub(crate) graph: JobGraph,
+    pub(crate) explain: String,
+    pub(crate) warnings: Vec<String>,
+    pub(crate) claim_mode: ClaimMode,
+}
+
+/// Plans a job, checks the resources that it needs, and returns it with warnings for the user.
+pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJob, Vec<String>), Unprepared> {
+    let JobOrder { id: request_id, request, scope: reach, restoring, ref ended, origin } = order;
+    let planner = &planner.for_caller(&reach);
+    let Planner { store, node, .. } = planner;
+    let is_resumed = origin.predecessor().is_some();
+    let (id, mut planned, mut restoring) = match origin {
+        JobOrigin::UnchangedJob(_, mut plan) => {
+            reach.confine(&mut plan.graph).await?;
+            let restoring = open_inputs(store, &reach, &plan.graph, restoring).await?;
+            (new_job_id()?, *plan, restoring)
+        }
+        JobOrigin::Script | JobOrigin::ChangedJob(_) => {
+            let (id, mut planned, mut graph) = script(planner, &request, &reach).await?;
+            let restoring = open_inputs(store, &reach, &graph, restoring).await?;
+            if let Some((_, held)) = &restoring {
+                let aliases = planner.uid_aliases(held, &request, &id, &graph, ended).await?;
+                (planned, graph) = planner.fitted(held, &request, (planned, graph), aliases).await?;
+                reach.confine(&mut graph).await?;
+            }
+            // A claim in the script refers to the snapshot that the first job was restored from.
+            let claim_mode = if is_resumed { ClaimMode::NoClaim } else { planned.claim_mode };
+            (id, JobPlan { graph, explain: planned.explain, warnings: planned.warnings, claim_mode }, restoring)
         }
     };
+    let mut graph = planned.graph;
+    match &mut restoring {
+        Some((_, held)) => planned.warnings.extend(planner.migrate(&request.owner, held, &mut graph).await?),
+        None if is_resumed => planned.warnings.push(NO_SNAPSHOT.to_owned()),
+        None => {}
+    }
     for warning in &planned.warnings {
         tracing::warn!(request = %request_id, warning, "planner warning");
     }
@@ -352,7 +395,7 @@ pub(crate) async fn new_job(
     let mut restore = None;
     if let Some((restoring, held)) = restoring {
         let restoring = restore::identified(restoring, &held, node).await?;
-        let restoring = judged(node, store, restoring, (&request, &reach), &planned, &graph).await?;
+        let restoring = judged(node, store, restoring, (&request, &reach), planned.claim_mode, &graph).await?;
         planned.warnings.extend(restore::output_warnings(store, &restoring, &held, &graph, node).await);
         let restored = restore::planned(store, &restoring, held, &graph, sources).await?;
         restored.plan.check()?;
@@ -390,6 +433,23 @@ pub(crate) async fn new_job(
     Ok((job, planned.warnings))
 }
 
+/// Checks the store and the reader groups that a new job needs, and reads its snapshot.
+async fn open_inputs(
+    store: &StoreClient,
+    reach: &AccessScope,
+    graph: &JobGraph,
+    restoring: Option<(Restoring, Roots)>,
+) -> Result<Option<(Restoring, restore::OpenedSnapshot)>, Unprepared> {
+    if graph.has_streams() {
+        store.wait_ready(STORE_PATIENCE).await?;
+        reach.check_groups(store, graph).await?;
+    }
+    let Some((restoring, roots)) = restoring else { return Ok(None) };
+    restore::check_streams(store, &restoring).await?;
+    let held = restore::read(&restoring, &roots).await?;
+    Ok(Some((restoring, held)))
+}
+
 /// Plans a restore without side effects.
 pub(crate) async fn plan_restore(
     planner: &Planner,
@@ -411,7 +471,7 @@ pub(crate) async fn plan_restore(
     let (sources, _) =
         sources::enumerate(store, &id, &graph, Names::LookOver(ended), Some(&held.manifest.operators)).await?;
     let restoring = restore::identified(restoring, &held, node).await?;
-    let restoring = judged(node, store, restoring, (request, reach), &planned, &graph).await?;
+    let restoring = judged(node, store, restoring, (request, reach), planned.claim_mode, &graph).await?;
     let mut plan = restore::planned(store, &restoring, held, &graph, sources).await?.plan;
     plan.warnings.extend(warning);
     Ok(plan)
@@ -423,14 +483,14 @@ async fn judged(
     store: &StoreClient,
     restoring: Restoring,
     (request, reach): (&pb::SubmitRequest, &AccessScope),
-    planned: &Planned,
+    claim: ClaimMode,
     graph: &JobGraph,
 ) -> Result<Restoring> {
     let into = Into {
         graph,
         owner: &request.owner,
         namespace: &request.namespace,
-        claim: planned.claim_mode,
+        claim,
         allow_duplicates: request.allow_duplicates,
     };
     let places =
@@ -469,5 +529,9 @@ async fn script(
     graph.validate()?;
     planner.node.read(|machine| reach.check_owners(&machine.0, &planned.tables))?;
     reach.confine(&mut graph).await?;
-    Ok((JobId::new(uuid::Uuid::new_v4().simple().to_string())?, planned, graph))
+    Ok((new_job_id()?, planned, graph))
+}
+
+fn new_job_id() -> Result<JobId> {
+    JobId::new(uuid::Uuid::new_v4().simple().to_string())
 }

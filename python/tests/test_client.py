@@ -50,6 +50,9 @@ def test_records_flow_through_a_job_and_its_savepoint():
     assert [record.json()["id"] for record in client.read("flow/out", follow=True, limit=3)] == [1, 2, 3]
     client.rescale(client.wait(job, until="running"), 2)
     wait_until(lambda: client.job(job).parallelism == 2)
+    assert client.suspend(job).state == "SUSPENDED"
+    job = client.resume(job)
+    assert client.wait(job, until="running").parallelism == 2
     client.cancel(job)
     with raises("CANCELLED"):
         client.wait(job)

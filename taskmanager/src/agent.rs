@@ -39,6 +39,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to wait at shutdown for the JobManager to receive the last messages and close the session. Without this
 /// wait, finished subtasks could be considered lost.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How much longer than the drain timeout to wait for the leader, which ends the subtasks after their last checkpoint.
+const DRAIN_GRACE: Duration = Duration::from_secs(2);
 
 /// The identity with which this TaskManager registers.
 #[derive(Clone, Debug)]
@@ -59,6 +61,7 @@ pub(crate) struct Agent {
     /// The cluster id. If it is not configured, it is adopted from the first JobManager.
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) config: JobManagerConfig,
+    pub(crate) drain_timeout: Duration,
     pub(crate) stop_timeout: Duration,
     pub(crate) tasks: Tasks,
     /// The grants that limit how many bytes snapshots may write from this TaskManager.
@@ -102,11 +105,7 @@ impl Agent {
             let wake = tokio::select! {
                 biased;
                 () = shutdown.requested() => break,
-                wake = link.wake() => wake,
-                Some(report) = self.reports.recv() => Wake::Report(report),
-                Some(event) = self.events.recv() => Wake::Event(event),
-                () = self.grants.changed() => Wake::Grants,
-                _ = tick.tick() => Wake::Tick,
+                wake = self.next_wake(&mut link, &mut tick) => wake,
             };
             if let Err(error) = self.on_wake(wake, &mut link, &mut tick) {
                 let failures = link.failures();
@@ -120,7 +119,42 @@ impl Agent {
                 tick = interval(IDLE_INTERVAL);
             }
         }
+        self.readiness.set_waiting("shutting down");
+        if let Err(error) = self.drain(&mut link, &mut tick).await {
+            tracing::warn!(%error, "the jobs could not be moved to other task managers");
+        }
         self.stop(link).await;
+    }
+
+    /// Waits for the next event. Cancel safe.
+    async fn next_wake(&mut self, link: &mut Link, tick: &mut tokio::time::Interval) -> Wake {
+        tokio::select! {
+            biased;
+            wake = link.wake() => wake,
+            Some(report) = self.reports.recv() => Wake::Report(report),
+            Some(event) = self.events.recv() => Wake::Event(event),
+            () = self.grants.changed() => Wake::Grants,
+            _ = tick.tick() => Wake::Tick,
+        }
+    }
+
+    /// Asks the leader to move all jobs, and keeps serving it until no subtask is left.
+    async fn drain(&mut self, link: &mut Link, tick: &mut tokio::time::Interval) -> Result<()> {
+        let Link::Open { session, .. } = link else { return Ok(()) };
+        if self.drain_timeout.is_zero() {
+            return Ok(());
+        }
+        session.send(&FromTaskManager::Leaving { timeout_ms: self.drain_timeout.as_millis() as u64 })?;
+        let patience = self.drain_timeout.saturating_add(DRAIN_GRACE);
+        let drained = async {
+            while !self.tasks.is_idle() {
+                let wake = self.next_wake(link, tick).await;
+                self.on_wake(wake, link, tick)?;
+            }
+            Ok(())
+        };
+        let overdue = |_| Error::new(Code::Timeout, "subtasks are still running after drain_timeout");
+        tokio::time::timeout(patience, drained).await.map_err(overdue)?
     }
 
     fn on_wake(&mut self, wake: Wake, link: &mut Link, tick: &mut tokio::time::Interval) -> Result<()> {
@@ -258,7 +292,6 @@ impl Agent {
 
     /// Cancels all subtasks, waits for them to stop, and closes the session.
     async fn stop(mut self, mut link: Link) {
-        self.readiness.set_waiting("shutting down");
         self.tasks.cancel_all();
         let deadline = Instant::now() + self.stop_timeout;
         let mut tick = interval(IDLE_INTERVAL);

@@ -53,6 +53,8 @@ pub struct Config {
     /// While snapshots are written, they may use the remaining budget, and always at least 64 MiB. A snapshot that
     /// needs more is declined, and the job keeps running.
     pub memory_budget: ByteSize,
+    /// How long jobs may take for a last checkpoint when the process is asked to end. They then restart elsewhere.
+    pub drain_timeout: TimeSpan,
     /// How long running subtasks may take to stop when the process is asked to end.
     pub stop_timeout: TimeSpan,
     /// The connection to the JobManager.
@@ -83,6 +85,7 @@ impl Default for Config {
             slots: 2,
             io_threads: None,
             memory_budget: ByteSize::mib(1024),
+            drain_timeout: TimeSpan::secs(10),
             stop_timeout: TimeSpan::secs(5),
             jobmanager: JobManagerConfig::default(),
             exchange: ExchangeConfig::default(),

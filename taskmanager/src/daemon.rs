@@ -177,6 +177,7 @@ pub async fn run(
         identity,
         cluster: config.cluster_id.map(ClusterId::new).transpose()?,
         config: config.jobmanager,
+        drain_timeout: config.drain_timeout.0,
         stop_timeout: config.stop_timeout.0,
         tasks: Tasks::new(host),
         grants,

@@ -53,6 +53,8 @@ impl Node {
         config.jobmanager.retry_delay = TimeSpan::ms(1);
         // Long timeouts, so that neither pending sessions nor stopping subtasks time out on a loaded machine.
         (config.jobmanager.connect_timeout, config.stop_timeout) = (TimeSpan::secs(3600), TimeSpan::secs(3600));
+        // The fake JobManager moves no jobs.
+        config.drain_timeout = TimeSpan::secs(0);
         let shutdown = Shutdown::new();
         let ended =
             tokio::spawn(run(listeners, config, connectors, tokio::runtime::Handle::current(), shutdown.clone()));

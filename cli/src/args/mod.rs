@@ -8,6 +8,7 @@ pub(crate) mod policy;
 pub(crate) mod quota;
 #[cfg(test)]
 mod reference;
+pub(crate) mod resume;
 pub(crate) mod snapshots;
 pub(crate) mod sql;
 mod stream;
@@ -183,7 +184,18 @@ pub(crate) enum Command {
     /// Replace the script of a running job, and migrate or rebuild its state
     #[command(after_help = examples(&["weir update clicks clicks.sql --plan", "weir update clicks clicks.sql", "weir update clicks --cancel"]))]
     Update(update::UpdateArgs),
-    /// Stop a job immediately, without a savepoint
+    /// End a job immediately, even if it is blocked or restarting, and retain its latest checkpoint
+    #[command(after_help = examples(&["weir suspend clicks"]))]
+    Suspend {
+        /// Job name, id, or id prefix of at least 8 digits
+        job: String,
+        #[command(flatten)]
+        namespace: NamespaceArgs,
+    },
+    /// Continue a suspended, failed or stopped job from its newest usable snapshot
+    #[command(after_help = examples(&["weir resume clicks", "weir resume clicks fixed.sql"]))]
+    Resume(resume::ResumeArgs),
+    /// End a job immediately, and delete its checkpoints unless they are pinned or retained on cancellation
     #[command(after_help = examples(&["weir cancel clicks"]))]
     Cancel {
         /// Job name, id, or id prefix of at least 8 digits

@@ -9,7 +9,7 @@ use weir_types::{Error, Result};
 use crate::cluster::file::{ClusterFile, Process};
 
 /// How long a process may take to shut down before it is killed.
-const GRACE: Duration = Duration::from_secs(10);
+const GRACE: Duration = Duration::from_secs(25);
 
 /// The outcome of stopping a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

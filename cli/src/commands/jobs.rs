@@ -66,15 +66,37 @@ pub(crate) async fn cancel(global: &Global, job: String, namespace: &NamespaceAr
             Err(_) => return Err(still_waiting(&summary)),
         }
     }
+    report_output(&summary)?;
+    if global.json {
+        return output::print_view(&Job::from(&summary));
+    }
+    output::print(&format!("Job {} ({}): {}\n", summary.id, summary.name, show::job_state(&summary)))?;
+    let request = pb::ListSnapshotsRequest { job: Some(summary.id), ..pb::ListSnapshotsRequest::default() };
+    let list = |mut jobmanager: JobManager, request| async move { jobmanager.list_snapshots(request).await };
+    // The job is cancelled even if its snapshots cannot be listed.
+    let Ok(reply) = connect::ask(global, request, list).await else { return Ok(()) };
+    let retained = reply.snapshots.iter().filter(|snapshot| !snapshot.savepoint && snapshot.state == "COMPLETED");
+    let retained: Vec<&str> = retained.map(|snapshot| snapshot.id.as_str()).collect();
+    if retained.is_empty() {
+        return output::print("Its checkpoints are deleted.\n");
+    }
+    output::print(&format!("Retained checkpoints: {}\n", retained.join(", ")))
+}
+
+/// Returns the details of the job with this id.
+pub(super) async fn describe(global: &Global, id: &str) -> Result<pb::JobDetail> {
+    let request = pb::JobRequest { job: id.to_owned(), ..pb::JobRequest::default() };
+    connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.describe_job(request).await }).await
+}
+
+/// Warns if the output of an ended job is still pending, and fails if it is lost.
+pub(super) fn report_output(summary: &pb::JobSummary) -> Result<()> {
     if let Some(failure) = summary.failure.clone().map(Error::from).filter(|error| error.code == Code::OutputLost) {
         return Err(failure);
     }
     let unsettled = |wait| format!("the job has ended, but the JobManager is still waiting for {wait}");
     output::warn(&summary.waiting_for.iter().map(unsettled).collect::<Vec<_>>());
-    if global.json {
-        return output::print_view(&Job::from(&summary));
-    }
-    output::print(&format!("Job {} ({}): {}\n", summary.id, summary.name, show::job_state(&summary)))
+    Ok(())
 }
 
 /// Updates `summary` until the job has ended.

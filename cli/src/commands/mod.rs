@@ -16,6 +16,7 @@ pub(crate) mod run;
 pub(crate) mod show;
 pub(crate) mod snapshots;
 pub(crate) mod stream;
+mod suspension;
 mod update;
 
 use clap::CommandFactory;
@@ -55,6 +56,8 @@ pub(crate) async fn run(args: Args) -> Result<()> {
             snapshots::stop(global, job, savepoint_path, drain, wait).await
         }
         Command::Update(args) => update::run(global, args).await,
+        Command::Suspend { job, namespace } => suspension::suspend(global, job, &namespace).await,
+        Command::Resume(args) => suspension::resume(global, args).await,
         Command::Rescale { job, parallelism, detached, request_id, namespace } => {
             let namespace = Identity::load(global)?.namespace(&namespace)?;
             let once = connect::Once::new(request_id);

@@ -115,8 +115,9 @@ fn report_end(global: &Global, job: &pb::SubmitReply, ended: &pb::JobDetail) -> 
     }
     match summary.state() {
         // Fail, so that a calling script does not treat the job's output as complete.
-        pb::JobState::Cancelled => {
-            Err(Error::new(Code::Cancelled, format!("job {} ({}) was cancelled", summary.id, summary.name)))
+        pb::JobState::Cancelled | pb::JobState::Suspended => {
+            let state = show::job_state(summary).to_lowercase();
+            Err(Error::new(Code::Cancelled, format!("job {} ({}) was {state}", summary.id, summary.name)))
         }
         _ => Ok(()),
     }
@@ -327,6 +328,13 @@ pub(crate) fn settings(set: &[String]) -> Result<BTreeMap<String, String>> {
 /// # Errors
 /// `NOT_FOUND` or `IO`; `INVALID_SQL` if the script is neither UTF-8 nor UTF-16.
 pub(crate) fn read_script(path: &Path) -> Result<String> {
+    if path.extension().is_some_and(|extension| extension == "jar") {
+        return Err(Error::new(
+            Code::InvalidSql,
+            format!("{} is a Java archive, but Weir runs SQL scripts", path.display()),
+        )
+        .with_hint("Write the job in SQL. A script can call the functions of a jar after ADD JAR."));
+    }
     let read = if path == Path::new("-") {
         let mut bytes = Vec::new();
         std::io::stdin().read_to_end(&mut bytes).map(|_| bytes)

@@ -18,7 +18,14 @@ pub(crate) fn job_state(summary: &pb::JobSummary) -> &'static str {
 
 /// Returns whether `state` is a final state.
 pub(crate) fn has_ended(state: pb::JobState) -> bool {
-    matches!(state, pb::JobState::Finished | pb::JobState::Stopped | pb::JobState::Cancelled | pb::JobState::Failed)
+    matches!(
+        state,
+        pb::JobState::Finished
+            | pb::JobState::Stopped
+            | pb::JobState::Cancelled
+            | pb::JobState::Failed
+            | pb::JobState::Suspended
+    )
 }
 
 /// Formats the job's parallelism, followed by the desired parallelism if that differs.
@@ -41,7 +48,12 @@ fn standing(job: &pb::JobSummary) -> String {
         let status = health.status().as_str_name().to_lowercase();
         text += &format!(", unhealthy: checkpoints {status} ({}), {}", cause.code, last_good_checkpoint(health));
     }
-    text
+    // These findings mean that results are incomplete. The others are transient, or are covered above.
+    match job.activity.as_ref().and_then(|activity| activity.finding.as_ref()).map(|finding| finding.kind.as_str()) {
+        Some("MALFORMED_RECORDS") => text + ", malformed records",
+        Some("LATE_ROWS") => text + ", late rows",
+        _ => text,
+    }
 }
 
 fn last_good_checkpoint(health: &pb::CheckpointHealth) -> String {
@@ -192,6 +204,7 @@ pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
     text.extend(job.diagnosis.as_ref().map(findings_text));
     text += &health_text(job);
     text += &failures_text(job);
+    text.extend(job.remedy.iter().map(|remedy| format!("\n{remedy}\n")));
     text += &warnings_text(&job.chains);
     if let Some(pb::Fallback { at_ms, attempt, to, passed_over }) = &job.fallback {
         text += &format!("\nAttempt {attempt} fell back to {to} at {}:\n", time::moment(*at_ms));

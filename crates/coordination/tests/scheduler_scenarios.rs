@@ -160,6 +160,7 @@ fn plan(words: &[&str]) -> JobPlan {
         sources: BTreeSet::from([ChainId(0)]),
         restart: strategy(value(words, "restart").unwrap_or("fixed")),
         recovered: recovered(words),
+        predecessor: None,
     }
 }
 

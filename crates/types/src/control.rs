@@ -20,6 +20,11 @@ use crate::transaction::SinkTransaction;
 pub enum FromTaskManager {
     /// Opens the session.
     Register(Registration),
+    /// The TaskManager is shutting down, and asks the leader to move its jobs.
+    Leaving {
+        /// The time that the jobs have for a last checkpoint.
+        timeout_ms: u64,
+    },
     /// A heartbeat, with the progress of the TaskManager's subtasks.
     Heartbeat(Vec<SubtaskProgress>),
     /// A source subtask reports its event time.

@@ -84,6 +84,8 @@ pub enum JobState {
     Cancelled,
     /// Ended by an error.
     Failed,
+    /// Ended by a user without waiting for its subtasks or sinks. Its checkpoints are retained.
+    Suspended,
 }
 
 /// An event that can change a job's state.
@@ -107,16 +109,20 @@ pub enum JobChange {
     EndCancelled,
     /// The job has failed permanently.
     Fail,
+    /// A user has suspended the job.
+    Suspend,
 }
 
 impl JobState {
     /// Returns the state after `change`, or `None` if the change is not valid in this state.
     pub fn next(self, change: JobChange) -> Option<Self> {
         use JobState::{
-            Cancelled, Cancelling, Created, Failed, Failing, Finished, Restarting, Running, Starting, Stopped, Stopping,
+            Cancelled, Cancelling, Created, Failed, Failing, Finished, Restarting, Running, Starting, Stopped,
+            Stopping, Suspended,
         };
         match (self, change) {
-            (Finished | Stopped | Cancelled | Failed, _) => None,
+            (Finished | Stopped | Cancelled | Failed | Suspended, _) => None,
+            (_, JobChange::Suspend) => Some(Suspended),
             (Created | Restarting, JobChange::Deploy) => Some(Starting),
             (Starting | Stopping, JobChange::Run) => Some(Running),
             (Created | Starting | Running | Restarting | Stopping, JobChange::Restart) => Some(Restarting),
@@ -132,7 +138,7 @@ impl JobState {
 
     /// Returns whether the state is final.
     pub fn is_terminal(self) -> bool {
-        matches!(self, Self::Finished | Self::Stopped | Self::Cancelled | Self::Failed)
+        matches!(self, Self::Finished | Self::Stopped | Self::Cancelled | Self::Failed | Self::Suspended)
     }
 
     /// The name users see.
@@ -149,6 +155,7 @@ impl JobState {
             Self::Stopped => "STOPPED",
             Self::Cancelled => "CANCELLED",
             Self::Failed => "FAILED",
+            Self::Suspended => "SUSPENDED",
         }
     }
 }
@@ -177,7 +184,8 @@ mod tests {
 
     #[test]
     fn terminal_states_absorb() {
-        for state in [JobState::Finished, JobState::Stopped, JobState::Cancelled, JobState::Failed] {
+        for state in [JobState::Finished, JobState::Stopped, JobState::Cancelled, JobState::Failed, JobState::Suspended]
+        {
             assert!(state.is_terminal());
             assert!(CHANGES.iter().all(|change| state.next(*change).is_none()), "{state}");
         }

@@ -14,7 +14,7 @@ views! {
     Job(job: &pb::JobSummary) {
         id: String = job.id.clone(),
         name: String = job.name.clone(),
-        /// The final states are `FINISHED`, `STOPPED`, `CANCELLED` and `FAILED`.
+        /// The final states are `FINISHED`, `STOPPED`, `SUSPENDED`, `CANCELLED` and `FAILED`.
         state: String = job.state().as_str_name().to_owned(),
         parallelism: u32 = job.parallelism,
         attempt: u32 = job.attempt,
@@ -62,6 +62,8 @@ views! {
         late_rows: u64 = job.late_rows,
         waiting_for: Vec<String> = job.waiting_for.clone(),
         diagnosis: Option<JobDiagnosis> = optional(&job.diagnosis),
+        /// The commands that repair or continue a job that makes no progress.
+        remedy: Option<String> = job.remedy.clone(),
     }
 
     /// The failure of a job attempt.

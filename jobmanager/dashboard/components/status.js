@@ -10,7 +10,7 @@ import { empty } from "./layout.js";
 
 const STATES_BY_TONE = {
   good: ["RUNNING", "COMPLETED"],
-  neutral: ["FINISHED", "STOPPED", "CANCELLED", "DELETING"],
+  neutral: ["FINISHED", "STOPPED", "SUSPENDED", "CANCELLED", "DELETING"],
   bad: ["FAILED", "FAILING", "DAMAGED", "INPUT_LOST", "OUTPUT_LOST", "UNRESTORABLE"],
 };
 

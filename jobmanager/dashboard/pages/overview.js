@@ -16,7 +16,7 @@ const STATE_FILTERS = {
   Waiting: "CREATED,STARTING",
   Restarting: "RESTARTING",
   Failed: "FAILING,FAILED",
-  Ended: "FINISHED,STOPPED,CANCELLED",
+  Ended: "FINISHED,STOPPED,SUSPENDED,CANCELLED",
 };
 
 export function overviewPage() {

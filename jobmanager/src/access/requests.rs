@@ -282,6 +282,7 @@ requests! {
         .id(&mut r.request_id).owner(&mut r.owner).for_admins(r.force, "force");
     pb::RequestRef: |r| cluster(String::new()).id(&mut r.request_id);
     pb::ListJobsRequest: |r| list(&r.namespace, &None, &None);
+    pb::ResumeJobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id).owner(&mut r.owner);
     pb::ListSnapshotsRequest: |r| list(&r.namespace, &r.owner, &None);
     pb::ListDeletedRequest: |r| list(&r.namespace, &None, &None);
     pb::ListReplicationSlotsRequest: |r| list(&r.namespace, &None, &None);

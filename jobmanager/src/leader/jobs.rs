@@ -3,7 +3,7 @@
 use tokio::sync::{mpsc, watch};
 use weir_coordination::checkpoint::{self, Trigger};
 use weir_coordination::leader::{self, Event as Decide};
-use weir_coordination::metadata::{Command, JobRecord, NewJob, Reply, State};
+use weir_coordination::metadata::{Command, JobRecord, NewJob, Reply, State, slots_needed};
 use weir_coordination::scheduler;
 use weir_proto::pb::client::v1 as pb;
 use weir_service::failpoint;
@@ -16,7 +16,7 @@ use super::{Leader, Then, answer};
 use crate::access::{self, AccessScope};
 use crate::disconnect::{Disconnect, WaitingCalls};
 use crate::event::{Answer, Event, RefusedRestore, Request};
-use crate::planning;
+use crate::planning::{self, JobOrder, JobOrigin};
 use crate::tables::duplicates;
 
 /// The maximum number of submissions in progress. Each holds a plan, and may wait for the systems that its tables name.
@@ -28,6 +28,8 @@ const OWNER_SUBMISSIONS_MAX: usize = 16;
 #[derive(Debug, Default)]
 pub(super) struct Submission {
     owner: String,
+    /// The ended job that the new job resumes.
+    predecessor: Option<JobId>,
     /// The channel through which duplicate requests keep the submission alive.
     retries: Option<mpsc::Sender<Disconnect>>,
     /// The response channels of duplicate requests with the same request id.
@@ -40,7 +42,9 @@ impl Leader {
     pub(super) fn on_request(&mut self, request: Request) {
         match request {
             Request::Status(to) => answer(to, Ok(self.status_view())),
-            Request::Submit(request, reach, disconnect, to) => self.submit(*request, reach, disconnect, to),
+            Request::Submit(request, reach, disconnect, to) => {
+                self.submit(*request, JobOrigin::Script, reach, disconnect, to)
+            }
             Request::PlanRestore(request, reach, disconnect, to) => self.plan_restore(*request, reach, disconnect, to),
             Request::Jobs(request, to) => answer(to, Ok(self.jobs_view(&request))),
             Request::Job(wanted, to) => {
@@ -54,6 +58,8 @@ impl Leader {
                 Ok(job) => self.cancel(job, to),
                 Err(error) => answer(to, Err(error)),
             },
+            Request::Suspend(request, to) => self.suspend(&request, to),
+            Request::Resume(request, client, to) => self.resume(*request, client, to),
             Request::Trigger(request, to) => self.trigger(request, to),
             Request::Stop(request, to) => self.stop(request, to),
             Request::Update(request, caller, to) => self.update(*request, caller, to),
@@ -108,9 +114,10 @@ impl Leader {
         Ok(job)
     }
 
-    fn submit(
+    pub(super) fn submit(
         &mut self,
         request: pb::SubmitRequest,
+        origin: JobOrigin,
         reach: AccessScope,
         disconnect: Disconnect,
         to: Answer<pb::SubmitReply>,
@@ -139,15 +146,19 @@ impl Leader {
             Err(error) => return answer(to, Err(error)),
         };
         let (calls, retries) = WaitingCalls::new(disconnect);
-        let submission = Submission { owner: request.owner.clone(), retries: Some(retries), ..Submission::default() };
+        let submission = Submission {
+            owner: request.owner.clone(),
+            predecessor: origin.predecessor().cloned(),
+            retries: Some(retries),
+            ..Submission::default()
+        };
         self.planning.insert(id.clone(), submission);
         let planner = self.planner.clone();
-        let store = self.store.clone();
-        let node = self.node.clone();
         let ended = self.ended_jobs();
         let snapshot = restore.as_ref().and_then(|(restore, _)| restore.record.snapshot.clone());
         self.work(async move {
-            let job = planning::new_job(&planner, &store, &node, id.clone(), (request, reach), restore, &ended);
+            let order = JobOrder { id: id.clone(), request, scope: reach, restoring: restore, ended, origin };
+            let job = planning::new_job(&planner, order);
             match calls.run(Box::pin(job)).await {
                 Ok((job, warnings)) => {
                     Event::Planned { request: id, answer: to, planned: Ok((Box::new(job), warnings)) }
@@ -170,9 +181,15 @@ impl Leader {
         match planned {
             Ok((job, mut warnings)) => {
                 warnings.extend(self.state(|state| duplicates::warning(state, &job)));
+                warnings.extend(slots_warning(&job, self.core.scheduler().slots_total()));
                 let id = job.id.clone();
-                self.planning.entry(request.clone()).or_default().warnings.clone_from(&warnings);
-                self.commit(Command::CreateJob(job), Then::Submitted(request, id, warnings, to));
+                let submission = self.planning.entry(request.clone()).or_default();
+                submission.warnings.clone_from(&warnings);
+                let command = match submission.predecessor.clone() {
+                    Some(predecessor) => Command::ResumeJob { predecessor, job },
+                    None => Command::CreateJob(job),
+                };
+                self.commit(command, Then::Submitted(request, id, warnings, to));
             }
             Err(error) => {
                 let code = error.code;
@@ -344,7 +361,7 @@ impl Leader {
             if self.job_state(&job) != Some(JobState::Running) {
                 let state = self.job_state(&job).map(JobState::as_str).unwrap_or_default();
                 let error = Error::new(Code::FailedPrecondition, format!("job {job} is {state}, not RUNNING"))
-                    .with_hint("Use `weir cancel` to end a job that is not running; no savepoint is taken.");
+                    .with_hint("`weir suspend` ends a job that is not running, and retains its latest checkpoint.");
                 return answer(to, Err(error));
             }
             self.tell(Decide::Schedule(scheduler::Event::Stop(job.clone())));
@@ -446,6 +463,16 @@ pub(super) fn request_id(text: &str) -> Result<RequestId> {
     if text.is_empty() { RequestId::new(uuid::Uuid::new_v4().simple().to_string()) } else { RequestId::new(text) }
 }
 
+/// Returns a warning if a job would wait for slots even if no other job were running.
+fn slots_warning(job: &NewJob, slots_total: usize) -> Option<String> {
+    let options = &job.graph.options;
+    let needed = slots_needed(&job.graph, options.parallelism_min.unwrap_or(options.parallelism));
+    // After a change of leaders, no TaskManager may have registered yet.
+    (slots_total > 0 && needed > slots_total as u64).then(|| {
+        format!("the job needs {needed} slots, but the cluster has {slots_total}, so it waits for more TaskManagers")
+    })
+}
+
 /// Returns the error for a job whose creation command exceeds the log's size limit.
 fn too_large(error: Error) -> Error {
     Error::invalid("the job is too large")
@@ -462,7 +489,7 @@ fn cancellation(job: &JobRecord) -> Option<Result<()>> {
         return Some(refused.map_err(|error: Error| {
             error
                 .with_detail("the JobManager commits or aborts its transactions, and retries until that succeeds")
-                .with_hint("Make sure that the JobManager can reach the job's sinks, or end the wait with `weir cancel --force`.")
+                .with_hint("Make sure that the JobManager can reach the job's sinks, or end the wait with `weir suspend` or `weir cancel --force`.")
         }));
     }
     match job.state {

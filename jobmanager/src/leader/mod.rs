@@ -32,6 +32,7 @@ mod restores;
 mod sessions;
 mod snapshots;
 mod store_quotas;
+mod suspension;
 mod takeover;
 mod updates;
 mod verifying;
@@ -93,6 +94,8 @@ enum Then {
     QuotaSet(RequestId, QuotaLevel, Answer<pb::SetQuotaReply>),
     /// The job no longer waits for its sinks, and is cancelled next.
     Detached(JobId, Answer<pb::JobDetail>),
+    /// Cancels the subtasks of a job that is now suspended, and responds.
+    Suspended(JobId, Answer<pb::JobDetail>),
     /// Responds with the update that has been started or cancelled, and with the planner's warnings.
     Update(JobId, Vec<String>, Answer<pb::JobUpdate>),
     /// Only responds to the client.
@@ -302,6 +305,7 @@ impl Leader {
             Then::Core(then) => self.tell(leader::Event::Committed(then, reply)),
             Then::Submitted(request, job, warnings, to) => self.on_submitted(&request, &job, warnings, reply, to),
             Then::QuotaSet(_, level, to) => self.on_quota_set(level, reply, to),
+            Then::Suspended(job, to) => self.on_suspended(&job, reply, to),
             Then::Detached(job, to) => self.on_detached(job, reply, to),
             Then::Update(job, warnings, to) => self.on_update_committed(&job, warnings, reply, to),
             Then::Done(to) => answer(to, reply.map(drop)),

@@ -48,9 +48,10 @@ impl Leader {
         }
     }
 
-    /// Returns a job's state in the scheduler, which can be ahead of its committed record. Falls back to the record.
+    /// Returns a job's state in the scheduler, which can be ahead of its committed record unless that is final.
     pub(super) fn job_state(&self, job: &JobId) -> Option<JobState> {
-        self.core.scheduler().state(job).or_else(|| self.state(|state| state.jobs.get(job).map(|record| record.state)))
+        let committed = self.state(|state| state.jobs.get(job).map(|record| record.state));
+        committed.filter(|state| state.is_terminal()).or_else(|| self.core.scheduler().state(job)).or(committed)
     }
 
     pub(super) fn submitted_view(&self, job: Option<&JobId>) -> Result<pb::SubmitReply> {
@@ -69,7 +70,9 @@ impl Leader {
             JobState::Starting | JobState::Running | JobState::Stopping | JobState::Cancelling | JobState::Failing => {
                 running
             }
-            JobState::Finished | JobState::Stopped | JobState::Cancelled | JobState::Failed => ended,
+            JobState::Finished | JobState::Stopped | JobState::Cancelled | JobState::Failed | JobState::Suspended => {
+                ended
+            }
         };
         let listed = |job: &JobRecord| {
             // Hide ended queries, whose clients have already received the rows or the error.
@@ -184,6 +187,7 @@ impl Leader {
                 waiting_for: self.waiting_for(record),
                 fallback: record.fallback.as_ref().map(Into::into),
                 failures: failures_view(record, &chains),
+                remedy: super::suspension::remedy_view(state, record),
                 failures_total: record.failures.total,
                 diagnosis: Some(self.diagnosis_view(record, diagnosis, history_since_ms)),
                 chains,
@@ -274,7 +278,9 @@ fn failures_view(record: &JobRecord, chains: &[pb::Chain]) -> Vec<pb::JobFailure
 fn ended_state(record: &JobRecord) -> &'static str {
     match record.state {
         JobState::Finished | JobState::Stopped => "FINISHED",
-        JobState::Cancelled | JobState::Failing | JobState::Failed if record.attempt.0 > 0 => "CANCELLED",
+        JobState::Cancelled | JobState::Failing | JobState::Failed | JobState::Suspended if record.attempt.0 > 0 => {
+            "CANCELLED"
+        }
         _ => "",
     }
 }

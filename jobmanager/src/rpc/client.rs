@@ -14,7 +14,7 @@ use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::client_server::Client;
 use weir_service::Shutdown;
 use weir_types::job::JobState;
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
 use super::statements::{Replies, Statements};
 use super::{artifacts, ask, status, tokens};
@@ -67,6 +67,17 @@ impl Service {
         })
         .await
     }
+}
+
+/// Adds the alternative to the error of a stop that was blocked or over quota.
+fn suggest_suspension(error: Error) -> Error {
+    if !matches!(error.code, Code::Timeout | Code::QuotaExceeded | Code::ResourceExhausted) {
+        return error;
+    }
+    let first = error.hint.as_deref().map(|hint| format!("{hint} ")).unwrap_or_default();
+    error.with_hint(format!(
+        "{first}`weir suspend` ends the job without a savepoint, and retains its latest checkpoint."
+    ))
 }
 
 type Listing = Pin<Box<dyn Stream<Item = Result<pb::ListSnapshotsReply, Status>> + Send>>;
@@ -160,6 +171,17 @@ impl Client for Service {
         self.ask(request, Asked::Cancel).await
     }
 
+    async fn suspend_job(&self, request: Request<pb::JobRequest>) -> Result<Response<pb::JobDetail>, Status> {
+        self.ask(request, Asked::Suspend).await
+    }
+
+    async fn resume_job(&self, request: Request<pb::ResumeJobRequest>) -> Result<Response<pb::SubmitReply>, Status> {
+        let caller = CallContext::of(&request).map_err(status)?.caller;
+        let (_connected, disconnect) = disconnect::signal();
+        self.ask(request, move |request, to| Asked::Resume(Box::new(request), UpdateCaller { caller, disconnect }, to))
+            .await
+    }
+
     async fn trigger_snapshot(
         &self,
         request: Request<pb::TriggerSnapshotRequest>,
@@ -168,7 +190,8 @@ impl Client for Service {
     }
 
     async fn stop_job(&self, request: Request<pb::StopJobRequest>) -> Result<Response<pb::Snapshot>, Status> {
-        self.ask(request, Asked::Stop).await
+        let (call_context, request) = visited(request)?;
+        reply(self.authorizer.ask(&call_context, request, Asked::Stop).await.map_err(suggest_suspension))
     }
 
     async fn update_job(&self, request: Request<pb::UpdateJobRequest>) -> Result<Response<pb::JobUpdate>, Status> {

@@ -12,7 +12,7 @@ use weir_store_client::StoreClient;
 use weir_types::graph::{JobGraph, OperatorSpec};
 use weir_types::ids::OperatorUid;
 use weir_types::output::{CommittedSink, OutputTarget, Settlement};
-use weir_types::transaction::{PreparedTransaction, SinkTransaction};
+use weir_types::transaction::{IGNORE_LOST_OUTPUT, PreparedTransaction, SinkTransaction};
 use weir_types::{Code, Error, Result};
 
 /// How long the submission of a job waits for a sink. A sink that is unreachable does not prevent the submission.
@@ -54,16 +54,26 @@ pub(crate) async fn commit_restored(
             let Err(error) = connector(store, sink)?.commit_restored(record, sink, &transactions).await else {
                 continue;
             };
-            // Another sink's login may lack the permission for these transactions.
-            let is_foreign = is_renamed && error.code != Code::OutputLost;
-            if !error.code.is_retryable() && (is_foreign || record.ignores_lost_output()) {
+            if !error.code.is_retryable() && record.ignores_lost_output() {
                 tracing::warn!(job = %record.id, %error, "starting although transactions of the snapshot could not be committed");
             } else {
-                results.push(Err(naming(record, sink, error)));
+                results.push(Err(unconfirmed(naming(record, sink, error))));
             }
         }
     }
     combine(results)
+}
+
+/// Adds the remedies to an error that prevents the commit of a restored snapshot's output.
+fn unconfirmed(error: Error) -> Error {
+    if error.code.is_retryable() || error.code == Code::OutputLost {
+        return error;
+    }
+    let cause = error.hint.as_deref().map(|hint| format!("{hint} ")).unwrap_or_default();
+    error.with_hint(format!(
+        "{cause}The restored snapshot covers these rows. Correct the cause and run `weir resume`, or start without \
+         the rows after SET '{IGNORE_LOST_OUTPUT}' = 'true'."
+    ))
 }
 
 /// Checks the sinks of a job that is being submitted.

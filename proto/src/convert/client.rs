@@ -86,6 +86,7 @@ impl From<JobState> for pb::JobState {
             JobState::Failing => Self::Failing,
             JobState::Finished => Self::Finished,
             JobState::Stopped => Self::Stopped,
+            JobState::Suspended => Self::Suspended,
             JobState::Cancelled => Self::Cancelled,
             JobState::Failed => Self::Failed,
         }
@@ -107,6 +108,7 @@ impl TryFrom<pb::JobState> for JobState {
             pb::JobState::Failing => Self::Failing,
             pb::JobState::Finished => Self::Finished,
             pb::JobState::Stopped => Self::Stopped,
+            pb::JobState::Suspended => Self::Suspended,
             pb::JobState::Cancelled => Self::Cancelled,
             pb::JobState::Failed => Self::Failed,
         })

@@ -517,6 +517,7 @@ impl From<&FromTaskManager> for pb::TaskManagerMessage {
     fn from(message: &FromTaskManager) -> Self {
         use pb::task_manager_message::Message;
         let message = match message {
+            FromTaskManager::Leaving { timeout_ms } => Message::Leaving(pb::Leaving { timeout_ms: *timeout_ms }),
             FromTaskManager::Register(registration) => Message::Register(registration.into()),
             FromTaskManager::Heartbeat(progress) => {
                 Message::Heartbeat(pb::Heartbeat { term: 0, progress: progress.iter().map(Into::into).collect() })
@@ -538,6 +539,7 @@ impl TryFrom<pb::TaskManagerMessage> for FromTaskManager {
     fn try_from(message: pb::TaskManagerMessage) -> Result<Self> {
         use pb::task_manager_message::Message;
         Ok(match required("message", message.message)? {
+            Message::Leaving(pb::Leaving { timeout_ms }) => Self::Leaving { timeout_ms },
             Message::Register(register) => Self::Register(register.try_into()?),
             Message::Heartbeat(pb::Heartbeat { term: _, progress }) => Self::Heartbeat(all(progress)?),
             Message::SourceReport(report) => Self::SourceReport(report.try_into()?),

@@ -49,9 +49,15 @@ pub fn encode_command(now: Millis, command: &Command) -> Vec<u8> {
         Command::Grant { snapshot, nonce, bytes } => {
             Wire::Grant(pb::Grant { snapshot: snapshot.to_string(), nonce: nonce.0.clone(), bytes: *bytes })
         }
+        Command::SetStalled { snapshot, is_stalled } => {
+            Wire::SetStalled(pb::SetStalled { snapshot: snapshot.to_string(), is_stalled: *is_stalled })
+        }
         Command::Swept { snapshot } => Wire::Swept(pb::Swept { snapshot: snapshot.to_string() }),
         Command::Released { job, names } => Wire::Released(pb::Released { job: job.to_string(), names: names.clone() }),
         Command::CreateJob(job) => Wire::CreateJob(job.as_ref().into()),
+        Command::ResumeJob { predecessor, job } => {
+            Wire::ResumeJob(pb::ResumeJob { predecessor: predecessor.to_string(), job: Some(job.as_ref().into()) })
+        }
         Command::StartAttempt(start) => Wire::StartAttempt(start.into()),
         Command::ChangeJob { job, change, failure } => Wire::ChangeJob(pb::ChangeJob {
             job: job.to_string(),
@@ -155,9 +161,16 @@ pub fn decode_command(bytes: &[u8]) -> Result<(Millis, Command)> {
         Wire::Grant(pb::Grant { snapshot, nonce, bytes }) => {
             Command::Grant { snapshot: SnapshotId::new(snapshot)?, nonce: Nonce(nonce), bytes }
         }
+        Wire::SetStalled(pb::SetStalled { snapshot, is_stalled }) => {
+            Command::SetStalled { snapshot: SnapshotId::new(snapshot)?, is_stalled }
+        }
         Wire::Swept(pb::Swept { snapshot }) => Command::Swept { snapshot: SnapshotId::new(snapshot)? },
         Wire::Released(pb::Released { job, names }) => Command::Released { job: JobId::new(job)?, names },
         Wire::CreateJob(job) => Command::CreateJob(Box::new(job.try_into()?)),
+        Wire::ResumeJob(pb::ResumeJob { predecessor, job }) => Command::ResumeJob {
+            predecessor: JobId::new(predecessor)?,
+            job: Box::new(required("job", job)?.try_into()?),
+        },
         Wire::StartAttempt(start) => Command::StartAttempt(start.try_into()?),
         Wire::ChangeJob(pb::ChangeJob { job, change, failure, cause }) => {
             let change = change_from_pb(change)?;
@@ -600,6 +613,7 @@ fn trigger_to_pb(trigger: Trigger) -> pb::Trigger {
         Trigger::Scheduled => pb::Trigger::Scheduled,
         Trigger::Import => pb::Trigger::Import,
         Trigger::Rescale => pb::Trigger::Rescale,
+        Trigger::Relocation => pb::Trigger::Relocation,
         Trigger::Update => pb::Trigger::Update,
         Trigger::UpdatePause => pb::Trigger::UpdatePause,
         Trigger::User | Trigger::Stop(StopMode::Continue) => pb::Trigger::User,
@@ -614,6 +628,7 @@ fn trigger_from_pb(trigger: i32) -> Result<Trigger> {
         Ok(pb::Trigger::Scheduled) => Trigger::Scheduled,
         Ok(pb::Trigger::Import) => Trigger::Import,
         Ok(pb::Trigger::Rescale) => Trigger::Rescale,
+        Ok(pb::Trigger::Relocation) => Trigger::Relocation,
         Ok(pb::Trigger::Update) => Trigger::Update,
         Ok(pb::Trigger::UpdatePause) => Trigger::UpdatePause,
         Ok(pb::Trigger::User) => Trigger::User,
@@ -633,6 +648,7 @@ pub(super) fn change_to_pb(change: JobChange) -> pb::JobChange {
         JobChange::Finish => pb::JobChange::Finish,
         JobChange::EndStopped => pb::JobChange::EndStopped,
         JobChange::EndCancelled => pb::JobChange::EndCancelled,
+        JobChange::Suspend => pb::JobChange::EndSuspended,
         JobChange::Fail => pb::JobChange::Fail,
     }
 }
@@ -647,6 +663,7 @@ pub(super) fn change_from_pb(change: i32) -> Result<JobChange> {
         Ok(pb::JobChange::Finish) => JobChange::Finish,
         Ok(pb::JobChange::EndStopped) => JobChange::EndStopped,
         Ok(pb::JobChange::EndCancelled) => JobChange::EndCancelled,
+        Ok(pb::JobChange::EndSuspended) => JobChange::Suspend,
         Ok(pb::JobChange::Fail) => JobChange::Fail,
         Ok(pb::JobChange::Unspecified) | Err(_) => return Err(Error::invalid(format!("unknown change {change}"))),
     })

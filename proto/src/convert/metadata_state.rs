@@ -4,7 +4,7 @@ use prost::Message;
 use weir_coordination::metadata::{
     Access, Answered, Clock, Declared, Evict, JobRecord, NewJob, Quotas, Requests, Reserve, SnapshotEntry, State,
 };
-use weir_types::ids::{Attempt, BarrierId, ClusterId, Parallelism, RequestId, SnapshotId};
+use weir_types::ids::{Attempt, BarrierId, ClusterId, JobId, Parallelism, RequestId, SnapshotId};
 use weir_types::job::{JobChange, JobState};
 use weir_types::snapshot::SnapshotState;
 use weir_types::time::Millis;
@@ -29,6 +29,7 @@ pub fn encode_state(state: &State) -> Vec<u8> {
         requests,
         retention,
         roots,
+        stalled,
         owned_slots,
         clock,
         rules,
@@ -54,6 +55,7 @@ pub fn encode_state(state: &State) -> Vec<u8> {
         shared: shared_to_pb(shared),
         retention: Some(retention.into()),
         roots: roots.iter().cloned().collect(),
+        stalled: stalled.iter().map(ToString::to_string).collect(),
         owned_slots: owned_slots.iter().map(|(slot, owned)| super::input::slot_to_pb(slot, Some(owned))).collect(),
         clock: Some(pb::Clock { era: clock.era, set_at_ms: clock.set_at.0, newest_ms: clock.newest.0 }),
         rules: *rules,
@@ -82,6 +84,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<State> {
         shared,
         retention,
         roots,
+        stalled,
         owned_slots,
         clock,
         rules,
@@ -107,6 +110,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<State> {
         requests: Requests::new(requests.into_iter().map(request).collect::<Result<Vec<_>>>()?, next_request),
         retention: retention.unwrap_or_default().try_into()?,
         roots: roots.into_iter().collect(),
+        stalled: stalled.into_iter().map(SnapshotId::new).collect::<Result<_>>()?,
         owned_slots: owned_slots.into_iter().map(super::input::slot_from_pb).collect::<Result<_>>()?,
         clock: Clock { era, set_at: Millis(set_at_ms), newest: Millis(newest_ms) },
         rules,
@@ -143,6 +147,7 @@ impl From<&JobRecord> for pb::Job {
             splits,
             last_barrier,
             stopped_by,
+            predecessor,
             took_snapshot,
             fallback,
             output,
@@ -174,6 +179,7 @@ impl From<&JobRecord> for pb::Job {
             placements: placements.iter().map(Into::into).collect(),
             splits: splits.iter().map(Into::into).collect(),
             last_barrier: last_barrier.0,
+            predecessor: optional(predecessor.as_ref()),
             stopped_by: optional(stopped_by.as_ref()),
             took_snapshot: *took_snapshot,
             fallback: fallback.as_ref().map(Into::into),
@@ -204,6 +210,7 @@ impl TryFrom<pb::Job> for JobRecord {
             splits,
             last_barrier,
             stopped_by,
+            predecessor,
             took_snapshot,
             fallback,
             failures,
@@ -253,6 +260,7 @@ impl TryFrom<pb::Job> for JobRecord {
             placements: all(placements)?,
             splits: all(splits)?,
             last_barrier: BarrierId(last_barrier),
+            predecessor: nonempty(predecessor).map(JobId::new).transpose()?,
             stopped_by: nonempty(stopped_by).map(SnapshotId::new).transpose()?,
             took_snapshot,
             fallback: fallback.map(Into::into),

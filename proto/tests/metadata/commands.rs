@@ -128,10 +128,12 @@ fn command() -> impl Strategy<Value = Command> {
         JobChange::EndStopped,
         JobChange::EndCancelled,
         JobChange::Fail,
+        JobChange::Suspend,
     ]);
     let trigger = prop::sample::select(vec![
         Trigger::Periodic,
         Trigger::Scheduled,
+        Trigger::Relocation,
         Trigger::User,
         Trigger::Stop(StopMode::Suspend),
         Trigger::Stop(StopMode::Drain),
@@ -139,6 +141,10 @@ fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
         (1u32..3, prop::option::of("r[0-3]")).prop_map(|(job, request)| new_job(job, request.as_deref(), None)),
         (1u32..3, 1u32..4).prop_map(|(job, attempt)| start(job, attempt)),
+        (1u32..3).prop_map(|number| match new_job(number + 1, None, None) {
+            Command::CreateJob(new) => Command::ResumeJob { predecessor: job(number), job: new },
+            other => other,
+        }),
         (1u32..3, changes).prop_map(|(job, to)| change(job, to)),
         (kind(), 1u64..8, trigger, prop::option::of("r[0-3]")).prop_map(|(kind, number, trigger, request)| reserve(
             kind,
@@ -170,6 +176,10 @@ fn command() -> impl Strategy<Value = Command> {
         }),
         prop_oneof![declare(), artifact()],
         access(),
+        (kind(), 1u64..8, any::<bool>()).prop_map(|(kind, number, is_stalled)| Command::SetStalled {
+            snapshot: snapshot(kind, number),
+            is_stalled
+        }),
         Just(Command::EnforcePolicies),
         Just(Command::ClocksSetBack),
         Just(Command::UseRules { rules: 1 }),

@@ -120,15 +120,16 @@ class Client:
     ) -> Job:
         """Waits until a job has finished or stopped or, optionally, is running.
 
-        Raises the job's error if it fails, `CANCELLED` if it is cancelled, and `TIMEOUT` after `timeout` seconds.
+        Raises the job's error if it fails, `CANCELLED` if it is cancelled or suspended, and `TIMEOUT` after `timeout`
+        seconds.
         """
         started = time.monotonic()
         while True:
             job = self.job(job)
             if job.state == "FAILED":
                 raise job.failure or WeirError("INTERNAL", f"job {job.id} has failed")
-            if job.state == "CANCELLED":
-                raise WeirError("CANCELLED", f"job {job.id} was cancelled")
+            if job.state in {"CANCELLED", "SUSPENDED"}:
+                raise WeirError("CANCELLED", f"job {job.id} was {job.state.lower()}")
             if job.has_ended or (until == "running" and job.state == "RUNNING"):
                 return job
             if timeout is not None and time.monotonic() - started >= timeout:
@@ -136,8 +137,27 @@ class Client:
             time.sleep(_POLL_SECONDS)
 
     def cancel(self, job: Job | str, *, idempotency_key: str | None = None) -> Job:
-        """Stops a job without a savepoint."""
+        """Ends a job, and deletes its checkpoints unless they are pinned or retained on cancellation."""
         return Job.from_json(self._control(job, "cancel", {}, idempotency_key)["job"])
+
+    def suspend(self, job: Job | str) -> Job:
+        """Ends a job without waiting for its sinks, and retains its latest checkpoint."""
+        return Job.from_json(self._control(job, "suspend", {}, None)["job"])
+
+    def resume(
+        self,
+        job: Job | str,
+        sql: str | None = None,
+        *,
+        options: Mapping[str, str] | None = None,
+        allow_non_restored_state: bool = False,
+        idempotency_key: str | None = None,
+    ) -> Job:
+        """Continues an ended job from its newest usable snapshot, optionally with a new script. Returns the new job."""
+        body = {"sql": sql, "options": dict(options or {}), "allow_non_restored_state": allow_non_restored_state}
+        submitted = self._control(job, "resume", body, idempotency_key)
+        report_warnings(submitted)
+        return self.job(submitted["id"])
 
     def rescale(self, job: Job | str, parallelism: int, *, idempotency_key: str | None = None) -> None:
         """Changes a job's parallelism, starting with its next attempt."""

@@ -36,7 +36,7 @@ class Job(_Resource):
     @property
     def has_ended(self) -> bool:
         """Whether the job is in a final state."""
-        return self.state in {"FINISHED", "STOPPED", "CANCELLED", "FAILED"}
+        return self.state in {"FINISHED", "STOPPED", "SUSPENDED", "CANCELLED", "FAILED"}
 
     @property
     def failure(self) -> WeirError | None:

@@ -173,6 +173,11 @@ impl Coordinator {
         self.running.is_some()
     }
 
+    /// Returns whether all sources have finished, so that the job is about to end.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.drained
+    }
+
     /// Returns whether periodic checkpoints are taken less often because the attempt is idle.
     pub(crate) fn is_idle(&self) -> bool {
         self.idle_interval_ms.is_some()
@@ -536,7 +541,7 @@ impl Coordinator {
                         (true, false) => Action::RestartJob(error),
                         (true, true) => Action::ResumeJob(error),
                     });
-                } else if kind == SnapshotKind::Checkpoint && !excused {
+                } else if kind == SnapshotKind::Checkpoint && !excused && trigger != Trigger::Relocation {
                     self.failures_in_a_row += 1;
                     if self.config.failures_tolerated.is_some_and(|tolerated| self.failures_in_a_row > tolerated) {
                         self.failures_in_a_row = 0;
@@ -549,7 +554,10 @@ impl Coordinator {
 
     fn tick(&mut self, now: Millis, out: &mut Vec<Action>) {
         if self.running.is_none() {
-            self.refuse(&not_running(&self.job, self.ended_by.as_ref()), out, |waiting| waiting.until <= now);
+            let error = not_running(&self.job, self.ended_by.as_ref()).with_hint(
+                "`weir job show` has the cause. `weir suspend` ends the job and retains its latest checkpoint.",
+            );
+            self.refuse(&error, out, |waiting| waiting.until <= now);
         }
         self.refuse(&overdue(&self.job), out, |waiting| waiting.expires.is_some_and(|at| at <= now));
         let missing = self.missing();

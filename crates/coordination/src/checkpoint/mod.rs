@@ -105,6 +105,8 @@ pub enum Trigger {
     Update,
     /// An update pauses the sources, so that the job can resume from the checkpoint with another graph.
     UpdatePause,
+    /// A TaskManager is shutting down. The sources pause, so that the job repeats no output when it restarts elsewhere.
+    Relocation,
     /// The job stops after the snapshot.
     Stop(StopMode),
     /// The snapshot is imported from another cluster.
@@ -122,7 +124,7 @@ impl Trigger {
             | Trigger::Import
             | Trigger::Update => StopMode::Continue,
             Trigger::Stop(mode) => mode,
-            Trigger::UpdatePause => StopMode::Suspend,
+            Trigger::UpdatePause | Trigger::Relocation => StopMode::Suspend,
         }
     }
 
@@ -145,6 +147,7 @@ impl Trigger {
             Trigger::User => "user",
             Trigger::Rescale => "rescale",
             Trigger::Update | Trigger::UpdatePause => "update",
+            Trigger::Relocation => "relocation",
             Trigger::Stop(_) => "stop",
             Trigger::Import => "import",
         }

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use weir_types::control::{CancelAttempt, FinishAttempt, RetainSubtasks, ToTaskManager};
 use weir_types::deployment::{Deployment, Placement};
 use weir_types::ids::{Attempt, JobId, TaskManagerId};
-use weir_types::job::{JobChange, JobFailure};
+use weir_types::job::{JobChange, JobFailure, JobState};
 use weir_types::store::StoreAddress;
+use weir_types::{Code, Error};
 
 use super::Core;
 use super::deployments::DeploymentSplitter;
@@ -78,6 +79,14 @@ impl Core {
             _ => Command::ChangeJob { job: job.clone(), change, failure },
         };
         turn.commit(command, Then::Changed(job));
+    }
+
+    /// Cancels the attempt of a job that the log shows as suspended.
+    pub(super) fn cancel_if_suspended(&mut self, turn: &mut Turn<'_>, job: &JobId) {
+        if turn.job(job).is_some_and(|record| record.state == JobState::Suspended) {
+            let error = Error::new(Code::Cancelled, format!("job {job} was suspended"));
+            self.schedule(turn, scheduler::Event::Failed(job.clone(), error));
+        }
     }
 
     /// Tells TaskManagers which subtasks of a job keep running in this attempt. They stop all others.

@@ -4,13 +4,17 @@
 //! Invariant: the bytes handed to the subtasks of a snapshot, plus the size of its manifest, never exceed the bytes
 //! that the log charges to the snapshot. Until the manifest exists, its share is reserved for the abort marker. A
 //! snapshot that would exceed a limit is aborted, and its job keeps running.
+//!
+//! A snapshot that requests no bytes for a long time, for example because a sink blocks its barrier, has stalled. It
+//! gives its place among the snapshots in flight to a queued one, and gets further bytes only when a place is free again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::Error;
 use weir_types::control::{Grant, GrantRequest, ToTaskManager};
 use weir_types::ids::{JobId, Nonce, SnapshotId, SubtaskId, TaskManagerId};
 use weir_types::snapshot::SnapshotKind;
+use weir_types::time::Millis;
 
 use super::event::{Amount, Then};
 use super::sessions::Sessions;
@@ -23,6 +27,19 @@ const RESERVATION_BYTES_MIN: u64 = 4 << 10;
 /// charge.
 const AHEAD_BYTES_MIN: u64 = 64 << 10;
 const AHEAD_BYTES_MAX: u64 = 64 << 20;
+/// The number of heartbeat timeouts after which a snapshot has stalled. The loss of a TaskManager is detected sooner.
+const STALL_TIMEOUTS: u64 = 2;
+
+/// Whether a snapshot uses its place among the snapshots in flight.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Activity {
+    /// The snapshot has a place, and last used it at this time.
+    Writing(Millis),
+    /// The snapshot has given up its place.
+    Stalled,
+    /// The snapshot has requested bytes again, and waits for a place ahead of the queue.
+    Waiting,
+}
 
 /// The byte accounting of one snapshot in flight.
 #[derive(Debug)]
@@ -41,6 +58,7 @@ struct Account {
     asked: BTreeMap<SubtaskId, Ask>,
     /// A grant is being committed.
     committing: bool,
+    activity: Activity,
 }
 
 /// A subtask's request; amounts are totals.
@@ -52,7 +70,7 @@ struct Ask {
 }
 
 impl Account {
-    fn new(entry: &SnapshotEntry, marker: u64) -> Self {
+    fn new(entry: &SnapshotEntry, marker: u64, now: Millis) -> Self {
         Self {
             job: entry.job.clone(),
             nonce: entry.nonce.clone(),
@@ -62,6 +80,7 @@ impl Account {
             given_sum: 0,
             asked: BTreeMap::new(),
             committing: false,
+            activity: Activity::Writing(now),
         }
     }
 
@@ -126,8 +145,8 @@ impl Grants {
     }
 
     /// Opens a snapshot's account when its barriers are sent, so that subtasks can request bytes.
-    pub(super) fn open(&mut self, entry: &SnapshotEntry) {
-        self.accounts.insert(entry.id.clone(), Account::new(entry, self.marker));
+    pub(super) fn open(&mut self, entry: &SnapshotEntry, now: Millis) {
+        self.accounts.insert(entry.id.clone(), Account::new(entry, self.marker, now));
     }
 
     pub(super) fn close(&mut self, snapshot: &SnapshotId) {
@@ -153,7 +172,17 @@ impl Grants {
         let is_known = turn.entry(&snapshot).is_some_and(is_of);
         let Some(account) = self.accounts.get_mut(&snapshot).filter(|_| is_known) else { return false };
         let ask = Ask { from: from.clone(), needed, wanted };
-        if !account.committing {
+        match account.activity {
+            Activity::Writing(_) => account.activity = Activity::Writing(turn.now.clock),
+            Activity::Stalled => {
+                account.activity = Activity::Waiting;
+                turn.commit(Command::SetStalled { snapshot: snapshot.clone(), is_stalled: false }, Then::Nothing);
+            }
+            Activity::Waiting => {}
+        }
+        if account.activity == Activity::Waiting {
+            account.asked.insert(subtask, ask);
+        } else if !account.committing {
             account.asked.insert(subtask, ask);
             self.serve(turn, sessions, &snapshot, Amount::Ahead);
         } else if let Some((task_manager, subtask, bytes)) = account.give_to(subtask, ask) {
@@ -162,6 +191,33 @@ impl Grants {
             sessions.send(turn, &task_manager, ToTaskManager::Grant(grant));
         }
         true
+    }
+
+    /// Lets waiting snapshots write again where a place is free, and takes the places of stalled ones if others need them.
+    pub(super) fn review_stalls(&mut self, turn: &mut Turn<'_>, sessions: &Sessions, heartbeat_timeout_ms: u64) {
+        let now = turn.now.clock;
+        let waiting = self.accounts.iter().filter(|(_, account)| account.activity == Activity::Waiting);
+        let mut waiting: BTreeSet<SnapshotId> = waiting.map(|(snapshot, _)| snapshot.clone()).collect();
+        for snapshot in waiting.clone() {
+            if turn.entry(&snapshot).is_some_and(|entry| turn.state.may_write_again(entry, &waiting))
+                && let Some(account) = self.accounts.get_mut(&snapshot)
+            {
+                waiting.remove(&snapshot);
+                account.activity = Activity::Writing(now);
+                self.serve(turn, sessions, &snapshot, Amount::Ahead);
+            }
+        }
+        if waiting.is_empty() && turn.state.queue().is_empty() {
+            return;
+        }
+        let stall_ms = heartbeat_timeout_ms.saturating_mul(STALL_TIMEOUTS);
+        for (snapshot, account) in &mut self.accounts {
+            if matches!(account.activity, Activity::Writing(at) if now.since(at) >= stall_ms) && !account.committing {
+                tracing::info!(job = %account.job, %snapshot, "the snapshot has stalled, so queued snapshots go first");
+                account.activity = Activity::Stalled;
+                turn.commit(Command::SetStalled { snapshot: snapshot.clone(), is_stalled: true }, Then::Nothing);
+            }
+        }
     }
 
     /// Grants the free bytes, and commits a higher charge if requests remain.
@@ -232,9 +288,13 @@ impl Grants {
 
 #[cfg(test)]
 mod tests {
-    use weir_types::ids::{Attempt, ChainId, SubtaskIndex};
+    use weir_types::ids::{Attempt, ChainId, SubtaskIndex, Term};
+    use weir_types::quota::{QuotaLevel, QuotaLimits};
 
     use super::*;
+    use crate::checkpoint::Trigger;
+    use crate::leader::{Effect, Now};
+    use crate::metadata::fixture::{job, reserve, run};
 
     const MARKER: u64 = 512;
 
@@ -248,6 +308,7 @@ mod tests {
             given_sum: 0,
             asked: BTreeMap::new(),
             committing: false,
+            activity: Activity::Writing(Millis(0)),
         }
     }
 
@@ -285,6 +346,51 @@ mod tests {
         ask(&mut account, 0, 101, 101);
         assert_eq!(give(&mut account), []);
         assert_eq!(account.total(Amount::Needed), MARKER + 101);
+    }
+
+    /// Runs `act` at a time, commits its commands, and returns the snapshots that they admit.
+    fn at(state: &mut State, ms: u64, act: impl FnOnce(&mut Turn<'_>, &Sessions)) -> Vec<SnapshotId> {
+        let mut turn = Turn::new(Now { clock: Millis(ms), machine: Millis(ms) }, Term(1), state);
+        act(&mut turn, &Sessions::new(0));
+        let effects = turn.end();
+        let admitted = |effect| match effect {
+            Effect::Commit(command, _) => state.apply(Millis(ms), command).unwrap().admitted,
+            _ => Vec::new(),
+        };
+        effects.into_iter().flat_map(admitted).collect()
+    }
+
+    #[test]
+    fn a_stalled_snapshot_gives_up_its_place_and_writes_again_only_when_one_is_free() {
+        let mut state = State::default();
+        state.quotas.set.insert(QuotaLevel::Cluster, QuotaLimits { in_flight: Some(1), ..QuotaLimits::default() });
+        let [blocked, second, third] = [1, 2, 3].map(|number| {
+            run(&mut state, number, "clicks", None);
+            reserve(&mut state, 1, number, 1, Trigger::User)
+        });
+        let mut grants = Grants::new(0);
+        grants.open(&state.snapshots[&blocked], Millis(0));
+        let review = |grants: &mut Grants, state: &mut State, ms| {
+            at(state, ms, |turn, sessions| grants.review_stalls(turn, sessions, 500))
+        };
+        assert_eq!(review(&mut grants, &mut state, 999), []);
+        assert_eq!(review(&mut grants, &mut state, 1_000), std::slice::from_ref(&second));
+
+        let request = GrantRequest {
+            subtask: SubtaskId { job: job(1), ..subtask(0) },
+            snapshot: blocked.clone(),
+            bytes: 5,
+            needed: 5,
+        };
+        let from = TaskManagerId::new("tm").unwrap();
+        at(&mut state, 1_001, |turn, sessions| assert!(grants.ask(turn, sessions, &from, request)));
+        review(&mut grants, &mut state, 1_002);
+        assert_eq!(grants.accounts[&blocked].given(), 0);
+
+        let abort = state.snapshots[&second].abort_command(Error::unavailable("lost")).unwrap();
+        state.apply(Millis(1_003), abort).unwrap();
+        review(&mut grants, &mut state, 1_004);
+        assert_eq!((grants.accounts[&blocked].given(), state.queue_position(&third)), (5, Some(1)));
     }
 
     #[test]

@@ -73,10 +73,15 @@ impl Core {
     /// Creates the live state of a job in the metadata, and submits the job to the scheduler.
     pub(super) fn enter_job(&mut self, turn: &mut Turn<'_>, job: &JobId, recovered: Option<Recovered>) {
         let Some(record) = turn.job(job).filter(|_| !self.jobs.contains_key(job)) else { return };
+        // The log can be ahead, so a job may be suspended before its submission is processed.
+        if record.state.is_terminal() {
+            return;
+        }
         let config = self.snapshots_config(record);
         let coordinator = Coordinator::new(job.clone(), config, record.last_barrier);
         self.jobs.insert(job.clone(), LiveJob::new(coordinator));
         let plan = JobPlan::new(job.clone(), &record.graph, record.parallelism_wanted, recovered);
+        let plan = JobPlan { predecessor: record.predecessor.clone(), ..plan };
         self.enter_update(turn, job);
         self.configure_snapshots(turn, record);
         self.schedule(turn, scheduler::Event::Submitted(plan));
@@ -176,6 +181,9 @@ impl Core {
     pub(super) fn answer(&mut self, turn: &mut Turn<'_>, request: RequestId, result: Result<SnapshotId, Error>) {
         let (job, attempt) = match self.awaited.remove(&request) {
             Some(Awaited::Grow(job, attempt)) => (job, attempt),
+            Some(Awaited::Relocation(job, attempt)) => {
+                return self.on_relocation_checkpoint(turn, job, attempt, result);
+            }
             Some(Awaited::Rescale(rescaling)) => return self.on_rescale_snapshot(turn, rescaling, result),
             Some(Awaited::Update(job, number)) => return self.on_update_snapshot(turn, &job, number, result),
             Some(Awaited::HeldSplits(job)) => return self.on_hold_checkpoint(turn, &job, result.is_ok()),

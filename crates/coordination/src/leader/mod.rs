@@ -13,6 +13,7 @@
 //! - [`discovery`] finds new splits.
 //! - [`policies`] and [`idleness`] decide when snapshots and deletions are due.
 //! - [`rescales`], [`updates`] and [`verifications`] handle those user requests.
+//! - [`relocations`] moves jobs off a TaskManager that is shutting down.
 //! - [`retry_queue`] retries operations until they succeed.
 //!
 //! Invariants:
@@ -39,6 +40,7 @@ mod log;
 mod lost_output;
 mod output;
 mod policies;
+mod relocations;
 mod removals;
 mod rescales;
 mod restores;
@@ -122,6 +124,8 @@ pub struct Config {
 enum Awaited {
     /// Restarting a job with more subtasks.
     Grow(JobId, Attempt),
+    /// Restarting a job on other TaskManagers.
+    Relocation(JobId, Attempt),
     /// Restarting a job with the parallelism that a user requested.
     Rescale(Rescaling),
     /// Taking the next step of the update with this number.
@@ -316,6 +320,7 @@ impl Core {
         if self.heartbeat_at <= now {
             self.heartbeat_at = now.plus(self.config.heartbeat_interval_ms);
             self.send_heartbeats(turn);
+            self.grants.review_stalls(turn, &self.sessions, self.config.heartbeat_timeout_ms);
             self.keep_policies(turn);
             metrics::gauge!("weir_task_managers").set(self.sessions.len() as f64);
             let live = self.jobs.values().filter(|job| !job.is_alone).count();

@@ -24,7 +24,7 @@ use crate::metadata::{Command, CommitStatus, JobRecord, Reply};
 use crate::restore::Prepared;
 use crate::scheduler;
 
-/// How often a failing job checks whether its subtasks have ended.
+/// How often a failing or suspended job checks whether its subtasks have ended.
 const SUBTASKS_POLL_MS: u64 = 20;
 
 /// The transactions that each subtask of a job reported when it finished, with the attempt of the report.
@@ -68,7 +68,7 @@ impl Core {
             live.coordinator.set_awaits_commit(decided.is_some());
         }
         let Some((record, settlement)) = decided else { return self.retry_queue.end(&task) };
-        if record.state == JobState::Failing && self.scheduler.state(job).is_some() {
+        if matches!(record.state, JobState::Failing | JobState::Suspended) && self.scheduler.state(job).is_some() {
             // A subtask that still runs could open another transaction after the abort.
             return self.retry_queue.put_off(task, turn.now.clock.plus(SUBTASKS_POLL_MS));
         }

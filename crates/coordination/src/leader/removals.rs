@@ -54,6 +54,7 @@ impl Core {
         }
         if let Some(job) = applied.job {
             turn.touch(&job);
+            self.cancel_if_suspended(turn, &job);
             self.commit_output(turn, &job);
             self.release_if_ended(turn, &job);
         }

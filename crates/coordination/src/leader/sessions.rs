@@ -185,6 +185,7 @@ impl Core {
                 }
             }
             FromTaskManager::SourceReport(report) => self.on_source_report(turn, from, report),
+            FromTaskManager::Leaving { timeout_ms } => self.on_leaving(turn, from, timeout_ms),
             FromTaskManager::Status(mut status) => {
                 self.clean_up_after(turn, std::slice::from_ref(&status));
                 self.suspect(turn, &mut status);

@@ -194,7 +194,7 @@ impl Core {
         if let Some(entry) = turn.entry(&barrier.snapshot) {
             // Use wall-clock time, because TaskManagers compare it with their own clocks.
             triggered_at_ms = entry.triggered_at.0;
-            self.grants.open(entry);
+            self.grants.open(entry, turn.now.clock);
         }
         let base = turn.state.base_for(job, barrier.kind, &barrier.directory);
         let barrier = Barrier { base, triggered_at_ms, ..barrier };

@@ -64,6 +64,13 @@ pub enum Command {
     },
     /// Accepts a job.
     CreateJob(Box<NewJob>),
+    /// Accepts a job that continues an ended one.
+    ResumeJob {
+        /// The ended job.
+        predecessor: JobId,
+        /// The new job.
+        job: Box<NewJob>,
+    },
     /// Records the placement of an attempt before it is deployed.
     StartAttempt(StartAttempt),
     /// Changes a job's state.
@@ -158,6 +165,13 @@ pub enum Command {
         nonce: Nonce,
         /// The new total number of bytes that the snapshot may write.
         bytes: u64,
+    },
+    /// Excludes a snapshot from the limits on snapshots in flight while it writes nothing, or includes it again.
+    SetStalled {
+        /// The snapshot.
+        snapshot: SnapshotId,
+        /// Whether the snapshot is excluded.
+        is_stalled: bool,
     },
     /// The only commit point of a snapshot.
     Complete(Box<Completion>),

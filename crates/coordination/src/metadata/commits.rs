@@ -4,6 +4,7 @@
 //!
 //! - `FINISHED`, `STOPPED` and a completed savepoint mean that the sinks have confirmed every transaction that they cover.
 //! - `CANCELLED` and `FAILED` mean that no transaction is open, unless a user has forced the end.
+//! - `SUSPENDED` promises nothing about output, which is settled in the background.
 //! - A job fails with `OUTPUT_LOST` if a transaction that had to be committed no longer exists.
 //!
 //! ```text
@@ -87,7 +88,7 @@ impl JobRecord {
     }
 
     /// Decides the final settlement of a job that writes no more. Returns false if the job has no output to settle.
-    fn close_output(&mut self, change: JobChange, confirms_commits: bool) -> bool {
+    pub(super) fn close_output(&mut self, change: JobChange, confirms_commits: bool) -> bool {
         if self.attempt.0 == 0 || self.output.is_untouched || self.committed_sinks().is_empty() {
             return false;
         }
@@ -96,7 +97,9 @@ impl JobRecord {
         }
         let commit = match change {
             // Repeating a confirmed commit would make the job wait for an output directory that its user may have deleted.
-            JobChange::EndStopped | JobChange::EndCancelled | JobChange::Fail if confirms_commits => {
+            JobChange::EndStopped | JobChange::EndCancelled | JobChange::Fail | JobChange::Suspend
+                if confirms_commits =>
+            {
                 self.output.pending.take().and_then(|pending| pending.commit)
             }
             _ => self.output.committed.clone(),

@@ -38,18 +38,20 @@ mod requests;
 mod roots;
 mod shared_files;
 mod snapshots;
+mod suspension;
 mod updates;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::deployment::SplitAssignment;
-use weir_types::ids::{Attempt, BarrierId, ClusterId, JobId, Parallelism, RequestId};
+use weir_types::ids::{Attempt, BarrierId, ClusterId, JobId, Parallelism, RequestId, SnapshotId};
 use weir_types::input::{ReplicationSlotId, SlotOwnership};
 use weir_types::job::{JobChange, JobFailure, JobState};
 use weir_types::output::CommittedSink;
 use weir_types::quota::{QuotaLevel, check_namespace, or_default};
 use weir_types::restore::ClaimMode;
+use weir_types::snapshot::SnapshotState;
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
@@ -74,6 +76,7 @@ pub use recovery::{Fallback, PassedOver, Recovery, RecoveryPoint};
 pub use requests::{Answered, Requests};
 pub use roots::moved;
 pub use shared_files::{Account, SharedFiles, SharedRecord};
+pub use suspension::Remedy;
 pub use updates::{JobUpdate, JobVersion, NewUpdate, UpdateChange, UpdatePlan, UpdateState, UpdateStep};
 pub use usage::Usage;
 pub use weir_types::quota::Quotas;
@@ -87,7 +90,8 @@ pub use weir_types::quota::Quotas;
 /// - 3: the size limit of declarations applies to each namespace, and the names of new declarations have a maximum
 ///   length.
 /// - 4: an owner name may have 255 bytes and any ASCII punctuation.
-pub const RULES: u32 = 4;
+/// - 5: a pinned checkpoint is not deleted when it is superseded or its job ends.
+pub const RULES: u32 = 5;
 
 /// The number of ended jobs that are kept. Beyond it, the oldest jobs without snapshots are dropped.
 const ENDED_JOBS_MAX: usize = 256;
@@ -105,6 +109,8 @@ pub struct State {
     pub jobs: BTreeMap<JobId, JobRecord>,
     /// The snapshot catalogue, including unfinished and recently failed snapshots.
     pub snapshots: Catalogue,
+    /// The snapshots in flight that have stalled, and therefore do not count towards the limits on snapshots in flight.
+    pub stalled: BTreeSet<SnapshotId>,
     /// Files that several checkpoints of a job share.
     pub shared: SharedFiles,
     /// The replies to recent requests.
@@ -132,6 +138,7 @@ impl State {
     pub fn apply(&mut self, now: Millis, command: Command) -> Reply {
         let reply = self.change(now, command);
         self.clock.newest = self.clock.newest.max(now);
+        self.stalled.retain(|id| self.snapshots.get(id).is_some_and(|entry| entry.state == SnapshotState::InProgress));
         let mut applied = reply?;
         // Any change may have freed capacity for a queued snapshot.
         applied.admitted = self.admit_queued(now);
@@ -176,6 +183,7 @@ impl State {
             }
             Command::SetQuota { request, level, limits } => self.once(request, |state| state.set_quota(level, limits)),
             Command::Grant { snapshot, nonce, bytes } => self.grant(&snapshot, &nonce, bytes),
+            Command::SetStalled { snapshot, is_stalled } => Ok(self.set_stalled(snapshot, is_stalled)),
             Command::Swept { snapshot } => Ok(self.swept(&snapshot)),
             Command::Released { job, names } => {
                 self.shared.release(&job, &names);
@@ -185,7 +193,11 @@ impl State {
                 let request = job.request.clone();
                 self.once(request, |state| state.create_job(now, *job))
             }
+            Command::ResumeJob { predecessor, job } => {
+                self.once(job.request.clone(), |state| state.resume(now, predecessor, *job))
+            }
             Command::StartAttempt(start) => self.start_attempt(now, start),
+            Command::ChangeJob { job, change: JobChange::Suspend, .. } => self.suspend(now, job),
             Command::ChangeJob { job, change, failure } => self.change_job(now, &job, change, failure),
             Command::Finish { job, transactions } => self.finish(now, &job, transactions),
             Command::BeginOutput { job } => self.begin_output(job),
@@ -323,6 +335,7 @@ impl State {
                 splits: Vec::new(),
                 last_barrier: BarrierId(0),
                 stopped_by: None,
+                predecessor: None,
                 took_snapshot: false,
                 update: None,
                 fallback: None,
@@ -446,6 +459,7 @@ impl State {
                 applied.retired = self.retire(now, job, 0);
             }
             applied.retired.extend(self.let_go(now, job));
+            applied.retired.extend(self.retire_predecessors(now, job));
         }
         Ok(applied)
     }
@@ -470,6 +484,7 @@ fn cannot(job: &JobRecord, change: JobChange) -> Error {
         JobChange::Stop => "be stopped",
         JobChange::Cancel => "be cancelled",
         JobChange::Finish | JobChange::EndStopped | JobChange::EndCancelled => "end",
+        JobChange::Suspend => "be suspended",
         JobChange::Fail => "fail",
     };
     Error::new(Code::FailedPrecondition, format!("job {} is {} and cannot {verb}", job.id, job.state))

@@ -1,15 +1,15 @@
 //! The queue of snapshots that wait because of a limit on concurrent snapshots. Checkpoints go first, and then jobs
 //! take turns in round-robin order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::Error;
 use weir_types::ids::{JobId, SnapshotId};
-use weir_types::quota::{QuotaDimension, QuotaExceeded};
+use weir_types::quota::{QuotaDimension, QuotaExceeded, QuotaLevel};
 use weir_types::snapshot::{SnapshotKind, SnapshotState};
 use weir_types::time::Millis;
 
-use super::{Moment, SnapshotEntry, State};
+use super::{Applied, Moment, SnapshotEntry, State};
 
 impl State {
     /// Returns the queued snapshots, in the order in which they are admitted as capacity allows.
@@ -48,10 +48,38 @@ impl State {
     pub(super) fn full_level(&self, entry: &SnapshotEntry) -> Option<QuotaExceeded> {
         entry.levels().into_iter().find_map(|level| {
             let limit = self.quotas.limits(&level).in_flight?;
-            let used = self.snapshots.at_level(&level).map_or(0, |sums| sums.in_flight.len() as u64);
+            let used = self.in_flight_at(&level).count() as u64;
             let dimension = QuotaDimension::InFlight;
             (used >= limit).then_some(QuotaExceeded { level, dimension, limit, used, requested: 1 })
         })
+    }
+
+    /// Returns the snapshots that count towards a level's limit on snapshots in flight.
+    pub(super) fn in_flight_at(&self, level: &QuotaLevel) -> impl Iterator<Item = &SnapshotId> {
+        self.snapshots
+            .at_level(level)
+            .into_iter()
+            .flat_map(|sums| &sums.in_flight)
+            .filter(|id| !self.stalled.contains(*id))
+    }
+
+    pub(super) fn set_stalled(&mut self, snapshot: SnapshotId, is_stalled: bool) -> Applied {
+        if is_stalled {
+            self.stalled.insert(snapshot);
+        } else {
+            self.stalled.remove(&snapshot);
+        }
+        Applied::default()
+    }
+
+    /// Returns whether a snapshot that had stalled may write again. The `waiting` snapshots, which include it, write nothing.
+    pub(crate) fn may_write_again(&self, entry: &SnapshotEntry, waiting: &BTreeSet<SnapshotId>) -> bool {
+        let has_capacity = |level: &QuotaLevel| {
+            let writing = self.in_flight_at(level).filter(|id| !waiting.contains(*id)).count() as u64;
+            // Lowering a limit to zero does not affect a snapshot that is already admitted.
+            self.quotas.limits(level).in_flight.is_none_or(|limit| writing < limit.max(1))
+        };
+        !self.stalled.contains(&entry.id) && entry.levels().iter().all(has_capacity)
     }
 
     /// Admits the queued snapshots for which there is capacity, or fails them if they now exceed another limit. Returns

@@ -55,6 +55,8 @@ pub struct JobRecord {
     pub failures: Failures,
     /// The snapshot that the job was restored from, if any.
     pub restore: Option<RestoreRecord>,
+    /// The ended job that this job has resumed.
+    pub predecessor: Option<JobId>,
     /// The subtask placements of the latest attempt.
     pub placements: Vec<Placement>,
     /// The split assignments and start positions of the latest attempt.

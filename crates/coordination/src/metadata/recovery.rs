@@ -176,7 +176,8 @@ impl State {
         Ok(Applied { snapshot: Some(snapshot.clone()), ..Applied::default() })
     }
 
-    /// Returns the snapshots that a job deletes automatically: those older than its newest `retained` restorable ones.
+    /// Returns the snapshots that a job deletes automatically: those older than its newest `retained` restorable ones,
+    /// unless they are pinned.
     pub(super) fn superseded(&self, job: &JobId, retained: usize) -> Vec<SnapshotId> {
         let mut kept = 0;
         let mut superseded = Vec::new();
@@ -186,6 +187,9 @@ impl State {
             } else if self.snapshots.get(&id).is_some_and(|entry| entry.fault().is_none()) {
                 kept += 1;
             }
+        }
+        if self.rules >= 5 {
+            superseded.retain(|id| self.snapshots.get(id).is_none_or(|entry| !entry.annotations.pinned));
         }
         superseded
     }

@@ -172,6 +172,7 @@ impl State {
         }
         let mut retired = self.retire(now, job, retained);
         retired.extend(self.let_go(now, job));
+        retired.extend(self.retire_predecessors(now, job));
         retired
     }
 

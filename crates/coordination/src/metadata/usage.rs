@@ -94,7 +94,7 @@ impl State {
             bytes: self.bytes_at(level),
             shared_bytes: saturated(self.shared_bytes_at(level)),
             checkpoint_reserve: self.checkpoint_reserve(level),
-            in_flight: sums.map_or(0, |sums| sums.in_flight.len() as u64),
+            in_flight: self.in_flight_at(level).count() as u64,
             queued: sums.map_or(0, |sums| sums.queued),
             last_savepoint_at: sums.and_then(|sums| sums.savepoints.last()).map(|((_, at), _)| *at),
             oldest_savepoint_at: self.oldest_savepoint(level),

@@ -110,6 +110,10 @@ impl Execution {
         self.plan.job.clone()
     }
 
+    pub(super) fn predecessor(&self) -> Option<&JobId> {
+        self.plan.predecessor.as_ref()
+    }
+
     pub(super) fn order(&self) -> u64 {
         self.order
     }
@@ -456,6 +460,25 @@ impl Execution {
         self.end_attempt(now, config, error, out);
     }
 
+    /// Restarts all subtasks of an attempt on the remaining TaskManagers. This does not count as a failure.
+    pub(super) fn relocate(&mut self, now: Millis, config: Config, attempt: Attempt, out: &mut Vec<Action>) {
+        if attempt != self.attempt || self.stopped {
+            return;
+        }
+        if self.is_retaining() {
+            self.retain_nothing(now, config, out);
+            self.ended(out);
+        } else if self.wants(attempt)
+            && matches!(self.state, JobState::Starting | JobState::Running | JobState::Stopping)
+        {
+            let message = format!("job {} is leaving a TaskManager that is shutting down", self.plan.job);
+            out.push(Action::AttemptEnded(self.id(), attempt, Error::unavailable(message)));
+            self.cancel_attempt(now, config, out);
+            self.change(JobChange::Restart, None, out);
+            self.ended(out);
+        }
+    }
+
     pub(super) fn cancel(&mut self, now: Millis, config: Config, out: &mut Vec<Action>) {
         if self.state.next(JobChange::Cancel).is_none() {
             return;
@@ -467,7 +490,7 @@ impl Execution {
         self.end_attempt(now, config, error, out);
     }
 
-    /// The log has recorded that the job fails.
+    /// The log has recorded that the job fails or is suspended.
     pub(super) fn failed(&mut self, now: Millis, config: Config, error: Error, out: &mut Vec<Action>) {
         if self.state.is_terminal() {
             return;

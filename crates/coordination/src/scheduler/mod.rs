@@ -66,6 +66,8 @@ pub struct JobPlan {
     pub restart: RestartStrategy,
     /// The state that a previous JobManager left, or `None` for a new job.
     pub recovered: Option<Recovered>,
+    /// A job whose subtasks must end before this job is deployed, because both write to the same tables.
+    pub predecessor: Option<JobId>,
 }
 
 /// A job as an earlier JobManager left it.
@@ -107,6 +109,7 @@ impl JobPlan {
             links: regions::links(graph),
             restart: graph.options.restart.clone(),
             recovered,
+            predecessor: None,
         }
     }
 }
@@ -117,7 +120,7 @@ pub enum Event {
     /// A TaskManager has registered with the complete list of its subtasks, including those that ended while it was
     /// disconnected.
     TaskManagerJoined(SlotsOf, Vec<SubtaskStatus>),
-    /// The connection to a TaskManager broke. Its subtasks keep running until it registers again or is declared lost.
+    /// A TaskManager is disconnected or shutting down. It gets no new subtasks, but its current ones keep running.
     TaskManagerAway(TaskManagerId),
     /// A TaskManager was declared lost.
     TaskManagerLost(TaskManagerId, Error),
@@ -143,9 +146,12 @@ pub enum Event {
     Grow(JobId, Attempt),
     /// The checkpoint for a scale-up has failed. The scale-up is retried later.
     NotGrown(JobId, Attempt),
+    /// The attempt must leave a TaskManager that is shutting down, which does not count as a failure.
+    Relocate(JobId, Attempt),
     /// A user has cancelled the job.
     Cancel(JobId),
-    /// The log has recorded that the job fails. Its attempt is cancelled, and no further change of the job is reported.
+    /// The log has recorded that the job fails or is suspended. Its attempt is cancelled, and no further change of the
+    /// job is reported.
     Failed(JobId, Error),
     /// A stop with savepoint begins.
     Stop(JobId),
@@ -262,6 +268,9 @@ impl Scheduler {
                     execution.did_not_grow();
                 }
             }
+            Event::Relocate(job, attempt) => {
+                self.with(&job, |execution, config| execution.relocate(now, config, attempt, &mut out))
+            }
             Event::Cancel(job) => self.with(&job, |execution, config| execution.cancel(now, config, &mut out)),
             Event::Failed(job, error) => {
                 self.with(&job, |execution, config| execution.failed(now, config, error, &mut out))
@@ -295,6 +304,8 @@ impl Scheduler {
         for job in &changed {
             if self.jobs.get(job).is_some_and(Execution::is_over) {
                 self.jobs.remove(job);
+                // The job's successor may be waiting for it.
+                self.agenda.has_new_slots = true;
             }
             self.agenda.note(now, self.config, job, self.jobs.get(job));
         }
@@ -363,13 +374,26 @@ impl Scheduler {
     /// Describes everything that a job is waiting for. Empty if it is running.
     pub fn waiting_for(&self, now: Millis, job: &JobId) -> Vec<String> {
         let Some(execution) = self.jobs.get(job) else { return Vec::new() };
+        if let Some(predecessor) = self.ending_predecessor(job) {
+            return vec![format!("the subtasks of job {predecessor} to end")];
+        }
         let free = self.slots.count_free(&self.agenda.occupied);
         execution.waiting_for(now, free, &self.slots)
+    }
+
+    /// Returns the number of slots on which subtasks can be placed, whether or not they are free.
+    pub fn slots_total(&self) -> usize {
+        self.slots.total()
     }
 
     /// Returns the number of free slots of a TaskManager.
     pub fn slots_free(&self, task_manager: &TaskManagerId) -> u32 {
         self.slots.count_free_on(task_manager, &self.agenda.occupied) as u32
+    }
+
+    /// Returns a job's predecessor if it still has subtasks.
+    fn ending_predecessor(&self, job: &JobId) -> Option<&JobId> {
+        self.jobs.get(job)?.predecessor().filter(|predecessor| self.jobs.contains_key(predecessor))
     }
 
     fn with(&mut self, job: &JobId, act: impl FnOnce(&mut Execution, Config)) {
@@ -408,6 +432,9 @@ impl Scheduler {
             false => changed.iter().filter_map(place).filter(|place| self.agenda.ready.contains(place)).collect(),
         };
         for (_, job) in ready {
+            if self.ending_predecessor(&job).is_some() {
+                continue;
+            }
             let free = self.slots.count_free(&self.agenda.occupied);
             let Some(execution) = self.jobs.get_mut(&job) else { continue };
             // The slots of retained subtasks are also available to the job.

@@ -49,6 +49,8 @@ pub(super) struct RestoreSpec {
     pub(super) cut: Vec<SourcePositions>,
     pub(super) claim: ClaimMode,
     pub(super) allow_duplicates: bool,
+    /// The ended job that the new job resumes.
+    pub(super) predecessor: Option<JobId>,
 }
 
 impl JobSpec {

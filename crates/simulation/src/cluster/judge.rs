@@ -85,6 +85,8 @@ impl World {
                     self.cancelled.insert(job.clone());
                     self.ask_leader(|leader, world| leader.cancel(world, &job));
                 }
+                9 if self.random.chance(300) => self.suspend(&job),
+                8 | 9 if self.jobs.len() < JOBS_MAX && self.random.chance(400) => drop(self.follow_remedy(&job)),
                 _ => {
                     self.ask_leader(|leader, _| leader.set_quota(None));
                 }
@@ -128,6 +130,7 @@ impl World {
             cut: entry.sources,
             claim: self.random.pick(&[ClaimMode::NoClaim, ClaimMode::Claim]),
             allow_duplicates: self.random.chance(700),
+            predecessor: None,
         };
         let parallelism = self.random.pick(&[1, 2]);
         self.jobs.insert(id.clone(), JobSpec { id: id.clone(), parallelism, restore: Some(restore), ..old });
@@ -141,7 +144,7 @@ impl World {
     }
 
     /// Returns the current leader's metadata.
-    fn leading_state(&self) -> Option<State> {
+    pub(super) fn leading_state(&self) -> Option<State> {
         let member = self.any_leader()?;
         Some(self.places[&member].running.as_ref()?.machine.read().state.clone())
     }
@@ -419,6 +422,7 @@ impl World {
             let rightly = match record.state {
                 JobState::Stopped => record.stopped_by.is_some(),
                 JobState::Cancelled => self.cancelled.contains(&id),
+                JobState::Suspended => self.suspended.contains(&id),
                 JobState::Failed => {
                     let has_lost = record.failures.last().is_some_and(|error| error.code == Code::OutputLost);
                     has_lost && self.jobs.keys().any(|job| !self.store.timed_out(job).is_empty())
@@ -431,7 +435,7 @@ impl World {
             let mut input = self.values_before(&id, &last);
             let inherited = self.inherited(&id);
             input.retain(|value| !inherited.contains(value));
-            if record.state == JobState::Failed {
+            if record.output.lost_since.is_some() {
                 // All rows but the lost ones are committed.
                 self.seen("a job fails because its output is lost");
                 let timed_out = self.store.timed_out(&id);

@@ -10,12 +10,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
-use weir_coordination::metadata::{Command, SnapshotEntry, State};
+use weir_coordination::metadata::{Command, JobRecord, SnapshotEntry, State};
 use weir_proto::convert::metadata::{decode_command, encode_reply};
 use weir_proto::convert::metadata_state::{decode_state, encode_state};
 use weir_replication::stepwise::{Member, Request, Shared};
 use weir_replication::{Config, NodeId, StateMachine, Status};
 use weir_types::ids::{BarrierId, JobId, SnapshotId};
+use weir_types::job::JobState;
 use weir_types::quota::QuotaLevel;
 use weir_types::snapshot::{SnapshotKind, SourcePositions};
 
@@ -77,7 +78,10 @@ impl History {
 
     /// Records the guarantees that the state gives about a job's output.
     fn note_promises(&mut self, state: &State, job: &JobId) {
-        if state.jobs.get(job).is_some_and(|record| record.state.is_terminal()) {
+        let is_settling = |record: &JobRecord| {
+            (record.state == JobState::Suspended || record.output.is_detached) && record.output.pending.is_some()
+        };
+        if state.jobs.get(job).is_some_and(|record| record.state.is_terminal() && !is_settling(record)) {
             self.ended_jobs.push(job.clone());
         }
         for entry in state.snapshots_of(job) {

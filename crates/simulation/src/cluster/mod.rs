@@ -12,7 +12,7 @@
 //! - No manifest appears after an abort.
 //! - A completed snapshot reflects exactly the records before its cut.
 //! - The output of a completed savepoint is committed.
-//! - A job that has ended has no open transaction.
+//! - A job that has ended has no open transaction, unless it is suspended and its output is still pending.
 //!
 //! After the faults end, it checks that every job keeps running and can be stopped, that no record is lost or
 //! duplicated, and that no garbage remains.
@@ -23,6 +23,7 @@ mod jobs;
 mod judge;
 mod leader;
 mod members;
+mod repairs;
 mod scale;
 mod storage;
 mod store;
@@ -45,7 +46,7 @@ const TRACE_LINES: usize = 250;
 /// The minimum number of seeds that must cover everything in `MET`.
 const SEEDS_FOR_ALL: usize = 500;
 /// The faults and protocol kill points that the seeds must cover together.
-const MET: [&str; 69] = [
+const MET: [&str; 72] = [
     "a JobManager crashes",
     "a JobManager's disk loses a sync",
     "a TaskManager comes back to its leader",
@@ -53,6 +54,7 @@ const MET: [&str; 69] = [
     "a TaskManager gives up a file",
     "a TaskManager gives up a silent leader",
     "a TaskManager registers with what it runs",
+    "a TaskManager shuts down",
     "a TaskManager stands still",
     "a call is repeated",
     "a command is repeated",
@@ -73,10 +75,12 @@ const MET: [&str; 69] = [
     "a step fails after its effect",
     "a step fails before its effect",
     "a subtask fails",
+    "a suspended job is resumed",
     "a user cancels a job",
     "a user cancels a snapshot",
     "a user rescales a job",
     "a user restores a savepoint",
+    "a user suspends a job",
     "a user verifies a snapshot",
     "an attempt is adopted",
     "an attempt takes over subtasks",

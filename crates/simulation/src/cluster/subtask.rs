@@ -7,7 +7,7 @@ use std::ops::Range;
 use weir_types::deployment::{Deployment, SubtaskState};
 use weir_types::graph::Exchange;
 use weir_types::ids::{BarrierId, SubtaskId};
-use weir_types::snapshot::{Barrier, SplitPosition, StopMode};
+use weir_types::snapshot::{Barrier, SnapshotKind, SplitPosition, StopMode};
 use weir_types::splits;
 use weir_types::transaction::PreparedTransaction;
 use weir_types::{Code, Error};
@@ -53,6 +53,7 @@ pub(super) struct Source {
     last: BarrierId,
     /// The injected barrier of a stop. The source pauses until it learns that snapshot's outcome.
     stopping: Option<(BarrierId, StopMode)>,
+    is_paused: bool,
     pub(super) ended: bool,
 }
 
@@ -103,6 +104,7 @@ impl Subtask {
                 barriers: VecDeque::new(),
                 last: BarrierId(0),
                 stopping: None,
+                is_paused: false,
                 ended: false,
             }),
             _ => Role::Sink(Sink { transactional, ..Sink::default() }),
@@ -147,7 +149,9 @@ impl Source {
             for to in peers {
                 world.emit(id, to, Element::Barrier(barrier.clone()));
             }
-            if barrier.stop != StopMode::Continue {
+            // A checkpoint that stops the source only pauses it, until the next barrier or attempt.
+            self.is_paused = barrier.stop != StopMode::Continue && barrier.kind == SnapshotKind::Checkpoint;
+            if barrier.stop != StopMode::Continue && !self.is_paused {
                 self.stopping = Some((barrier.id, barrier.stop));
             }
             return Outcome::Frozen(
@@ -155,7 +159,7 @@ impl Source {
                 SnapshotPart::Positions(self.splits.iter().chain(&self.held).cloned().collect()),
             );
         }
-        if world.store.down || self.splits.is_empty() || self.stopping.is_some() {
+        if world.store.down || self.splits.is_empty() || self.stopping.is_some() || self.is_paused {
             return Outcome::Nothing;
         }
         let split = world.random.below(self.splits.len() as u64) as usize;

@@ -146,7 +146,7 @@ impl World {
 
     fn trouble_manager(&mut self, manager: &TaskManagerId) {
         if self.random.chance(self.troubles.crash_manager) {
-            return self.crash_manager(manager);
+            return if self.random.chance(300) { self.shut_down_manager(manager) } else { self.crash_manager(manager) };
         }
         if self.random.chance(self.troubles.pause_manager) {
             self.seen("a TaskManager stands still");

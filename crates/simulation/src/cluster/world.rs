@@ -101,6 +101,8 @@ pub(super) struct World {
     pub(super) unanswered: BTreeMap<RequestId, (JobId, Leadership)>,
     /// Jobs that their users have cancelled.
     pub(super) cancelled: BTreeSet<JobId>,
+    /// Jobs that their users have suspended.
+    pub(super) suspended: BTreeSet<JobId>,
     pub(super) reached: BTreeMap<&'static str, u64>,
     pub(super) trace: Option<Arc<Mutex<Vec<String>>>>,
 }
@@ -145,6 +147,7 @@ impl World {
             jobs: BTreeMap::new(),
             unanswered: BTreeMap::new(),
             cancelled: BTreeSet::new(),
+            suspended: BTreeSet::new(),
             reached: BTreeMap::new(),
             trace,
         }
@@ -255,6 +258,7 @@ impl World {
             self.end_jobs();
             self.judge_end();
         }
+        self.resume_suspended();
     }
 
     fn trouble_for(&mut self, ms: u64) {

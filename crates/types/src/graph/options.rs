@@ -39,6 +39,7 @@ impl CheckpointRetention {
     /// Returns whether checkpoints are kept for a job whose final state is `ended`.
     pub fn keeps(self, ended: JobState) -> bool {
         match ended {
+            JobState::Suspended => true,
             JobState::Failed => self != Self::Never,
             JobState::Cancelled => self == Self::IfFailedOrCancelled,
             _ => false,

@@ -60,7 +60,10 @@ fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
         "RescaleJob" => (Operator, message!(client::RescaleJobRequest, job: job, parallelism: 2u32)),
         "UpdateJob" => (Developer, message!(client::UpdateJobRequest, job: job)),
         "DescribeUpdate" | "CancelUpdate" => (Developer, message!(client::JobRequest, job: job)),
-        "CancelJob" => (Operator, message!(client::JobRequest, job: job)),
+        "ResumeJob" => {
+            (Developer, message!(client::ResumeJobRequest, job: job, options: [("a".to_owned(), "b".to_owned())]))
+        }
+        "CancelJob" | "SuspendJob" => (Operator, message!(client::JobRequest, job: job)),
         "CancelSnapshot" | "VerifySnapshot" => (Operator, message!(client::SnapshotRequest, snapshot: snapshot)),
         "AnnotateSnapshot" => (Operator, message!(client::AnnotateSnapshotRequest, snapshot: snapshot, pinned: true)),
         "Submit" | "PlanRestore" => (Developer, message!(client::SubmitRequest, namespace: "shop")),

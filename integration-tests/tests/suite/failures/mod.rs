@@ -7,5 +7,6 @@ mod kills;
 mod local_copies;
 mod reconnecting;
 mod regions;
+mod repairs;
 mod restarts;
 mod snapshot_steps;

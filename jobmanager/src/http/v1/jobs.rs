@@ -25,6 +25,8 @@ pub(super) fn register(routes: &mut Routes) {
     routes.add(Method::GET, "/jobs/{job}", "DescribeJob", "Show a job", get_job);
     routes.add(Method::GET, "/jobs/{job}/diagnosis", "DescribeJob", "Show a job's rates and problems", get_diagnosis);
     routes.add(Method::POST, "/jobs/{job}/cancel", "CancelJob", "Stop a job without a savepoint", cancel_job);
+    routes.add(Method::POST, "/jobs/{job}/suspend", "SuspendJob", "End a job and retain its checkpoint", suspend_job);
+    routes.add(Method::POST, "/jobs/{job}/resume", "ResumeJob", "Continue a job that has ended", resume_job);
     routes.add(Method::POST, "/jobs/{job}/stop", "StopJob", "Take a savepoint and stop the job", stop_job);
     routes.add(Method::POST, "/jobs/{job}/rescale", "RescaleJob", "Change a job's parallelism", rescale_job);
     routes.add(Method::POST, "/jobs/{job}/update", "UpdateJob", "Replace a running job's script", update_job);
@@ -180,6 +182,38 @@ async fn cancel_job(call: ApiCall, scope: NameScope, body: CancelRequest) -> Res
         ..Default::default()
     };
     Ok(Json(JobDetail::from(&rpc!(call.cancel_job(request))?)))
+}
+
+async fn suspend_job(call: ApiCall, scope: NameScope, _: Empty) -> Result<Json<JobDetail>> {
+    let request = pb::JobRequest { job: call.path("job"), namespace: scope.namespace, ..Default::default() };
+    Ok(Json(JobDetail::from(&rpc!(call.suspend_job(request))?)))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ResumeRequest {
+    /// The whole new script. Without it, the job keeps its plan and settings.
+    sql: Option<String>,
+    /// Job options that override the new script's `SET` statements.
+    #[serde(default)]
+    options: BTreeMap<String, String>,
+    /// Discards state that matches no operator of the job.
+    #[serde(default)]
+    allow_non_restored_state: bool,
+}
+
+async fn resume_job(call: ApiCall, scope: NameScope, body: ResumeRequest) -> Result<Json<SubmittedJob>> {
+    let ResumeRequest { sql, options, allow_non_restored_state } = body;
+    let request = pb::ResumeJobRequest {
+        request_id: call.request_id(),
+        job: call.path("job"),
+        namespace: scope.namespace,
+        sql,
+        options,
+        allow_non_restored_state,
+        owner: String::new(),
+    };
+    Ok(Json(SubmittedJob::from(&rpc!(call.resume_job(request))?)))
 }
 
 #[derive(Deserialize, ToSchema)]

@@ -173,3 +173,17 @@ fn a_forced_end_is_never_a_success_and_the_commit_stays_pending() {
     assert_eq!(record(&state).state, JobState::Cancelled);
     assert_eq!(pending(&state).commit.unwrap().barrier, END_OF_INPUT);
 }
+
+#[test]
+fn a_suspension_does_not_wait_for_the_sinks_and_the_commit_stays_pending() {
+    for changes in [&[][..], &[JobChange::Stop, JobChange::EndStopped], &[JobChange::Fail]] {
+        let mut state = writing();
+        let savepoint = take(&mut state, 1, Trigger::User, &[1]);
+        changes.iter().chain(&[JobChange::Suspend]).for_each(|next| change(&mut state, 2, 1, *next));
+        assert_eq!((record(&state).state, status(&state, &savepoint)), (JobState::Suspended, "COMMITTING"));
+        assert_eq!(pending(&state).commit.unwrap().barrier, BarrierId(1));
+        assert_eq!(pending(&state).below, Some(Attempt(2).into()));
+        resolve_output(&mut state);
+        assert_eq!((record(&state).state, status(&state, &savepoint)), (JobState::Suspended, "COMPLETED"));
+    }
+}

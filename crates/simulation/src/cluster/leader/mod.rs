@@ -25,7 +25,7 @@ use weir_replication::stepwise::Request;
 use weir_state::manifest::{ABORT_MARKER_BYTES_MAX, Manifest};
 use weir_types::control::FromTaskManager;
 use weir_types::ids::{ClusterId, JobId, Parallelism, RequestId, SnapshotId, TaskManagerId, Term};
-use weir_types::job::JobState;
+use weir_types::job::{JobChange, JobState};
 use weir_types::quota::{QuotaLevel, QuotaLimits};
 use weir_types::snapshot::{Annotations, SnapshotKind};
 use weir_types::time::Millis;
@@ -346,6 +346,12 @@ impl Leader {
     /// Handles a user's request to cancel a job.
     pub(super) fn cancel(&mut self, world: &mut World, job: &JobId) {
         self.tell(world, Event::Schedule(scheduler::Event::Cancel(job.clone())));
+    }
+
+    /// Handles a user's request to suspend a job.
+    pub(super) fn suspend(&mut self, job: &JobId) {
+        let command = Command::ChangeJob { job: job.clone(), change: JobChange::Suspend, failure: None };
+        self.commit(command, Then::Core(Decided::Changed(job.clone())));
     }
 
     /// Handles a user's request to cancel the snapshot in flight.

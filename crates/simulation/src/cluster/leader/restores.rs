@@ -35,7 +35,13 @@ impl Leader {
         self.work_and(world, vec![read], move |leader, world, read| {
             let snapshot = restoring.record.snapshot.clone();
             match read.and_then(|()| leader.restored(world, &job, restoring, found.take().unwrap())) {
-                Ok(new) => leader.commit(Command::CreateJob(Box::new(new)), Then::Submitted(job)),
+                Ok(new) => {
+                    let command = match world.jobs[&job].restore.as_ref().unwrap().predecessor.clone() {
+                        Some(predecessor) => Command::ResumeJob { predecessor, job: Box::new(new) },
+                        None => Command::CreateJob(Box::new(new)),
+                    };
+                    leader.commit(command, Then::Submitted(job));
+                }
                 Err(error) => {
                     let restore = RestoreId(world.next_number());
                     leader.tell(world, Event::Unrestorable { restore, snapshot, why: error.into() });

@@ -1,0 +1,91 @@
+//! Tests that suspending, repairing and moving a job keeps its state and repeats no output.
+
+use serde_json::{Value, json};
+use weir_integration_tests::cluster::Cluster;
+use weir_integration_tests::jobs::job_in_state;
+use weir_proto::pb::client::v1::JobState;
+
+use crate::support::{append, covering, has_read, read, runs_after, submit};
+
+const TOTALS: &str = "
+    SET 'execution.checkpointing.interval' = '1 h';
+    CREATE TABLE readings (sensor STRING, reading STRING) WITH ('connector' = 'stream-store', 'stream' = 'test/in');
+    CREATE TABLE totals (sensor STRING, total INT, PRIMARY KEY (sensor) NOT ENFORCED) WITH (
+        'connector' = 'stream-store', 'stream' = 'test/out', 'changelog.mode' = 'upsert',
+        'sink.delivery-guarantee' = 'exactly-once');
+    INSERT INTO totals SELECT sensor, SUM(CAST(reading AS INT)) FROM readings GROUP BY sensor;";
+
+fn measure(cluster: &Cluster, reading: &str) {
+    append(cluster, "test/in", &[json!({"sensor": "s", "reading": reading})]);
+}
+
+fn id(value: &Value) -> String {
+    value["id"].as_str().expect("an id").to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_keeps_its_totals_through_a_suspension_a_failure_and_a_repair() {
+    let mut cluster = Cluster::start(1, 1);
+    measure(&cluster, "1");
+    let first = submit(&cluster, TOTALS, &["--name", "totals"]);
+    let pinned = id(&covering(&cluster, &first, 1).await);
+    cluster.weir_json(&["snapshots", "pin", &pinned]);
+    measure(&cluster, "10");
+    has_read(&cluster, &first, 2).await;
+
+    cluster.freeze("tm-1");
+    assert_eq!(cluster.weir_json(&["suspend", "totals"])["state"], "SUSPENDED");
+    cluster.kill("jobmanager");
+    cluster.thaw("tm-1");
+    cluster.restart("jobmanager");
+    let resume = ["resume", "totals", "--request-id", "once"];
+    let second = id(&cluster.weir_json(&resume));
+    assert_eq!(id(&cluster.weir_json(&resume)), second);
+    let again = cluster.weir(&["resume", &first]);
+    assert!(again.stderr.contains("has already resumed it"), "{}", again.stderr);
+    let latest = id(&covering(&cluster, &second, 2).await);
+
+    measure(&cluster, "n/a");
+    measure(&cluster, "100");
+    let failed = job_in_state(&cluster, &second, JobState::Failed).await;
+    assert_eq!(failed.remedy, Some(format!("`weir resume {second} [SCRIPT]` continues the job from {latest}.")));
+    let repaired = cluster.write("repaired.sql", &TOTALS.replace("CAST", "TRY_CAST"));
+    let third = id(&cluster.weir_json(&["resume", "totals", &repaired]));
+    covering(&cluster, &third, 4).await;
+    cluster.weir_json(&["stop", "totals"]);
+
+    let totals: Vec<Value> = read(&cluster, "test/out").iter().map(|row| row["total"].clone()).collect();
+    assert_eq!(totals, [1, 11, 111]);
+    let completed = cluster.weir_json(&["snapshots", "list", "--state", "completed"]);
+    let checkpoints = completed.as_array().expect("a list").iter().map(id).filter(|id| id.starts_with("chk-"));
+    assert_eq!(Vec::from_iter(checkpoints), [pinned]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rolling_restart_is_no_failure_and_repeats_no_row_of_an_at_least_once_sink() {
+    let mut cluster = Cluster::start(0, 1);
+    for name in ["tm-1", "tm-2"] {
+        cluster.add_task_manager_with(name, 1, &["drain_timeout=60s"]);
+    }
+    let script = "
+        SET 'execution.checkpointing.interval' = '1 h';
+        SET 'restart-strategy.type' = 'none';
+        CREATE TABLE numbers (n BIGINT) WITH ('connector' = 'datagen', 'rows-per-second' = '500',
+            'fields.n.kind' = 'sequence', 'fields.n.start' = '1', 'fields.n.end' = '1000000000');
+        CREATE TABLE copies (n BIGINT) WITH ('connector' = 'stream-store', 'stream' = 'test/out',
+            'sink.delivery-guarantee' = 'at-least-once');
+        INSERT INTO copies SELECT n FROM numbers;";
+    let job = submit(&cluster, script, &["-p", "1"]);
+    for attempt in 1..=2 {
+        has_read(&cluster, &job, 10).await;
+        let host = job_in_state(&cluster, &job, JobState::Running).await.chains[0].subtasks[0].task_manager_id.clone();
+        assert_eq!(cluster.terminate(&host), Some(0));
+        assert_eq!(runs_after(&cluster, &job, attempt).await, attempt + 1);
+        cluster.restart(&host);
+    }
+    cluster.weir_json(&["stop", &job]);
+
+    let mut numbers: Vec<u64> = read(&cluster, "test/out").iter().filter_map(|row| row["n"].as_u64()).collect();
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(1..=numbers.len().max(20) as u64));
+}

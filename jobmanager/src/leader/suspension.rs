@@ -1,0 +1,129 @@
+//! Handles the requests that suspend and resume a job, and describes these remedies to users.
+
+use weir_coordination::leader;
+use weir_coordination::metadata::{Command, JobRecord, RecoveryPoint, Remedy, Reply, State};
+use weir_proto::pb::client::v1 as pb;
+use weir_types::ids::JobId;
+use weir_types::job::JobChange;
+use weir_types::restore::ClaimMode;
+use weir_types::transaction::IGNORE_LOST_OUTPUT;
+use weir_types::update::ShadowRole;
+use weir_types::{Code, Error, Result};
+
+use super::jobs::request_id;
+use super::{Leader, Then, answer};
+use crate::access::AccessScope;
+use crate::cluster::metadata;
+use crate::event::{Answer, UpdateCaller};
+use crate::planning::{JobOrigin, JobPlan};
+
+impl Leader {
+    pub(super) fn suspend(&mut self, request: &pb::JobRequest, to: Answer<pb::JobDetail>) {
+        match self.wanted(request) {
+            Ok(job) => {
+                let command = Command::ChangeJob { job: job.clone(), change: JobChange::Suspend, failure: None };
+                self.commit(command, Then::Suspended(job, to));
+            }
+            Err(error) => answer(to, Err(error)),
+        }
+    }
+
+    pub(super) fn on_suspended(&mut self, job: &JobId, reply: Reply, to: Answer<pb::JobDetail>) {
+        if let Err(error) = reply {
+            return answer(to, Err(error));
+        }
+        self.tell(leader::Event::Committed(leader::Then::Changed(job.clone()), reply));
+        answer(to, self.job_view(job, None));
+    }
+
+    pub(super) fn resume(&mut self, request: pb::ResumeJobRequest, client: UpdateCaller, to: Answer<pb::SubmitReply>) {
+        // A retry comes first, because the job's name now refers to its successor.
+        if let Some(reply) = request_id(&request.request_id).ok().and_then(|id| self.answered(&id)) {
+            return answer(to, reply.and_then(|applied| self.submitted_view(applied.job.as_ref())));
+        }
+        let submission = self.state(|state| {
+            let job = state.find_job(&request.job, request.namespace.as_deref())?;
+            let point = state.resume_point(job)?;
+            // The successor runs in the owner's name.
+            if request.owner != job.owner {
+                client.caller.check_admin("resuming the job of another user")?;
+            }
+            successor(job, point.as_ref(), request)
+        });
+        match submission {
+            Ok((request, origin)) => {
+                let scope = AccessScope::new(&self.config.access, client.caller, &request.namespace);
+                self.submit(request, origin, scope, client.disconnect, to);
+            }
+            Err(error) => answer(to, Err(error)),
+        }
+    }
+}
+
+/// Builds the submission of the job that continues `job` from `point`.
+fn successor(
+    job: &JobRecord,
+    point: Option<&RecoveryPoint>,
+    request: pb::ResumeJobRequest,
+) -> Result<(pb::SubmitRequest, JobOrigin)> {
+    let pb::ResumeJobRequest { request_id, sql, mut options, mut allow_non_restored_state, .. } = request;
+    let origin = if sql.is_some() {
+        JobOrigin::ChangedJob(job.id.clone())
+    } else if options.is_empty() {
+        // Consent to drop state or output applies only to the snapshot for which it was given.
+        let repeats_restore = point.is_some_and(|point| !point.own);
+        allow_non_restored_state |=
+            repeats_restore && job.restore.as_ref().is_some_and(|restore| restore.allow_non_restored_state);
+        let mut plan = stored_plan(job)?;
+        if !repeats_restore {
+            plan.graph.options.other.remove(IGNORE_LOST_OUTPUT);
+        }
+        JobOrigin::UnchangedJob(job.id.clone(), Box::new(plan))
+    } else {
+        return Err(Error::invalid("options can be changed only together with a script")
+            .with_hint("Pass the job's script too."));
+    };
+    options.insert("pipeline.name".to_owned(), job.name.clone());
+    options.entry("parallelism.default".to_owned()).or_insert_with(|| job.parallelism_wanted.to_string());
+    if let Some(least) = job.graph.options.parallelism_min {
+        options.entry("parallelism.min".to_owned()).or_insert_with(|| least.to_string());
+    }
+    let request = pb::SubmitRequest {
+        request_id,
+        sql: sql.unwrap_or_else(|| job.sql.clone()),
+        options,
+        restore_from: point.map(RecoveryPoint::name),
+        allow_non_restored_state,
+        allow_duplicates: job.allow_duplicates,
+        owner: job.owner.clone(),
+        namespace: job.namespace.clone(),
+        ..pb::SubmitRequest::default()
+    };
+    Ok((request, origin))
+}
+
+/// Returns a job's plan at its target parallelism.
+fn stored_plan(job: &JobRecord) -> Result<JobPlan> {
+    let mut uids = job.graph.operators.iter().filter_map(|operator| operator.uid.as_deref());
+    if job.update.is_some() && uids.any(|uid| ShadowRole::parse(uid).is_some()) {
+        let message = format!("job {} ended while an update was rebuilding its state", job.id);
+        return Err(Error::new(Code::FailedPrecondition, message).with_hint(
+            "Resume it with the old script and --allow-non-restored-state, which drops the unfinished rebuild.",
+        ));
+    }
+    let mut graph = job.graph.clone().at_parallelism(job.parallelism_wanted)?;
+    graph.options.state_migrations.clear();
+    Ok(JobPlan { graph, explain: job.plan.clone(), warnings: Vec::new(), claim_mode: ClaimMode::NoClaim })
+}
+
+/// Describes the commands that repair or continue a job, if it needs any.
+pub(super) fn remedy_view(state: &State, job: &JobRecord) -> Option<String> {
+    let id = &job.id;
+    Some(match state.remedy(job, metadata::now())? {
+        Remedy::Suspend => format!(
+            "If the job does not recover, `weir suspend {id}` ends it and retains its latest checkpoint, and \
+             `weir resume {id} [SCRIPT]` continues it."
+        ),
+        Remedy::Resume(point) => format!("`weir resume {id} [SCRIPT]` continues the job from {}.", point.name()),
+    })
+}
