@@ -23,6 +23,8 @@ pub struct SourceWarnings(Arc<Mutex<BTreeMap<String, Warning>>>);
 struct Warning {
     problem: Error,
     logged_at: Instant,
+    /// The number of records that the warning concerns, or 0 if they are not counted.
+    records: u64,
 }
 
 impl SourceWarnings {
@@ -45,7 +47,16 @@ impl SourceWarnings {
         {
             warnings.remove(&oldest);
         }
-        warnings.insert(key.to_owned(), Warning { problem, logged_at });
+        warnings.insert(key.to_owned(), Warning { problem, logged_at, records: 0 });
+    }
+
+    /// Raises a warning about further records, and states their total in its detail.
+    pub fn count(&self, key: &str, records: u64, problem: Error) {
+        let total = self.lock().get(key).map_or(0, |earlier| earlier.records).saturating_add(records);
+        self.raise(key, problem.with_detail(format!("records affected in this subtask: {total}")));
+        if let Some(warning) = self.lock().get_mut(key) {
+            warning.records = total;
+        }
     }
 
     /// Adds the warnings of another source, which has logged them already. They outlive that source.
@@ -82,6 +93,14 @@ mod tests {
 
     fn messages(warnings: &SourceWarnings) -> Vec<String> {
         warnings.current().into_iter().map(|warning| warning.message).collect()
+    }
+
+    #[test]
+    fn a_counted_warning_states_the_total() {
+        let warnings = SourceWarnings::default();
+        warnings.count("a", 2, Error::invalid("skipped"));
+        warnings.count("a", 3, Error::invalid("skipped"));
+        assert_eq!(warnings.current()[0].detail.as_deref(), Some("records affected in this subtask: 5"));
     }
 
     #[test]

@@ -188,19 +188,23 @@ impl Decoded {
             let warning = Error::new(Code::MalformedRecord, format!("table {table}: {message}"));
             warnings.raise(message, warning.with_detail(location.clone()));
         }
-        let warn_of_loss = |loss: &str, metric: &str| {
+        let warn_of_loss = |loss: &str, metric: &str, records: usize| {
             let warning = Error::new(Code::MalformedRecord, format!("table {table}: {loss}"));
             let hint = format!(
                 "The metric {metric} counts them. To see the cause, run the job without 'ignore-parse-errors'."
             );
-            warnings.raise(loss, warning.with_hint(hint));
+            warnings.count(loss, records as u64, warning.with_hint(hint));
         };
         if self.misfits > 0 {
-            warn_of_loss("values that do not fit their columns were read as NULL", "weir_source_records_amended_total");
+            warn_of_loss(
+                "values that do not fit their columns were read as NULL",
+                "weir_source_records_amended_total",
+                self.misfits,
+            );
             counter!("weir_source_records_amended_total", "table" => table.to_owned()).increment(self.misfits as u64);
         }
         if self.skipped > 0 {
-            warn_of_loss("malformed records were skipped", "weir_source_records_skipped_total");
+            warn_of_loss("malformed records were skipped", "weir_source_records_skipped_total", self.skipped);
             counter!("weir_source_records_skipped_total", "table" => table.to_owned()).increment(self.skipped as u64);
         }
     }
