@@ -70,13 +70,14 @@ fn successor(
     let origin = if sql.is_some() {
         JobOrigin::ChangedJob(job.id.clone())
     } else if options.is_empty() {
-        // Consent to drop state or output applies only to the snapshot for which it was given.
+        // Consent to drop state, output or watermarks applies only to the snapshot for which it was given.
         let repeats_restore = point.is_some_and(|point| !point.own);
         allow_non_restored_state |=
             repeats_restore && job.restore.as_ref().is_some_and(|restore| restore.allow_non_restored_state);
         let mut plan = stored_plan(job)?;
         if !repeats_restore {
             plan.graph.options.other.remove(IGNORE_LOST_OUTPUT);
+            plan.graph.options.event_time.reset_ahead_ms = None;
         }
         JobOrigin::UnchangedJob(job.id.clone(), Box::new(plan))
     } else {

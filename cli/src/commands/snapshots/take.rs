@@ -16,6 +16,8 @@ use crate::identity::{Identity, Named};
 use crate::output::Progress;
 use crate::{connect, output};
 
+/// The time after which `weir stop` mentions the command that does not wait.
+const SLOW_STOP: Duration = Duration::from_secs(30);
 /// How long `weir stop` waits for the warnings of the stopped job.
 const WARNINGS_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -102,7 +104,18 @@ pub(crate) async fn stop(
     let watched = connect::jobmanager(global).await?;
     let stop = |mut jobmanager: JobManager, request| async move { jobmanager.stop_job(request).await };
     let taken = connect::ask_once(global, &once, request, stop);
-    let snapshot = watching(watched.clone(), once.id.clone(), taken).await?;
+    let mut stopped = Box::pin(watching(watched.clone(), once.id.clone(), taken));
+    let snapshot = match tokio::time::timeout(SLOW_STOP, &mut stopped).await {
+        Ok(snapshot) => snapshot?,
+        Err(_) => {
+            if !global.json {
+                output::warn(&[
+                    "the job has not stopped yet; `weir suspend` ends it now and retains its state".to_owned()
+                ]);
+            }
+            stopped.await?
+        }
+    };
     print_source_warnings(watched, &snapshot).await;
     print_taken(global, &snapshot)
 }

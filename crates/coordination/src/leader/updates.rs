@@ -30,6 +30,8 @@ const QUICK_MS: u64 = 500;
 const SLOW_CHECKPOINTS_MAX: u32 = 2;
 /// The number of consecutive failed snapshots that fail an update.
 const FAILURES_MAX: u32 = 8;
+/// The number of job failures after which an update gives up saving the old version.
+const JOB_FAILURES_MAX: u32 = 5;
 /// How much longer than the idle timeout the event times of the versions may differ before the update fails.
 const ALIGNMENT_MS_MAX: u64 = 120_000;
 
@@ -96,6 +98,14 @@ impl UpdateDriver {
     }
 }
 
+/// Returns the error of an update whose job fails before it can be saved.
+fn restart_loop(job: &JobId) -> Error {
+    let message =
+        format!("job {job} keeps restarting, so it cannot be updated; suspend it and resume it with the new script");
+    Error::new(Code::FailedPrecondition, message)
+        .with_hint(format!("Run `weir suspend {job}`, and then `weir resume {job} SCRIPT`."))
+}
+
 fn graph_changes(record: &JobRecord) -> u32 {
     record.update.as_ref().map_or(0, |update| update.graph_changes)
 }
@@ -158,6 +168,10 @@ impl Core {
         let Some((driver, record)) = self.updates.get_mut(job).zip(turn.job(job)) else { return };
         let Some(update) = &record.update else { return };
         driver.not_before.take_if(|at| *at <= turn.now.clock);
+        let job_failures = record.failures.total.saturating_sub(driver.known.failures.total);
+        if update.state == UpdateState::Saving && job_failures >= JOB_FAILURES_MAX {
+            driver.next = NextStep::Propose(UpdateChange::Fail(restart_loop(job)));
+        }
         let is_failing = matches!(driver.next, NextStep::Propose(UpdateChange::Fail(_)));
         let is_free =
             self.jobs.get(job).is_some_and(|live| live.coordinator.runs() && live.coordinator.in_flight().is_none());

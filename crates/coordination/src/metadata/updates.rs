@@ -191,7 +191,7 @@ impl JobRecord {
                 Code::FailedPrecondition,
                 format!("job {} is {} and cannot be updated", self.id, self.state),
             )
-            .with_hint("Resume a job that has ended with `weir run -s`, and update it then."));
+            .with_hint("Continue a job that has ended with `weir resume JOB SCRIPT`."));
         }
         Ok(self.update.as_ref().map_or(1, |update| update.number.saturating_add(1)))
     }
