@@ -10,6 +10,7 @@ use chrono::{DateTime, Datelike};
 use weir_connector_kinds::jdbc::pushdown::{Constant, Predicate};
 
 use crate::encode::{push_timestamp, to_micros};
+use crate::zone::ZoneConversion;
 use crate::{ColumnDescription, Dialect, TableDescription, ValueType, bytes_literal};
 
 const DAY_MICROS: i64 = 86_400_000_000;
@@ -94,10 +95,16 @@ impl Operand<'_> {
             && self.column.character_set.is_none()
     }
 
+    fn stored_bounds(&self, micros: i64) -> Option<[i64; 2]> {
+        ZoneConversion::of(self.column, self.declared)
+            .ok()?
+            .map_or(Some([micros; 2]), |zone| zone.stored_bounds(micros))
+    }
+
     fn at_least(&self, value: &Constant) -> Option<String> {
         let bound = match value {
             Constant::Number(_) => self.literal(value)?,
-            Constant::Micros(micros) => timestamp_literal(*micros)?,
+            Constant::Micros(micros) => timestamp_literal(self.stored_bounds(*micros)?[0])?,
             _ => return None,
         };
         Some(format!("{} >= {bound}", self.name))
@@ -113,7 +120,11 @@ impl Operand<'_> {
                 } else {
                     DAY_MICROS
                 };
-                Some(format!("{} < {}", self.name, timestamp_literal(micros.checked_add(unit)?)?))
+                Some(format!(
+                    "{} < {}",
+                    self.name,
+                    timestamp_literal(self.stored_bounds(micros.checked_add(unit)?)?[1])?
+                ))
             }
             _ => None,
         }

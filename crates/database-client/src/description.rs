@@ -47,6 +47,8 @@ pub struct ColumnDescription {
     pub character_set: Option<String>,
     /// The collation in SQL syntax. For PostgreSQL it is `None` if it is the default of the type.
     pub collation: Option<String>,
+    /// The zone in which points in time and local timestamps are converted to each other. `None` stands for UTC.
+    pub time_zone: Option<String>,
 }
 
 /// The kinds of database values that are converted differently.
@@ -115,12 +117,13 @@ impl ColumnDescription {
             type_oid: 0,
             character_set: None,
             collation: None,
+            time_zone: None,
         }
     }
 
     /// Returns the type with which a script should declare the column.
     pub fn sql_type(&self) -> String {
-        if self.type_name == "tinyint(1)" { "BOOLEAN".to_owned() } else { self.value_type.sql_type() }
+        self.value_type.sql_type()
     }
 
     /// Returns the expression with which a query reads the exact value.
@@ -153,6 +156,13 @@ impl ValueType {
     /// Returns whether the values are dates or timestamps.
     pub fn has_date(&self) -> bool {
         matches!(self, Self::Date | Self::Timestamp(_) | Self::Instant(_))
+    }
+
+    /// Returns whether one of this type and the declared type is a point in time, and the other is a local time.
+    pub fn depends_on_time_zone(&self, declared: &DataType) -> bool {
+        self.has_date()
+            && matches!(declared, DataType::Date32 | DataType::Timestamp(..))
+            && matches!(self, Self::Instant(_)) != matches!(declared, DataType::Timestamp(_, Some(_)))
     }
 
     /// Returns whether values can be read into a column of the declared type.

@@ -12,6 +12,7 @@ use arrow::util::display::{ArrayFormatter, FormatOptions};
 use chrono::{DateTime, Datelike, Timelike, Utc};
 use weir_types::{Error, Result};
 
+use crate::zone::ZoneConversion;
 use crate::{ColumnDescription, Dialect, ValueType};
 
 /// Appends the text form of the value in a row, which is not NULL.
@@ -29,6 +30,7 @@ pub struct Literals {
 /// `INVALID_ARGUMENT` if they cannot.
 pub fn check_writable(declared: &Field, column: &ColumnDescription) -> Result<()> {
     let source = declared.data_type();
+    ZoneConversion::of(column, source)?;
     let is_number = source.is_numeric() && column.value_type.is_number();
     let is_scalar = source.is_numeric()
         || matches!(
@@ -119,6 +121,11 @@ impl Literals {
 
 fn value_writer<'a>(array: &'a dyn Array, column: &ColumnDescription) -> Option<ValueWriter<'a>> {
     let dialect = column.dialect;
+    let zone = ZoneConversion::of(column, array.data_type()).ok()?;
+    let stored_time = move |micros: Option<i64>| {
+        let stored = zone.map_or(micros, |zone| zone.to_stored(micros?));
+        stored.and_then(DateTime::from_timestamp_micros).ok_or(fmt::Error)
+    };
     Some(match array.data_type() {
         DataType::Utf8 => {
             let strings = array.as_string::<i32>();
@@ -140,7 +147,11 @@ fn value_writer<'a>(array: &'a dyn Array, column: &ColumnDescription) -> Option<
         DataType::Date32 => {
             let days = array.as_primitive::<Date32Type>();
             Box::new(move |row, text| {
-                let time = DateTime::from_timestamp(i64::from(days.value(row)) * 86_400, 0).ok_or(fmt::Error)?;
+                let time = stored_time(to_micros(i64::from(days.value(row)) * 86_400, TimeUnit::Second))?;
+                if zone.is_some() {
+                    push_timestamp(time, text);
+                    return Ok(());
+                }
                 push_date(time, text);
                 text.write_str(era(time))
             })
@@ -148,8 +159,7 @@ fn value_writer<'a>(array: &'a dyn Array, column: &ColumnDescription) -> Option<
         DataType::Timestamp(unit, _) => {
             let values = cast(array, &DataType::Int64).ok()?.as_primitive::<Int64Type>().clone();
             Box::new(move |row, text| {
-                let time = to_micros(values.value(row), *unit).and_then(DateTime::from_timestamp_micros);
-                push_timestamp(time.ok_or(fmt::Error)?, text);
+                push_timestamp(stored_time(to_micros(values.value(row), *unit))?, text);
                 Ok(())
             })
         }

@@ -12,8 +12,10 @@ mod condition;
 mod decode;
 mod description;
 mod encode;
+mod references;
 mod session;
 mod settings;
+mod zone;
 
 pub use weir_connector_kinds::jdbc::{Dialect, TableName};
 
@@ -21,5 +23,6 @@ pub use self::condition::{constants, timestamp_literal, where_condition};
 pub use self::decode::{ColumnDecoder, RowDecoder};
 pub use self::description::{ColumnDescription, TableDescription, ValueType};
 pub use self::encode::{Literals, bytes_literal, check_writable};
+pub use self::references::{ForeignKey, foreign_keys, parents_first};
 pub use self::session::{Row, Session};
 pub use self::settings::ConnectionSettings;

@@ -11,7 +11,7 @@ use weir_connector_kinds::jdbc::{TABLE_NAME, subquery};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
-use crate::{ConnectionSettings, Dialect, TableDescription, TableName, mysql, postgres};
+use crate::{ConnectionSettings, Dialect, TableDescription, TableName, mysql, postgres, settings};
 
 /// A connection to a database. Dropping it closes the socket, which rolls back an open transaction.
 pub struct Session(Client);
@@ -144,6 +144,16 @@ impl Session {
         Ok(values.map(|value| String::from_utf8_lossy(&value).into_owned()).collect())
     }
 
+    /// Runs a query and returns all values as text, with `NULL` for NULL.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub async fn text_rows(&mut self, sql: &str) -> Result<Vec<Vec<String>>> {
+        let rows: Vec<Row> = self.query(sql).await?.try_collect().await?;
+        let text = |value: Option<Vec<u8>>| String::from_utf8_lossy(value.as_deref().unwrap_or(b"NULL")).into_owned();
+        Ok(rows.iter().map(|row| row.fields().into_iter().map(text).collect()).collect())
+    }
+
     /// Describes a table or view.
     ///
     /// # Errors
@@ -162,7 +172,12 @@ impl Session {
     pub async fn describe_declared(&mut self, table: &ConnectorSpec) -> Result<TableDescription> {
         let Some(query) = subquery(table) else {
             let name = self.dialect().parse_table(table.required(TABLE_NAME)?)?;
-            return self.describe(&name).await;
+            let mut description = self.describe(&name).await?;
+            if self.dialect() == Dialect::MySql {
+                let zone = settings::time_zone(table);
+                description.columns.iter_mut().for_each(|column| column.time_zone.clone_from(&zone));
+            }
+            return Ok(description);
         };
         match &mut self.0 {
             Client::Postgres(client) => postgres::describe_subquery(client, query).await,

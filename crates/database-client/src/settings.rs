@@ -174,6 +174,12 @@ fn tls_mode(table: &ConnectorSpec) -> Result<TlsMode> {
     })
 }
 
+/// Returns the time zone that a MySQL URL names. `LOCAL` and `SERVER` name no particular zone.
+pub(crate) fn time_zone(table: &ConnectorSpec) -> Option<String> {
+    let name = driver_property(table, &["connectionTimeZone", "serverTimezone"]).map(decode);
+    name.filter(|name| !["LOCAL", "SERVER"].contains(&name.to_ascii_uppercase().as_str()))
+}
+
 fn decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }

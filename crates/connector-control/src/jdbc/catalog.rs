@@ -1,7 +1,7 @@
 //! Answers the planner's requests for the contents of a JDBC catalog.
 
 use weir_connector_kinds::file_schema::FileSchema;
-use weir_connector_kinds::jdbc::{Dialect, LISTING};
+use weir_connector_kinds::jdbc::{Dialect, LISTING, driver_property};
 use weir_database_client::ColumnDescription;
 use weir_types::Result;
 use weir_types::graph::ConnectorSpec;
@@ -13,7 +13,8 @@ use weir_types::graph::ConnectorSpec;
 pub async fn read(table: &ConnectorSpec) -> Result<FileSchema> {
     let Some(listed) = table.text(LISTING) else {
         let description = super::describe(table).await?;
-        let columns = description.columns.iter().map(|column| (column.name.clone(), declared_type(column))).collect();
+        let columns =
+            description.columns.iter().map(|column| (column.name.clone(), declared_type(table, column))).collect();
         return Ok(FileSchema { columns, primary_key: description.primary_key, ..FileSchema::default() });
     };
     let mut session = super::connect(table).await?;
@@ -35,9 +36,12 @@ pub async fn read(table: &ConnectorSpec) -> Result<FileSchema> {
     Ok(FileSchema { names, ..FileSchema::default() })
 }
 
-fn declared_type(column: &ColumnDescription) -> String {
+fn declared_type(table: &ConnectorSpec, column: &ColumnDescription) -> String {
     // Zero dates are read as NULL.
     let has_zero_dates = column.dialect == Dialect::MySql && column.value_type.has_date();
     let may_be_null = column.is_nullable || column.is_generated || has_zero_dates;
-    column.sql_type() + if may_be_null { "" } else { " NOT NULL" }
+    let is_boolean = column.type_name == "tinyint(1)"
+        && !driver_property(table, &["tinyInt1isBit"]).is_some_and(|value| value.eq_ignore_ascii_case("false"));
+    let name = if is_boolean { "BOOLEAN".to_owned() } else { column.sql_type() };
+    name + if may_be_null { "" } else { " NOT NULL" }
 }

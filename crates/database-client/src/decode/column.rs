@@ -6,7 +6,6 @@ use std::io::Write;
 use std::mem::take;
 use std::sync::Arc;
 
-use arrow::array::timezone::Tz;
 use arrow::array::{
     ArrayRef, BinaryArray, BooleanArray, Decimal128Array, Float64Array, Int64Array, ListArray, NullBufferBuilder,
     StringArray,
@@ -15,11 +14,11 @@ use arrow::buffer::OffsetBuffer;
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Field, TimeUnit};
 use arrow::error::ArrowError;
-use chrono::{DateTime, Offset, TimeZone};
 use mysql_async::Value;
 use weir_types::{Code, Error, Result};
 
 use super::text::{self, DAY_MICROS};
+use crate::zone::ZoneConversion;
 use crate::{ColumnDescription, Dialect, ValueType};
 
 /// Collects the values of a column. After an error, the decoder must not be used again.
@@ -27,7 +26,7 @@ pub struct ColumnDecoder {
     field: Field,
     dialect: Dialect,
     source: ValueType,
-    zone: Option<Tz>,
+    zone: Option<ZoneConversion>,
     values: Values,
     nulls: NullBufferBuilder,
     scratch: Vec<u8>,
@@ -63,7 +62,8 @@ impl ColumnDecoder {
         if !is_set_as_array && !column.value_type.converts_to(declared.data_type()) {
             return Err(column.mismatch(declared));
         }
-        Ok(Self::of(declared, column.dialect, &column.value_type))
+        let zone = ZoneConversion::of(column, declared.data_type())?;
+        Ok(Self { zone, ..Self::of(declared, column.dialect, &column.value_type) })
     }
 
     fn of(field: &Field, dialect: Dialect, source: &ValueType) -> Self {
@@ -91,16 +91,7 @@ impl ColumnDecoder {
     /// # Errors
     /// `INVALID_ARGUMENT` if the zone is unknown.
     pub fn with_time_zone(mut self, name: &str) -> Result<Self> {
-        let offset = name.strip_prefix("GMT").or_else(|| name.strip_prefix("UTC")).filter(|offset| !offset.is_empty());
-        let zone = match offset.unwrap_or(name) {
-            hours if hours.len() == 2 => hours.replace('+', "+0").replace('-', "-0"),
-            zone => zone.to_owned(),
-        };
-        let unknown = |_| {
-            Error::invalid(format!("time zone '{name}' is not known"))
-                .with_hint("Write a name such as Europe/Berlin, or +08:00.")
-        };
-        self.zone = Some(zone.parse::<Tz>().map_err(unknown)?);
+        self.zone = ZoneConversion::new(name, &self.source, self.field.data_type())?;
         Ok(self)
     }
 
@@ -257,12 +248,17 @@ impl ColumnDecoder {
     }
 
     fn unfit(&self, detail: String) -> Error {
+        let hint = if *self.field.data_type() == DataType::Boolean {
+            "Declare the column with an integer type. For a catalog, add tinyInt1isBit=false to its URL."
+        } else {
+            "Declare the column with a wider type, or as STRING or BYTES."
+        };
         Error::new(
             Code::MalformedRecord,
             format!("a value of column {} does not fit its declared type", self.field.name()),
         )
         .with_detail(detail)
-        .with_hint("Declare the column with a wider type, or as STRING or BYTES.")
+        .with_hint(hint)
     }
 }
 
@@ -271,7 +267,8 @@ fn fits(number: i64, declared: &DataType) -> bool {
         DataType::Int8 => i8::try_from(number).is_ok(),
         DataType::Int16 => i16::try_from(number).is_ok(),
         DataType::Int32 => i32::try_from(number).is_ok(),
-        other => matches!(other, DataType::Int64 | DataType::Boolean),
+        DataType::Boolean => matches!(number, 0 | 1),
+        other => *other == DataType::Int64,
     }
 }
 
@@ -280,7 +277,7 @@ fn bits(bytes: &[u8]) -> u64 {
 }
 
 /// Converts a value of a type that Arrow stores as an integer.
-fn integer(text: &[u8], source: &ValueType, declared: &DataType, zone: Option<Tz>) -> Option<i64> {
+fn integer(text: &[u8], source: &ValueType, declared: &DataType, zone: Option<ZoneConversion>) -> Option<i64> {
     let micros = match source {
         ValueType::Boolean => return Some(i64::from(text == b"t")),
         ValueType::Bit(_) => return i64::try_from(bits(text)).ok().filter(|number| fits(*number, declared)),
@@ -288,7 +285,7 @@ fn integer(text: &[u8], source: &ValueType, declared: &DataType, zone: Option<Tz
         ValueType::Time(_) if text == b"24:00:00" => DAY_MICROS - 1,
         ValueType::Time(_) => text::time(text)?,
         _ if source.has_date() => match (text::timestamp(text), zone) {
-            (Some(micros), Some(zone)) => in_zone(micros, source, declared, zone)?,
+            (Some(micros), Some(zone)) => zone.to_declared(micros)?,
             (Some(micros), None) => micros,
             (None, _) if matches!(declared, DataType::Timestamp(TimeUnit::Nanosecond, _)) => {
                 text::infinity(text)?.saturating_mul(1000) / 1000
@@ -306,24 +303,6 @@ fn integer(text: &[u8], source: &ValueType, declared: &DataType, zone: Option<Tz
         },
         _ => Some(micros.div_euclid(DAY_MICROS)),
     }
-}
-
-/// Converts between a point in time and a local timestamp, if the declared type differs from the source in this respect.
-fn in_zone(micros: i64, source: &ValueType, declared: &DataType, zone: Tz) -> Option<i64> {
-    let is_instant = matches!(source, ValueType::Instant(_));
-    if is_instant == matches!(declared, DataType::Timestamp(_, Some(_))) {
-        return Some(micros);
-    }
-    let time = DateTime::from_timestamp_micros(micros)?.naive_utc();
-    let seconds = if is_instant {
-        zone.offset_from_utc_datetime(&time).fix().local_minus_utc()
-    } else {
-        // A local time in a gap has the offset from before the gap.
-        let day_before = DateTime::from_timestamp_micros(micros - DAY_MICROS)?.naive_utc();
-        let offset = zone.offset_from_local_datetime(&time).earliest();
-        offset.unwrap_or_else(|| zone.offset_from_utc_datetime(&day_before)).fix().utc_minus_local()
-    };
-    Some(micros + i64::from(seconds) * 1_000_000)
 }
 
 /// Writes a value as MySQL's text protocol would send it.
