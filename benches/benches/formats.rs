@@ -86,6 +86,7 @@ async fn write(connector: ConnectorSpec, directory: &Path, rows: RecordBatch) ->
         has_marker: false,
         warnings: Default::default(),
         has_checkpoints: true,
+        retractions: Default::default(),
         debloat: DebloatTarget::OFF,
     };
     let mut sink = Connectors.sink(context).unwrap();
@@ -115,6 +116,7 @@ async fn read(connector: ConnectorSpec, file: &str, schema: &RecordBatch) -> usi
         splits: files([file.to_owned()]),
         batch_size: weir_dataflow::batch_size::BatchSize::fixed(8192),
         schedule: ReadSchedule::default(),
+        needs: Default::default(),
         io: tokio::runtime::Handle::current(),
         store_address: StoreAddress::default(),
         name: "bench".to_owned(),

@@ -46,6 +46,7 @@ fn drain(runtime: &Runtime, spec: &SourceSpec) -> usize {
         splits,
         batch_size: BatchSize::fixed(BATCH_ROWS),
         schedule: ReadSchedule::default(),
+        needs: Default::default(),
         io: runtime.handle().clone(),
         store_address: Default::default(),
         name: "bench".to_owned(),

@@ -148,6 +148,7 @@ async fn generate(variables: &Variables) -> Result<RecordBatch> {
         },
         batch_size: BatchSize::fixed(8192),
         schedule: ReadSchedule::default(),
+        needs: Default::default(),
         io: tokio::runtime::Handle::current(),
         store_address: Default::default(),
         name: "events".to_owned(),

@@ -3,6 +3,8 @@
 //! A table has one split. Its position describes the rows that the source has emitted: applied in order, they give the
 //! [copied](CopyProgress) rows of the table as they were at one point of the database's log.
 
+use std::sync::Arc;
+
 use weir_types::connector::KEY_FIELDS;
 use weir_types::graph::ConnectorSpec;
 use weir_types::snapshot::{OffsetContext, SplitPosition};
@@ -14,6 +16,11 @@ use crate::unlogged::TableAudit;
 
 /// The name of a table's only split.
 pub const SPLIT: &str = "changes";
+
+// The first byte of an encoded position has these flags besides the kind of its `CopyProgress`.
+const HAS_SCHEMA: u8 = 0x80;
+const HAS_COLUMNS: u8 = 0x40;
+const IS_REPEATED: u8 = 0x20;
 
 /// Returns the names of a scanned table's declared `PRIMARY KEY` columns.
 pub fn declared_key(table: &ConnectorSpec) -> Vec<&str> {
@@ -35,10 +42,20 @@ pub struct LogPosition {
 pub enum CopyProgress {
     /// No row has been copied.
     NotStarted,
-    /// The rows up to and including this key have been copied. The connector defines the encoding.
+    /// The rows up to and including this key have been copied. The connector defines the encoding, but the empty key
+    /// precedes all rows.
     Through(Vec<u8>),
     /// All rows have been copied, or the startup mode takes no snapshot.
     Complete,
+}
+
+/// The properties of a table's latest copy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CopyScope {
+    /// The hashes of the names of the copied columns. It is empty if they are unknown, or if the table was never copied.
+    pub columns: Vec<u32>,
+    /// Whether the copy overwrites the rows of an earlier one. The changes of all keys are then emitted meanwhile.
+    pub is_repeated: bool,
 }
 
 /// The position of a CDC table.
@@ -54,8 +71,12 @@ pub struct TablePosition {
     pub changes_read: u64,
     /// The progress of the initial snapshot.
     pub copy: CopyProgress,
+    /// The properties of that snapshot.
+    pub scope: CopyScope,
     /// The state of the checks for changes that the log does not contain.
     pub audit: TableAudit,
+    /// The connector's description of the table at `log`, if it needs one to decode the log.
+    pub schema: Arc<[u8]>,
 }
 
 impl TablePosition {
@@ -79,13 +100,23 @@ impl TablePosition {
         };
         let key_bytes = u16::try_from(key.len()).unwrap_or(u16::MAX).to_be_bytes();
         let mut bytes = [&[tag][..], &self.changes_read.to_be_bytes(), &key_bytes, key].concat();
-        for numbers in [&self.table_ids, &self.audit.definition] {
-            bytes.extend(u16::try_from(numbers.len()).unwrap_or(u16::MAX).to_be_bytes());
-            bytes.extend(numbers.iter().flat_map(|number| number.to_be_bytes()));
-        }
+        push_numbers(&self.table_ids, &mut bytes);
+        push_numbers(&self.audit.definition, &mut bytes);
         bytes.extend(self.audit.suspected.to_be_bytes());
+        if !self.scope.columns.is_empty() {
+            bytes[0] |= HAS_COLUMNS;
+            push_numbers(&self.scope.columns, &mut bytes);
+        }
+        if self.scope.is_repeated {
+            bytes[0] |= IS_REPEATED;
+        }
+        if !self.schema.is_empty() {
+            bytes[0] |= HAS_SCHEMA;
+            bytes.extend(u16::try_from(self.schema.len()).unwrap_or(u16::MAX).to_be_bytes());
+            bytes.extend_from_slice(&self.schema);
+        }
         bytes.extend(&self.log.detail);
-        let state = SplitState::new(&bytes).map_err(|error| {
+        let state = SplitState::of_only_split(&bytes).map_err(|error| {
             error.with_detail("The state holds the log position and the last primary key of the initial snapshot.")
         })?;
         Ok(OffsetContext { log_id: self.log_id.clone(), state, ..OffsetContext::default() })
@@ -99,12 +130,13 @@ impl TablePosition {
         let decode = || {
             let (tag, rest) = split.context.state.as_bytes().split_first()?;
             let (changes_read, rest) = rest.split_first_chunk()?;
-            let (key_bytes, rest) = rest.split_first_chunk()?;
-            let (key, rest) = rest.split_at_checked(usize::from(u16::from_be_bytes(*key_bytes)))?;
+            let (key, rest) = split_bytes(rest)?;
             let (table_ids, rest) = split_numbers(rest)?;
             let (definition, rest) = split_numbers(rest)?;
-            let (suspected, detail) = rest.split_first_chunk()?;
-            let copy = match tag {
+            let (suspected, rest) = rest.split_first_chunk()?;
+            let (columns, rest) = if tag & HAS_COLUMNS == 0 { (Vec::new(), rest) } else { split_numbers(rest)? };
+            let (schema, detail) = if tag & HAS_SCHEMA == 0 { (&[][..], rest) } else { split_bytes(rest)? };
+            let copy = match tag & !(HAS_SCHEMA | HAS_COLUMNS | IS_REPEATED) {
                 0 => CopyProgress::NotStarted,
                 1 => CopyProgress::Through(key.to_vec()),
                 2 => CopyProgress::Complete,
@@ -117,10 +149,23 @@ impl TablePosition {
                 changes_read: u64::from_be_bytes(*changes_read),
                 copy,
                 audit: TableAudit { definition, suspected: u32::from_be_bytes(*suspected) },
+                schema: schema.into(),
+                scope: CopyScope { columns, is_repeated: tag & IS_REPEATED != 0 },
             })
         };
         decode().ok_or_else(|| Error::new(Code::Corrupt, "the stored position of a CDC table is malformed"))
     }
+}
+
+fn push_numbers(numbers: &[u32], bytes: &mut Vec<u8>) {
+    bytes.extend(u16::try_from(numbers.len()).unwrap_or(u16::MAX).to_be_bytes());
+    bytes.extend(numbers.iter().flat_map(|number| number.to_be_bytes()));
+}
+
+/// Reads bytes that follow their count, and returns them with the remaining bytes.
+fn split_bytes(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (count, rest) = bytes.split_first_chunk()?;
+    rest.split_at_checked(usize::from(u16::from_be_bytes(*count)))
 }
 
 /// Reads numbers that follow their count, and returns them with the remaining bytes.
@@ -135,6 +180,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_position_without_a_schema_has_its_original_encoding() {
+        let mut split = SplitPosition::new(SPLIT.to_owned(), 40, None);
+        split.context.state = SplitState::from_wire(&[&[2][..], &[0; 18], &[0, 1, 9]].concat());
+        let position = TablePosition::from_split(&split).unwrap();
+        assert_eq!((&*position.schema, position.log.detail.as_slice()), (&[][..], &[0, 1, 9][..]));
+        assert_eq!(position.to_split().unwrap(), split);
+    }
+
+    #[test]
     fn positions_round_trip_and_truncated_ones_are_rejected() {
         for copy in [CopyProgress::NotStarted, CopyProgress::Through(vec![0, 7]), CopyProgress::Complete] {
             let log = LogPosition { offset: 40, detail: vec![9] };
@@ -145,6 +199,8 @@ mod tests {
                 changes_read: 3,
                 copy,
                 audit: TableAudit { definition: vec![8], suspected: 2 },
+                schema: [4, 4].into(),
+                scope: CopyScope { columns: vec![7], is_repeated: true },
             };
             let mut split = position.to_split().unwrap();
             assert_eq!(TablePosition::from_split(&split).unwrap(), position);

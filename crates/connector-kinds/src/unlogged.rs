@@ -29,6 +29,7 @@ pub enum UnloggedChange {
     ColumnRounded = 9,
     LabelRenamed = 10,
     Unpublished = 11,
+    TableReplaced = 12,
 }
 
 impl UnloggedChange {
@@ -57,6 +58,7 @@ impl UnloggedChange {
             Self::ColumnReplaced => "a column that the job reads was dropped, was renamed or has changed its type",
             Self::ColumnRounded => "a column that the job reads was rounded to fewer fractional digits",
             Self::LabelRenamed => "a label of an enum type was renamed",
+            Self::TableReplaced => "the table was renamed, and another table has taken its name",
             Self::Unpublished => "the table was temporarily removed from the publication",
         }
     }
@@ -75,8 +77,9 @@ impl UnloggedChange {
             }
             _ => format!("To accept the results as they are, restore the job with '{UNLOGGED_CHANGES}' = 'ignore'."),
         };
-        Error::new(Code::Unsupported, message)
-            .with_hint(format!("{hint} To copy the table again, submit the job without a snapshot."))
+        Error::new(Code::Unsupported, message).with_hint(format!(
+            "{hint} To copy the table again, empty the job's targets and submit it without a snapshot."
+        ))
     }
 }
 

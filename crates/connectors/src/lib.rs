@@ -11,6 +11,7 @@ mod cdc;
 mod changes;
 mod client;
 mod datagen;
+mod deferred_deletes;
 mod faker;
 mod filesystem;
 mod format;
@@ -81,6 +82,11 @@ trait Runtime: Sync {
         Err(unsupported(context.spec.connector.kind, "cannot be used as a sink"))
     }
 
+    /// Returns whether the sink applies [`deferred_deletes`] itself, because a delete can be needed to make room for a row.
+    fn defers_deletes(&self) -> bool {
+        false
+    }
+
     /// Creates the client of a lookup table that is queried by key. With `None`, [`Runtime::look_up`] loads the table.
     fn lookup_client(&self, _context: LookupContext) -> Result<Option<Box<dyn LookupClient>>> {
         Ok(None)
@@ -121,7 +127,11 @@ impl ConnectorFactory for Connectors {
 
     fn sink(&self, mut context: SinkContext) -> Result<Box<dyn Sink>> {
         context.spec.connector = opened(&context.spec.connector)?;
-        not_null::DropNullRows::around(context, |context| runtime(context.spec.connector.kind)?.sink(&context))
+        not_null::DropNullRows::around(context, |context| {
+            let runtime = runtime(context.spec.connector.kind)?;
+            let sink = runtime.sink(&context)?;
+            Ok(if runtime.defers_deletes() { sink } else { deferred_deletes::DeferringSink::around(&context, sink) })
+        })
     }
 
     fn publishes_between_checkpoints(&self, sink: &SinkSpec) -> bool {

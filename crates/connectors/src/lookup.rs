@@ -84,6 +84,7 @@ impl Reader {
                 splits,
                 batch_size: BatchSize::fixed(BATCH_ROWS),
                 schedule: ReadSchedule::default(),
+                needs: Default::default(),
                 io: io.clone(),
                 store_address: store_address.clone(),
                 name: name.clone(),

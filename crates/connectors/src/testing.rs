@@ -92,6 +92,7 @@ impl Table {
             splits,
             batch_size: BatchSize::fixed(batch_rows),
             schedule: ReadSchedule::default(),
+            needs: Default::default(),
             io: tokio::runtime::Handle::current(),
             store_address: self.store_address.clone(),
             name: "test".to_owned(),
@@ -118,7 +119,11 @@ impl Table {
     /// Creates a sink that fences all sinks of older attempts if `replaces_all`, and otherwise only its own
     /// predecessor.
     pub(crate) fn sink_beside(&self, attempt: u32, subtask: u32, replaces_all: bool) -> Result<Box<dyn Sink>> {
-        Connectors.sink(SinkContext {
+        Connectors.sink(self.sink_context(attempt, subtask, replaces_all))
+    }
+
+    pub(crate) fn sink_context(&self, attempt: u32, subtask: u32, replaces_all: bool) -> SinkContext {
+        SinkContext {
             spec: SinkSpec {
                 table: "t".to_owned(),
                 connector: self.connector.clone(),
@@ -137,8 +142,9 @@ impl Table {
             has_marker: self.has_marker,
             warnings: Default::default(),
             has_checkpoints: true,
+            retractions: Default::default(),
             debloat: DebloatTarget::OFF,
-        })
+        }
     }
 }
 

@@ -15,6 +15,7 @@ use weir_types::snapshot::Barrier;
 use weir_types::store::StoreAddress;
 use weir_types::{Error, Result};
 
+use crate::delivery::Retractions;
 use crate::element::{Batch, Watermark};
 use crate::warnings::SourceWarnings;
 
@@ -25,6 +26,8 @@ pub struct SinkContext {
     pub spec: SinkSpec,
     /// The schema of the input rows.
     pub schema: SchemaRef,
+    /// How the input retracts rows.
+    pub retractions: Retractions,
     /// The runtime for network and file I/O.
     pub io: tokio::runtime::Handle,
     /// The address of the stream store.

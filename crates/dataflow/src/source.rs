@@ -5,11 +5,13 @@ use arrow::buffer::ScalarBuffer;
 use async_trait::async_trait;
 use tokio::time::Instant;
 use weir_types::graph::SourceSpec;
+use weir_types::ids::BarrierId;
 use weir_types::snapshot::{OffsetContext, SplitPosition};
 use weir_types::store::StoreAddress;
 use weir_types::{Error, Result};
 
 use crate::batch_size::BatchSize;
+use crate::delivery::OutputNeeds;
 use crate::read_schedule::ReadSchedule;
 use crate::warnings::SourceWarnings;
 
@@ -25,6 +27,8 @@ pub struct SourceContext {
     pub batch_size: BatchSize,
     /// How often to deliver new records while there is no backlog.
     pub schedule: ReadSchedule,
+    /// The guarantees that the job's sinks need.
+    pub needs: OutputNeeds,
     /// The runtime for network and file I/O. The compute thread only decodes.
     pub io: tokio::runtime::Handle,
     /// The address of the stream store.
@@ -83,7 +87,7 @@ pub enum SourceEvent {
 /// Reads the splits of one source subtask. All methods run on the compute thread, so blocking work belongs on
 /// [`SourceContext::io`].
 ///
-/// A source never sees barriers or watermarks. The task loop generates watermarks from the rows, and inserts barriers
+/// A source emits no barriers or watermarks. The task loop generates watermarks from the rows, and inserts barriers
 /// between events. Under backpressure, the loop stops calling [`Source::next`].
 ///
 /// # Sample sequence of calls
@@ -165,6 +169,15 @@ pub trait Source {
     fn has_finite_splits(&self) -> bool {
         false
     }
+
+    /// Returns whether a barrier can follow the events returned so far, in which case the task loop inserts it. Otherwise
+    /// the loop asks again after each event, and the source must return an event when the answer changes.
+    fn try_pass_barrier(&mut self, _barrier: BarrierId) -> bool {
+        true
+    }
+
+    /// Notifies the source that it will not be asked about a barrier again, for example because its snapshot has failed.
+    fn abandon_barrier(&mut self, _barrier: BarrierId) {}
 
     /// Returns the handle through which the source reports problems that do not fail its job.
     fn warnings(&self) -> Option<&SourceWarnings> {

@@ -15,15 +15,28 @@ pub struct SplitState(Box<[u8]>);
 impl SplitState {
     /// The maximum size. The positions of all splits of a job must fit into one entry of the replicated log.
     pub const BYTES_MAX: usize = 1024;
+    /// The maximum size for a source that has only one split.
+    pub const ONLY_SPLIT_BYTES_MAX: usize = 32 << 10;
 
     /// Creates the state of a split.
     ///
     /// # Errors
     /// `RESOURCE_EXHAUSTED` for more than [`SplitState::BYTES_MAX`] bytes.
     pub fn new(bytes: &[u8]) -> Result<Self> {
-        if bytes.len() > Self::BYTES_MAX {
-            let message =
-                format!("the state of a split has {} bytes, but the limit is {}", bytes.len(), Self::BYTES_MAX);
+        Self::within(bytes, Self::BYTES_MAX)
+    }
+
+    /// Creates the state of a source's only split.
+    ///
+    /// # Errors
+    /// `RESOURCE_EXHAUSTED` for more than [`SplitState::ONLY_SPLIT_BYTES_MAX`] bytes.
+    pub fn of_only_split(bytes: &[u8]) -> Result<Self> {
+        Self::within(bytes, Self::ONLY_SPLIT_BYTES_MAX)
+    }
+
+    fn within(bytes: &[u8], limit: usize) -> Result<Self> {
+        if bytes.len() > limit {
+            let message = format!("the state of a split has {} bytes, but the limit is {limit}", bytes.len());
             return Err(Error::new(Code::ResourceExhausted, message));
         }
         Ok(Self(bytes.into()))
@@ -58,7 +71,7 @@ impl TryFrom<String> for SplitState {
         let digit = |byte: &u8| char::from(*byte).to_digit(16);
         let byte = |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
         let bytes: Option<Vec<u8>> = hex.as_bytes().chunks(2).map(byte).collect();
-        Self::new(&bytes.ok_or_else(|| Error::new(Code::Corrupt, "the state of a split is not hexadecimal"))?)
+        Self::of_only_split(&bytes.ok_or_else(|| Error::new(Code::Corrupt, "the state of a split is not hexadecimal"))?)
     }
 }
 
@@ -82,8 +95,9 @@ mod tests {
     #[test]
     fn oversized_and_malformed_state_is_rejected() {
         let parse = |hex: &str| SplitState::try_from(hex.to_owned()).map(drop).map_err(|error| error.code);
-        assert_eq!(parse(&"00".repeat(SplitState::BYTES_MAX)), Ok(()));
-        assert_eq!(parse(&"00".repeat(SplitState::BYTES_MAX + 1)), Err(Code::ResourceExhausted));
+        assert_eq!(parse(&"00".repeat(SplitState::ONLY_SPLIT_BYTES_MAX)), Ok(()));
+        assert_eq!(parse(&"00".repeat(SplitState::ONLY_SPLIT_BYTES_MAX + 1)), Err(Code::ResourceExhausted));
+        assert_eq!(SplitState::new(&[0; SplitState::BYTES_MAX + 1]).unwrap_err().code, Code::ResourceExhausted);
         assert_eq!(["0", "+1", "ä"].map(parse), [Err(Code::Corrupt); 3]);
     }
 }

@@ -1,8 +1,8 @@
 //! Detects that the present definition of a table no longer describes its older binlog events.
 //!
-//! By default, the binlog has neither column names nor `ENUM` labels, so events are decoded with the present definition.
-//! The fingerprint records what that relies on, as of the job's creation. It is a list of numbers, which is stored in
-//! savepoints:
+//! By default, the binlog has neither column names nor `ENUM` labels, so events are decoded with the present types, and
+//! with the present order unless [an earlier one](super::column_orders) is known. The fingerprint records both as of the
+//! job's creation. It is a list of numbers, which is stored in savepoints:
 //!
 //! 1. the number of distinct column orders among the tables;
 //! 2. for each order, a hash of the column names up to the last captured column;

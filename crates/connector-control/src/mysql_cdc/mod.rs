@@ -1,7 +1,10 @@
 //! The JobManager code of `mysql-cdc`, and the descriptions of servers and tables that its source also uses.
 
 pub mod column;
+pub mod column_orders;
+pub mod failover;
 pub mod fingerprint;
+pub mod gtids;
 pub mod server;
 mod start;
 pub mod table;
@@ -11,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use weir_connector_kinds::cdc::{CopyProgress, LogPosition, TablePosition};
+use weir_connector_kinds::cdc::{CopyProgress, CopyScope, LogPosition, TablePosition};
 use weir_connector_kinds::mysql_cdc::{StartupMode, TIME_ZONE, TableFilter};
 use weir_connector_kinds::unlogged::TableAudit;
 use weir_database_client::{ConnectionSettings, Dialect};
@@ -21,6 +24,8 @@ use weir_types::snapshot::SplitPosition;
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
+use self::column_orders::ColumnOrders;
+use self::gtids::GtidPosition;
 use self::server::{BinlogPosition, Connection, EventStream, FIRST_EVENT};
 use self::table::TableSchema;
 use crate::{
@@ -97,13 +102,27 @@ async fn discover(source: &NewSource<'_>) -> Result<DiscoveredSplits> {
         changes_read: 0,
         copy: if is_copied { CopyProgress::NotStarted } else { CopyProgress::Complete },
         audit: TableAudit::default(),
+        schema: Arc::default(),
+        scope: CopyScope::default(),
     };
     if mode != StartupMode::Snapshot {
         connection.check_logging(&names).await?;
+        if let Some([restored]) = source.restored_splits
+            && GtidPosition::of(&TablePosition::from_split(restored)?.log).is_some()
+        {
+            // The position is valid on other servers too, so it must not be discarded for belonging to another log.
+            return Ok(DiscoveredSplits { warnings, ..vec![restored.clone()].into() });
+        }
         // The start position of a restored source is unused, and may have been purged long ago.
         let mode = if source.restored_splits.is_some() { StartupMode::Latest } else { mode };
         position.log = start::position(&settings, &connection.binlog_files().await?, mode, &mut warnings).await?.into();
         position.log_id = Some(connection.log_id());
+        if matches!(mode, StartupMode::Initial | StartupMode::Latest) {
+            let orders = ColumnOrders::of(&schemas);
+            if orders == table::column_orders(&mut connection, &names, source.spec).await? {
+                position.schema = orders.encode();
+            }
+        }
     }
     Ok(DiscoveredSplits { warnings, ..DiscoveredSplits::from(vec![position.to_split()?]) })
 }
@@ -123,8 +142,11 @@ impl RetentionInspector for MySqlControl {
         for (status, splits) in statuses.iter_mut().zip(snapshots) {
             let Some(split) = splits.first() else { continue };
             let position = TablePosition::from_split(split)?;
-            status.lost = connection.check_log_id(&position).err().map(|error| error.message);
-            if status.lost.is_some() || position.copy == CopyProgress::NotStarted {
+            if !connection.has_log_of(&position) {
+                status.lost = loss(failover::check_history(&mut connection, &position).await)?;
+                continue;
+            }
+            if position.copy == CopyProgress::NotStarted {
                 continue;
             }
             let log = BinlogPosition::from(&position.log);
@@ -151,7 +173,11 @@ impl RetentionInspector for MySqlControl {
 
 /// Returns why a position's file cannot be read, if it cannot. After a reset of the binlog, another file has its name.
 async fn file_loss(settings: &ConnectionSettings, at: BinlogPosition) -> Result<Option<String>> {
-    match EventStream::open(settings, BinlogPosition { position: FIRST_EVENT, ..at }).await {
+    loss(EventStream::open(settings, BinlogPosition { position: FIRST_EVENT, ..at }).await)
+}
+
+fn loss<T>(check: Result<T>) -> Result<Option<String>> {
+    match check {
         Ok(_) => Ok(None),
         Err(error) if error.code == Code::OffsetTruncated => Ok(Some(error.message)),
         Err(error) => Err(error),

@@ -79,6 +79,9 @@ pub struct BinlogPosition {
 }
 
 impl BinlogPosition {
+    /// The number of bytes that the position takes up in the detail of a [`LogPosition`].
+    pub(super) const DETAIL_BYTES: usize = 8;
+
     /// Returns a number that has the order of the positions.
     pub fn offset(self) -> u64 {
         (u64::from(self.file) << 32) | u64::from(self.position)
@@ -153,7 +156,7 @@ impl BinlogFiles {
 /// Returns the error for changes that the server no longer has.
 pub fn lost_log(message: impl Into<String>) -> Error {
     Error::new(Code::OffsetTruncated, message)
-        .with_hint("Start the job without a savepoint to take a new initial snapshot.")
+        .with_hint("To copy the table again, empty the job's targets and submit it without a snapshot.")
 }
 
 /// A connection, and the server's settings at the time when it was opened.
@@ -175,7 +178,8 @@ impl Connection {
             .query("SET sql_mode = 'ALLOW_INVALID_DATES', net_write_timeout = 86400, wait_timeout = 86400")
             .await?;
         let variables = "SHOW GLOBAL VARIABLES WHERE Variable_name LIKE 'binlog%' OR Variable_name IN ('version', \
-            'server_uuid', 'server_id', 'log_bin', 'log_bin_compress', 'expire_logs_days', 'innodb_native_foreign_keys')";
+            'gtid_mode', 'lower_case_table_names', 'server_uuid', 'server_id', \
+            'log_bin', 'log_bin_compress', 'expire_logs_days', 'innodb_native_foreign_keys')";
         connection.variables =
             connection.rows(variables).await?.into_iter().map(|[name, value]| (name, value)).collect();
         Ok(connection)
@@ -220,13 +224,22 @@ impl Connection {
         self.variable(if self.is_mariadb() { "server_id" } else { "server_uuid" }).to_owned()
     }
 
-    /// Checks that a position belongs to this server, because other servers have other binlog files.
+    /// Returns whether every transaction has a GTID of MySQL's kind.
+    pub fn has_gtids(&self) -> bool {
+        self.variable("gtid_mode") == "ON"
+    }
+
+    /// Returns whether a position belongs to this server. Other servers have other binlog files.
+    pub(super) fn has_log_of(&self, position: &TablePosition) -> bool {
+        position.log_id.as_ref().is_none_or(|id| *id == self.log_id())
+    }
+
+    /// Checks that a position belongs to this server. The error is retryable, because a new session translates the position.
     pub fn check_log_id(&self, position: &TablePosition) -> Result<()> {
-        match &position.log_id {
-            Some(id) if *id != self.log_id() => {
-                Err(lost_log(format!("the binlog position belongs to server {id}, not to server {}", self.log_id())))
-            }
-            _ => Ok(()),
+        if self.has_log_of(position) {
+            Ok(())
+        } else {
+            Err(Error::unavailable("another server has taken over the address"))
         }
     }
 

@@ -5,9 +5,8 @@ use weir_connector_kinds::mysql_cdc::StartupMode;
 use weir_database_client::{ConnectionSettings, Dialect};
 use weir_types::{Code, Error, Result};
 
-use super::server::{
-    BinlogFile, BinlogFiles, BinlogPosition, Connection, EventStream, FIRST_EVENT, event_type, parse_number,
-};
+use super::gtids::GtidSet;
+use super::server::{BinlogFile, BinlogFiles, BinlogPosition, Connection, EventStream, FIRST_EVENT, event_type};
 
 /// Returns the position at which a new job starts. It always opens the binlog, which checks the user's privileges.
 pub(super) async fn position(
@@ -113,7 +112,7 @@ fn commit_millis(event: &Event) -> u64 {
 }
 
 /// Finds the position before which the binlog has exactly the transactions of `gtids`.
-async fn after_gtids(
+pub(super) async fn after_gtids(
     settings: &ConnectionSettings,
     connection: &mut Connection,
     files: &BinlogFiles,
@@ -121,7 +120,7 @@ async fn after_gtids(
     gtids: &str,
 ) -> Result<BinlogPosition> {
     let hint = "Start at a file and position, or use a value that @@gtid_executed has had on this server.";
-    if connection.is_mariadb() || connection.number("SELECT @@gtid_mode = 'ON'").await? == 0 {
+    if !connection.has_gtids() {
         return Err(
             Error::new(Code::Unsupported, "a start at a GTID set requires MySQL with gtid_mode = ON").with_hint(hint)
         );
@@ -130,17 +129,17 @@ async fn after_gtids(
     for file in files.all().iter().rev() {
         let second_event = format!("SHOW BINLOG EVENTS IN {} LIMIT 1, 1", Dialect::MySql.literal(&file.name));
         let [.., previous] = connection.row::<6>(&second_event).await?;
-        let previous = Dialect::MySql.literal(&previous);
+        // The files do not list the transactions that a server has received with a backup.
+        let previous = format!("CONCAT({}, ',', @@global.gtid_purged)", Dialect::MySql.literal(&previous));
         let comparison = format!("SELECT GTID_SUBSET({previous}, {wanted}), GTID_SUBTRACT({wanted}, {previous})");
         let [is_subset, rest] = connection.row(&comparison).await?;
         if is_subset != "1" {
             continue;
         }
-        let intervals = parse_gtids(&rest)?;
-        let mut unseen = intervals.iter().fold(0_u64, |sum, interval| sum.saturating_add(interval.count));
+        let rest = GtidSet::parse(&rest)?;
+        let mut unseen = rest.count();
         let position = find_transaction(open(settings, file).await?, end, |_, event| {
-            let is_in_set =
-                event.read_event::<GtidEvent>().is_ok_and(|gtid| intervals.iter().any(|one| one.contains(&gtid)));
+            let is_in_set = event.read_event::<GtidEvent>().is_ok_and(|gtid| rest.contains(&(&gtid).into()));
             unseen = unseen.saturating_sub(u64::from(is_in_set));
             !is_in_set
         });
@@ -153,41 +152,4 @@ async fn after_gtids(
         return Ok(position);
     }
     Err(Error::new(Code::OffsetTruncated, "transactions that are not in the GTID set have been purged").with_hint(hint))
-}
-
-/// Consecutive transactions of one server and tag.
-struct GtidInterval<'a> {
-    server: u128,
-    tag: Option<&'a str>,
-    first: u64,
-    count: u64,
-}
-
-impl GtidInterval<'_> {
-    fn contains(&self, gtid: &GtidEvent) -> bool {
-        u128::from_be_bytes(gtid.sid()) == self.server
-            && gtid.tag().map(|tag| tag.as_str()) == self.tag
-            && gtid.gno().wrapping_sub(self.first) < self.count
-    }
-}
-
-/// Parses a set that the server has normalised, such as `UUID:1-5:7:tag:1-2`.
-fn parse_gtids(text: &str) -> Result<Vec<GtidInterval<'_>>> {
-    let mut intervals = Vec::new();
-    for (uuid, parts) in text.split(',').filter_map(|entry| entry.trim().split_once(':')) {
-        let server = u128::from_str_radix(&uuid.replace('-', ""), 16)
-            .map_err(|_| Error::invalid(format!("'{uuid}' is not a server UUID")))?;
-        let mut tag = None;
-        for part in parts.split(':') {
-            if part.starts_with(|character: char| character.is_ascii_digit()) {
-                let (first, last) = part.split_once('-').unwrap_or((part, part));
-                let first = parse_number(first)?;
-                let count = parse_number(last)?.saturating_sub(first).saturating_add(1);
-                intervals.push(GtidInterval { server, tag, first, count });
-            } else {
-                tag = Some(part);
-            }
-        }
-    }
-    Ok(intervals)
 }

@@ -8,6 +8,7 @@ use weir_types::graph::SourceSpec;
 use weir_types::{Code, Error, Result};
 
 use super::column::ColumnClass;
+use super::column_orders::ColumnOrders;
 use super::server::Connection;
 
 /// A column that a source reads.
@@ -128,6 +129,20 @@ pub async fn list(connection: &mut Connection, filter: &TableFilter) -> Result<V
     }
     names.sort();
     Ok(names)
+}
+
+/// Returns the present order of the tables' columns. An order that is the same before and after a position was taken
+/// applies at that position.
+pub async fn column_orders(
+    connection: &mut Connection,
+    names: &[TableName],
+    spec: &SourceSpec,
+) -> Result<ColumnOrders> {
+    let mut schemas = Vec::new();
+    for name in names {
+        schemas.push(TableSchema::load(connection, name, spec).await?);
+    }
+    Ok(ColumnOrders::of(&schemas))
 }
 
 /// Rejects a system-versioned table, whose binlog events describe its history rows as well as its current ones.

@@ -82,6 +82,26 @@ pub struct KeyColumn {
     pub collation: Option<String>,
 }
 
+/// Returns the OID of the table with exactly the given name, or else those of all tables that match it as a pattern.
+pub(super) async fn named_tables(client: &Connection, table: &ConnectorSpec) -> Result<Vec<u32>> {
+    let schema = table.text("schema-name").unwrap_or("public");
+    let name = table.required("table-name")?;
+    let pattern = "nspname ~* ('^(' || $1 || ')$') AND relname ~* ('^(' || $2 || ')$')";
+    for condition in ["nspname = $1 AND relname = $2", pattern] {
+        let sql = format!(
+            "WITH found AS (SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
+                WHERE relkind IN ('r', 'p') AND nspname !~ '^(pg_|information_schema$)' AND {condition}) \
+            SELECT oid FROM found f WHERE NOT EXISTS (SELECT FROM pg_partition_ancestors(f.oid) \
+                WHERE relid <> f.oid AND relid IN (SELECT oid FROM found)) ORDER BY oid"
+        );
+        let rows = client.query(&sql, &[&schema, &name]).await.map_err(postgres::error)?;
+        if !rows.is_empty() {
+            return rows.iter().map(|row| row.try_get(0).map_err(postgres::error)).collect();
+        }
+    }
+    Ok(Vec::new())
+}
+
 /// Returns the scanned columns whose values come from the database.
 pub fn stored_fields(spec: &SourceSpec) -> Vec<&FieldRef> {
     let fields = spec.scan_schema.fields().iter().enumerate();
@@ -145,7 +165,7 @@ async fn relation(client: &Connection, spec: &SourceSpec, oid: u32) -> Result<So
 fn dropped(table: &ConnectorSpec) -> Error {
     let name = table.text("table-name").unwrap_or_default();
     Error::not_found(format!("the captured table {name} has been dropped"))
-        .with_hint("If it has been created again, submit the job without a snapshot.")
+        .with_hint("If it has been created again, empty the job's targets and submit it without a snapshot.")
 }
 
 /// Checks that the publication sends all changes of the tables with these OIDs.

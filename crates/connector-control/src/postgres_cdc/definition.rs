@@ -13,7 +13,7 @@ use weir_types::Result;
 use weir_types::graph::SourceSpec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::catalog::{SourceRelation, stored_fields};
+use super::catalog::{SourceRelation, named_tables, stored_fields};
 
 /// The kinds of entries that have a [`Digest`] in the summary, in their stored order. The sum of the scales follows them.
 const SUMMARISED: [&str; 8] =
@@ -50,6 +50,11 @@ pub async fn compare(
     let mut changes = entries.changes_since(previous);
     if entries.has("unlogged partition") {
         changes.insert(0, UnloggedChange::PartitionNotLogged);
+    }
+    let named = BTreeSet::from_iter(named_tables(client, &spec.connector).await?);
+    let captured = relations.iter().map(|relation| relation.oid).collect();
+    if !named.is_subset(&captured) && !named.is_superset(&captured) {
+        changes.insert(0, UnloggedChange::TableReplaced);
     }
     if skips_truncate(&spec.connector) {
         changes

@@ -5,10 +5,11 @@
 //! publication as it was at the time.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use weir_connector_kinds::cdc::{CopyProgress, LogPosition, TablePosition, declared_key};
+use weir_connector_kinds::cdc::{CopyProgress, CopyScope, LogPosition, TablePosition, declared_key};
 use weir_connector_kinds::postgres_cdc::{SLOT_FAILOVER, SLOT_NAME, StartupMode, may_publish, publication};
 use weir_connector_kinds::unlogged::TableAudit;
 use weir_database_client::Dialect;
@@ -71,6 +72,8 @@ async fn prepare(client: &Connection, source: &NewSource<'_>, statement_timeout:
         changes_read: 0,
         copy,
         audit: TableAudit::default(),
+        schema: Arc::default(),
+        scope: CopyScope::default(),
     };
     let mut warnings = inheritance_warnings(client, &position.table_ids).await?;
     if mode != StartupMode::Snapshot {
@@ -137,29 +140,19 @@ async fn check_server(client: &Connection, mode: StartupMode) -> Result<()> {
     Ok(())
 }
 
-/// Returns the OID of the table with exactly the given name, or else those of all tables that match it as a pattern.
+/// Returns the OIDs of the tables that a new source captures.
 async fn matching_tables(client: &Connection, table: &ConnectorSpec) -> Result<Vec<u32>> {
-    let schema = table.text("schema-name").unwrap_or("public");
-    let name = table.required("table-name")?;
-    let pattern = "nspname ~* ('^(' || $1 || ')$') AND relname ~* ('^(' || $2 || ')$')";
-    for condition in ["nspname = $1 AND relname = $2", pattern] {
-        let sql = format!(
-            "WITH found AS (SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
-                WHERE relkind IN ('r', 'p') AND nspname !~ '^(pg_|information_schema$)' AND {condition}) \
-            SELECT oid FROM found f WHERE NOT EXISTS (SELECT FROM pg_partition_ancestors(f.oid) \
-                WHERE relid <> f.oid AND relid IN (SELECT oid FROM found)) ORDER BY oid"
-        );
-        let rows = client.query(&sql, &[&schema, &name]).await.map_err(postgres::error)?;
-        if rows.len() > TABLES_MAX {
-            return Err(Error::invalid(format!("{schema}.{name} matches more than {TABLES_MAX} tables"))
-                .with_hint("Declare several tables with narrower patterns, and combine them with UNION ALL."));
-        }
-        if !rows.is_empty() {
-            return rows.iter().map(|row| row.try_get(0).map_err(postgres::error)).collect();
-        }
+    let name = format!("{}.{}", table.text("schema-name").unwrap_or("public"), table.required("table-name")?);
+    let oids = catalog::named_tables(client, table).await?;
+    if oids.len() > TABLES_MAX {
+        return Err(Error::invalid(format!("{name} matches more than {TABLES_MAX} tables"))
+            .with_hint("Declare several tables with narrower patterns, and combine them with UNION ALL."));
     }
-    Err(Error::not_found(format!("the database has no table {schema}.{name}"))
-        .with_hint("Check 'database-name', 'schema-name' and 'table-name'. Views cannot be captured."))
+    if oids.is_empty() {
+        return Err(Error::not_found(format!("the database has no table {name}"))
+            .with_hint("Check 'database-name', 'schema-name' and 'table-name'. Views cannot be captured."));
+    }
+    Ok(oids)
 }
 
 /// Checks that the log contains the old values that the table's changelog mode needs.
@@ -313,9 +306,11 @@ enum SlotLifetime {
 /// Creates a slot, and returns its first position.
 async fn create_slot(client: &Connection, table: &ConnectorSpec, lifetime: SlotLifetime) -> Result<u64> {
     let name = Dialect::Postgres.literal(table.required(SLOT_NAME)?);
+    let can_fail_over =
+        is_at_least(client, 17).await? && strings(client, "SELECT pg_is_in_recovery()::text").await? == ["false"];
     let arguments = match lifetime {
         SlotLifetime::Session => "('weir_start_' || pg_backend_pid())::name, 'pgoutput', true".to_owned(),
-        SlotLifetime::Permanent if table.boolean(SLOT_FAILOVER, false)? => {
+        SlotLifetime::Permanent if table.boolean(SLOT_FAILOVER, can_fail_over)? => {
             format!("{name}, 'pgoutput', failover => true")
         }
         SlotLifetime::Permanent => format!("{name}, 'pgoutput'"),

@@ -9,7 +9,10 @@
 //! boundary 30           the position is (30, 0)
 //! ```
 
+use std::sync::Arc;
+
 use weir_connector_kinds::cdc::{CopyProgress, LogPosition, TablePosition};
+use weir_dataflow::delivery::Leftovers;
 use weir_dataflow::element::RowOp;
 
 use super::database::RowChange;
@@ -19,11 +22,12 @@ pub(super) struct TableCursor {
     position: TablePosition,
     boundary: u64,
     changes_since_boundary: u64,
+    next_schema: Option<Arc<[u8]>>,
 }
 
 impl TableCursor {
     pub(super) fn new(position: TablePosition, opened_at: &LogPosition) -> Self {
-        Self { position, boundary: opened_at.offset, changes_since_boundary: 0 }
+        Self { position, boundary: opened_at.offset, changes_since_boundary: 0, next_schema: None }
     }
 
     pub(super) fn position(&self) -> &TablePosition {
@@ -35,9 +39,24 @@ impl TableCursor {
         self.changes_since_boundary = 0;
         if boundary.offset > self.position.log.offset {
             self.position.log.offset = boundary.offset;
-            self.position.log.detail.clone_from(&boundary.detail);
             self.position.changes_read = 0;
+            if let Some(schema) = self.next_schema.take() {
+                self.position.schema = schema;
+            }
         }
+        // A boundary can be repeated with more detail.
+        if boundary.offset == self.position.log.offset && self.position.changes_read == 0 {
+            self.position.log.detail.clone_from(&boundary.detail);
+        }
+    }
+
+    pub(super) fn pass_schema(&mut self, schema: Arc<[u8]>) {
+        self.next_schema = Some(schema);
+    }
+
+    /// Returns whether the current transaction lies between the position of a table and the start of its copy.
+    pub(super) fn precedes_copy(&self) -> bool {
+        self.position.copy == CopyProgress::NotStarted && self.boundary >= self.position.log.offset
     }
 
     /// Returns whether the table's position does not yet include all of the current transaction.
@@ -70,20 +89,41 @@ pub(super) fn images<R>(changes: &[RowChange<R>]) -> Vec<&R> {
 }
 
 /// Restricts changes to the rows that have been copied. `are_copied` has a flag for each of their [`images`].
-pub(super) fn restrict<R>(changes: Vec<RowChange<R>>, are_copied: &[bool]) -> Vec<RowChange<R>> {
+///
+/// A failed attempt may have copied further rows into a sink, where the new copy would not replace those that have since
+/// disappeared. Such a row is inserted and deleted, which removes it from the sink and leaves all state unchanged. A row
+/// that is not `is_readable` cannot have been copied.
+pub(super) fn restrict<R: Clone>(
+    changes: Vec<RowChange<R>>,
+    are_copied: &[bool],
+    leftovers: Leftovers,
+    is_readable: impl Fn(&R) -> bool,
+) -> Vec<RowChange<R>> {
     let mut flags = are_copied.iter();
     let mut next_flag = || flags.next() == Some(&true);
-    let restrict_one = |change| {
+    let mut restricted = Vec::new();
+    for change in changes {
         let first = next_flag();
         let second = if matches!(change, RowChange::Insert(_) | RowChange::Delete(_)) { first } else { next_flag() };
-        match change {
+        let outdated = match &change {
+            RowChange::Delete(old) | RowChange::KeyUpdate(old, _) if leftovers != Leftovers::None => Some(old),
+            RowChange::Update(old, _) if leftovers == Leftovers::DeletedOrUpdated => Some(old),
+            _ => None,
+        };
+        if let Some(old) = outdated
+            && !first
+            && is_readable(old)
+        {
+            restricted.extend([RowChange::Insert(old.clone()), RowChange::Delete(old.clone())]);
+        }
+        restricted.extend(match change {
             RowChange::Update(old, new) | RowChange::KeyUpdate(old, new) if first != second => {
                 Some(if first { RowChange::Delete(old) } else { RowChange::Insert(new) })
             }
             change => first.then_some(change),
-        }
-    };
-    changes.into_iter().filter_map(restrict_one).collect()
+        });
+    }
+    restricted
 }
 
 /// Converts changes to rows and their change kinds. An upsert table does not get the old images of updates.

@@ -24,6 +24,7 @@ use tokio::sync::mpsc;
 use weir_connector_kinds::cdc::{LogPosition, TablePosition};
 use weir_connector_kinds::unlogged::UnloggedChange;
 use weir_dataflow::batch_size::BatchSize;
+use weir_dataflow::delivery::OutputNeeds;
 use weir_types::graph::SourceSpec;
 use weir_types::{Error, Result};
 
@@ -39,22 +40,33 @@ pub(crate) struct CapturedTable {
     pub(crate) position: TablePosition,
     /// The maximum number of rows in a batch.
     pub(crate) batch_size: BatchSize,
+    /// The guarantees that the job's sinks need.
+    pub(crate) needs: OutputNeeds,
 }
 
 /// A database with the tables that share one log connection. A `table` argument is an index into those tables.
 #[async_trait]
 pub(crate) trait Database: Sized + Send + Sync + 'static {
     /// The image of a row in the log, with everything that [`Database::decode`] needs.
-    type Row: Send + Sync + 'static;
+    type Row: Clone + Send + Sync + 'static;
 
-    /// Connects, describes the tables, and checks that their positions belong to this server.
+    /// Connects, describes the tables, and checks that the server can continue at their positions.
     async fn connect(tables: Vec<CapturedTable>) -> Result<Self>;
+
+    /// Returns a table's initial position in terms of this server's log, if these can differ after a failover.
+    fn translated_position(&self, _table: usize) -> Option<TablePosition> {
+        None
+    }
+
+    /// Returns the tables that a table references with foreign keys.
+    async fn parents(&self, table: usize) -> Result<Vec<usize>>;
 
     /// Takes a snapshot of a table.
     async fn snapshot(&self, table: usize) -> Result<Arc<dyn Snapshot>>;
 
     /// Starts to read the log. Fails with `OFFSET_TRUNCATED` if the server no longer has all transactions after `from`.
-    async fn open_log(&self, from: &LogPosition) -> Result<Box<dyn Log<Self::Row>>>;
+    /// `positions` has the current position of each table.
+    async fn open_log(&self, from: &LogPosition, positions: &[TablePosition]) -> Result<Box<dyn Log<Self::Row>>>;
 
     /// Returns the unlogged changes that a table's definition reveals, and a summary of that definition, which the next
     /// call receives as `previous`. A database whose log contains its DDL reports [`LogEvent::Unlogged`] instead.
@@ -101,6 +113,8 @@ pub(crate) enum LogEvent<R> {
     Failure(usize, Box<Error>),
     /// An operation that may have changed rows of a table without logging them. Positions do not count it as a change.
     Unlogged(usize, UnloggedChange),
+    /// The [schema](TablePosition::schema) that a table has after the current transaction.
+    Schema(usize, Arc<[u8]>),
 }
 
 /// A change of one row.
@@ -120,6 +134,11 @@ pub(crate) trait Snapshot: Send + Sync {
     /// Returns the position of the view, which reflects exactly the transactions before it. The log must reach a
     /// boundary at or after this position without any further write.
     fn position(&self) -> LogPosition;
+
+    /// Returns the [schema](TablePosition::schema) at that position.
+    fn schema(&self) -> Arc<[u8]> {
+        Arc::default()
+    }
 
     /// Returns the unlogged changes before [`Snapshot::position`] that the view may not reflect.
     fn unlogged_changes(&self) -> Vec<UnloggedChange> {

@@ -3,19 +3,24 @@
 //! Every batch carries the position that follows it. The feed remembers the last position that it has queued, so the
 //! reader can be interrupted at any point and continue from there.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use weir_connector_kinds::cdc::{CopyProgress, TablePosition};
 use weir_connector_kinds::unlogged::{TableAudit, UnloggedChange};
 use weir_dataflow::batch_size::BatchSize;
+use weir_dataflow::delivery::OutputNeeds;
 use weir_dataflow::element::Batch;
 use weir_dataflow::warnings::SourceWarnings;
 use weir_types::graph::SourceSpec;
 use weir_types::{Error, Result};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::database::CapturedTable;
+use super::epochs::{Epoch, Epochs, FeedReceiver};
 
 const QUEUED_BATCHES: usize = 4;
 /// A larger step of the offset is a jump to another log file, which says nothing about the density of rows.
@@ -27,12 +32,15 @@ pub(super) struct Delivery {
     pub(super) batch: Option<Batch>,
     pub(super) position: TablePosition,
     pub(super) has_backlog: bool,
+    pub(super) epoch: Epoch,
 }
 
 /// The sending end of a table's queue, and the state that the reader shares with the source.
 pub(super) struct Feed {
     pub(super) spec: SourceSpec,
     pub(super) batch_size: BatchSize,
+    pub(super) needs: OutputNeeds,
+    pub(super) epochs: Arc<Epochs>,
     pub(super) warnings: SourceWarnings,
     /// No retained snapshot needs the log before this offset.
     pub(super) released_offset: AtomicU64,
@@ -48,27 +56,33 @@ struct Progress {
     rows_queued: u64,
     rows_to_copy: Option<u64>,
     log_end: Option<u64>,
+    /// The start of the query that returned `log_end`.
+    log_end_at: Option<Instant>,
     /// The rows that were read from the log, and the length of log that contained them.
     log_rows: u64,
     log_length: u64,
 }
 
 impl Feed {
-    pub(super) fn new(mut table: CapturedTable) -> (Self, mpsc::Receiver<Result<Delivery>>) {
+    pub(super) fn new(mut table: CapturedTable, epochs: &Arc<Epochs>) -> (Self, FeedReceiver) {
         let (queue, deliveries) = mpsc::channel(QUEUED_BATCHES);
         let audit = std::mem::take(&mut table.position.audit).restored(&table.spec);
+        update_scope(&mut table);
         let progress = Progress {
             position: table.position,
             has_backlog: true,
             rows_queued: 0,
             rows_to_copy: None,
             log_end: None,
+            log_end_at: None,
             log_rows: 0,
             log_length: 0,
         };
         let feed = Self {
             spec: table.spec,
             batch_size: table.batch_size,
+            needs: table.needs,
+            epochs: Arc::clone(epochs),
             warnings: SourceWarnings::default(),
             released_offset: AtomicU64::new(0),
             queue,
@@ -76,7 +90,7 @@ impl Feed {
             audit: Mutex::new(audit),
         };
         feed.raise_warnings(&feed.audit());
-        (feed, deliveries)
+        (feed, FeedReceiver::new(deliveries, epochs))
     }
 
     pub(super) fn audit(&self) -> TableAudit {
@@ -109,8 +123,34 @@ impl Feed {
         self.progress.lock().position.clone()
     }
 
+    /// Returns the offset of that position and the changes read after it, or `None` if the copy has not started.
+    pub(super) fn log_point(&self) -> Option<(u64, u64)> {
+        let position = &self.progress.lock().position;
+        (position.copy != CopyProgress::NotStarted).then_some((position.log.offset, position.changes_read))
+    }
+
+    pub(super) fn is_copied(&self) -> bool {
+        self.progress.lock().position.copy == CopyProgress::Complete
+    }
+
+    /// Returns whether the sinks have all rows of the table once they have received the queued ones.
+    pub(super) fn has_all_keys(&self) -> bool {
+        let position = &self.progress.lock().position;
+        position.copy == CopyProgress::Complete || position.scope.is_repeated
+    }
+
+    /// Returns whether barriers wait for the end of an [epoch](super::epochs).
+    pub(super) fn has_epochs(&self) -> bool {
+        self.needs.whole_transactions && !self.is_bounded()
+    }
+
     pub(super) fn table(&self) -> CapturedTable {
-        CapturedTable { spec: self.spec.clone(), position: self.position(), batch_size: self.batch_size.clone() }
+        CapturedTable {
+            spec: self.spec.clone(),
+            position: self.position(),
+            batch_size: self.batch_size.clone(),
+            needs: self.needs,
+        }
     }
 
     /// Returns whether the table ends with its initial snapshot.
@@ -122,8 +162,16 @@ impl Feed {
         self.released_offset.load(Ordering::Relaxed)
     }
 
-    pub(super) fn set_log_end(&self, offset: u64) {
-        self.progress.lock().log_end = Some(offset);
+    pub(super) fn set_log_end(&self, offset: u64, queried_at: Instant) {
+        let mut progress = self.progress.lock();
+        progress.log_end = Some(offset);
+        progress.log_end_at = Some(queried_at);
+    }
+
+    /// Returns the start of the last query of the log's end, if the log then ended at or before `offset`.
+    pub(super) fn confirm_log_end(&self, offset: u64) -> Option<Instant> {
+        let progress = self.progress.lock();
+        if progress.log_end? <= offset { progress.log_end_at } else { None }
     }
 
     pub(super) fn set_rows_to_copy(&self, rows: u64) {
@@ -153,7 +201,7 @@ impl Feed {
         progress.rows_queued += rows;
         progress.has_backlog = has_backlog;
         progress.position = position.clone();
-        permit.send(Ok(Delivery { batch, position, has_backlog }));
+        permit.send(Ok(Delivery { batch, position, has_backlog, epoch: self.epochs.open() }));
     }
 
     /// Reports a lost connection. The table does not become idle while changes may be waiting in the database.
@@ -162,7 +210,12 @@ impl Feed {
         let Ok(permit) = self.queue.reserve().await else { return };
         let mut progress = self.progress.lock();
         progress.has_backlog = true;
-        permit.send(Ok(Delivery { batch: None, position: progress.position.clone(), has_backlog: true }));
+        permit.send(Ok(Delivery {
+            batch: None,
+            position: progress.position.clone(),
+            has_backlog: true,
+            epoch: self.epochs.open(),
+        }));
     }
 
     /// Fails the source after the queued rows.
@@ -186,4 +239,21 @@ impl Feed {
         };
         Some(in_database.saturating_add(progress.rows_queued.saturating_sub(rows_emitted)))
     }
+}
+
+/// Starts the copy again if a restored job reads further columns, which the sinks lack for the rows that they have.
+fn update_scope(table: &mut CapturedTable) {
+    let CapturedTable { spec, position, needs, .. } = table;
+    let stored = spec.scan_schema.fields().iter().enumerate().filter(|(index, _)| !spec.metadata.contains_key(index));
+    let columns: Vec<u32> = stored.map(|(_, field)| xxh3_64(field.name().to_lowercase().as_bytes()) as u32).collect();
+    if position.copy != CopyProgress::NotStarted {
+        if position.scope.columns.is_empty() {
+            return;
+        }
+        if needs.accepts_repeats && !columns.iter().all(|column| position.scope.columns.contains(column)) {
+            position.copy = CopyProgress::Through(Vec::new());
+            position.scope.is_repeated = true;
+        }
+    }
+    position.scope.columns = columns;
 }

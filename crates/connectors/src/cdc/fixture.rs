@@ -94,6 +94,13 @@ impl<'a> Capture<'a> {
         self.source = None;
     }
 
+    /// Stops the source, and directs it to another server.
+    pub(crate) fn switch_to(&mut self, server: &'a DatabaseServer) {
+        self.stop();
+        self.server = server;
+        self.spec.connector.options.insert("port".to_owned(), server.port().to_string());
+    }
+
     pub(crate) fn release_before(&mut self, offset: u64) {
         self.source.as_mut().unwrap().release_before(offset);
     }
@@ -120,6 +127,7 @@ impl<'a> Capture<'a> {
                 splits: vec![self.split.clone()],
                 batch_size: BatchSize::fixed(BATCH_ROWS),
                 schedule: ReadSchedule::default(),
+                needs: Default::default(),
                 io: tokio::runtime::Handle::current(),
                 store_address: StoreAddress::default(),
                 name: format!("job{}-uid-0", self.server.port()),

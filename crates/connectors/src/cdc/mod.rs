@@ -4,6 +4,7 @@
 
 mod cursor;
 pub(crate) mod database;
+mod epochs;
 mod feed;
 #[cfg(test)]
 pub(crate) mod fixture;
@@ -16,33 +17,35 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
-use tokio::sync::mpsc;
+use tokio::time::Instant;
 use weir_connector_kinds::cdc::{CopyProgress, TablePosition};
 use weir_dataflow::element::Batch;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
+use weir_types::ids::BarrierId;
 use weir_types::snapshot::OffsetContext;
 use weir_types::{Error, Result};
 
 use self::database::{CapturedTable, Database};
-use self::feed::{Delivery, Feed};
+use self::epochs::FeedReceiver;
+use self::feed::Feed;
 use self::reader::Membership;
 
 /// Creates the source of a table. The unbounded sources of a job that have the same `group` share one log connection.
 pub(crate) fn source<D: Database>(context: SourceContext, group: String) -> Result<Box<dyn Source>> {
-    let SourceContext { spec, splits, batch_size, io, name, .. } = context;
+    let SourceContext { spec, splits, batch_size, needs, io, name, .. } = context;
     let [split] = splits.as_slice() else {
         return Err(Error::internal(format!("a CDC source needs one split, but has {}", splits.len())));
     };
     let position = TablePosition::from_split(split)?;
-    let (feed, deliveries) = Feed::new(CapturedTable { spec, position: position.clone(), batch_size });
-    let feed = Arc::new(feed);
     let job = name.split('-').next().unwrap_or_default();
-    let scope = if feed.is_bounded() { name.as_str() } else { job };
-    let key = format!("{scope} {} {group}", feed.spec.connector.kind);
+    let scope = if spec.connector.kind.is_bounded(&spec.connector) { name.as_str() } else { job };
+    let key = format!("{scope} {} {group}", spec.connector.kind);
+    let table = CapturedTable { spec, position: position.clone(), batch_size, needs };
+    let (membership, deliveries) = reader::join::<D>(key, table, &io);
     Ok(Box::new(CdcSource {
-        _membership: reader::join::<D>(key, Arc::clone(&feed), &io),
-        feed,
+        feed: Arc::clone(&membership.feed),
+        _membership: membership,
         deliveries,
         position,
         context: split.context.clone(),
@@ -55,7 +58,7 @@ pub(crate) fn source<D: Database>(context: SourceContext, group: String) -> Resu
 struct CdcSource {
     _membership: Membership,
     feed: Arc<Feed>,
-    deliveries: mpsc::Receiver<Result<Delivery>>,
+    deliveries: FeedReceiver,
     /// The position after the emitted rows.
     position: TablePosition,
     /// The encoding of `position` with the audit as it was then.
@@ -82,8 +85,10 @@ impl Source for CdcSource {
                 return Ok(SourceEvent::Backlog { split: 0, is_empty: !self.has_backlog });
             }
             let had_lag = self.lag(0) != Some(0) || !self.is_in_write_order(0);
-            let delivery =
-                self.deliveries.recv().await.ok_or_else(|| Error::internal("the CDC reader has ended"))??;
+            let Some(delivery) = self.deliveries.next().await? else {
+                // Any event makes the task loop offer its barrier again.
+                return Ok(SourceEvent::Backlog { split: 0, is_empty: !self.has_backlog });
+            };
             self.context = self.encode(&delivery.position)?;
             self.position = delivery.position;
             self.has_backlog = delivery.has_backlog;
@@ -106,6 +111,18 @@ impl Source for CdcSource {
 
     fn lag(&self, _split: usize) -> Option<u64> {
         self.feed.lag(self.rows_emitted)
+    }
+
+    fn try_pass_barrier(&mut self, barrier: BarrierId) -> bool {
+        !self.feed.has_epochs() || self.deliveries.try_pass(barrier)
+    }
+
+    fn abandon_barrier(&mut self, barrier: BarrierId) {
+        self.deliveries.abandon(barrier);
+    }
+
+    fn confirm_empty(&mut self, _split: usize) -> Option<Instant> {
+        self.feed.confirm_log_end(self.position.log.offset)
     }
 
     fn is_in_write_order(&self, _split: usize) -> bool {

@@ -17,40 +17,46 @@ use tokio::time::sleep;
 use weir_types::Error;
 use weir_types::backoff::Backoff;
 
-use super::database::Database;
+use super::database::{CapturedTable, Database};
+use super::epochs::{Epochs, FeedReceiver};
 use super::feed::Feed;
 use super::session;
 
 /// The delay before a session, so that sources that are deployed together do not each start one.
 const JOIN_DELAY: Duration = Duration::from_millis(30);
 
-type Members = watch::Sender<Vec<Arc<Feed>>>;
+struct Members {
+    feeds: watch::Sender<Vec<Arc<Feed>>>,
+    epochs: Arc<Epochs>,
+}
 
 static READERS: Mutex<BTreeMap<String, Weak<Members>>> = Mutex::new(BTreeMap::new());
 
 /// A feed's registration with a reader. Dropping it removes the feed.
 pub(super) struct Membership {
     members: Arc<Members>,
-    feed: Arc<Feed>,
+    pub(super) feed: Arc<Feed>,
 }
 
-/// Adds a feed to the reader with this key, which is started if necessary.
-pub(super) fn join<D: Database>(key: String, feed: Arc<Feed>, io: &Handle) -> Membership {
+/// Adds a table to the reader with this key, which is started if necessary.
+pub(super) fn join<D: Database>(key: String, table: CapturedTable, io: &Handle) -> (Membership, FeedReceiver) {
     let mut readers = READERS.lock();
     readers.retain(|_, members| members.strong_count() > 0);
     let members = readers.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
-        let (members, changes) = watch::channel(Vec::new());
+        let (feeds, changes) = watch::channel(Vec::new());
         io.spawn(run::<D>(changes));
-        Arc::new(members)
+        Arc::new(Members { feeds, epochs: Arc::default() })
     });
     readers.insert(key, Arc::downgrade(&members));
-    members.send_modify(|feeds| feeds.push(Arc::clone(&feed)));
-    Membership { members, feed }
+    let (feed, deliveries) = Feed::new(table, &members.epochs);
+    let feed = Arc::new(feed);
+    members.feeds.send_modify(|feeds| feeds.push(Arc::clone(&feed)));
+    (Membership { members, feed }, deliveries)
 }
 
 impl Drop for Membership {
     fn drop(&mut self) {
-        self.members.send_modify(|feeds| feeds.retain(|feed| !Arc::ptr_eq(feed, &self.feed)));
+        self.members.feeds.send_modify(|feeds| feeds.retain(|feed| !Arc::ptr_eq(feed, &self.feed)));
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the rows that a feed has received add up to the copied keys of its table at its log position. A step
 //! either copies more keys from a snapshot at that position, or advances the position for the keys that are copied.
+//! A repeated copy sends rows that the sinks have already, so the position advances for all keys meanwhile.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,10 +10,12 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use weir_connector_kinds::cdc::{CopyProgress, LogPosition, TablePosition};
+use weir_database_client::parents_first;
+use weir_dataflow::delivery::Leftovers;
 use weir_dataflow::element::{Batch, RowOp};
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
 use super::cursor::{self, TableCursor};
 use super::database::{Chunk, Database, Log, LogEvent, RowChange, Snapshot};
@@ -30,7 +33,23 @@ const PREFETCHED_BATCHES: usize = 8;
 /// Reads the tables of `feeds` from their positions. Only bounded tables come to an end.
 pub(super) async fn run<D: Database>(feeds: &[Arc<Feed>]) -> Result<()> {
     let database = in_time(D::connect(feeds.iter().map(|feed| feed.table()).collect())).await?;
-    let session = Session { database, feeds };
+    let has_epochs = feeds.iter().any(|feed| feed.has_epochs());
+    let is_ordered = has_epochs && feeds.len() > 1 && !feeds.iter().all(|feed| feed.is_copied());
+    let mut parents = Vec::new();
+    for (table, feed) in feeds.iter().enumerate() {
+        if let Some(position) = database.translated_position(table)
+            && position != feed.position()
+        {
+            feed.send(None, position).await;
+        }
+        parents.push(if is_ordered { in_time(database.parents(table)).await? } else { Vec::new() });
+    }
+    let copy_order = parents_first(&parents);
+    for (place, table) in copy_order.iter().enumerate() {
+        parents[*table].retain(|parent| copy_order[..place].contains(parent));
+    }
+    let session = Session { database, feeds, has_epochs, copy_order, parents };
+    session.close_epoch();
     if feeds.iter().all(|feed| feed.is_bounded()) {
         return session.copy_tables().await;
     }
@@ -54,6 +73,10 @@ async fn in_time<T>(request: impl Future<Output = Result<T>>) -> Result<T> {
 struct Session<'a, D> {
     database: D,
     feeds: &'a [Arc<Feed>],
+    has_epochs: bool,
+    copy_order: Vec<usize>,
+    /// For each table, the tables that it references and that are copied before it.
+    parents: Vec<Vec<usize>>,
 }
 
 /// A table's cursor, and the changes that it has passed but that have not been sent yet.
@@ -65,8 +88,9 @@ struct TableBuffer<R> {
 impl<D: Database> Session<'_, D> {
     async fn poll_log_end(&self) -> Result<()> {
         loop {
+            let queried_at = Instant::now();
             let end = in_time(self.database.log_end()).await?;
-            self.feeds.iter().for_each(|feed| feed.set_log_end(end));
+            self.feeds.iter().for_each(|feed| feed.set_log_end(end, queried_at));
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -96,39 +120,128 @@ impl<D: Database> Session<'_, D> {
         Ok(())
     }
 
+    /// Closes the epoch if the queued rows are part of one committed state, and include all rows that they reference.
+    fn close_epoch(&self) {
+        if !self.has_epochs {
+            return;
+        }
+        let mut common = None;
+        for (feed, parents) in self.feeds.iter().zip(&self.parents) {
+            let Some((offset, changes_read)) = feed.log_point() else { continue };
+            let has_parents = parents.iter().all(|parent| self.feeds[*parent].has_all_keys());
+            if changes_read > 0 || *common.get_or_insert(offset) != offset || !has_parents {
+                return;
+            }
+        }
+        self.feeds[0].epochs.close(self.feeds.len());
+    }
+
     async fn copy_tables(&self) -> Result<()> {
-        for (table, feed) in self.feeds.iter().enumerate() {
-            let mut position = feed.position();
-            if position.copy == CopyProgress::Complete {
+        for &table in &self.copy_order {
+            let feed = &self.feeds[table];
+            if feed.is_copied() {
                 continue;
             }
-            if position.copy == CopyProgress::NotStarted && !feed.is_bounded() {
+            if feed.log_point().is_none() && !feed.is_bounded() {
                 // The snapshot reflects all earlier changes, whether they are logged or not.
                 self.check_definition(table, &[]).await?;
             }
             let snapshot = self.database.snapshot(table).await?;
             snapshot.unlogged_changes().into_iter().try_for_each(|change| feed.report(change))?;
-            let target = snapshot.position();
             feed.set_rows_to_copy(snapshot.estimated_rows());
-            if position.copy == CopyProgress::NotStarted || feed.is_bounded() {
-                position.log = target;
-            } else if (position.log.offset, position.changes_read) > (target.offset, 0) {
-                return Err(Error::unavailable("the database's snapshot lacks changes that have already been read"));
-            } else if position.log.offset < target.offset {
-                self.follow_log(target.offset).await?;
-                position = feed.position();
+            let log = if feed.is_bounded() {
+                snapshot.position()
+            } else {
+                self.advance_to(table, snapshot.position()).await?
+            };
+            let mut position = TablePosition { log, ..feed.position() };
+            if position.copy == CopyProgress::NotStarted {
+                position.schema = snapshot.schema();
             }
-            copy_rows(feed, snapshot, position).await?;
+            self.copy_rows(feed, snapshot, position).await?;
         }
         Ok(())
     }
 
+    /// Reads the log up to the snapshot of a table, as far as that is necessary. Returns the position of the copied rows.
+    async fn advance_to(&self, table: usize, target: LogPosition) -> Result<LogPosition> {
+        let feed = &self.feeds[table];
+        let advancing = if self.has_epochs { self.feeds } else { std::slice::from_ref(feed) };
+        let points: Vec<_> = advancing.iter().filter_map(|feed| feed.log_point()).collect();
+        if points.iter().any(|point| *point > (target.offset, 0)) {
+            return Err(Error::unavailable("the database's snapshot lacks changes that have already been read"));
+        }
+        let before = feed.position().log.offset;
+        let may_have_leftovers = feed.needs.leftovers != Leftovers::None && before < target.offset;
+        if may_have_leftovers || points.iter().any(|(offset, _)| *offset < target.offset) {
+            self.follow_log(target.offset).await?;
+        }
+        // The first boundary at or after the target can have a greater offset, although no change lies between them.
+        let reached = feed.position().log;
+        Ok(if before <= target.offset && target.offset < reached.offset { reached } else { target })
+    }
+
+    /// Copies the rows after `position`. Chunks are read in parallel and sent in key order.
+    async fn copy_rows(&self, feed: &Feed, snapshot: Arc<dyn Snapshot>, mut position: TablePosition) -> Result<()> {
+        let mut after = match &position.copy {
+            CopyProgress::Through(key) if !key.is_empty() => Some(key.clone()),
+            _ => None,
+        };
+        let mut has_more_chunks = true;
+        let mut free_connections: Vec<usize> = (0..snapshot.connections().max(1)).rev().collect();
+        let mut running = VecDeque::new();
+        let mut tasks = JoinSet::new();
+        loop {
+            while has_more_chunks && let Some(connection) = free_connections.pop() {
+                let through = snapshot.chunk_end(after.as_deref()).await?;
+                has_more_chunks = through.is_some();
+                let chunk = Chunk { after: std::mem::replace(&mut after, through.clone()), through };
+                let (output, batches) = mpsc::channel(PREFETCHED_BATCHES);
+                let (report, outcome) = oneshot::channel();
+                let snapshot = Arc::clone(&snapshot);
+                tasks.spawn(async move { report.send(snapshot.read_chunk(connection, chunk, output).await).is_ok() });
+                running.push_back((connection, batches, outcome));
+            }
+            let Some((connection, mut batches, outcome)) = running.pop_front() else { break };
+            while let Some(copied) = batches.recv().await {
+                position.copy = CopyProgress::Through(copied.last_key);
+                feed.send(Some(Batch::inserts(copied.rows)), position.clone()).await;
+                self.close_epoch();
+            }
+            outcome.await.map_err(|_| Error::internal("the reader of a snapshot chunk panicked"))??;
+            free_connections.push(connection);
+            while tasks.try_join_next().is_some() {}
+        }
+        position.copy = CopyProgress::Complete;
+        feed.send(None, position).await;
+        self.close_epoch();
+        Ok(())
+    }
+
+    /// Opens the log at the lowest position that a table needs, if any does.
+    async fn open_log(&self) -> Result<Option<(Box<dyn Log<D::Row>>, LogPosition)>> {
+        let positions: Vec<TablePosition> = self.feeds.iter().map(|feed| feed.position()).collect();
+        let mut tables = Vec::from_iter(self.feeds.iter().zip(&positions));
+        tables.retain(|(feed, _)| feed.log_point().is_some() || feed.needs.leftovers != Leftovers::None);
+        tables.sort_by_key(|(_, position)| position.log.offset);
+        for (feed, position) in tables {
+            match self.database.open_log(&position.log, &positions).await {
+                Err(error) if error.code == Code::OffsetTruncated && position.copy == CopyProgress::NotStarted => {
+                    let message = format!(
+                        "rows of table {} that were deleted during an interrupted copy may remain in the job's targets",
+                        feed.spec.table
+                    );
+                    feed.warnings.raise("leftovers", Error { message, ..error.clone() }.with_detail(error.message));
+                }
+                log => return Ok(Some((log?, position.log.clone()))),
+            }
+        }
+        Ok(None)
+    }
+
     /// Reads the log up to the first boundary at or after the offset `until`.
     async fn follow_log(&self, until: u64) -> Result<()> {
-        let positions = self.feeds.iter().map(|feed| feed.position());
-        let started = positions.filter(|position| position.copy != CopyProgress::NotStarted);
-        let Some(from) = started.map(|position| position.log).min_by_key(|log| log.offset) else { return Ok(()) };
-        let log = self.database.open_log(&from).await?;
+        let Some((log, from)) = self.open_log().await? else { return Ok(()) };
         let Some(release) = log.releaser() else { return self.read_events(log, &from, until).await };
         let release_periodically = async {
             loop {
@@ -147,25 +260,34 @@ impl<D: Database> Session<'_, D> {
         for feed in self.feeds {
             buffers.push(TableBuffer { cursor: TableCursor::new(feed.position(), from), changes: Vec::new() });
         }
+        let mut has_sent_rows = false;
         loop {
-            for event in log.next().await? {
+            let events = log.next().await?;
+            let last_boundary = events.iter().rposition(|event| matches!(event, LogEvent::Boundary(_)));
+            for (index, event) in events.into_iter().enumerate() {
                 match event {
                     LogEvent::Boundary(boundary) => {
                         buffers.iter_mut().for_each(|buffer| buffer.cursor.pass_boundary(&boundary));
                         if boundary.offset >= until {
                             return self.flush_all(&mut buffers).await;
                         }
+                        if self.has_epochs && (std::mem::take(&mut has_sent_rows) || last_boundary == Some(index)) {
+                            self.flush_all(&mut buffers).await?;
+                        }
                     }
                     LogEvent::Change(table, change) => {
                         let buffer = &mut buffers[table];
-                        if buffer.cursor.pass_change() {
+                        let has_leftovers = self.feeds[table].needs.leftovers != Leftovers::None;
+                        if buffer.cursor.pass_change() || (has_leftovers && buffer.cursor.precedes_copy()) {
                             buffer.changes.push(change);
                         }
                         // An update has two rows.
                         if buffer.changes.len() * 2 >= self.feeds[table].batch_size.rows() {
                             self.flush(table, buffer).await?;
+                            has_sent_rows = true;
                         }
                     }
+                    LogEvent::Schema(table, schema) => buffers[table].cursor.pass_schema(schema),
                     LogEvent::Unlogged(table, change) => {
                         if buffers[table].cursor.needs_transaction() {
                             self.feeds[table].report(change)?;
@@ -178,7 +300,11 @@ impl<D: Database> Session<'_, D> {
                     }
                 }
             }
-            self.flush_all(&mut buffers).await?;
+            // The rest of a transaction that has just begun usually arrives at once.
+            if !self.has_epochs || last_boundary.is_none() {
+                self.flush_all(&mut buffers).await?;
+                has_sent_rows = true;
+            }
         }
     }
 
@@ -186,6 +312,7 @@ impl<D: Database> Session<'_, D> {
         for (table, buffer) in buffers.iter_mut().enumerate() {
             self.flush(table, buffer).await?;
         }
+        self.close_epoch();
         Ok(())
     }
 
@@ -193,15 +320,18 @@ impl<D: Database> Session<'_, D> {
         let feed = &self.feeds[table];
         let position = buffer.cursor.position().clone();
         let mut changes = std::mem::take(&mut buffer.changes);
-        if let CopyProgress::Through(key) = &position.copy
-            && !changes.is_empty()
-        {
+        if !feed.has_all_keys() && !changes.is_empty() {
             let images = cursor::images(&changes);
-            let are_copied = self.database.are_copied(table, key, &images).await?;
+            let are_copied = match &position.copy {
+                CopyProgress::Through(key) => self.database.are_copied(table, key, &images).await?,
+                CopyProgress::NotStarted | CopyProgress::Complete => vec![false; images.len()],
+            };
             if are_copied.len() != images.len() {
                 return Err(Error::internal("the database did not compare every key"));
             }
-            changes = cursor::restrict(changes, &are_copied);
+            let is_readable =
+                |row: &D::Row| self.database.decode(table, std::slice::from_ref(row), &[RowOp::Insert as u8]).is_ok();
+            changes = cursor::restrict(changes, &are_copied, feed.needs.leftovers, is_readable);
         }
         let mut batch = None;
         if !changes.is_empty() {
@@ -214,39 +344,4 @@ impl<D: Database> Session<'_, D> {
         feed.send(batch, position).await;
         Ok(())
     }
-}
-
-/// Copies the rows after `position`. Chunks are read in parallel and sent in key order.
-async fn copy_rows(feed: &Feed, snapshot: Arc<dyn Snapshot>, mut position: TablePosition) -> Result<()> {
-    let mut after = match &position.copy {
-        CopyProgress::Through(key) => Some(key.clone()),
-        CopyProgress::NotStarted | CopyProgress::Complete => None,
-    };
-    let mut has_more_chunks = true;
-    let mut free_connections: Vec<usize> = (0..snapshot.connections().max(1)).rev().collect();
-    let mut running = VecDeque::new();
-    let mut tasks = JoinSet::new();
-    loop {
-        while has_more_chunks && let Some(connection) = free_connections.pop() {
-            let through = snapshot.chunk_end(after.as_deref()).await?;
-            has_more_chunks = through.is_some();
-            let chunk = Chunk { after: std::mem::replace(&mut after, through.clone()), through };
-            let (output, batches) = mpsc::channel(PREFETCHED_BATCHES);
-            let (report, outcome) = oneshot::channel();
-            let snapshot = Arc::clone(&snapshot);
-            tasks.spawn(async move { report.send(snapshot.read_chunk(connection, chunk, output).await).is_ok() });
-            running.push_back((connection, batches, outcome));
-        }
-        let Some((connection, mut batches, outcome)) = running.pop_front() else { break };
-        while let Some(copied) = batches.recv().await {
-            position.copy = CopyProgress::Through(copied.last_key);
-            feed.send(Some(Batch::inserts(copied.rows)), position.clone()).await;
-        }
-        outcome.await.map_err(|_| Error::internal("the reader of a snapshot chunk panicked"))??;
-        free_connections.push(connection);
-        while tasks.try_join_next().is_some() {}
-    }
-    position.copy = CopyProgress::Complete;
-    feed.send(None, position).await;
-    Ok(())
 }

@@ -7,16 +7,20 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray, RecordBatch, UInt64Array};
 use arrow::datatypes::{Schema, UInt64Type};
 use async_trait::async_trait;
+use futures::FutureExt;
 use tokio::sync::mpsc;
-use weir_connector_kinds::cdc::{CopyProgress, LogPosition, TablePosition};
+use weir_connector_kinds::cdc::{CopyProgress, CopyScope, LogPosition, TablePosition};
 use weir_connector_kinds::postgres_cdc::KIND;
 use weir_dataflow::batch_size::BatchSize;
-use weir_dataflow::element::{Batch, RowOp};
+use weir_dataflow::delivery::{Leftovers, OutputNeeds};
+use weir_types::ids::BarrierId;
 use weir_types::{Error, Result};
 
 use super::database::{CapturedTable, Chunk, CopiedRows, Database, Log, LogEvent, RowChange, Snapshot};
+use super::epochs::{Epochs, FeedReceiver};
 use super::feed::{Delivery, Feed};
 use super::session;
+use crate::deferred_deletes::is_retraction;
 use crate::testing::Table;
 
 /// A key and a value that no other row version has.
@@ -100,6 +104,10 @@ impl Database for ModelDatabase {
         round_trip().await.map(|()| Self)
     }
 
+    async fn parents(&self, table: usize) -> Result<Vec<usize>> {
+        Ok(if table == 0 { vec![1] } else { Vec::new() })
+    }
+
     async fn snapshot(&self, table: usize) -> Result<Arc<dyn Snapshot>> {
         round_trip().await?;
         // The last commits may be in the log but not visible yet.
@@ -108,7 +116,7 @@ impl Database for ModelDatabase {
         Ok(Arc::new(ModelSnapshot { offset, rows: MODEL.with_borrow(|model| model.versions[offset][table].clone()) }))
     }
 
-    async fn open_log(&self, from: &LogPosition) -> Result<Box<dyn Log<Row>>> {
+    async fn open_log(&self, from: &LogPosition, _positions: &[TablePosition]) -> Result<Box<dyn Log<Row>>> {
         Ok(Box::new(ModelLog { offset: from.offset as usize, events: VecDeque::new() }))
     }
 
@@ -185,6 +193,22 @@ impl Snapshot for ModelSnapshot {
     }
 }
 
+/// Returns the rows of a delivery, and for each whether it is retracted.
+fn changes(delivery: &Delivery) -> Vec<(bool, Row)> {
+    let Some(batch) = &delivery.batch else { return Vec::new() };
+    let value = |column, row| batch.rows.column(column).as_primitive::<UInt64Type>().value(row);
+    (0..batch.len()).map(|row| (is_retraction(batch, row), (value(0, row) as u8, value(1, row)))).collect()
+}
+
+/// Runs a session until it fails or `consume` ends.
+async fn read_while(feeds: &[Arc<Feed>], consume: impl Future<Output = ()>) {
+    tokio::select! {
+        biased;
+        () = consume => {}
+        result = session::run::<ModelDatabase>(feeds) => assert!(result.unwrap_err().code.is_retryable()),
+    }
+}
+
 /// The state of a job for one table.
 #[derive(Clone)]
 struct Replica {
@@ -193,37 +217,54 @@ struct Replica {
 }
 
 impl Replica {
-    fn open(&self) -> (Arc<Feed>, mpsc::Receiver<Result<Delivery>>) {
+    /// Resets the model, and returns its tables as a new job sees them.
+    fn initial(seed: u64) -> Vec<Self> {
+        MODEL.set(Model { random: seed, log: Vec::new(), versions: vec![Default::default()] });
+        MODEL.with_borrow_mut(|model| (0..20).for_each(|_| model.commit()));
+        let position = TablePosition {
+            log_id: None,
+            table_ids: Vec::new(),
+            log: at(0),
+            changes_read: 0,
+            copy: CopyProgress::NotStarted,
+            audit: Default::default(),
+            schema: Arc::default(),
+            scope: CopyScope::default(),
+        };
+        vec![Self { position, rows: Rows::new() }; 2]
+    }
+
+    fn open(&self, needs: OutputNeeds, epochs: &Arc<Epochs>) -> (Arc<Feed>, FeedReceiver) {
         let spec = Table::new(KIND, &[], Schema::empty()).spec();
-        let table = CapturedTable { spec, position: self.position.clone(), batch_size: BatchSize::fixed(4) };
-        let (feed, deliveries) = Feed::new(table);
+        let table = CapturedTable { spec, position: self.position.clone(), batch_size: BatchSize::fixed(4), needs };
+        let (feed, deliveries) = Feed::new(table, epochs);
         (Arc::new(feed), deliveries)
     }
 
     /// Applies changes strictly, and checks the session's invariant.
     fn apply(&mut self, table: usize, delivery: Delivery, seed: u64) {
-        if let Some(Batch { rows, ops }) = delivery.batch {
-            for row in 0..rows.num_rows() {
-                let [key, value] = [0, 1].map(|column| rows.column(column).as_primitive::<UInt64Type>().value(row));
-                if ops.as_ref().is_some_and(|ops| [RowOp::UpdateBefore as u8, RowOp::Delete as u8].contains(&ops[row]))
-                {
-                    assert_eq!(self.rows.remove(&(key as u8)), Some(value), "seed {seed}");
-                } else {
-                    assert_eq!(self.rows.insert(key as u8, value), None, "seed {seed}");
-                }
+        for (is_retraction, (key, value)) in changes(&delivery) {
+            if is_retraction {
+                assert_eq!(self.rows.remove(&key), Some(value), "seed {seed}");
+            } else {
+                assert_eq!(self.rows.insert(key, value), None, "seed {seed}");
             }
         }
         self.position = delivery.position;
         if self.position.changes_read == 0 {
-            let mut expected =
-                MODEL.with_borrow(|model| model.versions[self.position.log.offset as usize][table].clone());
-            match &self.position.copy {
-                CopyProgress::NotStarted => expected.clear(),
-                CopyProgress::Through(last) => expected.retain(|key, _| *key <= last[0]),
-                CopyProgress::Complete => {}
-            }
-            assert_eq!(self.rows, expected, "seed {seed}");
+            assert!(self.is_as_of(table, self.position.log.offset), "seed {seed}");
         }
+    }
+
+    /// Returns whether the copied rows are those of the table at an offset.
+    fn is_as_of(&self, table: usize, offset: u64) -> bool {
+        let mut expected = MODEL.with_borrow(|model| model.versions[offset as usize][table].clone());
+        match &self.position.copy {
+            CopyProgress::NotStarted => expected.clear(),
+            CopyProgress::Through(last) => expected.retain(|key, _| *key <= last[0]),
+            CopyProgress::Complete => {}
+        }
+        self.rows == expected
     }
 
     fn is_final(&self) -> bool {
@@ -232,45 +273,95 @@ impl Replica {
 }
 
 #[tokio::test]
-async fn no_row_is_lost_repeated_or_reordered_whatever_fails() {
+async fn no_row_is_lost_repeated_reordered_or_left_in_a_sink_whatever_fails() {
     for seed in 0..150 {
-        MODEL.set(Model { random: seed, log: Vec::new(), versions: vec![Default::default()] });
-        MODEL.with_borrow_mut(|model| (0..20).for_each(|_| model.commit()));
-        let copy = CopyProgress::NotStarted;
-        let position = TablePosition {
-            log_id: None,
-            table_ids: Vec::new(),
-            log: at(0),
-            changes_read: 0,
-            copy,
-            audit: Default::default(),
-        };
-        let mut replicas = vec![Replica { position, rows: Rows::new() }; 2];
+        let leftovers = [Leftovers::None, Leftovers::Deleted, Leftovers::DeletedOrUpdated][seed as usize % 3];
+        let passes_filter = |value: u64| leftovers != Leftovers::DeletedOrUpdated || value > u64::MAX / 2;
+        let epochs = Arc::default();
+        let mut replicas = Replica::initial(seed);
         let mut checkpoint = replicas.clone();
-        let (mut feeds, mut queues): (Vec<_>, Vec<_>) = replicas.iter().map(Replica::open).unzip();
+        // Unlike the replicas, these are not rolled back.
+        let mut sinks = [Rows::new(), Rows::new()];
+        let (mut feeds, mut queues): (Vec<_>, Vec<_>) =
+            replicas.iter().map(|replica| replica.open(OutputNeeds::default(), &epochs)).unzip();
         while !replicas.iter().all(Replica::is_final) {
             let consume = async {
                 for _ in 0..below(40) {
                     tokio::task::yield_now().await;
                     let table = usize::from(below(2));
-                    if let Ok(delivery) = queues[table].try_recv() {
-                        replicas[table].apply(table, delivery.unwrap(), seed);
+                    if let Some(delivery) = queues[table].next().now_or_never().and_then(Result::unwrap) {
+                        for (is_retraction, (key, value)) in
+                            changes(&delivery).into_iter().filter(|(_, row)| passes_filter(row.1))
+                        {
+                            if is_retraction {
+                                sinks[table].remove(&key);
+                            } else {
+                                sinks[table].insert(key, value);
+                            }
+                        }
+                        replicas[table].apply(table, delivery, seed);
                     }
                     if below(8) == 0 {
                         checkpoint.clone_from(&replicas);
                     }
                 }
             };
-            tokio::select! {
-                biased;
-                () = consume => {}
-                result = session::run::<ModelDatabase>(&feeds) => assert!(result.unwrap_err().code.is_retryable()),
-            }
+            read_while(&feeds, consume).await;
             // Each source may restart on its own.
             for table in (0..2).filter(|_| below(3) == 0) {
                 replicas[table] = checkpoint[table].clone();
-                (feeds[table], queues[table]) = replicas[table].open();
+                (feeds[table], queues[table]) =
+                    replicas[table].open(OutputNeeds { leftovers, ..OutputNeeds::default() }, &epochs);
             }
+        }
+        if leftovers != Leftovers::None {
+            for (sink, mut replica) in sinks.into_iter().zip(replicas) {
+                replica.rows.retain(|_, value| passes_filter(*value));
+                assert_eq!(sink, replica.rows, "seed {seed}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn every_barrier_sees_both_tables_at_one_commit_and_the_parent_copied_first() {
+    for seed in 0..60 {
+        let needs = OutputNeeds { whole_transactions: true, ..OutputNeeds::default() };
+        let epochs = Arc::default();
+        let mut replicas = Replica::initial(seed);
+        let (feeds, mut queues): (Vec<_>, Vec<_>) = replicas.iter().map(|replica| replica.open(needs, &epochs)).unzip();
+        let mut barrier = BarrierId(1);
+        let mut has_passed = [false; 2];
+        let mut steps = 0;
+        while !replicas.iter().all(Replica::is_final) {
+            let consume = async {
+                for _ in 0..below(80) {
+                    tokio::task::yield_now().await;
+                    steps += 1;
+                    assert!(steps < 100_000, "seed {seed}: barrier {barrier:?} is stuck");
+                    let table = usize::from(below(2));
+                    // Triggers arrive separately, and the alignment blocks a source that has passed the barrier.
+                    has_passed[table] = has_passed[table] || (below(4) == 0 && queues[table].try_pass(barrier));
+                    if !has_passed[table]
+                        && let Some(delivery) = queues[table].next().now_or_never().and_then(Result::unwrap)
+                    {
+                        replicas[table].apply(table, delivery, seed);
+                    }
+                    if has_passed == [true; 2] {
+                        let [child, parent] = [&replicas[0], &replicas[1]];
+                        let is_common = |offset| child.is_as_of(0, offset) && parent.is_as_of(1, offset);
+                        assert!((0..=parent.position.log.offset).rev().any(is_common), "seed {seed}");
+                        assert!(child.rows.is_empty() || parent.position.copy == CopyProgress::Complete, "seed {seed}");
+                    } else if below(50) == 0 {
+                        queues.iter_mut().for_each(|queue| queue.abandon(barrier));
+                    } else {
+                        continue;
+                    }
+                    barrier.0 += 1;
+                    has_passed = [false; 2];
+                }
+            };
+            read_while(&feeds, consume).await;
         }
     }
 }

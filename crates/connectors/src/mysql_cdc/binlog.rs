@@ -11,15 +11,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use async_trait::async_trait;
 use futures::FutureExt;
 use mysql_async::binlog::EventFlags;
-use mysql_async::binlog::events::Event;
-use weir_connector_control::mysql_cdc::server::{BinlogPosition, Connection, EventStream, event_type as event};
+use mysql_async::binlog::events::{Event, GtidEvent};
+use weir_connector_control::mysql_cdc::column_orders::OrderChange;
+use weir_connector_control::mysql_cdc::server::{
+    BinlogPosition, Connection, EventStream, FIRST_EVENT, event_type as event,
+};
 use weir_connector_control::mysql_cdc::table::TableSchema;
+use weir_connector_kinds::cdc::LogPosition;
 use weir_connector_kinds::mysql_cdc::{ONLINE_SCHEMA_CHANGES, SKIPPED_OPERATIONS};
 use weir_connector_kinds::unlogged::UnloggedChange;
 use weir_database_client::{ConnectionSettings, TableName};
 use weir_types::{Error, Result};
 
 use super::cascades::{self, Cascade};
+use super::history::{GtidTracker, SchemaHistory};
 use super::rows::{self, Row};
 use super::statements::{self, Effect};
 use super::table_map::{ParentFormat, RowFormat, moved_columns};
@@ -57,11 +62,13 @@ pub(super) struct BinlogReader {
     connection: Connection,
     captures: Vec<Arc<Capture>>,
     schemas: BTreeMap<(usize, TableName), Arc<TableSchema>>,
+    histories: Vec<SchemaHistory>,
+    gtids: Option<GtidTracker>,
     table_maps: HashMap<usize, TableMap>,
     /// The cascades that reach each capture. They are loaded with the first table map after a schema change.
     cascades: Vec<Vec<Cascade>>,
     /// The last boundary.
-    pub(super) boundary: BinlogPosition,
+    boundary: BinlogPosition,
     /// The number of transactions that have been read completely.
     pub(super) transactions: u64,
     /// The position after the last event, or `None` beyond 4 GiB, where no reader can start.
@@ -76,6 +83,9 @@ pub(super) struct BinlogReader {
 #[async_trait]
 impl Log<Row> for BinlogReader {
     async fn next(&mut self) -> Result<Vec<LogEvent<Row>>> {
+        if let Some(gtids) = &mut self.gtids {
+            gtids.refresh(&mut self.connection).await?;
+        }
         let mut bytes = 0;
         let mut next = if self.output.is_empty() { Some(self.events.next().await) } else { None };
         while let Some(event) = next.transpose()? {
@@ -91,7 +101,7 @@ impl Log<Row> for BinlogReader {
                 LogEvent::Change(_, RowChange::Update(old, new) | RowChange::KeyUpdate(old, new)) => {
                     images.extend([old, new])
                 }
-                LogEvent::Boundary(_) | LogEvent::Failure(..) | LogEvent::Unlogged(..) => {}
+                LogEvent::Boundary(_) | LogEvent::Failure(..) | LogEvent::Unlogged(..) | LogEvent::Schema(..) => {}
             }
         }
         rows::convert_text(&mut self.connection, images).await?;
@@ -105,13 +115,16 @@ impl BinlogReader {
     pub(super) async fn open(
         settings: &ConnectionSettings,
         captures: Vec<Arc<Capture>>,
-        from: BinlogPosition,
+        from: &LogPosition,
         progress: Arc<AtomicU64>,
     ) -> Result<Self> {
-        let connection = Connection::open(settings).await?;
+        let mut connection = Connection::open(settings).await?;
         captures.iter().try_for_each(|capture| connection.check_log_id(&capture.table.position))?;
-        let events = EventStream::open(settings, from).await?;
-        Ok(Self {
+        let events = EventStream::open(settings, from.into()).await?;
+        let history = |capture: &Arc<Capture>| SchemaHistory::new(capture.filter.clone(), &capture.table.position);
+        let mut reader = Self {
+            histories: captures.iter().map(history).collect(),
+            gtids: GtidTracker::start(&mut connection, from).await?,
             connection,
             schemas: BTreeMap::new(),
             table_maps: HashMap::new(),
@@ -121,11 +134,26 @@ impl BinlogReader {
             event_end: Some(events.start.position),
             state: TransactionState::None,
             is_changed: vec![false; captures.len()],
-            output: vec![LogEvent::Boundary(events.start.into())],
+            output: Vec::new(),
             progress,
             captures,
             events,
-        })
+        };
+        reader.report_boundary();
+        Ok(reader)
+    }
+
+    /// Returns the position of the last boundary.
+    pub(super) fn position(&self) -> LogPosition {
+        self.gtids.as_ref().map_or_else(|| self.boundary.into(), |gtids| gtids.at(self.boundary))
+    }
+
+    fn report_boundary(&mut self) {
+        let position = self.position();
+        match self.output.last_mut() {
+            Some(LogEvent::Boundary(last)) if last.offset == position.offset => *last = position,
+            _ => self.output.push(LogEvent::Boundary(position)),
+        }
     }
 
     async fn apply(&mut self, event: &Event) -> Result<()> {
@@ -137,7 +165,13 @@ impl BinlogReader {
             return Err(self.unreadable_event("an incomplete transaction"));
         }
         match code {
-            event::HEARTBEAT | event::HEARTBEAT_V2 => return Ok(()),
+            event::HEARTBEAT | event::HEARTBEAT_V2 => {
+                // The GTIDs of an idle server's position may have become known.
+                if !was_open && self.event_end >= Some(FIRST_EVENT) {
+                    self.report_boundary();
+                }
+                return Ok(());
+            }
             event::ROTATE => {
                 input.take(8).ok_or_else(|| self.malformed())?;
                 self.boundary = BinlogPosition::new(&String::from_utf8_lossy(input.0), 0)?;
@@ -145,7 +179,7 @@ impl BinlogReader {
                 return Ok(());
             }
             event::FORMAT_DESCRIPTION => self.boundary.file_created = header.timestamp(),
-            event::GTID | event::ANONYMOUS_GTID | event::TAGGED_GTID => self.state = TransactionState::Statement,
+            event::GTID | event::ANONYMOUS_GTID | event::TAGGED_GTID => self.begin_transaction(event)?,
             event::MARIADB_GTID => {
                 const STANDALONE: u8 = 1;
                 const PREPARED_XA: u8 = 64;
@@ -198,7 +232,24 @@ impl BinlogReader {
         Ok(())
     }
 
+    fn begin_transaction(&mut self, event: &Event) -> Result<()> {
+        self.state = TransactionState::Statement;
+        let Some(mut gtids) = self.gtids.take() else { return Ok(()) };
+        // No set of GTIDs describes a position after an anonymous transaction.
+        if event.header().event_type_raw() != event::ANONYMOUS_GTID {
+            gtids.begin((&event.read_event::<GtidEvent>().map_err(|_| self.malformed())?).into());
+            self.gtids = Some(gtids);
+        }
+        if self.event_end.is_some() {
+            self.report_boundary();
+        }
+        Ok(())
+    }
+
     fn pass_boundary(&mut self, time: u32) {
+        if let Some(gtids) = &mut self.gtids {
+            gtids.commit();
+        }
         self.is_changed.fill(false);
         if self.table_maps.len() > TABLE_MAPS_MAX {
             self.table_maps.clear();
@@ -206,7 +257,7 @@ impl BinlogReader {
         if let Some(position) = self.event_end {
             self.boundary.position = position;
             self.boundary.time = time;
-            self.output.push(LogEvent::Boundary(self.boundary.into()));
+            self.report_boundary();
         }
     }
 
@@ -221,7 +272,14 @@ impl BinlogReader {
         for capture in self.captures_of(&name) {
             let schema = self.schema(capture, &name).await;
             let fingerprint = &self.captures[capture].table.position.table_ids;
-            formats.push((capture, schema.and_then(|schema| RowFormat::new(schema, fingerprint, input))));
+            let known = self.histories[capture].columns(&name);
+            let format = schema.and_then(|schema| RowFormat::new(schema, known, fingerprint, input));
+            if known.is_none()
+                && let Some(columns) = format.as_ref().ok().and_then(RowFormat::column_names)
+            {
+                self.change_orders(capture, &[(name.clone(), OrderChange::Define(columns.to_vec()))]);
+            }
+            formats.push((capture, format));
         }
         while let Some(capture) = self.captures.get(self.cascades.len()) {
             let loaded = cascades::load(&mut self.connection, &capture.filter).await?;
@@ -236,6 +294,11 @@ impl BinlogReader {
         let parent_format = if cascades.is_empty() { None } else { ParentFormat::new(input) };
         self.table_maps.insert(id, TableMap { event: event.to_vec(), formats, cascades, parent_format });
         Ok(())
+    }
+
+    fn change_orders(&mut self, capture: usize, changes: &[(TableName, OrderChange)]) {
+        let schema = self.histories[capture].apply(self.boundary, changes);
+        self.output.extend(schema.map(|schema| LogEvent::Schema(capture, schema)));
     }
 
     fn apply_rows(&mut self, code: u8, time: u32, mut input: ByteReader<'_>) -> Result<()> {
@@ -291,7 +354,13 @@ impl BinlogReader {
                         self.table_maps.clear();
                     }
                 }
-                for (table, effect) in statements::effects(&query.database, statement) {
+                let mut statement = Cow::Borrowed(statement);
+                if self.connection.variable("lower_case_table_names") == "1" {
+                    statement = statement.to_lowercase().into();
+                }
+                let changes = statements::order_changes(&query.database, &statement);
+                (0..self.captures.len()).for_each(|capture| self.change_orders(capture, &changes));
+                for (table, effect) in statements::effects(&query.database, &statement) {
                     if effect == Effect::LogsStatement {
                         self.report_indirect_changes(&table);
                     }
@@ -338,7 +407,7 @@ impl BinlogReader {
             Effect::ChangesRows(statement) => {
                 return Err(unreadable(format!("{statement} has replaced rows of {table} without logging them")));
             }
-            Effect::SwapsCopy if options.boolean(ONLINE_SCHEMA_CHANGES, false)? => false,
+            Effect::SwapsCopy if options.boolean(ONLINE_SCHEMA_CHANGES, true)? => false,
             Effect::SwapsCopy => {
                 return Err(unreadable(format!("an online schema change has replaced {table}")).with_hint(format!(
                     "If the new table has the same rows, set '{ONLINE_SCHEMA_CHANGES}' = 'true'."
@@ -377,7 +446,10 @@ impl BinlogReader {
         };
         // The fingerprint misses a move that has been undone since. The setting can change while the job runs.
         let setting = "SHOW GLOBAL VARIABLES WHERE Variable_name = 'binlog_row_metadata' AND Value = 'FULL'";
-        if moves_columns && self.connection.query(setting).await?.is_empty() {
+        if moves_columns
+            && self.histories[capture].columns(table).is_none()
+            && self.connection.query(setting).await?.is_empty()
+        {
             return Err(moved_columns(table));
         }
         Ok(())

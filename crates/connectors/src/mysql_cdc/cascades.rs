@@ -101,6 +101,18 @@ pub(super) async fn load(connection: &mut Connection, filter: &TableFilter) -> R
     Ok(cascades)
 }
 
+/// Returns the tables that the foreign keys of the captured tables reference.
+pub(super) async fn parents(connection: &mut Connection, filter: &TableFilter) -> Result<Vec<TableName>> {
+    let mut parents = Vec::new();
+    for child in table::list(connection, filter).await? {
+        for [_, definition] in show(connection, "CREATE TABLE", &child).await? {
+            let keys = statements::foreign_keys(child.schema.as_deref().unwrap_or_default(), &definition);
+            parents.extend(keys.into_iter().map(|key| key.parent));
+        }
+    }
+    Ok(parents)
+}
+
 /// Runs a `SHOW` statement. The result is empty if the table has been dropped, or the user may not read it.
 async fn show(connection: &mut Connection, subject: &str, table: &TableName) -> Result<Vec<[String; 2]>> {
     match connection.rows(&format!("SHOW {subject} {}", Dialect::MySql.quote_table(table))).await {

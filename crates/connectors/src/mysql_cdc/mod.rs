@@ -1,6 +1,7 @@
 //! The `mysql-cdc` source, which implements [`crate::cdc::database`] for MySQL and MariaDB.
 //!
 //! - [`binlog`] turns events into changes, with [`table_map`], [`values`] and [`json`] for rows and [`statements`] for SQL.
+//! - [`history`] tracks the order of columns and the executed GTIDs.
 //! - [`cascades`] finds the events after which foreign keys may have changed rows that the binlog lacks.
 //! - [`snapshot`] copies tables without locks, and [`keys`] lets the server compare their keys.
 //!
@@ -8,6 +9,7 @@
 
 mod binlog;
 mod cascades;
+mod history;
 mod json;
 mod keys;
 mod rows;
@@ -24,10 +26,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use arrow::array::RecordBatch;
 use async_trait::async_trait;
 use tokio::sync::Mutex;
+use weir_connector_control::mysql_cdc::failover::PositionTranslator;
 use weir_connector_control::mysql_cdc::fingerprint;
 use weir_connector_control::mysql_cdc::server::{BinlogPosition, Connection};
 use weir_connector_control::mysql_cdc::table::TableSchema;
-use weir_connector_kinds::cdc::LogPosition;
+use weir_connector_kinds::cdc::{LogPosition, TablePosition};
 use weir_connector_kinds::mysql_cdc::TableFilter;
 use weir_database_client::{ConnectionSettings, Dialect, TableName};
 use weir_dataflow::source::{Source, SourceContext};
@@ -40,7 +43,7 @@ use self::snapshot::TableSnapshot;
 use crate::Runtime;
 use crate::cdc::database::{CapturedTable, Database, Log, Snapshot};
 
-const RESTART_HINT: &str = "Start the job without a savepoint to take a new initial snapshot.";
+const RESTART_HINT: &str = "To copy the table again, empty the job's targets and submit it without a snapshot.";
 
 /// The runtime of the `mysql-cdc` connector.
 pub(crate) struct MySqlCdc;
@@ -67,6 +70,10 @@ struct Capture {
 }
 
 impl Capture {
+    fn at(&self, position: TablePosition) -> Arc<Self> {
+        Arc::new(Self { table: CapturedTable { position, ..self.table.clone() }, filter: self.filter.clone() })
+    }
+
     /// Describes one of the tables, and checks that its values still have the meaning that they had at the job's creation.
     async fn schema(&self, connection: &mut Connection, name: &TableName) -> Result<Arc<TableSchema>> {
         let schema = TableSchema::load(connection, name, &self.table.spec).await?;
@@ -89,26 +96,44 @@ struct MySql {
 impl Database for MySql {
     type Row = Row;
 
-    async fn connect(tables: Vec<CapturedTable>) -> Result<Self> {
+    async fn connect(mut tables: Vec<CapturedTable>) -> Result<Self> {
         let first = tables.first().ok_or_else(|| Error::internal("a CDC reader has no table"))?;
         let settings = ConnectionSettings::from_host_options(Dialect::MySql, &first.spec.connector)?;
-        let connection = Connection::open(&settings).await?;
+        let mut connection = Connection::open(&settings).await?;
+        let mut translator = PositionTranslator::new(&settings);
+        for table in &mut tables {
+            translator.translate(&mut connection, &mut table.position).await?;
+        }
         let read_offset = tables.iter().map(|table| table.position.log.offset).min().unwrap_or(0);
         let mut captures = Vec::new();
         for table in tables {
-            connection.check_log_id(&table.position)?;
             captures.push(Arc::new(Capture { filter: TableFilter::of(&table.spec.connector)?, table }));
         }
         Ok(Self { settings, captures, connection: Mutex::new(connection), read_offset: Arc::new(read_offset.into()) })
+    }
+
+    fn translated_position(&self, table: usize) -> Option<TablePosition> {
+        Some(self.captures[table].table.position.clone())
+    }
+
+    async fn parents(&self, table: usize) -> Result<Vec<usize>> {
+        let names = cascades::parents(&mut *self.connection.lock().await, &self.captures[table].filter).await?;
+        let is_parent = |other: &usize| {
+            let filter = &self.captures[*other].filter;
+            names.iter().any(|name| filter.has_table(name.schema.as_deref().unwrap_or_default(), &name.name))
+        };
+        Ok((0..self.captures.len()).filter(is_parent).collect())
     }
 
     async fn snapshot(&self, table: usize) -> Result<Arc<dyn Snapshot>> {
         Ok(Arc::new(TableSnapshot::take(&self.settings, Arc::clone(&self.captures[table])).await?))
     }
 
-    async fn open_log(&self, from: &LogPosition) -> Result<Box<dyn Log<Row>>> {
+    async fn open_log(&self, from: &LogPosition, positions: &[TablePosition]) -> Result<Box<dyn Log<Row>>> {
+        let captures =
+            self.captures.iter().zip(positions).map(|(capture, position)| capture.at(position.clone())).collect();
         let progress = Arc::clone(&self.read_offset);
-        Ok(Box::new(BinlogReader::open(&self.settings, self.captures.clone(), from.into(), progress).await?))
+        Ok(Box::new(BinlogReader::open(&self.settings, captures, from, progress).await?))
     }
 
     /// Offsets jump between files. So that the lag is proportional to the unread bytes, this returns the offset that the

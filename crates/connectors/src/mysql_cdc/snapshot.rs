@@ -18,9 +18,10 @@ use async_trait::async_trait;
 use mysql_async::prelude::Queryable;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep};
+use weir_connector_control::mysql_cdc::column_orders::ColumnOrders;
 use weir_connector_control::mysql_cdc::server::{BinlogPosition, Connection, parse_number};
 use weir_connector_control::mysql_cdc::table::{self, TableSchema};
-use weir_connector_kinds::cdc::LogPosition;
+use weir_connector_kinds::cdc::{LogPosition, TablePosition};
 use weir_connector_kinds::mysql_cdc::{CHUNK_SIZE, SNAPSHOT_CONNECTIONS};
 use weir_connector_kinds::unlogged::UnloggedChange;
 use weir_database_client::{ConnectionSettings, Dialect, mysql};
@@ -51,6 +52,7 @@ pub(super) struct TableSnapshot {
     /// The tables in the order of their names.
     tables: Vec<Arc<TableSchema>>,
     position: LogPosition,
+    schema: Arc<[u8]>,
     changed: Vec<ChangedRow>,
     unlogged: Vec<UnloggedChange>,
     /// The connection that finds chunk bounds and compares keys. It needs no snapshot.
@@ -76,9 +78,12 @@ impl TableSnapshot {
             reader.query("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
             readers.push(reader);
         }
+        let orders = ColumnOrders::of(tables.iter().map(Arc::as_ref));
+        let schema = orders.encode();
         let mut interval = None;
         if !options.kind.is_bounded(options) {
-            interval = Some(ChangeInterval::start(settings, &mut control, Arc::clone(&capture)).await?);
+            let present = TablePosition { schema: Arc::clone(&schema), ..capture.table.position.clone() };
+            interval = Some(ChangeInterval::start(settings, &mut control, capture.at(present)).await?);
         }
         for reader in &mut readers {
             reader.query("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY").await?;
@@ -93,11 +98,15 @@ impl TableSnapshot {
             changed.extend(interval.rows.into_values());
             unlogged.extend(interval.unlogged);
         }
-        if table::list(&mut control, &capture.filter).await? != names {
-            return Err(Error::unavailable("a table was created or dropped while the initial snapshot started"));
+        if table::list(&mut control, &capture.filter).await? != names
+            || table::column_orders(&mut control, &names, &capture.table.spec).await? != orders
+        {
+            return Err(Error::unavailable(
+                "a table was created, altered or dropped while the initial snapshot started",
+            ));
         }
         let readers = readers.into_iter().map(Mutex::new).collect();
-        Ok(Self { capture, tables, position, changed, unlogged, control: Mutex::new(control), readers })
+        Ok(Self { capture, tables, position, schema, changed, unlogged, control: Mutex::new(control), readers })
     }
 
     /// Returns the table of the chunk that follows `after`, and the chunk's lower bound within that table.
@@ -146,6 +155,10 @@ impl TableSnapshot {
 impl Snapshot for TableSnapshot {
     fn position(&self) -> LogPosition {
         self.position.clone()
+    }
+
+    fn schema(&self) -> Arc<[u8]> {
+        Arc::clone(&self.schema)
     }
 
     fn unlogged_changes(&self) -> Vec<UnloggedChange> {
@@ -252,9 +265,9 @@ impl ChangeInterval {
     async fn start(settings: &ConnectionSettings, control: &mut Connection, capture: Arc<Capture>) -> Result<Self> {
         let low =
             if control.is_mariadb() { mariadb_visible_position(control).await? } else { control.binlog_end().await? };
-        let log = BinlogReader::open(settings, vec![capture], low, Arc::default()).await?;
+        let log = BinlogReader::open(settings, vec![capture], &low.into(), Arc::default()).await?;
         let mut interval = Self {
-            end: log.boundary.into(),
+            end: log.position(),
             log,
             unread: Vec::new().into_iter(),
             rows: BTreeMap::new(),
@@ -287,6 +300,7 @@ impl ChangeInterval {
                 Some(LogEvent::Unlogged(_, change)) => {
                     self.unlogged.insert(change);
                 }
+                Some(LogEvent::Schema(..)) => {}
                 Some(LogEvent::Failure(_, error)) => return Err(*error),
                 Some(LogEvent::Change(_, RowChange::Insert(row))) => self.record(ChangedRow { row, exists: true })?,
                 Some(LogEvent::Change(_, RowChange::Delete(row))) => self.record(ChangedRow { row, exists: false })?,

@@ -1,6 +1,28 @@
 //! Finds out what the SQL statements in the binlog do to tables. The server has accepted them, so they are not validated.
 
+mod columns;
+
 use weir_database_client::TableName;
+
+pub(super) use self::columns::order_changes;
+
+/// The words that begin an element of a table other than a column.
+const NOT_COLUMNS: [&str; 14] = [
+    "INDEX",
+    "KEY",
+    "PRIMARY",
+    "FOREIGN",
+    "UNIQUE",
+    "CONSTRAINT",
+    "CHECK",
+    "FULLTEXT",
+    "SPATIAL",
+    "PARTITION",
+    "PERIOD FOR",
+    "SYSTEM VERSIONING",
+    "VECTOR INDEX",
+    "VECTOR KEY",
+];
 
 /// The effect of a statement on a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,6 +91,31 @@ fn tokenize(mut text: &str) -> Vec<Token> {
             text = rest;
         }
     }
+}
+
+/// Splits tokens at the commas outside parentheses. The list ends at a semicolon or an unmatched closing parenthesis.
+fn list_items(tokens: &[Token]) -> Vec<&[Token]> {
+    let mut items = Vec::new();
+    let mut start = 0;
+    let mut depth = 0;
+    for (index, token) in tokens.iter().enumerate() {
+        depth += i32::from(token.is("(")) - i32::from(token.is(")"));
+        let is_end = depth < 0 || token.is(";");
+        if is_end || (depth == 0 && token.is(",")) {
+            items.push(&tokens[start..index]);
+            start = index + 1;
+        }
+        if is_end {
+            return items;
+        }
+    }
+    items.push(&tokens[start..]);
+    items
+}
+
+/// Returns the table of which gh-ost or pt-online-schema-change would make a copy with this name.
+pub(super) fn original_of(copy: &str) -> Option<&str> {
+    ["_gho", "_new"].iter().find_map(|suffix| copy.strip_prefix('_')?.strip_suffix(suffix))
 }
 
 /// Returns the effects of a statement whose default database is `database`. An empty table name stands for all tables
@@ -242,7 +289,7 @@ impl<'a> Parser<'a> {
         }
         if let [original, _, copy, target] = names.as_slice()
             && original == target
-            && ["gho", "new"].iter().any(|suffix| copy.name == format!("_{}_{suffix}", target.name))
+            && original_of(&copy.name) == Some(&target.name)
         {
             self.effects.push((target.clone(), Effect::SwapsCopy));
             names = names[1..3].to_vec();
@@ -255,12 +302,7 @@ impl<'a> Parser<'a> {
         if self.has_keyword("REORGANIZE") && self.has_keyword("IN") {
             self.effects.push((table.clone(), Effect::ReorganizesLists));
         }
-        let mut depth = 0;
-        let tokens = self.tokens;
-        for clause in tokens.split(|token| {
-            depth += i32::from(token.is("(")) - i32::from(token.is(")"));
-            depth == 0 && token.is(",")
-        }) {
+        for clause in list_items(self.tokens) {
             self.tokens = clause;
             let effects = self.alter_clause();
             self.effects.extend(effects.into_iter().map(|effect| (table.clone(), effect)));
@@ -268,8 +310,6 @@ impl<'a> Parser<'a> {
     }
 
     fn alter_clause(&mut self) -> Vec<Effect> {
-        const NOT_COLUMNS: [&str; 10] =
-            ["INDEX", "KEY", "PRIMARY", "FOREIGN", "UNIQUE", "CONSTRAINT", "CHECK", "FULLTEXT", "SPATIAL", "PARTITION"];
         if self.eat_any(&["DROP PARTITION", "TRUNCATE PARTITION"]) {
             return vec![Effect::RemovesRows("DROP or TRUNCATE PARTITION")];
         }
@@ -315,9 +355,6 @@ impl<'a> Parser<'a> {
             }
             "MODIFY" => effects.push(self.redefinition(&column)),
             _ => return effects,
-        }
-        while self.tokens.split_last().is_some_and(|(last, _)| last.is(";")) {
-            self.tokens.split_off_last();
         }
         match self.tokens {
             [.., keyword, other] if keyword.is("AFTER") => {

@@ -24,22 +24,40 @@ pub(super) struct RowFormat {
     storage: Vec<Storage>,
     /// For each captured column, its index among the logged columns.
     ordinals: Vec<usize>,
+    /// The lower-case names of the logged columns. Hidden columns of functional indexes can follow them.
+    names: Vec<String>,
 }
 
 impl RowFormat {
-    /// Reads the part of a table map event that follows the table's name.
-    pub(super) fn new(table: Arc<TableSchema>, fingerprint: &[u32], input: ByteReader<'_>) -> Result<Self> {
-        let (storage, names) = read_columns(input).ok_or_else(|| {
+    /// Reads the part of a table map event that follows the table's name. `known` is the order of the columns at the event.
+    pub(super) fn new(
+        table: Arc<TableSchema>,
+        known: Option<&[String]>,
+        fingerprint: &[u32],
+        input: ByteReader<'_>,
+    ) -> Result<Self> {
+        let (storage, mut names) = read_columns(input).ok_or_else(|| {
             unreadable(format!("the binlog describes a column of {} with an unknown type", table.name))
         })?;
-        if names.is_empty() && !fingerprint::has_same_order(fingerprint, &table) {
-            return Err(moved_columns(&table.name));
+        if names.is_empty() {
+            names = match known {
+                Some(known) if known.len() == storage.len() => known.to_vec(),
+                // Surplus columns are hidden ones, unless DDL has bypassed the binlog.
+                Some(known) if known.len() < storage.len() && table.column_names.len() != storage.len() => {
+                    known.to_vec()
+                }
+                _ if fingerprint::has_same_order(fingerprint, &table)
+                    && known.is_none_or(|known| known.starts_with(table.leading_names())) =>
+                {
+                    table.column_names.clone()
+                }
+                _ => return Err(moved_columns(&table.name)),
+            };
         }
         let mut ordinals = Vec::new();
         for column in &table.columns {
             let name = &table.column_names[column.ordinal];
-            let ordinal =
-                if names.is_empty() { Some(column.ordinal) } else { names.iter().position(|logged| logged == name) };
+            let ordinal = names.iter().position(|logged| logged == name);
             let Some(ordinal) = ordinal.filter(|ordinal| *ordinal < storage.len()) else {
                 return Err(unreadable(format!("the binlog has rows of {} without column {name}", table.name)));
             };
@@ -48,7 +66,12 @@ impl RowFormat {
             }
             ordinals.push(ordinal);
         }
-        Ok(Self { table, storage, ordinals })
+        Ok(Self { table, storage, ordinals, names })
+    }
+
+    /// Returns the names of the logged columns, if all of them are known.
+    pub(super) fn column_names(&self) -> Option<&[String]> {
+        (self.names.len() == self.storage.len()).then_some(&self.names)
     }
 
     pub(super) fn name(&self) -> &TableName {

@@ -1,9 +1,9 @@
 //! Tests the source against MySQL 9 (with GTIDs), MySQL 8.0 (without) and MariaDB, as a user who may not lock tables.
 
 use mysql_async::prelude::Queryable;
-use weir_connector_kinds::cdc::CopyProgress;
+use weir_connector_kinds::cdc::{CopyProgress, TablePosition};
 use weir_connector_kinds::mysql_cdc::{ONLINE_SCHEMA_CHANGES, SKIPPED_OPERATIONS};
-use weir_testkit::database::{DatabaseServer, PASSWORD, Product};
+use weir_testkit::database::{DatabaseServer, Options, PASSWORD, Product};
 use weir_types::Result;
 
 use super::{Arc, Connection, ConnectionSettings, CopyKey, Dialect, Row, TableName, TableSchema};
@@ -250,6 +250,31 @@ async fn harmless_statements_and_other_tables_do_not_stop_the_source(server: &Da
     server.sql("SET GLOBAL binlog_row_metadata = DEFAULT");
 }
 
+/// Migrations of the other columns. Most of these have the type of `id`, so a wrong order would give wrong values.
+const MIGRATIONS: &str = "ALTER TABLE t ADD x INT DEFAULT 7 FIRST
+ALTER TABLE t MODIFY unread INT FIRST, ADD (d DECIMAL(5, 2), `key` INT, KEY (d))
+ALTER TABLE t CHANGE x unread INT, CHANGE unread x INT AFTER v
+ALTER TABLE t ADD y INT AFTER z, RENAME COLUMN unread TO z, DROP j
+CREATE TABLE _t_gho LIKE t; ALTER TABLE _t_gho DROP z; RENAME TABLE t TO _t_del, _t_gho TO t; DROP TABLE _t_del
+CREATE TABLE _t_new (v ENUM('a', 'b'), n INT, id INT, PRIMARY KEY (id)); RENAME TABLE t TO _t_del, _t_new TO t
+DROP TABLE _t_del; CREATE TABLE IF NOT EXISTS t (id INT, v INT, n INT)
+ALTER TABLE t MODIFY id INT FIRST PARTITION BY HASH (id)";
+
+async fn rows_are_decoded_with_the_column_order_of_their_time(server: &DatabaseServer) {
+    let mut capture = capture_new_table(server, &[]).await;
+    // A position of an earlier release has no schema.
+    capture.stop();
+    capture.split = TablePosition { schema: Arc::default(), ..capture.position() }.to_split().unwrap();
+    capture.after("DELETE FROM t").await.unwrap();
+    let migrations = Vec::from_iter(MIGRATIONS.lines());
+    for pair in migrations.chunks(2) {
+        capture.stop();
+        let statements: String =
+            pair.iter().flat_map(|ddl| [ddl, "; INSERT INTO t (id, v) VALUES (2, 'b'); DELETE FROM t;"]).collect();
+        assert_eq!(capture.after(&statements).await.unwrap(), ["+I 2|b", "-D 2|b"].repeat(2), "{statements}");
+    }
+}
+
 /// Statements, and the error to which they lead.
 const FAILURES: &str = "TRUNCATE t => TRUNCATE has removed rows
 XA START 'x'; DELETE FROM t; XA END 'x'; XA PREPARE 'x'; XA ROLLBACK 'x' => XA transaction
@@ -257,8 +282,7 @@ SET binlog_format = STATEMENT; UPDATE t SET v = 'b' => logged as a statement
 SET binlog_row_image = MINIMAL; DELETE FROM t => partial row images
 DROP TABLE t => DROP TABLE has removed rows
 RENAME TABLE t TO renamed => RENAME TABLE has replaced rows
-DELETE FROM t; ALTER TABLE t MODIFY unread INT FIRST => order of the columns
-ALTER TABLE t ADD x INT FIRST; DELETE FROM t; ALTER TABLE t DROP x => order of the columns
+SET sql_log_bin = OFF; ALTER TABLE t ADD x INT FIRST; SET sql_log_bin = ON; DELETE FROM t => order of the columns
 DELETE FROM t; ALTER TABLE t MODIFY v ENUM('b', 'a') => type of column v
 ALTER TABLE t MODIFY v INT => type of column v
 ALTER TABLE t ENGINE = BLACKHOLE => BLACKHOLE has removed rows
@@ -307,6 +331,7 @@ async fn passes_common_scenarios(server: &DatabaseServer) {
     snapshot_and_binlog_agree_on_every_type(server).await;
     keys_of_every_type_compare_in_the_order_of_the_index(server).await;
     the_snapshot_resumes_while_rows_change(server).await;
+    rows_are_decoded_with_the_column_order_of_their_time(server).await;
     harmless_statements_and_other_tables_do_not_stop_the_source(server).await;
 }
 
@@ -327,6 +352,9 @@ async fn mysql_8() {
     let statements = "ALTER TABLE t ADD KEY ((id * 2)), ADD KEY ((CAST(j->'$.a' AS CHAR(5) ARRAY)));
         SET binlog_transaction_compression = ON; UPDATE t SET v = 'b'; DELETE FROM t";
     assert_eq!(capture.after(statements).await.unwrap(), ["-U 1|a", "+U 1|b", "-D 1|b"]);
+    let beside_hidden_columns =
+        "ALTER TABLE t ADD x INT, MODIFY v ENUM('a', 'b') AFTER x; INSERT INTO t (id, v) VALUES (2, 'b')";
+    assert_eq!(capture.after(beside_hidden_columns).await.unwrap(), ["+I 2|b"]);
     capture.stop();
     changes_that_may_be_missing_from_the_binlog_raise_a_lasting_warning(&server).await;
 }
@@ -393,4 +421,35 @@ async fn a_job_starts_where_its_options_say_or_is_rejected() {
     assert_fails(capture.catch_up().await, "belongs to server other");
     server.sql("SET GLOBAL binlog_row_image = MINIMAL");
     assert_fails(submit(&server, "t", COLUMNS, &[]).await, "requires binlog_row_image = FULL");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_continues_inside_a_transaction_on_a_replica_that_has_caught_up() {
+    let Some(primary) = start(Product::MySql) else { return };
+    let options = Options { settings: &["server-id=2"], tls: false };
+    let Some(replica) = DatabaseServer::start_with(Product::MySql, options) else { return };
+    // The replica was made from a backup, so its binlog lacks the first transactions.
+    replica.sql(&format!(
+        "RESET BINARY LOGS AND GTIDS; SET GLOBAL gtid_purged = '{}'; CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1',
+         SOURCE_PORT = {}, SOURCE_USER = 'root', SOURCE_PASSWORD = '{PASSWORD}', SOURCE_AUTO_POSITION = 1, GET_SOURCE_PUBLIC_KEY = 1",
+primary.sql("SELECT @@gtid_executed").concat(), primary.port()));
+    primary.sql("FLUSH BINARY LOGS; FLUSH BINARY LOGS; CREATE TABLE t (id INT PRIMARY KEY, v TEXT); INSERT INTO t VALUES (0, 'a')");
+    let mut capture = Capture::submit(&primary, "t", COLUMNS, &[]).await.unwrap();
+    capture.catch_up().await.unwrap();
+    primary.sql(
+        "INSERT INTO t WITH RECURSIVE n (i) AS (SELECT 1 UNION SELECT i + 1 FROM n WHERE i < 99) SELECT i, 'b' FROM n",
+    );
+    capture.read_until(|capture| capture.position().changes_read > 0).await.unwrap();
+    capture.switch_to(&replica);
+    assert_fails(capture.read_until(|_| false).await, "lacks transactions that the job has read");
+    capture.stop();
+    let executed = primary.sql("SELECT @@gtid_executed").concat();
+    replica.sql(&format!(
+        "START REPLICA; DO WAIT_FOR_EXECUTED_GTID_SET('{executed}', 100); STOP REPLICA; DELETE FROM t WHERE id = 0"
+    ));
+    primary.kill();
+    capture.read_until(|capture| capture.changes.last().is_some_and(|change| change == "-D 0|a")).await.unwrap();
+    capture.stop();
+    capture.after("UPDATE t SET v = 'c' WHERE id = 1").await.unwrap();
+    capture.assert_equals("SELECT * FROM t");
 }

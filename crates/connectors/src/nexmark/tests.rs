@@ -47,6 +47,7 @@ fn source(spec: &SourceSpec, splits: Vec<SplitPosition>, batch_rows: usize) -> R
         splits,
         batch_size: BatchSize::fixed(batch_rows),
         schedule: ReadSchedule::default(),
+        needs: Default::default(),
         io: tokio::runtime::Handle::current(),
         store_address: Default::default(),
         name: "test".to_owned(),

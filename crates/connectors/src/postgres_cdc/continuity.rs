@@ -1,5 +1,7 @@
 //! Checks that a server can continue exactly at a stored position. PostgreSQL itself would skip changes without an error.
 
+use std::time::Duration;
+
 use weir_connector_control::postgres_cdc::catalog::{self, ServerIdentity};
 use weir_connector_kinds::cdc::{CopyProgress, LogPosition, TablePosition};
 use weir_database_client::ConnectionSettings;
@@ -8,8 +10,12 @@ use weir_database_client::postgres::replication::{self, format_lsn, parse_lsn};
 use weir_database_client::postgres::wire::WireConnection;
 use weir_types::{Code, Error, Result};
 
+const RELEASE_POLLS: u32 = 50;
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// The hint for errors after which the job's state cannot be brought up to date.
-pub(super) const START_AGAIN: &str = "Submit the job without a snapshot, so that it copies the table again.";
+pub(super) const START_AGAIN: &str =
+    "To copy the table again, empty the job's targets and submit it without a snapshot.";
 
 /// Returns the position of an LSN on the server's timeline.
 pub(super) fn position(server: &ServerIdentity, lsn: u64) -> LogPosition {
@@ -61,6 +67,17 @@ fn timeline_end(history: &str, timeline: u32) -> Option<u64> {
     let prefix = format!("{timeline}\t");
     let rest = history.lines().find_map(|line| line.strip_prefix(&prefix))?;
     parse_lsn(rest.split('\t').next()?).ok()
+}
+
+/// Waits briefly until the server has noticed that the slot's previous reader has disconnected.
+pub(super) async fn await_release(client: &Connection, name: &str) -> Result<()> {
+    for _ in 0..RELEASE_POLLS {
+        if !catalog::slot(client, name).await?.is_some_and(|slot| slot.is_active) {
+            break;
+        }
+        tokio::time::sleep(RELEASE_POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// Checks that the slot can send all changes after `needed_lsn`, and returns its confirmed position.

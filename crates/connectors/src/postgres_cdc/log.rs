@@ -251,6 +251,7 @@ fn are_equivalent(left: u32, right: u32) -> bool {
 }
 
 /// The image of a row in the log.
+#[derive(Clone)]
 pub(super) struct LogRow {
     layout: Arc<Layout>,
     tuple: Tuple,

@@ -16,7 +16,7 @@ use arrow::array::RecordBatch;
 use async_trait::async_trait;
 use weir_connector_control::postgres_cdc::catalog::{self, ServerIdentity};
 use weir_connector_control::postgres_cdc::definition;
-use weir_connector_kinds::cdc::LogPosition;
+use weir_connector_kinds::cdc::{LogPosition, TablePosition};
 use weir_connector_kinds::postgres_cdc::{SLOT_NAME, publication};
 use weir_connector_kinds::unlogged::UnloggedChange;
 use weir_database_client::postgres::replication::{self, ReplicationStream, parse_lsn};
@@ -82,6 +82,16 @@ impl Database for PostgresDatabase {
         Ok(Self { settings, client, server, slot, publication: shared_publication, scans })
     }
 
+    async fn parents(&self, table: usize) -> Result<Vec<usize>> {
+        let oids: Vec<u32> = self.scans[table].relations.iter().map(|relation| relation.oid).collect();
+        let sql = "SELECT ARRAY(SELECT confrelid FROM pg_constraint WHERE contype = 'f' AND conrelid = ANY($1))";
+        let row = self.client.query_one(sql, &[&oids]).await.map_err(postgres::error)?;
+        let referenced: Vec<u32> = row.try_get(0).map_err(postgres::error)?;
+        let is_parent =
+            |other: &usize| self.scans[*other].relations.iter().any(|relation| referenced.contains(&relation.oid));
+        Ok((0..self.scans.len()).filter(is_parent).collect())
+    }
+
     async fn snapshot(&self, table: usize) -> Result<Arc<dyn Snapshot>> {
         let scan = Arc::clone(&self.scans[table]);
         let settings = ConnectionSettings::from_host_options(Dialect::Postgres, &scan.spec.connector)?;
@@ -92,12 +102,13 @@ impl Database for PostgresDatabase {
         Ok(Arc::new(snapshot))
     }
 
-    async fn open_log(&self, from: &LogPosition) -> Result<Box<dyn Log<LogRow>>> {
+    async fn open_log(&self, from: &LogPosition, _positions: &[TablePosition]) -> Result<Box<dyn Log<LogRow>>> {
         let server = self.server.clone().ok_or_else(|| Error::internal("a bounded table has no log"))?;
         let mut connection = replication::connect(&self.settings).await?;
         let is_standby = connection.query_row("SELECT pg_is_in_recovery()").await? == ["t"];
         continuity::check_timeline(&mut connection, &server).await?;
         let standby = is_standby.then_some(connection);
+        continuity::await_release(&self.client, &self.slot).await?;
         let stream = ReplicationStream::start(&self.settings, &self.slot, &self.publication, from.offset).await;
         // No other client can move the slot once the stream holds it.
         let confirmed_lsn = continuity::check_slot(&self.client, &self.slot, Some(from.offset)).await?;

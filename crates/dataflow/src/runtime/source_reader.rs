@@ -26,6 +26,7 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use futures::FutureExt;
 use tokio::time::Instant;
+use weir_types::ids::BarrierId;
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Error, Result};
 
@@ -179,6 +180,16 @@ impl SourceReader {
             _ => split.position.clone(),
         };
         self.splits.iter().enumerate().map(position).chain(self.held.iter().cloned()).collect()
+    }
+
+    /// See [`Source::try_pass_barrier`].
+    pub(crate) fn try_pass_barrier(&mut self, barrier: BarrierId) -> bool {
+        self.source.try_pass_barrier(barrier)
+    }
+
+    /// See [`Source::abandon_barrier`].
+    pub(crate) fn abandon_barrier(&mut self, barrier: BarrierId) {
+        self.source.abandon_barrier(barrier);
     }
 
     /// See [`Source::release_before`].

@@ -201,6 +201,13 @@ async fn schema_changes_give_the_right_rows_or_an_error() {
     assert_eq!(capture.after(added).await.unwrap(), ["+I 3|NULL", "+I 4|9"]);
     assert_fails(capture.after("ALTER TABLE t DROP w; DELETE FROM t").await, Code::Unsupported, "was dropped");
 
+    let mut capture = copied(&server, "s").await;
+    assert_eq!(server.sql("SELECT failover FROM pg_replication_slots WHERE slot_name = 's'"), ["t"]);
+    capture.stop();
+    assert_eq!(capture.after("ALTER TABLE s RENAME TO old; DELETE FROM old").await.unwrap(), ["-D 1|a"]);
+    capture.stop();
+    assert_fails(capture.after("CREATE TABLE s (LIKE old)").await, Code::Unsupported, "has taken its name");
+
     let mut capture = copied(&server, "u").await;
     let retyped = capture.after("ALTER TABLE u ALTER v TYPE int USING 0; DELETE FROM u").await;
     assert_fails(retyped, Code::Unsupported, "has changed its type");

@@ -26,6 +26,7 @@ use super::{Input, Phase, Subtask, SubtaskContext, keyed};
 use crate::ConnectorFactory;
 use crate::batch_size::BatchSizer;
 use crate::clock::Clock;
+use crate::delivery::{OutputNeeds, Retractions};
 use crate::element::Watermark;
 use crate::operators::calc::Calc;
 use crate::operators::call;
@@ -263,6 +264,7 @@ impl<'a> Builder<'a> {
                 subtask: self.plan.id.index.0,
                 parallelism: self.plan.chain.parallelism.get(),
                 attempt: self.plan.id.attempt.0,
+                retractions: Retractions::of(&self.plan.graph, operator.id, spec),
                 replaces_all: self.plan.replaces_all,
                 warnings: self.lookup_warnings.clone(),
                 has_marker: self.plan.markers,
@@ -425,6 +427,7 @@ impl<'a> Builder<'a> {
             spec: spec.clone(),
             splits: plan.splits.clone(),
             batch_size: sizer.size().clone(),
+            needs: OutputNeeds::of(&plan.graph, operator.id, plan.id.attempt.0 > 1 || plan.restore.is_some()),
             schedule: ReadSchedule::of(&plan.graph, self.factory),
             io: self.io.clone(),
             store_address: plan.store_address.clone(),

@@ -405,6 +405,7 @@ impl Subtask {
         if !self.work.is_empty() || self.initial_rows.is_some() {
             return;
         }
+        let is_reading = self.is_reading();
         let reader = match &mut self.input {
             Input::Source(reader) => reader,
             Input::Gate(gate) => return self.work.extend(gate.take_barrier().map(Work::Barrier)),
@@ -414,7 +415,13 @@ impl Subtask {
         if reader.is_between() || is_delayed {
             return;
         }
-        let Some(barrier) = self.triggers.pop_front() else { return };
+        let Some(barrier) = self.triggers.pop_front_if(|barrier| !is_reading || reader.try_pass_barrier(barrier.id))
+        else {
+            return;
+        };
+        if !is_reading {
+            reader.abandon_barrier(barrier.id);
+        }
         debug!(snapshot = %barrier.snapshot, subtask = %self.id, "barrier let in");
         reader.flush(&mut self.work);
         match (&self.phase, barrier.stop) {
@@ -498,8 +505,9 @@ impl Subtask {
             self.log_unfinished(barrier);
             self.snapshots.abort(barrier);
             self.triggers.retain(|trigger| trigger.id != barrier);
-            if let Input::Gate(gate) = &mut self.input {
-                gate.cancel(barrier);
+            match &mut self.input {
+                Input::Gate(gate) => gate.cancel(barrier),
+                Input::Source(reader) => reader.abandon_barrier(barrier),
             }
         } else {
             self.chain.committed(barrier)?;

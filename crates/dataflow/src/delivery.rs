@@ -1,0 +1,153 @@
+//! Derives from a job graph how its sinks receive retractions, and which guarantees they need from its sources.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use weir_types::changelog::Changelog;
+use weir_types::graph::{CalcSpec, JobGraph, OperatorSpec, SinkSpec};
+use weir_types::ids::OperatorId;
+
+/// A sink does not wait for a barrier if checkpoints are further apart than this.
+const BARRIER_WAIT_MAX_MS: u64 = 10_000;
+
+/// How the input of a sink retracts rows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Retractions {
+    /// Rows are only inserted and replaced.
+    None,
+    /// A retraction and its replacement arrive in one batch.
+    #[default]
+    Paired,
+    /// The replacement of a retracted row can arrive at any time before the next aligned barrier.
+    Separated {
+        /// How long the sink should wait for a replacement, or `None` if it can wait for the barrier.
+        wait_max: Option<Duration>,
+    },
+}
+
+/// The effect of the operators up to some point on the two halves of an update, from the weakest to the strongest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Separation {
+    None,
+    /// The halves may have gone to different keys, which matters once another operator brings them together again.
+    AcrossKeys,
+    WithinKey,
+}
+
+impl Retractions {
+    /// Analyses the input of the sink `id`.
+    pub fn of(graph: &JobGraph, id: OperatorId, sink: &SinkSpec) -> Self {
+        let changelogs = graph.changelog_of_each();
+        if !changelogs.get(&id).is_some_and(|changes| changes.delete || changes.update_before) {
+            return Self::None;
+        }
+        if separations(graph, &changelogs).get(&id) != Some(&Separation::WithinKey) {
+            return Self::Paired;
+        }
+        let has_frequent_barriers = graph.options.checkpoint_interval_ms.is_some_and(|ms| ms <= BARRIER_WAIT_MAX_MS);
+        let awaits_barrier = has_frequent_barriers || is_exactly_once(sink);
+        Self::Separated { wait_max: (!awaits_barrier).then_some(Duration::from_millis(BARRIER_WAIT_MAX_MS)) }
+    }
+}
+
+fn separations(graph: &JobGraph, changelogs: &BTreeMap<OperatorId, Changelog>) -> BTreeMap<OperatorId, Separation> {
+    let is_updating = |id: OperatorId| changelogs.get(&id).is_some_and(|changes| !changes.is_inserts());
+    let all_inputs = graph.inputs_of_each();
+    let mut separations = BTreeMap::new();
+    for operator in graph.operators.iter().filter(|operator| is_updating(operator.id)) {
+        let inputs = all_inputs.get(&operator.id).into_iter().flatten();
+        let updating: Vec<Separation> = inputs.filter_map(|edge| separations.get(&edge.from).copied()).collect();
+        let separation = match (&operator.spec, updating.as_slice()) {
+            (OperatorSpec::Join(_), _) => Separation::WithinKey,
+            (_, []) => Separation::None,
+            (OperatorSpec::Calc(_) | OperatorSpec::Call(_) | OperatorSpec::Sink(_), [input]) => *input,
+            (OperatorSpec::GroupAggregate(_) | OperatorSpec::Rank(_), [Separation::None]) => Separation::AcrossKeys,
+            _ => Separation::WithinKey,
+        };
+        separations.insert(operator.id, separation);
+    }
+    separations
+}
+
+/// The guarantees that the sinks of a job need from one of its sources.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OutputNeeds {
+    /// Whether barriers should fall between the transactions of the input, because output is committed at them.
+    pub whole_transactions: bool,
+    /// The rows beyond the source's position that a failed attempt may have left in a keyed sink.
+    pub leftovers: Leftovers,
+    /// Whether the source may emit its rows again, because they only overwrite themselves in upsert sinks.
+    pub accepts_repeats: bool,
+}
+
+/// The changes after which a row of a failed attempt is not overwritten when its table is read again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Leftovers {
+    /// No sink has such rows.
+    #[default]
+    None,
+    /// The row is deleted, or gets another key.
+    Deleted,
+    /// As for `Deleted`, or the row is updated and no longer passes a filter.
+    DeletedOrUpdated,
+}
+
+impl OutputNeeds {
+    /// Analyses the sinks of a job for one source. `is_resumed` is set if an earlier attempt or job may have written rows.
+    pub fn of(graph: &JobGraph, source: OperatorId, is_resumed: bool) -> Self {
+        let mut specs = graph.operators.iter().map(|operator| &operator.spec);
+        let commits = specs.any(|spec| matches!(spec, OperatorSpec::Sink(sink) if is_exactly_once(sink)));
+        Self {
+            whole_transactions: commits && graph.options.unaligned_after_ms().is_none(),
+            leftovers: if is_resumed { leftovers(graph, source) } else { Leftovers::None },
+            accepts_repeats: accepts_repeats(graph, source),
+        }
+    }
+}
+
+/// Only stateless paths count, because other operators cancel the insert and the delete that would remove a leftover.
+fn leftovers(graph: &JobGraph, source: OperatorId) -> Leftovers {
+    let of_calc =
+        |calc: &CalcSpec| if calc.predicate.is_some() { Leftovers::DeletedOrUpdated } else { Leftovers::Deleted };
+    let all_inputs = graph.inputs_of_each();
+    let mut reached = BTreeMap::<OperatorId, Leftovers>::new();
+    let mut found = Leftovers::None;
+    for operator in &graph.operators {
+        let inputs = all_inputs.get(&operator.id).into_iter().flatten();
+        let output = match (&operator.spec, inputs.filter_map(|edge| reached.get(&edge.from).copied()).max()) {
+            (OperatorSpec::Source(scan), _) if operator.id == source && scan.connector.brings().delete => {
+                scan.calc.as_ref().map_or(Leftovers::Deleted, of_calc)
+            }
+            (OperatorSpec::Calc(calc), Some(input)) => input.max(of_calc(calc)),
+            (OperatorSpec::Call(_), Some(input)) => input,
+            (OperatorSpec::Sink(sink), Some(input)) if !sink.primary_key.is_empty() && !is_exactly_once(sink) => {
+                found = found.max(input);
+                continue;
+            }
+            _ => continue,
+        };
+        reached.insert(operator.id, output);
+    }
+    found
+}
+
+fn accepts_repeats(graph: &JobGraph, source: OperatorId) -> bool {
+    let all_inputs = graph.inputs_of_each();
+    let mut reached = BTreeSet::from([source]);
+    graph.operators.iter().all(|operator| {
+        if all_inputs.get(&operator.id).into_iter().flatten().any(|edge| reached.contains(&edge.from)) {
+            reached.insert(operator.id);
+        }
+        match &operator.spec {
+            _ if !reached.contains(&operator.id) => true,
+            OperatorSpec::Source(scan) => scan.connector.brings().delete,
+            OperatorSpec::Calc(_) => true,
+            OperatorSpec::Sink(sink) => sink.connector.kind.writes_upserts(&sink.connector),
+            _ => false,
+        }
+    })
+}
+
+fn is_exactly_once(sink: &SinkSpec) -> bool {
+    matches!(sink.connector.kind.output(&sink.connector), Ok(Some(_)))
+}
