@@ -387,6 +387,7 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     let home = if graph.has_streams() { store.identity().await? } else { None };
     let store = &store.only(home.as_ref())?;
     let snapshot = restoring.as_ref().map(|(_, held)| held.manifest.operators.as_slice());
+    planned.warnings.extend(checks::couple_related_sinks(store, &mut graph).await);
     planned.warnings.extend(checks::check_tables(store, &graph).await?);
     output::check_new(store, &graph, snapshot.is_some()).await?;
     let slots = Box::pin(planner.slot_locks.reserve(node, store, &graph, &request.namespace, snapshot)).await?;

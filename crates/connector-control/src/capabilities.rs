@@ -63,6 +63,12 @@ pub trait TableChecker: Send + Sync {
 
     /// Checks the table of a sink whose rows have `schema`. It may return a warning.
     async fn check_write(&self, sink: &SinkSpec, schema: &Schema) -> Result<Option<String>>;
+
+    /// Returns the indexes of the sinks whose tables reference each other, and that could share a
+    /// [commit group](OutputCommitter::commit_group) if they were exactly-once.
+    async fn related_sinks(&self, _sinks: &[&ConnectorSpec]) -> Result<Vec<usize>> {
+        Ok(Vec::new())
+    }
 }
 
 /// Finds the splits of a table.
@@ -332,6 +338,24 @@ pub trait OutputCommitter: Send + Sync {
         sink: &CommittedSink,
         transactions: &[PreparedTransaction],
     ) -> Result<()>;
+
+    /// Returns a name that is equal for all sinks whose output can be committed atomically. It may contain secrets.
+    fn commit_group(&self, _sink: &CommittedSink) -> Option<String> {
+        None
+    }
+
+    /// Atomically commits the transactions of several sinks of one [group](OutputCommitter::commit_group), before each sink
+    /// is resolved on its own. With `is_restored`, they are treated as in [`OutputCommitter::commit_restored`].
+    ///
+    /// # Errors
+    /// As for [`OutputCommitter::resolve_output`].
+    async fn commit_together(
+        &self,
+        _sinks: &[(&CommittedSink, Vec<PreparedTransaction>)],
+        _is_restored: bool,
+    ) -> Result<()> {
+        Err(Error::internal("the connector has no commit groups"))
+    }
 
     /// Returns a warning if [`OutputCommitter::commit_restored`] would find no trace of these transactions, although they may be
     /// uncommitted in a destination that is not visible at the moment.

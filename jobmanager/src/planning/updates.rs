@@ -58,7 +58,7 @@ impl Planner {
         let UpdateOrder { id, request, job, number, scope, .. } = &order;
         let planner = self.for_caller(scope);
         let submission = submission(&order);
-        let (_, mut planned, graph) = Box::pin(script(&planner, &submission, scope)).await?;
+        let (_, mut planned, mut graph) = Box::pin(script(&planner, &submission, scope)).await?;
         // The new script runs in the owner's name.
         if request.owner != job.owner {
             order.caller.check_admin("updating the job of another user")?;
@@ -72,6 +72,7 @@ impl Planner {
         let store = &self.store.only(home.as_ref())?;
         let identities = identities::identify(store, &job.graph, &graph).await?;
         let mut warnings = std::mem::take(&mut planned.warnings);
+        warnings.extend(checks::couple_related_sinks(store, &mut graph).await);
         warnings.extend(checks::check_tables(store, &graph).await?);
         output::check_new(store, &graph, true).await?;
         let script = NewScript { request: submission, planned, graph, identities };
@@ -183,6 +184,8 @@ impl Planner {
         graph.validate()?;
         self.node.read(|machine| scope.check_owners(&machine.0, &planned.tables))?;
         scope.confine(&mut graph).await?;
+        // The first plan of the script has given the same warnings.
+        checks::couple_related_sinks(&self.store, &mut graph).await;
         Ok((graph, planned.explain))
     }
 }

@@ -1,12 +1,14 @@
 //! Compares the tables of a job with their definitions in external systems when the job is submitted.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use weir_connector_control::of;
 use weir_store_client::StoreClient;
-use weir_types::graph::{JobGraph, Operator, OperatorSpec};
+use weir_types::graph::{JobGraph, Operator, OperatorSpec, SinkSpec};
+use weir_types::output::{DELIVERY_GUARANTEE, EXACTLY_ONCE};
 use weir_types::{Error, Result};
 
 /// The total time for checking the tables of one job.
@@ -22,6 +24,49 @@ pub(crate) async fn check_tables(store: &StoreClient, graph: &JobGraph) -> Resul
     let checks: Vec<_> = graph.operators.iter().map(|operator| check(store, operator, deadline)).collect();
     let warnings: Vec<_> = futures::stream::iter(checks).buffered(CONCURRENT_CHECKS).try_collect().await?;
     Ok(warnings.into_iter().flatten().collect())
+}
+
+/// Makes exactly-once the default of sinks whose tables reference each other, so that they commit together. Returns
+/// warnings.
+pub(crate) async fn couple_related_sinks(store: &StoreClient, graph: &mut JobGraph) -> Vec<String> {
+    let mut is_bounded = true;
+    let mut by_connector = BTreeMap::<_, Vec<&mut SinkSpec>>::new();
+    for operator in &mut graph.operators {
+        match &mut operator.spec {
+            OperatorSpec::Source(scan) => is_bounded &= scan.connector.kind.is_bounded(&scan.connector),
+            OperatorSpec::Sink(sink) => by_connector.entry(sink.connector.kind.as_str()).or_default().push(sink),
+            _ => {}
+        }
+    }
+    let can_commit = is_bounded || graph.options.checkpoint_interval_ms.is_some();
+    let mut warnings = Vec::new();
+    for mut sinks in by_connector.into_values() {
+        let Some(checker) = of(store, sinks[0].connector.kind).tables else { continue };
+        let tables: Vec<_> = sinks.iter().map(|sink| &sink.connector).collect();
+        let related = timeout(CHECK_TIMEOUT, checker.related_sinks(&tables)).await;
+        let related =
+            related.unwrap_or_else(|_| Err(Error::unavailable("the server did not respond"))).unwrap_or_else(|error| {
+                warnings.push(format!("foreign keys between the job's targets may be violated: {}", error.message));
+                Vec::new()
+            });
+        let names = related.iter().map(|index| sinks[*index].table.as_str()).collect::<Vec<_>>().join(", ");
+        let chosen: Vec<&str> = related.iter().filter_map(|index| tables[*index].text(DELIVERY_GUARANTEE)).collect();
+        if related.is_empty() {
+            continue;
+        }
+        if !can_commit || chosen.iter().any(|guarantee| *guarantee != EXACTLY_ONCE) {
+            warnings.push(format!(
+                "tables {names} reference each other, so writes can fail without checkpoints and {EXACTLY_ONCE}"
+            ));
+        } else if chosen.len() < related.len() {
+            warnings
+                .push(format!("tables {names} reference each other, so they are written together at each checkpoint"));
+            for index in related {
+                sinks[index].connector.options.insert(DELIVERY_GUARANTEE.to_owned(), EXACTLY_ONCE.to_owned());
+            }
+        }
+    }
+    warnings
 }
 
 async fn check(store: &StoreClient, operator: &Operator, deadline: Instant) -> Result<Option<String>> {

@@ -1,7 +1,7 @@
 //! Executes commit and abort decisions for the output of jobs, through the sinks' connectors
 //! ([`weir_connector_control`]).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,12 +24,51 @@ const LOOKUP_WITHIN: Duration = Duration::from_secs(12);
 /// # Errors
 /// `OUTPUT_LOST` if everything was executed except for lost transactions. After any other error, the caller must retry.
 pub(crate) async fn resolve_output(store: &StoreClient, record: &JobRecord, settlement: &Settlement) -> Result<()> {
-    let settled = record.committed_sinks().into_iter().map(async |sink| {
-        let transactions = transactions_of(&sink.uid, &record.output.unconfirmed);
-        let settled = connector(store, &sink)?.resolve_output(record, &sink, settlement, &transactions).await;
-        settled.map_err(|error| naming(record, &sink, error))
-    });
+    let sinks = record.committed_sinks();
+    let settled =
+        commit_groups(store, &sinks)?.into_iter().map(|group| resolve_group(store, record, settlement, group));
     combine(futures::future::join_all(settled).await)
+}
+
+/// Divides sinks into groups whose output becomes visible at once.
+fn commit_groups<'a>(store: &StoreClient, sinks: &'a [CommittedSink]) -> Result<Vec<Vec<&'a CommittedSink>>> {
+    let mut groups = Vec::new();
+    let mut named = BTreeMap::<_, Vec<_>>::new();
+    for sink in sinks {
+        match connector(store, sink)?.commit_group(sink) {
+            Some(name) => named.entry((sink.table.kind.as_str(), name)).or_default().push(sink),
+            None => groups.push(vec![sink]),
+        }
+    }
+    groups.extend(named.into_values());
+    Ok(groups)
+}
+
+async fn resolve_group(
+    store: &StoreClient,
+    record: &JobRecord,
+    settlement: &Settlement,
+    group: Vec<&CommittedSink>,
+) -> Result<()> {
+    let committer = connector(store, group[0])?;
+    let mut members: Vec<_> =
+        group.iter().map(|sink| (*sink, transactions_of(&sink.uid, &record.output.unconfirmed))).collect();
+    if members.len() > 1 {
+        match committer.commit_together(&members, false).await {
+            Ok(()) => members.iter_mut().for_each(|(_, transactions)| transactions.clear()),
+            // Each sink reports its own losses below.
+            Err(error) if error.code == Code::OutputLost => {}
+            Err(error) => return Err(naming(record, group[0], error)),
+        }
+    }
+    let mut results = Vec::new();
+    for (sink, transactions) in members {
+        match committer.resolve_output(record, sink, settlement, &transactions).await {
+            Err(error) if error.code != Code::OutputLost => return Err(naming(record, sink, error)),
+            result => results.push(result),
+        }
+    }
+    combine(results)
 }
 
 /// Commits the transactions in the snapshot that a job starts from, which the snapshot's own job may not have committed.
@@ -45,6 +84,17 @@ pub(crate) async fn commit_restored(
     restored: &[SinkTransaction],
 ) -> Result<()> {
     let sinks = record.committed_sinks();
+    for group in commit_groups(store, &sinks)?.into_iter().filter(|group| group.len() > 1) {
+        let mut members: Vec<_> = group.iter().map(|sink| (*sink, transactions_of(&sink.uid, restored))).collect();
+        let renamed = restored.iter().filter(|restored| sinks.iter().all(|sink| sink.uid != restored.sink));
+        members[0].1.extend(renamed.map(|restored| restored.transaction.clone()));
+        if let Err(error) = connector(store, group[0])?.commit_together(&members, true).await
+            && error.code != Code::OutputLost
+            && (error.code.is_retryable() || !record.ignores_lost_output())
+        {
+            return Err(naming(record, group[0], error));
+        }
+    }
     let writers: BTreeSet<&OperatorUid> = restored.iter().map(|restored| &restored.sink).collect();
     let mut results = Vec::new();
     for writer in writers {

@@ -1,4 +1,4 @@
-//! Commits and aborts [staged](super::staging) output. All changes of one snapshot become visible in one transaction.
+//! Commits and aborts [staged](super::staging) output. A snapshot's changes to one database become visible in one transaction.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,15 +7,16 @@ use async_trait::async_trait;
 use tracing::warn;
 use weir_connector_kinds::jdbc::TABLE_NAME;
 use weir_coordination::metadata::JobRecord;
-use weir_database_client::{Dialect, Session, TableName};
+use weir_database_client::{ColumnDescription, Dialect, Session, TableName};
 use weir_types::ids::{Attempt, SubtaskIndex};
 use weir_types::output::{CommittedSink, Settlement, Writers};
-use weir_types::transaction::PreparedTransaction;
+use weir_types::transaction::{IGNORE_LOST_OUTPUT, PreparedTransaction};
 use weir_types::{Code, Error, Result};
 
+use super::apply::apply;
+use super::staged_changes::StagedChanges;
 use super::staging::{OWN_COLUMNS, PREFIX, StagedRange, family};
-use super::target::{Conflict, StatementFrame};
-use super::{Jdbc, connect};
+use super::{Jdbc, connect, login};
 use crate::{OutputCommitter, check_lost};
 
 /// The time limit of one statement. It is long because a commit may move the whole output of a batch job.
@@ -30,16 +31,15 @@ impl OutputCommitter for Jdbc {
         settlement: &Settlement,
         transactions: &[PreparedTransaction],
     ) -> Result<()> {
-        if transactions.is_empty() && settlement.below.is_none() {
-            return Ok(());
-        }
-        let mut session = open(sink).await?;
-        let outcome = commit(&mut session, &ranges(transactions)).await?;
-        if let Some(writers) = &settlement.below {
+        let committed = self.commit_together(&[(sink, transactions.to_vec())], false).await;
+        if let Some(writers) = &settlement.below
+            && committed.as_ref().err().is_none_or(|error| error.code == Code::OutputLost)
+        {
+            let mut session = open(sink).await?;
             abort(&mut session, job, sink, writers).await?;
+            session.close();
         }
-        session.close();
-        check_lost(sink, [outcome.lost, outcome.untraceable].concat())
+        committed
     }
 
     async fn commit_restored(
@@ -48,20 +48,61 @@ impl OutputCommitter for Jdbc {
         sink: &CommittedSink,
         transactions: &[PreparedTransaction],
     ) -> Result<()> {
-        let mut ranges = ranges(transactions);
-        if ranges.is_empty() {
-            return Ok(());
-        }
-        let mut session = open(sink).await?;
-        let target = session.describe_declared(&sink.table).await?.name;
-        ranges.retain(|range| range.target_table() == target);
-        let outcome = commit(&mut session, &ranges).await?;
-        session.close();
-        check_lost(sink, outcome.lost)
+        self.commit_together(&[(sink, transactions.to_vec())], true).await
     }
 
-    async fn restore_warning(&self, _sink: &CommittedSink, _transactions: &[PreparedTransaction]) -> Option<String> {
-        None
+    fn commit_group(&self, sink: &CommittedSink) -> Option<String> {
+        Some(login(&sink.table))
+    }
+
+    async fn commit_together(
+        &self,
+        sinks: &[(&CommittedSink, Vec<PreparedTransaction>)],
+        is_restored: bool,
+    ) -> Result<()> {
+        let Some((first, _)) = sinks.first() else { return Ok(()) };
+        let handles = Handles::decode(sinks.iter().flat_map(|(_, transactions)| transactions));
+        let Handles { mut ranges, corrupt: mut lost, foreign: mut untraceable } = handles;
+        if !ranges.is_empty() {
+            let mut session = open(first).await?;
+            if is_restored {
+                let mut targets = Vec::new();
+                for (sink, _) in sinks {
+                    targets.push(session.describe_declared(&sink.table).await?.name);
+                }
+                ranges.retain(|range| targets.contains(&range.target_table()));
+            }
+            let outcome = commit(&mut session, &ranges).await?;
+            session.close();
+            lost.extend(outcome.lost);
+            untraceable.extend(outcome.untraceable);
+        }
+        if !is_restored {
+            lost.extend(untraceable);
+        }
+        check_lost(first, lost)
+    }
+
+    async fn restore_warning(&self, sink: &CommittedSink, transactions: &[PreparedTransaction]) -> Option<String> {
+        let ranges = Handles::decode(transactions).ranges;
+        if ranges.is_empty() {
+            return None;
+        }
+        let mut session = connect(&sink.table).await.ok()?;
+        let target = session.describe_declared(&sink.table).await.ok()?.name;
+        let columns = staged_columns(&mut session, &ranges).await.ok()?;
+        session.close();
+        let unknown =
+            ranges.iter().filter(|range| range.target_table() != target || columns[&range.staging_table()].is_empty());
+        let changes = unknown.fold(0_u64, |sum, range| sum.saturating_add(range.last - range.after));
+        (changes > 0).then(|| {
+            format!(
+                "the commit of {changes} staged changes to {} cannot be confirmed, because their staging table is \
+                 missing; this is normal if the old job has ended, but otherwise the rows are lost \
+                 ('{IGNORE_LOST_OUTPUT}' suppresses this warning)",
+                sink.place
+            )
+        })
     }
 
     async fn close(&self, job: &JobRecord, sink: &CommittedSink, _is_abandoned: bool) {
@@ -77,13 +118,34 @@ async fn open(sink: &CommittedSink) -> Result<Session> {
     Ok(session)
 }
 
-/// Decodes the handles of this connector, in the order in which they must be applied.
-fn ranges(transactions: &[PreparedTransaction]) -> Vec<StagedRange> {
-    let mut ordered: Vec<_> = transactions.iter().collect();
-    ordered.sort_by(|one, other| (one.barrier, &one.handle).cmp(&(other.barrier, &other.handle)));
-    let ranges =
-        ordered.into_iter().filter_map(|transaction| serde_json::from_str::<StagedRange>(&transaction.handle).ok());
-    ranges.filter(|range| range.staging.starts_with(PREFIX) && range.after < range.last).collect()
+/// The handles of prepared transactions.
+#[derive(Default)]
+struct Handles {
+    /// Ordered by staging table, writer and row, which is also the order in which commits take their locks.
+    ranges: Vec<StagedRange>,
+    /// Describes the damaged handles of this connector.
+    corrupt: Vec<String>,
+    /// Describes the handles that may belong to other connectors.
+    foreign: Vec<String>,
+}
+
+impl Handles {
+    fn decode<'a>(transactions: impl IntoIterator<Item = &'a PreparedTransaction>) -> Self {
+        let mut handles = Self::default();
+        for PreparedTransaction { barrier, handle } in transactions {
+            let described = || format!("the transaction of barrier {}, whose handle cannot be read", barrier.0);
+            match serde_json::from_str::<StagedRange>(handle) {
+                Ok(range) if range.staging.starts_with(PREFIX) && range.after < range.last => {
+                    handles.ranges.push(range)
+                }
+                _ if handle.contains(PREFIX) || handle.contains(r#""staging":"#) => handles.corrupt.push(described()),
+                _ => handles.foreign.push(described()),
+            }
+        }
+        handles.ranges.sort_by_cached_key(|range| (range.staging_table(), range.writer, range.after));
+        handles.ranges.dedup();
+        handles
+    }
 }
 
 /// Describes the ranges that could not be committed.
@@ -95,17 +157,26 @@ struct CommitOutcome {
     untraceable: Vec<String>,
 }
 
-async fn commit(session: &mut Session, ranges: &[StagedRange]) -> Result<CommitOutcome> {
-    let dialect = session.dialect();
-    let mut columns: BTreeMap<_, Vec<String>> =
-        ranges.iter().map(|range| (range.staging_table(), Vec::new())).collect();
-    for (table, names) in &mut columns {
+/// Returns the columns that each staging table shares with its target. A missing table has none.
+async fn staged_columns(
+    session: &mut Session,
+    ranges: &[StagedRange],
+) -> Result<BTreeMap<TableName, Vec<ColumnDescription>>> {
+    let mut tables: BTreeMap<_, _> = ranges.iter().map(|range| (range.staging_table(), Vec::new())).collect();
+    for (table, columns) in &mut tables {
         match session.describe(table).await {
-            Ok(found) => names.extend(found.columns.into_iter().skip(OWN_COLUMNS.len()).map(|column| column.name)),
+            Ok(found) => columns.extend(found.columns.into_iter().skip(OWN_COLUMNS.len())),
             Err(error) if error.code == Code::NotFound => {}
             Err(error) => return Err(error),
         }
     }
+    Ok(tables)
+}
+
+async fn commit(session: &mut Session, ranges: &[StagedRange]) -> Result<CommitOutcome> {
+    let dialect = session.dialect();
+    let columns = staged_columns(session, ranges).await?;
+    let mut tables = Vec::<StagedChanges<'_>>::new();
     let mut outcome = CommitOutcome::default();
     session.execute("BEGIN").await?;
     for range in ranges {
@@ -131,11 +202,15 @@ async fn commit(session: &mut Session, ranges: &[StagedRange]) -> Result<CommitO
             outcome.lost.push(described);
             continue;
         }
-        for statement in apply_statements(dialect, range, columns, &rows) {
-            session.execute(&statement).await?;
+        match tables.last_mut() {
+            Some(table) if table.ranges[0].staging_table() == range.staging_table() => table.ranges.push(range.clone()),
+            _ => tables.push(StagedChanges { dialect, columns, ranges: vec![range.clone()] }),
         }
-        session.execute(&format!("DELETE {rows}")).await?;
         session.execute(&format!("UPDATE {staging} SET weir_state = {last} {counter}")).await?;
+    }
+    apply(session, &tables).await?;
+    for table in &tables {
+        session.execute(&format!("DELETE FROM {}", table.rows())).await?;
     }
     session.execute("COMMIT").await?;
     Ok(outcome)
@@ -147,35 +222,6 @@ async fn number(session: &mut Session, query: &str) -> Result<Option<u64>> {
 
 fn parse_number(text: &str) -> Result<u64> {
     text.parse().map_err(|_| Error::new(Code::Corrupt, "a staging table has been modified"))
-}
-
-/// Returns the statements that apply the staged `rows`. With a key, only the last change of each key is applied.
-fn apply_statements(dialect: Dialect, range: &StagedRange, columns: &[String], rows: &str) -> Vec<String> {
-    let StatementFrame { head, tail } =
-        StatementFrame::insert(dialect, &range.target_table(), columns, &range.conflict);
-    let list = dialect.quote_list(columns);
-    let Conflict::Update(key) = &range.conflict else {
-        return vec![format!("{head}SELECT {list} {rows} ORDER BY weir_row{tail}")];
-    };
-    let target = dialect.quote_table(&range.target_table());
-    let key_list = dialect.quote_list(key);
-    let ranked = |columns: &str| {
-        format!(
-            "(SELECT {columns}, weir_row, weir_state, ROW_NUMBER() OVER (PARTITION BY {key_list} ORDER BY weir_row DESC) \
-             AS weir_rank {rows}) AS weir_changes WHERE weir_rank = 1"
-        )
-    };
-    let same_key: Vec<String> =
-        key.iter().map(|name| format!("{target}.{0} = weir_changes.{0}", dialect.quote(name))).collect();
-    let joined = if dialect == Dialect::MySql { format!("{target}, ") } else { String::new() };
-    vec![
-        format!(
-            "DELETE FROM {target} USING {joined}{} AND weir_state = 1 AND {}",
-            ranked(&key_list),
-            same_key.join(" AND ")
-        ),
-        format!("{head}SELECT {list} FROM {} AND weir_state = 0 ORDER BY weir_row{tail}", ranked(&list)),
-    ]
 }
 
 /// Deletes the changes of replaced writers. Such a writer may stage further changes, but no snapshot refers to them.
@@ -221,4 +267,26 @@ async fn staging_tables(session: &mut Session, job: &JobRecord, sink: &Committed
     );
     let names = session.strings(&query).await?;
     Ok(names.into_iter().map(|name| dialect.quote_table(&TableName { schema: schema.clone(), name })).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_types::ids::BarrierId;
+
+    use super::*;
+
+    #[test]
+    fn a_damaged_handle_is_not_taken_for_that_of_another_connector() {
+        let valid = r#"{"staging":"weir_staging_1","target":"t","conflict":"fail","writer":1,"after":2,"last":3}"#;
+        for (handle, expected) in [
+            (valid, [1, 0, 0]),
+            (&valid[..40], [0, 1, 0]),
+            (&valid.replace(":3", ":1"), [0, 1, 0]),
+            (&valid.replace("weir_", ""), [0, 1, 0]),
+            (r#"{"topic":"staging"}"#, [0, 0, 1]),
+        ] {
+            let handles = Handles::decode([&PreparedTransaction { barrier: BarrierId(1), handle: handle.to_owned() }]);
+            assert_eq!([handles.ranges.len(), handles.corrupt.len(), handles.foreign.len()], expected, "{handle}");
+        }
+    }
 }

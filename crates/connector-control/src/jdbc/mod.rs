@@ -1,9 +1,13 @@
 //! The JobManager code of the `jdbc` connector: it checks tables, partitions scans, reads catalogs and commits staged
 //! output. The TaskManagers share the modules that define the statements.
 
+mod apply;
 pub mod catalog;
 mod commit;
 mod identity;
+mod related;
+pub mod spelling;
+mod staged_changes;
 pub mod staging;
 pub mod target;
 
@@ -47,6 +51,11 @@ async fn connect(table: &ConnectorSpec) -> Result<Session> {
     let table = table.clone();
     let table = crate::blocking(move || bounds::check(&table).and_then(|()| secrets::resolved(&table))).await?;
     Session::connect(&ConnectionSettings::from_url_options(&table)?).await
+}
+
+/// Returns a string that is equal for tables that one connection can serve.
+fn login(table: &ConnectorSpec) -> String {
+    [URL, "username"].map(|key| table.text(key).unwrap_or_default()).join("\n")
 }
 
 async fn describe(table: &ConnectorSpec) -> Result<TableDescription> {
@@ -101,21 +110,41 @@ impl TableChecker for Jdbc {
         RowDecoder::new(Arc::clone(&scan.scan_schema), &table).map(drop)
     }
 
+    async fn related_sinks(&self, sinks: &[&ConnectorSpec]) -> Result<Vec<usize>> {
+        related::related_sinks(sinks).await
+    }
+
     async fn check_write(&self, sink: &SinkSpec, schema: &Schema) -> Result<Option<String>> {
         let target = Target::new(&describe(&sink.connector).await?, sink, schema)?;
         if target.dialect == Dialect::MySql && sink.connector.kind.output(&sink.connector)?.is_some() {
             check_transactional(&sink.connector, &target.name).await?;
         }
-        if target.key.is_empty() {
-            return Ok(None);
-        }
-        Ok(target.other_keys.first().map(|key| {
-            format!(
+        let mut warnings = Vec::from_iter(time_zone_warning(&sink.connector, &target, schema).await?);
+        if let Some(key) = target.other_keys.first()
+            && !target.key.is_empty()
+        {
+            warnings.push(format!(
                 "the database table has another unique key on ({}); a write can fail if a value of it moves between rows",
                 key.join(", ")
-            )
-        }))
+            ));
+        }
+        Ok((!warnings.is_empty()).then(|| warnings.join("; ")))
     }
+}
+
+/// Warns if local times are converted in UTC, although the MySQL server displays them in another zone.
+async fn time_zone_warning(table: &ConnectorSpec, target: &Target, schema: &Schema) -> Result<Option<String>> {
+    let in_utc = target.columns.iter().find(|(index, column)| {
+        column.time_zone.is_none() && column.value_type.depends_on_time_zone(schema.field(*index).data_type())
+    });
+    let (Some((_, column)), Dialect::MySql) = (in_utc, target.dialect) else { return Ok(None) };
+    let mut session = connect(table).await?;
+    let is_utc = session.strings("SELECT CONVERT_TZ(NOW(), '+00:00', @@global.time_zone) <=> NOW()").await? == ["1"];
+    session.close();
+    let name = &column.name;
+    Ok((!is_utc).then(|| {
+        format!("column {name} is written in UTC, which is not the server's time zone: add serverTimezone to the URL")
+    }))
 }
 
 /// Rejects a MySQL table that would keep the rows of an interrupted commit.

@@ -7,6 +7,8 @@ use weir_database_client::{ColumnDescription, Dialect, TableDescription, TableNa
 use weir_types::graph::SinkSpec;
 use weir_types::{Error, Result};
 
+use super::spelling::{self, OtherSpelling};
+
 /// What happens to a row that violates a unique key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -94,6 +96,11 @@ impl Target {
         Ok(Self { dialect: first.dialect, name, columns, key, conflict, other_keys })
     }
 
+    /// Returns the columns of the declared primary key.
+    pub fn key_columns(&self) -> Vec<&ColumnDescription> {
+        self.key.iter().map(|key| &self.columns[*key].1).collect()
+    }
+
     /// Returns the names of the written columns.
     pub fn column_names(&self) -> Vec<String> {
         self.columns.iter().map(|(_, column)| column.name.clone()).collect()
@@ -112,74 +119,114 @@ pub struct StatementFrame {
 impl StatementFrame {
     /// Returns an INSERT into at least one column, without its `VALUES` or `SELECT`. It never changes a key column.
     pub fn insert(dialect: Dialect, table: &TableName, columns: &[String], conflict: &Conflict) -> Self {
+        Self::with_spellings(dialect, table, columns, conflict, &[], OtherSpelling::Reject)
+    }
+
+    /// Like [`StatementFrame::insert`], but an upsert also responds to another spelling in the columns of `key`.
+    pub fn with_spellings(
+        dialect: Dialect,
+        table: &TableName,
+        columns: &[String],
+        conflict: &Conflict,
+        key: &[&ColumnDescription],
+        response: OtherSpelling,
+    ) -> Self {
         let table = dialect.quote_table(table);
         let overriding = if dialect == Dialect::Postgres { " OVERRIDING SYSTEM VALUE" } else { "" };
         let head = format!("INSERT INTO {table} ({}){overriding} ", dialect.quote_list(columns));
-        let tail = match dialect {
-            Dialect::Postgres => postgres_conflict_clause(&table, columns, conflict),
-            Dialect::MySql => mysql_conflict_clause(&table, columns, conflict),
+        let mut clause = ConflictClause { dialect, table, columns, assignments: Vec::new(), requirements: Vec::new() };
+        match conflict {
+            Conflict::Fail => return Self { head, tail: String::new() },
+            Conflict::Skip => {}
+            Conflict::SkipIdentical(_) => clause.require_identical(),
+            Conflict::Update(names) => clause.update(names, key, response),
+        }
+        let tail = match (dialect, conflict) {
+            (Dialect::Postgres, Conflict::SkipIdentical(key) | Conflict::Update(key)) => clause.postgres(key),
+            (Dialect::MySql, Conflict::SkipIdentical(key) | Conflict::Update(key)) => clause.mysql(key),
+            (Dialect::Postgres, _) => " ON CONFLICT DO NOTHING".to_owned(),
+            // INSERT IGNORE would also hide values that do not fit.
+            (Dialect::MySql, _) => {
+                format!(" ON DUPLICATE KEY UPDATE {} = {}", dialect.quote(&columns[0]), clause.existing(&columns[0]))
+            }
         };
         Self { head, tail }
     }
 }
 
-fn postgres_conflict_clause(table: &str, columns: &[String], conflict: &Conflict) -> String {
-    let dialect = Dialect::Postgres;
-    let (key, action) = match conflict {
-        Conflict::Fail => return String::new(),
-        Conflict::Skip => return " ON CONFLICT DO NOTHING".to_owned(),
-        Conflict::SkipIdentical(key) => {
-            // Rows are compared as text, because some types have no equality. The subquery fails if it is evaluated.
-            let [old, new] = [table, "EXCLUDED"].map(|row| {
-                columns.iter().map(|name| format!("{row}.{}", dialect.quote(name))).collect::<Vec<_>>().join(", ")
-            });
-            let check =
-                format!("CASE WHEN ROW({old})::text = ROW({new})::text THEN false ELSE (VALUES (true), (true)) END");
-            (key, format!("UPDATE SET {} = DEFAULT WHERE {check}", dialect.quote(&columns[0])))
-        }
-        Conflict::Update(key) => {
-            let updated = columns.iter().filter(|name| !key.contains(name));
-            let assignments: Vec<_> = updated.map(|name| format!("{0} = EXCLUDED.{0}", dialect.quote(name))).collect();
-            (
-                key,
-                if assignments.is_empty() {
-                    "NOTHING".to_owned()
-                } else {
-                    format!("UPDATE SET {}", assignments.join(", "))
-                },
-            )
-        }
-    };
-    format!(" ON CONFLICT ({}) DO {action}", dialect.quote_list(key))
+/// The part of an INSERT that handles an existing row.
+struct ConflictClause<'a> {
+    dialect: Dialect,
+    /// The quoted name.
+    table: String,
+    columns: &'a [String],
+    assignments: Vec<String>,
+    /// The conditions without which the statement fails.
+    requirements: Vec<String>,
 }
 
-/// MySQL applies this clause to a conflict on any unique key, so its first assignment checks which row it has found.
-fn mysql_conflict_clause(table: &str, columns: &[String], conflict: &Conflict) -> String {
-    let quote = |name: &String| Dialect::MySql.quote(name);
-    let check = |key: &[String], conditions: Vec<String>| {
-        format!(
-            "{0} = IF({1}, {table}.{0}, {table}.{0})",
-            quote(&key[0]),
-            mysql::conflict_unless(&conditions.join(" AND "))
-        )
-    };
-    let equal = |name: &String| format!("{table}.{0} <=> VALUES({0})", quote(name));
-    let assignments = match conflict {
-        Conflict::Fail => return String::new(),
-        // INSERT IGNORE would also hide values that do not fit.
-        Conflict::Skip => vec![format!("{0} = {table}.{0}", quote(&columns[0]))],
-        Conflict::SkipIdentical(key) => {
-            // Equality may ignore letter case, and the binary form of a FLOAT has only six digits.
-            let same_bytes =
-                |name: &String| format!("CAST({table}.{0} AS BINARY) <=> CAST(VALUES({0}) AS BINARY)", quote(name));
-            vec![check(key, columns.iter().flat_map(|name| [equal(name), same_bytes(name)]).collect())]
+impl ConflictClause<'_> {
+    fn existing(&self, column: &str) -> String {
+        format!("{}.{}", self.table, self.dialect.quote(column))
+    }
+
+    fn proposed(&self, column: &str) -> String {
+        let column = self.dialect.quote(column);
+        if self.dialect == Dialect::Postgres { format!("EXCLUDED.{column}") } else { format!("VALUES({column})") }
+    }
+
+    fn require_identical(&mut self) {
+        for name in self.columns {
+            let old = self.existing(name);
+            let new = self.proposed(name);
+            self.requirements.push(match self.dialect {
+                // Values are compared as text, because some types have no equality.
+                Dialect::Postgres => format!("ROW({old})::text = ROW({new})::text"),
+                // Equality may ignore letter case, and the binary form of a FLOAT has only six digits.
+                Dialect::MySql => format!("{old} <=> {new} AND CAST({old} AS BINARY) <=> CAST({new} AS BINARY)"),
+            });
         }
-        Conflict::Update(key) => {
-            let updated = columns.iter().filter(|name| !key.contains(name));
-            let mut assignments = vec![check(key, key.iter().map(equal).collect())];
-            assignments.extend(updated.map(|name| format!("{0} = VALUES({0})", quote(name))));
-            assignments
+    }
+
+    fn update(&mut self, key_names: &[String], key: &[&ColumnDescription], response: OtherSpelling) {
+        for name in self.columns {
+            match key.iter().find(|column| column.name == *name && spelling::has_spellings(column)) {
+                Some(column) if response == OtherSpelling::Reject => {
+                    self.requirements.push(spelling::same(column, &self.existing(name), &self.proposed(name)));
+                }
+                None if key_names.contains(name) => {}
+                _ => self.assignments.push(format!("{} = {}", self.dialect.quote(name), self.proposed(name))),
+            }
         }
-    };
-    format!(" ON DUPLICATE KEY UPDATE {}", assignments.join(", "))
+    }
+
+    fn postgres(&self, key: &[String]) -> String {
+        let updates = !self.assignments.is_empty();
+        let assignments = if updates {
+            self.assignments.join(", ")
+        } else {
+            format!("{} = DEFAULT", self.dialect.quote(&self.columns[0]))
+        };
+        let action = if !self.requirements.is_empty() {
+            // The subquery fails if it is evaluated.
+            let check = self.requirements.join(" AND ");
+            format!("UPDATE SET {assignments} WHERE CASE WHEN {check} THEN {updates} ELSE (VALUES (true), (true)) END")
+        } else if updates {
+            format!("UPDATE SET {assignments}")
+        } else {
+            "NOTHING".to_owned()
+        };
+        format!(" ON CONFLICT ({}) DO {action}", self.dialect.quote_list(key))
+    }
+
+    /// MySQL applies this clause to a conflict on any unique key, so its first assignment checks which row it has found.
+    fn mysql(mut self, key: &[String]) -> String {
+        for name in key {
+            self.requirements.push(format!("{} <=> {}", self.existing(name), self.proposed(name)));
+        }
+        let check = mysql::conflict_unless(&self.requirements.join(" AND "));
+        let unchanged = self.existing(&key[0]);
+        self.assignments.insert(0, format!("{} = IF({check}, {unchanged}, {unchanged})", self.dialect.quote(&key[0])));
+        format!(" ON DUPLICATE KEY UPDATE {}", self.assignments.join(", "))
+    }
 }

@@ -1,20 +1,21 @@
 //! Reduces buffered rows to one change for each key, and turns them into statements.
 //!
-//! Deletes precede upserts. If the database considers two different keys equal, as a case-insensitive collation does, a
-//! delete therefore never removes a row of the same batch.
+//! Deletes precede upserts, so that they release the values of unique keys. A delete matches only its own spelling of a key.
 
 use std::sync::Arc;
 
 use arrow::array::{Array, UInt32Array};
 use arrow::compute::take;
 use arrow::row::{RowConverter, SortField};
+use weir_connector_control::jdbc::spelling::{self, OtherSpelling};
 use weir_connector_control::jdbc::staging::StagedRange;
 use weir_connector_control::jdbc::target::{Conflict, StatementFrame, Target};
 use weir_database_client::{ColumnDescription, Dialect, Literals};
-use weir_dataflow::element::{Batch, RowOp};
+use weir_dataflow::element::Batch;
 use weir_types::{Error, Result};
 
 use super::{KEYS_PER_STATEMENT, internal};
+use crate::deferred_deletes::is_retraction;
 
 /// The size at which a statement takes no further row. It is well below MySQL's default packet limit.
 const STATEMENT_BYTES: usize = 1 << 20;
@@ -50,39 +51,36 @@ impl Method {
             .into()
     }
 
-    pub(super) fn statements(&self, target: &Target, batch: &Batch) -> Result<Vec<String>> {
+    pub(super) fn statements(&self, target: &Target, batch: &Batch, response: OtherSpelling) -> Result<Vec<String>> {
         let statements = match self {
             Self::Bulk => {
-                // MySQL silently applies equal keys in the order of the statement. PostgreSQL rejects them.
-                let has_collation = target.key.iter().any(|key| target.columns[*key].1.collation.is_some());
-                let order = if target.dialect == Dialect::MySql && has_collation { Order::Arrival } else { Order::Key };
-                return Ok(ChangeSet::new(target, batch, order)?.statements(&target.conflict, usize::MAX));
+                return Ok(ChangeSet::new(target, batch, Order::Key)?.statements(
+                    &target.conflict,
+                    response,
+                    usize::MAX,
+                ));
             }
             Self::Ordered { conflict, rows_max } => {
-                ChangeSet::new(target, batch, Order::Arrival)?.statements(conflict, *rows_max)
+                ChangeSet::new(target, batch, Order::Arrival)?.statements(conflict, response, *rows_max)
             }
-            Self::Unreduced => unreduced_statements(target, batch)?,
+            Self::Unreduced => unreduced_statements(target, batch, response)?,
         };
         Ok(if target.dialect == Dialect::Postgres { vec![statements.join(";")] } else { statements })
     }
 }
 
-fn unreduced_statements(target: &Target, batch: &Batch) -> Result<Vec<String>> {
+fn unreduced_statements(target: &Target, batch: &Batch, response: OtherSpelling) -> Result<Vec<String>> {
     let mut statements = Vec::new();
     let mut start = 0;
     for end in 1..=batch.len() {
         // A retraction is reduced with the next row, so that an update does not become a delete, which might cascade.
         if end == batch.len() || !is_retraction(batch, end - 1) {
             let change = ChangeSet::new(target, &batch.slice(start, end - start), Order::Arrival)?;
-            statements.extend(change.statements(&target.conflict, 1));
+            statements.extend(change.statements(&target.conflict, response, 1));
             start = end;
         }
     }
     Ok(statements)
-}
-
-fn is_retraction(batch: &Batch, row: usize) -> bool {
-    batch.ops.as_ref().is_some_and(|ops| [RowOp::Delete as u8, RowOp::UpdateBefore as u8].contains(&ops[row]))
 }
 
 /// The net changes of a batch as SQL constants.
@@ -115,17 +113,26 @@ impl<'a> ChangeSet<'a> {
     }
 
     /// Returns the statements that apply the changes, with at most `rows_max` rows in each INSERT.
-    fn statements(&self, conflict: &Conflict, rows_max: usize) -> Vec<String> {
+    fn statements(&self, conflict: &Conflict, response: OtherSpelling, rows_max: usize) -> Vec<String> {
         let Target { dialect, name, .. } = self.target;
-        let delete = format!(
-            "DELETE FROM {} WHERE ({}) IN (",
-            dialect.quote_table(name),
-            dialect.quote_list(&self.deletes.names)
-        );
-        let mut statements = self.deletes.statements(&delete, ")", KEYS_PER_STATEMENT, |_| {});
-        let StatementFrame { head, tail } = StatementFrame::insert(*dialect, name, &self.upserts.names, conflict);
+        let key = self.target.key_columns();
+        let mut statements = self.delete_statements(&key);
+        let StatementFrame { head, tail } =
+            StatementFrame::with_spellings(*dialect, name, &self.upserts.names, conflict, &key, response);
         statements.extend(self.upserts.statements(&(head + "VALUES "), &tail, rows_max, |_| {}));
         statements
+    }
+
+    fn delete_statements(&self, key: &[&ColumnDescription]) -> Vec<String> {
+        let Target { dialect, name, .. } = self.target;
+        let table = dialect.quote_table(name);
+        let indexed = dialect.quote_list(&self.deletes.names);
+        let exact = spelling::exact_list(key);
+        let statement = |keys: String| {
+            let delete = format!("DELETE FROM {table} WHERE ({indexed}) IN {keys}");
+            if exact == indexed { delete } else { format!("{delete} AND ({exact}) IN {keys}") }
+        };
+        self.deletes.statements("(", ")", KEYS_PER_STATEMENT, |_| {}).into_iter().map(statement).collect()
     }
 
     /// Returns the statements that stage the changes, and extends `range` by them.

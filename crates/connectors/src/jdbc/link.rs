@@ -45,6 +45,36 @@ impl Request for DescribeRequest<'_> {
     }
 }
 
+/// Runs statements in one transaction.
+pub(super) struct Transaction {
+    statements: Vec<String>,
+    end: &'static str,
+}
+
+impl Transaction {
+    pub(super) fn new(statements: Vec<String>) -> Self {
+        Self { statements, end: "COMMIT" }
+    }
+
+    /// Creates a transaction that only finds out whether the statements succeed.
+    pub(super) fn trial(statements: Vec<String>) -> Self {
+        Self { statements, end: "ROLLBACK" }
+    }
+}
+
+#[async_trait]
+impl Request for Transaction {
+    type Response = ();
+
+    async fn send(&mut self, session: &mut Session) -> Result<()> {
+        session.execute("BEGIN").await?;
+        for statement in &self.statements {
+            session.execute(statement).await?;
+        }
+        session.execute(self.end).await
+    }
+}
+
 pub(super) struct Link {
     /// The table's name in the script.
     name: String,

@@ -2,6 +2,7 @@
 
 mod cache;
 mod changes;
+mod direct;
 mod link;
 mod lookup;
 mod partition;
@@ -31,6 +32,10 @@ impl Runtime for Jdbc {
 
     fn sink(&self, context: &SinkContext) -> Result<Box<dyn Sink>> {
         Ok(Box::new(sink::JdbcSink::new(context)?))
+    }
+
+    fn defers_deletes(&self) -> bool {
+        true
     }
 
     fn lookup_client(&self, context: LookupContext) -> Result<Option<Box<dyn LookupClient>>> {

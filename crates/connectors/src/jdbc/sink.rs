@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use weir_connector_control::jdbc::staging::StagedRange;
 use weir_connector_control::jdbc::target::Target;
 use weir_connector_kinds::jdbc::{FLUSH_INTERVAL, FLUSH_ROWS, SINK_RETRIES};
-use weir_database_client::Session;
 use weir_dataflow::element::Batch;
 use weir_dataflow::sink::{PendingRows, Prepared, Sink, SinkContext};
 use weir_types::ids::BarrierId;
@@ -19,9 +18,10 @@ use weir_types::output::END_OF_INPUT;
 use weir_types::snapshot::Barrier;
 use weir_types::{Code, Error, Result};
 
-use super::changes::{ChangeSet, Method, Order};
+use super::changes::{ChangeSet, Order};
+use super::direct::DirectWriter;
 use super::internal;
-use super::link::{DescribeRequest, Link, RETRIES_DEFAULT, Request};
+use super::link::{DescribeRequest, Link, RETRIES_DEFAULT, Transaction};
 use crate::writer::{Output, Writer};
 
 /// The buffer sizes at which rows are flushed regardless of the options.
@@ -45,8 +45,7 @@ impl JdbcSink {
                 context.warnings.clone(),
             )?,
             context: context.clone(),
-            target: None,
-            staged: None,
+            destination: Destination::Unknown,
             flush_rows: table.integer(FLUSH_ROWS, 100)?,
             flush_interval: Duration::from_millis(table.duration_ms(FLUSH_INTERVAL, 1000)?),
             buffer: Buffer::default(),
@@ -92,14 +91,19 @@ impl Sink for JdbcSink {
 struct TableOutput {
     context: SinkContext,
     link: Link,
-    /// The table, once the output has started.
-    target: Option<Target>,
-    /// The changes that an exactly-once sink has staged since the last barrier.
-    staged: Option<StagedRange>,
+    destination: Destination,
     flush_rows: u64,
     flush_interval: Duration,
     buffer: Buffer,
     pending: PendingRows,
+}
+
+enum Destination {
+    /// The output has not started.
+    Unknown,
+    Direct(Box<DirectWriter>),
+    /// The target of an exactly-once sink, and the changes that it has staged since the last barrier.
+    Staging(Box<Target>, StagedRange),
 }
 
 #[derive(Default)]
@@ -113,53 +117,22 @@ struct Buffer {
 impl TableOutput {
     async fn flush(&mut self) -> Result<()> {
         let batches = std::mem::take(&mut self.buffer).batches;
-        let (Some(target), false) = (&self.target, batches.is_empty()) else { return Ok(()) };
-        let batch = Batch::concat(&batches)?;
-        if let Some(range) = &mut self.staged {
-            let statements = ChangeSet::new(target, &batch, Order::Arrival)?.staging_statements(range);
-            self.link.run(&mut Transaction(statements)).await?;
-        } else {
-            let written = write_directly(&mut self.link, target, &batch).await;
-            written.map_err(|error| explain_conflict(error, target, self.context.parallelism))?;
+        if batches.is_empty() {
+            return Ok(());
         }
-        self.pending.remove(batch.len());
+        let batch = Batch::concat(&batches)?;
+        let rows = batch.len();
+        match &mut self.destination {
+            Destination::Unknown => return Err(internal("the output has not started")),
+            Destination::Direct(writer) => writer.write(&mut self.link, batch).await?,
+            Destination::Staging(target, range) => {
+                let statements = ChangeSet::new(target, &batch, Order::Arrival)?.staging_statements(range);
+                self.link.run(&mut Transaction::new(statements)).await?;
+            }
+        }
+        self.pending.remove(rows);
         Ok(())
     }
-}
-
-/// Writes a batch to the target. After a violation of a unique key, it tries the slower methods that may avoid it.
-async fn write_directly(link: &mut Link, target: &Target, batch: &Batch) -> Result<()> {
-    let violation = match link.run(&mut Transaction(Method::Bulk.statements(target, batch)?)).await {
-        Err(error) if error.code == Code::AlreadyExists => error,
-        result => return result,
-    };
-    for method in Method::fallbacks(target) {
-        match link.run(&mut Transaction(method.statements(target, batch)?)).await {
-            Err(error) if error.code == Code::AlreadyExists => {}
-            result => return result,
-        }
-    }
-    Err(violation)
-}
-
-/// Adds advice to the violation of a unique key, and makes it fatal unless a restart can resolve it.
-fn explain_conflict(error: Error, target: &Target, parallelism: u32) -> Error {
-    if error.code != Code::AlreadyExists {
-        return error;
-    }
-    let (hint, is_fatal) = if target.key.is_empty() {
-        ("Declare a PRIMARY KEY to update existing rows, or remove the duplicates in the query.", true)
-    } else {
-        // Another subtask may be about to release the value.
-        (
-            "Rows are replaced only by the declared PRIMARY KEY. Correct the data, or drop the other unique key.",
-            parallelism == 1,
-        )
-    };
-    let code = if is_fatal { Code::InvalidArgument } else { error.code };
-    Error::new(code, format!("a row violates a unique key of database table {}", target.name))
-        .with_detail(error.message)
-        .with_hint(hint)
 }
 
 #[async_trait]
@@ -171,7 +144,7 @@ impl Output for TableOutput {
         let target = Target::new(&self.link.run(&mut DescribeRequest(&spec.connector)).await?, spec, schema)?;
         if spec.connector.kind.output(&spec.connector)?.is_some() {
             let range = StagedRange::first(&target, job, uid, *attempt, *subtask);
-            let mut setup = Transaction(range.setup(&target).into());
+            let mut setup = Transaction::new(range.setup(&target).into());
             let created = match self.link.run(&mut setup).await {
                 // Another subtask was creating the table at the same time.
                 Err(error) if error.code == Code::AlreadyExists => self.link.run(&mut setup).await,
@@ -180,9 +153,10 @@ impl Output for TableOutput {
             created.map_err(|error| {
                 error.with_hint("An exactly-once sink creates a staging table in the schema of its target.")
             })?;
-            self.staged = Some(range);
+            self.destination = Destination::Staging(Box::new(target), range);
+        } else {
+            self.destination = Destination::Direct(Box::new(DirectWriter::new(&self.context, target)));
         }
-        self.target = Some(target);
         Ok(())
     }
 
@@ -205,32 +179,29 @@ impl Output for TableOutput {
 
     async fn prepare(&mut self, _at: BarrierId) -> Result<Option<String>> {
         self.flush().await?;
-        let Some(range) = self.staged.as_mut().filter(|range| range.after < range.last) else { return Ok(None) };
-        let handle = serde_json::to_string(range).map_err(internal)?;
-        range.after = range.last;
-        Ok(Some(handle))
+        match &mut self.destination {
+            Destination::Direct(writer) => writer.write_deferred(&mut self.link).await.map(|()| None),
+            Destination::Staging(_, range) if range.after < range.last => {
+                let handle = serde_json::to_string(range).map_err(internal)?;
+                range.after = range.last;
+                Ok(Some(handle))
+            }
+            Destination::Staging(..) | Destination::Unknown => Ok(None),
+        }
     }
 
     fn due(&self) -> Option<Instant> {
-        self.buffer.due
+        let deletes_due = if let Destination::Direct(writer) = &self.destination { writer.due() } else { None };
+        self.buffer.due.into_iter().chain(deletes_due).min()
     }
 
     async fn on_due(&mut self) -> Result<()> {
-        self.flush().await
-    }
-}
-
-struct Transaction(Vec<String>);
-
-#[async_trait]
-impl Request for Transaction {
-    type Response = ();
-
-    async fn send(&mut self, session: &mut Session) -> Result<()> {
-        session.execute("BEGIN").await?;
-        for statement in &self.0 {
-            session.execute(statement).await?;
+        self.flush().await?;
+        if let Destination::Direct(writer) = &mut self.destination
+            && writer.due().is_some_and(|due| due <= Instant::now())
+        {
+            writer.write_deferred(&mut self.link).await?;
         }
-        session.execute("COMMIT").await
+        Ok(())
     }
 }

@@ -3,6 +3,7 @@
 mod access;
 mod reading;
 mod recovery;
+mod replication;
 mod writing;
 
 use std::io::{BufRead, BufReader, Write};
@@ -155,6 +156,8 @@ fn reads_and_writes(product: Product) {
         reading::a_retraction_undoes_its_own_lookup_after_the_table_has_changed(site);
         access::a_catalog_is_stored_and_hides_its_password(site);
         recovery::a_deadlock_and_a_restart_are_retried(site);
+    } else {
+        writing::mysql_time_zones_and_small_integers_keep_their_values(site);
     }
 }
 

@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use super::Site;
-use crate::support::lines;
+use crate::support::capture::becomes;
+use crate::support::{lines, submit};
 
 const GUARANTEES: [&str; 2] = ["at-least-once", "exactly-once"];
 
@@ -62,32 +63,47 @@ pub(super) fn the_last_change_of_each_key_is_applied(site: &Site) {
         "DO 0",
     ));
     let text = site.either("text COLLATE any_case", "VARCHAR(9) COLLATE utf8mb4_general_ci");
-    let rows = [
-        ("gone", -1),
-        ("renamed", -1),
-        ("RENAMED", 2),
-        ("twice", 3),
-        ("TWICE", 4),
-        ("back", 5),
-        ("back", -5),
-        ("back", 6),
-    ];
+    let rows = [("gone", -1), ("renamed", -1), ("RENAMED", 2), ("KEPT", -1), ("back", 5), ("back", -5), ("back", 6)];
     let mut script = changes(site, &rows);
     for (index, guarantee) in GUARANTEES.iter().enumerate() {
         site.server.sql(&format!(
             "CREATE TABLE keyed{index} (k {text}, part INT, n INT, PRIMARY KEY (part, k));
-             INSERT INTO keyed{index} VALUES ('gone', 1, 1), ('renamed', 1, 1), ('Twice', 1, 1)"
+             INSERT INTO keyed{index} VALUES ('gone', 1, 1), ('renamed', 1, 1), ('kept', 1, 1)"
         ));
         let options = format!(", 'sink.delivery-guarantee' = '{guarantee}'");
         script += &site.table(&format!("keyed{index}"), KEYED, &options);
         script += &format!("INSERT INTO keyed{index} SELECT * FROM changes;");
     }
     site.run(&script);
-    for index in 0..GUARANTEES.len() {
-        let read = |query: &str| site.server.sql(&query.replace('#', &index.to_string()));
-        assert_eq!(read("SELECT lower(k), n FROM keyed# ORDER BY n"), ["renamed|2", "twice|4", "back|6"]);
-        assert_eq!(read("SELECT k FROM keyed# WHERE n = 4"), ["Twice"], "the key is not updated");
-    }
+    let [direct, staged] = [0, 1].map(|index| {
+        let name = format!("keyed{index}");
+        let table = site.table(&name, KEYED, &format!(", 'sink.delivery-guarantee' = '{}'", GUARANTEES[index]));
+        format!("{table} INSERT INTO {name} VALUES ('BACK', 1, 7)")
+    });
+    site.fails(&direct, "differ only in letter case");
+    let job = submit(&site.cluster, &staged, &[]);
+    becomes([true; 2], || {
+        let shown = site.cluster.weir(&["job", "show", &job]).stdout;
+        ["differ only in letter case", "(k, part) = (BACK, 1)"].map(|text| shown.contains(text))
+    });
+    let rows = site.server.sql("SELECT k, n FROM keyed0 ORDER BY n; SELECT k, n FROM keyed1 ORDER BY n");
+    assert_eq!(rows, ["kept|1", "RENAMED|2", "back|6"].repeat(2));
+    site.server.sql("DELETE FROM keyed1");
+    site.await_finish(&job);
+    assert_eq!(site.server.sql("SELECT k FROM keyed1"), ["BACK"]);
+}
+
+pub(super) fn mysql_time_zones_and_small_integers_keep_their_values(site: &Site) {
+    site.server.sql("CREATE TABLE zoned (t TIMESTAMP NULL, flag TINYINT(1))");
+    let url = site.server.jdbc_url();
+    let with = |declaration: String, property: &str| declaration.replace(&url, &format!("{url}?{property}"));
+    let table = with(site.table("zoned", "t TIMESTAMP(0), flag INT", ""), "serverTimezone=GMT%2B8");
+    site.run(&format!("{table} INSERT INTO zoned VALUES (TIMESTAMP '1970-01-01 09:00:00', 5)"));
+    assert_eq!(site.server.sql("SELECT UNIX_TIMESTAMP(t) FROM zoned"), ["3600"]);
+    assert_eq!(site.query(&format!("{table} SELECT flag FROM zoned WHERE t = TIMESTAMP '1970-01-01 09:00:00'")), ["5"]);
+    site.fails(&(site.catalog() + "SELECT flag FROM zoned"), "column flag does not fit");
+    let catalog = with(site.catalog(), "tinyInt1isBit=false").replace(" db", " numbers");
+    assert_eq!(site.query(&(catalog + "SELECT flag FROM zoned")), ["5"]);
 }
 
 pub(super) fn unique_keys_never_cause_a_silent_loss(site: &Site) {

@@ -1,0 +1,132 @@
+//! Builds the statements that move staged changes to their target. This file does no I/O.
+//!
+//! With a key, only the last change of each key is applied, so a row that was retracted and replaced is updated in place.
+
+use weir_database_client::{ColumnDescription, Dialect, ForeignKey, TableName};
+
+use super::spelling::{self, OtherSpelling};
+use super::staging::StagedRange;
+use super::target::{Conflict, StatementFrame};
+
+/// Changes in one staging table.
+#[derive(Clone)]
+pub(super) struct StagedChanges<'a> {
+    pub(super) dialect: Dialect,
+    /// The columns that the staging table shares with the target.
+    pub(super) columns: &'a [ColumnDescription],
+    /// There is at least one range.
+    pub(super) ranges: Vec<StagedRange>,
+}
+
+impl StagedChanges<'_> {
+    pub(super) fn target(&self) -> TableName {
+        self.ranges[0].target_table()
+    }
+
+    pub(super) fn key(&self) -> Vec<&ColumnDescription> {
+        let Conflict::Update(names) = &self.ranges[0].conflict else { return Vec::new() };
+        self.columns.iter().filter(|column| names.contains(&column.name)).collect()
+    }
+
+    /// Divides the changes into two parts, unless there is only one change.
+    pub(super) fn halves(&self) -> Option<[Self; 2]> {
+        let mut ranges = self.ranges.clone();
+        if let [only] = self.ranges.as_slice() {
+            let middle = only.after.midpoint(only.last);
+            if middle == only.after {
+                return None;
+            }
+            ranges = vec![StagedRange { last: middle, ..only.clone() }, StagedRange { after: middle, ..only.clone() }];
+        }
+        let second = ranges.split_off(ranges.len() / 2);
+        Some([ranges, second].map(|ranges| Self { ranges, ..*self }))
+    }
+
+    /// Returns the statement that inserts and updates rows.
+    pub(super) fn write(&self, response: OtherSpelling) -> String {
+        let names = names(self.columns);
+        let key = self.key();
+        let StatementFrame { head, tail } = StatementFrame::with_spellings(
+            self.dialect,
+            &self.target(),
+            &names,
+            &self.ranges[0].conflict,
+            &key,
+            response,
+        );
+        let rows = if key.is_empty() {
+            self.rows()
+        } else {
+            format!("{} WHERE weir_rank = 1 AND weir_state = 0", self.ranked(&names))
+        };
+        format!("{head}SELECT {} FROM {rows} ORDER BY weir_writer, weir_row{tail}", self.dialect.quote_list(&names))
+    }
+
+    /// Returns the statement that deletes rows, except those that the given tables reference. It requires a key.
+    pub(super) fn delete(&self, children: &[(TableName, ForeignKey)]) -> String {
+        let target = self.dialect.quote_table(&self.target());
+        let mut conditions = vec!["weir_rank = 1 AND weir_state = 1".to_owned()];
+        for column in self.key() {
+            let [existing, staged] =
+                [&target, "weir_changes"].map(|table| format!("{table}.{}", self.dialect.quote(&column.name)));
+            conditions.push(format!("{existing} = {staged}"));
+            if spelling::has_spellings(column) {
+                conditions.push(spelling::same(column, &existing, &staged));
+            }
+        }
+        conditions.extend(children.iter().map(|(child, key)| self.is_unreferenced(child, key)));
+        self.delete_from(&target, &conditions.join(" AND "))
+    }
+
+    /// Returns the statement that discards all but the last change of each key, after which the changes can be applied
+    /// in any order. It requires a key.
+    pub(super) fn discard_superseded(&self) -> String {
+        let staging = self.dialect.quote_table(&self.ranges[0].staging_table());
+        let is_same = ["weir_writer", "weir_row"].map(|name| format!("{staging}.{name} = weir_changes.{name}"));
+        self.delete_from(&staging, &format!("weir_rank > 1 AND {}", is_same.join(" AND ")))
+    }
+
+    /// Returns the `FROM` item and the `WHERE` clause of the changes.
+    pub(super) fn rows(&self) -> String {
+        let ranges = self.ranges.iter().map(|StagedRange { writer, after, last, .. }| {
+            format!("weir_writer = {writer} AND weir_row > {after} AND weir_row <= {last}")
+        });
+        let staging = self.dialect.quote_table(&self.ranges[0].staging_table());
+        format!("{staging} WHERE {}", ranges.collect::<Vec<_>>().join(" OR "))
+    }
+
+    fn delete_from(&self, table: &str, condition: &str) -> String {
+        let joined = if self.dialect == Dialect::MySql { format!("{table}, ") } else { String::new() };
+        format!("DELETE FROM {table} USING {joined}{} WHERE {condition}", self.ranked(&names(self.key())))
+    }
+
+    /// Numbers the changes of each key from the last one. Within an attempt, they all come from one writer.
+    fn ranked(&self, columns: &[String]) -> String {
+        let key = spelling::exact_list(&self.key());
+        format!(
+            "(SELECT {}, weir_writer, weir_row, weir_state, \
+             ROW_NUMBER() OVER (PARTITION BY {key} ORDER BY weir_writer DESC, weir_row DESC) AS weir_rank FROM {}) AS weir_changes",
+            self.dialect.quote_list(columns),
+            self.rows()
+        )
+    }
+
+    fn is_unreferenced(&self, child: &TableName, key: &ForeignKey) -> String {
+        let dialect = self.dialect;
+        let parent = dialect.quote_table(&key.parent);
+        let mut rows = dialect.quote_table(child);
+        if *child == key.parent {
+            // MySQL lets a DELETE read its own table only through a materialized subquery.
+            let own: Vec<String> = key.columns.iter().map(|(own, _)| own.clone()).collect();
+            rows = format!("(SELECT DISTINCT {} FROM {rows})", dialect.quote_list(&own));
+        }
+        let matches = key.columns.iter().map(|(own, referenced)| {
+            format!("weir_child.{} = {parent}.{}", dialect.quote(own), dialect.quote(referenced))
+        });
+        format!("NOT EXISTS (SELECT 1 FROM {rows} AS weir_child WHERE {})", matches.collect::<Vec<_>>().join(" AND "))
+    }
+}
+
+pub(super) fn names<'a>(columns: impl IntoIterator<Item = &'a ColumnDescription>) -> Vec<String> {
+    columns.into_iter().map(|column| column.name.clone()).collect()
+}

@@ -1,0 +1,118 @@
+//! Writes the changes of an at-least-once sink to its target, and resolves their conflicts with unique keys.
+
+use tokio::time::Instant;
+use weir_connector_control::jdbc::spelling::{self, OtherSpelling};
+use weir_connector_control::jdbc::target::Target;
+use weir_dataflow::delivery::Retractions;
+use weir_dataflow::element::Batch;
+use weir_dataflow::sink::SinkContext;
+use weir_types::{Code, Error, Result};
+
+use super::changes::Method;
+use super::link::{Link, Transaction};
+use crate::deferred_deletes::DeferredDeletes;
+
+pub(super) struct DirectWriter {
+    context: SinkContext,
+    target: Target,
+    deferred: Option<DeferredDeletes>,
+}
+
+impl DirectWriter {
+    pub(super) fn new(context: &SinkContext, target: Target) -> Self {
+        Self { context: context.clone(), target, deferred: DeferredDeletes::of(context) }
+    }
+
+    /// Returns when [`DirectWriter::write_deferred`] must be called, unless a barrier comes first.
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.deferred.as_ref()?.due()
+    }
+
+    pub(super) async fn write(&mut self, link: &mut Link, mut batch: Batch) -> Result<()> {
+        if let Some(deferred) = &mut self.deferred {
+            batch = deferred.absorb(&batch)?;
+        }
+        let mut result = self.try_methods(link, &batch).await;
+        // A row that awaits its deletion may hold the value.
+        if is_conflict(&result) && self.deferred.as_ref().is_some_and(|deferred| !deferred.is_empty()) {
+            self.write_deferred(link).await?;
+            result = self.try_methods(link, &batch).await;
+        }
+        match result {
+            Err(conflict) if conflict.code == Code::AlreadyExists => self.resolve(link, &batch, conflict).await,
+            result => result,
+        }
+    }
+
+    pub(super) async fn write_deferred(&mut self, link: &mut Link) -> Result<()> {
+        let Some(deferred) = &mut self.deferred else { return Ok(()) };
+        for deletes in deferred.release()? {
+            self.try_methods(link, &deletes).await?;
+        }
+        Ok(())
+    }
+
+    /// After a violation of a unique key, this tries the slower methods that may avoid it.
+    async fn try_methods(&self, link: &mut Link, batch: &Batch) -> Result<()> {
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let transaction =
+            |method: Method| method.statements(&self.target, batch, OtherSpelling::Reject).map(Transaction::new);
+        let first = link.run(&mut transaction(Method::Bulk)?).await;
+        if is_conflict(&first) {
+            for method in Method::fallbacks(&self.target) {
+                let result = link.run(&mut transaction(method)?).await;
+                if !is_conflict(&result) {
+                    return result;
+                }
+            }
+        }
+        first
+    }
+
+    /// Handles a conflict that no order of the changes avoids.
+    async fn resolve(&self, link: &mut Link, batch: &Batch, conflict: Error) -> Result<()> {
+        if !self.target.key_columns().into_iter().any(spelling::has_spellings) {
+            return Err(self.explain(conflict));
+        }
+        // A key whose spelling has changed looks like a collision until another subtask has deleted the old spelling,
+        // and when a restart repeats older changes.
+        let SinkContext { retractions, parallelism, attempt, spec, warnings, .. } = &self.context;
+        let is_certain = *retractions == Retractions::None || (*parallelism == 1 && *attempt == 1);
+        let statements = Method::Unreduced.statements(&self.target, batch, OtherSpelling::Replace)?;
+        let mut transaction = if is_certain { Transaction::trial(statements) } else { Transaction::new(statements) };
+        let result = link.run(&mut transaction).await;
+        if is_conflict(&result) {
+            return Err(self.explain(conflict));
+        }
+        result?;
+        let collision = spelling::collision(&self.target.name);
+        if is_certain {
+            return Err(collision);
+        }
+        let detail =
+            "One such key has replaced another. A row is lost, unless its key was updated to the new spelling.";
+        warnings.raise(&format!("{} keys", spec.table), collision.with_detail(detail));
+        Ok(())
+    }
+
+    /// Adds advice to the violation of a unique key, and makes it fatal unless a restart can resolve it.
+    fn explain(&self, conflict: Error) -> Error {
+        let is_keyed = !self.target.key.is_empty();
+        let hint = if is_keyed {
+            "Rows are replaced only by the declared PRIMARY KEY. Correct the data, or drop the other unique key."
+        } else {
+            "Declare a PRIMARY KEY to update existing rows, or remove the duplicates in the query."
+        };
+        // Another subtask may be about to release the value.
+        let code = if is_keyed && self.context.parallelism > 1 { conflict.code } else { Code::InvalidArgument };
+        Error::new(code, format!("a row violates a unique key of database table {}", self.target.name))
+            .with_detail(conflict.message)
+            .with_hint(hint)
+    }
+}
+
+fn is_conflict(result: &Result<()>) -> bool {
+    result.as_ref().is_err_and(|error| error.code == Code::AlreadyExists)
+}
