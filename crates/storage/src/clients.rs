@@ -106,7 +106,8 @@ impl ClientKey {
             let separator = if is_path_style { "://".to_owned() } else { format!("://{name}.") };
             builder = builder.with_endpoint(url.to_string().trim_end_matches('/').replacen("://", &separator, 1));
         }
-        let store = builder
+        let store = self
+            .with_encryption(builder)?
             .with_bucket_name(name)
             .with_region(self.host_label("region", config.s3_region.as_deref().unwrap_or("us-east-1"))?)
             .with_virtual_hosted_style_request(!is_path_style)
@@ -115,6 +116,20 @@ impl ClientKey {
             .with_http_connector(transport)
             .build();
         Ok(Arc::new(store.map_err(|error| self.invalid(&error.to_string()))?))
+    }
+
+    fn with_encryption(&self, builder: AmazonS3Builder) -> Result<AmazonS3Builder> {
+        match (self.config.s3_server_side_encryption.as_deref(), &self.config.s3_sse_kms_key_id) {
+            (None, None) => Ok(builder),
+            (None | Some("aws:kms"), Some(key)) => Ok(builder.with_sse_kms_encryption(key)),
+            (Some("aws:kms:dsse"), Some(key)) => Ok(builder.with_dsse_kms_encryption(key)),
+            (Some(algorithm @ ("AES256" | "aws:kms" | "aws:kms:dsse")), None) => {
+                // The library exposes this setting only by name.
+                let setting = "aws_server_side_encryption".parse();
+                Ok(builder.with_config(setting.map_err(|_| Error::internal("encryption is not available"))?, algorithm))
+            }
+            _ => Err(self.invalid("the encryption must be aws:kms, aws:kms:dsse, or AES256 without a KMS key")),
+        }
     }
 
     fn azure(&self, transport: Transport) -> Result<Arc<dyn BucketApi>> {

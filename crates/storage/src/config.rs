@@ -29,6 +29,10 @@ pub struct StorageConfig {
     pub s3_session_token: Option<String>,
     /// Whether the bucket is part of the path instead of the host name. The default is true if there is an endpoint.
     pub s3_path_style: Option<bool>,
+    /// The server-side encryption of new S3 objects: `AES256`, `aws:kms` or `aws:kms:dsse`.
+    pub s3_server_side_encryption: Option<String>,
+    /// The KMS key that encrypts new S3 objects.
+    pub s3_sse_kms_key_id: Option<String>,
     /// The URL of the Azure blob service.
     pub azure_endpoint: Option<String>,
     /// The Azure storage account.
@@ -71,13 +75,17 @@ impl StorageConfig {
                 "s3.access-key" => config.s3_access_key = text,
                 "s3.secret-key" => config.s3_secret_key = text,
                 "s3.session-token" => config.s3_session_token = text,
+                "s3.server-side-encryption" => config.s3_server_side_encryption = text,
+                "s3.sse-kms-key-id" => config.s3_sse_kms_key_id = text,
                 "azure.endpoint" => config.azure_endpoint = text,
                 "azure.account" => config.azure_account = text,
                 "azure.account-key" => config.azure_account_key = text,
                 "azure.sas-token" => config.azure_sas_token = text,
                 "gcs.endpoint" => config.gcs_endpoint = text,
                 "gcs.service-account-key" => config.gcs_service_account_key = text,
-                "s3.path-style-access" => config.s3_path_style = Some(value.eq_ignore_ascii_case("true")),
+                "s3.path-style-access" | "s3.path.style.access" => {
+                    config.s3_path_style = Some(value.eq_ignore_ascii_case("true"))
+                }
                 _ => {}
             }
         }
@@ -92,11 +100,29 @@ impl StorageConfig {
         }
     }
 
+    /// Rejects unsigned writes to a public cloud. If the user has only forgotten the endpoint, they would send the data
+    /// to a stranger's bucket of the same name.
+    pub(crate) fn check_writable(&self, provider: Provider) -> Result<()> {
+        let (endpoint, options) = match provider {
+            Provider::S3 => (&self.s3_endpoint, "'s3.access-key' and 's3.secret-key', or 's3.endpoint'"),
+            Provider::Azure => (&self.azure_endpoint, "'azure.account-key', 'azure.sas-token' or 'azure.endpoint'"),
+            Provider::Gcs => (&self.gcs_endpoint, "'gcs.service-account-key' or 'gcs.endpoint'"),
+        };
+        if endpoint.is_some() || self.machine_identity || self.has_credentials(provider) {
+            return Ok(());
+        }
+        Err(Error::new(Code::Unauthenticated, "a table without credentials cannot be written to the default endpoint")
+            .with_hint(format!("Set {options}. A table does not use environment variables.")))
+    }
+
     /// Fills unset keys from environment variables, and reads the credentials that are in files.
     pub(crate) fn resolve(mut self, provider: Provider, variable: impl Fn(&str) -> Option<String>) -> Result<Self> {
         let first = |names: &[&str]| names.iter().find_map(|name| variable(name));
         self.s3_endpoint = self.s3_endpoint.or_else(|| first(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
         self.s3_region = self.s3_region.or_else(|| first(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
+        self.s3_server_side_encryption =
+            self.s3_server_side_encryption.or_else(|| variable("AWS_SERVER_SIDE_ENCRYPTION"));
+        self.s3_sse_kms_key_id = self.s3_sse_kms_key_id.or_else(|| variable("AWS_SSE_KMS_KEY_ID"));
         self.azure_endpoint = self.azure_endpoint.or_else(|| variable("AZURE_STORAGE_ENDPOINT"));
         self.azure_account =
             self.azure_account.or_else(|| first(&["AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT"]));

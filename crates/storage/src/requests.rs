@@ -22,6 +22,9 @@ const PAUSES_MS: [u64; 9] = [25, 50, 100, 200, 400, 800, 1600, 3200, 3200];
 /// No retry but the first begins later than this after the request.
 const RETRY_WITHIN: Duration = Duration::from_secs(60);
 
+/// The operations that do not change a bucket.
+const READ_OPERATIONS: [&str; 3] = ["head", "get", "list"];
+
 static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
     let threads = thread::available_parallelism().map_or(2, |cores| cores.get().clamp(2, 8));
     Builder::new_multi_thread().worker_threads(threads).thread_name("object-store").enable_all().build()
@@ -49,6 +52,10 @@ impl Requester {
         ClientKey { bucket: bucket.clone(), config, hosts: self.hosts.clone(), timeout: self.timeout }.client()
     }
 
+    pub(crate) fn check_writable(&self, bucket: &Bucket) -> Result<()> {
+        (self.config)(bucket.provider)?.check_writable(bucket.provider)
+    }
+
     /// Sends a request for `url`, and retries it after transient failures. A try whose response was lost may have taken
     /// effect, so the caller must allow for the store seeing the request twice.
     pub(crate) fn send<T, F>(
@@ -62,6 +69,9 @@ impl Requester {
         F: Future<Output = object_store::Result<T>> + Send + 'static,
     {
         let path = path_of(url)?;
+        if !READ_OPERATIONS.contains(&operation) {
+            self.check_writable(&url.bucket)?;
+        }
         let started = Instant::now();
         let mut retries = 0;
         loop {
@@ -107,4 +117,32 @@ fn run<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> R
     let (sender, receiver) = mpsc::sync_channel(1);
     runtime.spawn(async move { sender.send(future.await).is_ok() });
     receiver.recv().map_err(|_| Error::internal("the request was interrupted"))
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_types::Code;
+
+    use super::*;
+    use crate::Location;
+
+    /// Passes a request through the checks. The request ignores its client, so nothing is sent in any case.
+    fn admit(operation: &'static str, url: &str, options: &[(&str, &str)]) -> Result<(), Code> {
+        let Location::Object(url) = Location::parse(url).unwrap() else { panic!("{url} is not a URL") };
+        let config = StorageConfig::from_options(options.iter().copied());
+        let requester = Requester::new(HostPolicy::default(), move |_| Ok(config.clone()));
+        requester.send(operation, &url, |_, _| async { Ok(()) }).map_err(|failure| failure.code())
+    }
+
+    #[test]
+    fn a_write_needs_credentials_or_an_explicit_endpoint() {
+        for url in ["s3://lake/a", "az://lake/a", "gs://lake/a"] {
+            for operation in ["put", "copy", "delete", "multipart"] {
+                assert_eq!(admit(operation, url, &[]), Err(Code::Unauthenticated), "{operation} {url}");
+            }
+        }
+        assert_eq!(admit("get", "s3://lake/a", &[]), Ok(()));
+        assert_eq!(admit("put", "s3://lake/a", &[("s3.endpoint", "http://127.0.0.1:1")]), Ok(()));
+        assert_eq!(admit("put", "s3://lake/a", &[("s3.access-key", "a"), ("s3.secret-key", "b")]), Ok(()));
+    }
 }

@@ -82,6 +82,14 @@ impl Storage {
         Self::for_table(HostPolicy::default(), || Err(Error::new(Code::Unsupported, "a local path is required")))
     }
 
+    /// Checks that the settings permit writing to a location. This sends no request.
+    pub fn check_writable(&self, location: &Location) -> Result<()> {
+        match location {
+            Location::Local(_) => Ok(()),
+            Location::Object(url) => self.requester.check_writable(&url.bucket),
+        }
+    }
+
     /// Describes a file. Returns `None` if it is missing or is a directory.
     pub fn stat(&self, file: &Location) -> Result<Option<FileInfo>> {
         match file {

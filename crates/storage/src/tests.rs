@@ -201,3 +201,19 @@ fn credentials_are_renewed_and_tables_have_only_their_own() {
     assert_eq!(restricted.list(&root).unwrap_err().code, Code::PermissionDenied);
     assert_eq!(server.proxy().requests().len(), sent);
 }
+
+/// MinIO without a key service rejects exactly those writes that ask for encryption.
+#[test]
+fn puts_and_copies_request_the_configured_encryption() {
+    let Some((server, plain, root)) = start(ObjectServer::minio) else { return };
+    let with = |setting| Storage::from_settings(server.settings().into_iter().chain([setting]), HostPolicy::default());
+    let [old, new] = ["old", "new"].map(|name| root.join(name));
+    plain.put(&old, b"x").unwrap();
+    for setting in [("s3.server-side-encryption", "AES256"), ("s3.sse-kms-key-id", "key")] {
+        let storage = with(setting);
+        assert_eq!(storage.put(&new, b"x").unwrap_err().code, Code::Unsupported);
+        assert_eq!(storage.copy(&old, &new).unwrap_err().code, Code::Unsupported);
+        assert_eq!(storage.read(&old).unwrap(), "x");
+    }
+    assert_eq!(with(("s3.server-side-encryption", "none")).put(&new, b"x").unwrap_err().code, Code::InvalidArgument);
+}
