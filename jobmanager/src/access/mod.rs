@@ -7,6 +7,7 @@
 //!
 //! Invariant: no change to the cluster begins until the replicated log records who requested it.
 
+pub(crate) mod idempotency;
 pub(crate) mod issuer;
 mod keys;
 mod lists;
@@ -29,7 +30,9 @@ use crate::config::{AccessConfig, Config};
 use crate::event::{Answer, Event, Request as Asked};
 use crate::handle::{LeaderHandle, gone};
 use crate::rpc::ask;
+use idempotency::Fingerprint;
 use keys::Keys;
+use requests::Parts;
 pub(crate) use requests::{Made, Request, sees_level};
 pub(crate) use scope::{AccessScope, FunctionAccess};
 use store::Telling;
@@ -163,9 +166,11 @@ impl Authorizer {
     /// `PERMISSION_DENIED`; `NOT_FOUND`, also for a resource in a namespace that the caller cannot see;
     /// `INVALID_ARGUMENT` for an invalid name; `NOT_LEADER`.
     pub(crate) async fn admit(&self, call_context: &CallContext, request: &mut impl Request) -> Result<Subject> {
+        let fingerprint = request.fingerprint();
         let mut parts = request.parts();
         parts.check_names()?;
         if !call_context.caller.is_checked() && self.0.config.roots.is_empty() {
+            self.bind_key(&mut parts, fingerprint).await?;
             return Ok(Subject::default());
         }
         // For callers with a token, authentication has already waited for the leader's state to be current.
@@ -175,6 +180,9 @@ impl Authorizer {
         }
         let mut subject = Subject::default();
         let mut admitted = parts.own(&call_context.caller, &mut subject);
+        if admitted.is_ok() {
+            self.bind_key(&mut parts, fingerprint).await?;
+        }
         if admitted.is_ok() && (looks || !call_context.caller.rights.is_admin()) {
             admitted = match self.state(|state| parts.authorize(call_context, state, &mut subject))? {
                 Ok(Some(path)) => self.reach(call_context, &subject.namespace).directory(path).await,
@@ -188,6 +196,16 @@ impl Authorizer {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Replaces the idempotency key of a request with the id under which the request is executed.
+    async fn bind_key(&self, parts: &mut Parts<'_>, fingerprint: Option<Fingerprint>) -> Result<()> {
+        let Some((text, fingerprint)) = parts.idempotency_key().zip(fingerprint) else { return Ok(()) };
+        let key = text.parse()?;
+        // Only the leader is certain to know all earlier requests.
+        self.0.leader.events().await?;
+        *text = self.state(|state| idempotency::bind(state, key, &fingerprint))??.to_string();
+        Ok(())
     }
 
     /// Records a rejection in the audit log and returns `error`.

@@ -12,6 +12,8 @@ use weir_types::ids::{JobId, RequestId, check_length};
 use weir_types::quota::{QuotaLevel, check_namespace, check_owner, or_default};
 use weir_types::{Code, Result};
 
+use super::idempotency::Fingerprint;
+
 /// The maximum length of a directory in a request. The catalogue stores it even if the snapshot fails.
 const PATH_BYTES_MAX: usize = 4096;
 
@@ -19,6 +21,11 @@ const PATH_BYTES_MAX: usize = 4096;
 pub(crate) trait Request: Send + 'static {
     /// Returns the fields that the authorizer checks and may rewrite.
     fn parts(&mut self) -> Parts<'_>;
+
+    /// Returns the fingerprint of a request whose reply the log records under its idempotency key.
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        None
+    }
 }
 
 /// The fields of a request that authorisation uses. See [`Request::parts`].
@@ -86,6 +93,10 @@ impl<'a> Parts<'a> {
     /// Returns the directory under which the request takes a savepoint, if it names one.
     pub(super) fn savepoint_directory(&self) -> Option<String> {
         if matches!(self.about, About::Job(..)) { self.directory.as_deref().cloned() } else { None }
+    }
+
+    pub(super) fn idempotency_key(&mut self) -> Option<&mut String> {
+        self.request_id.as_deref_mut().filter(|id| !id.is_empty())
     }
 
     /// Returns whether the request might refer to a file system path.
@@ -250,36 +261,53 @@ pub(crate) fn sees_level(caller: &Caller, level: &QuotaLevel) -> bool {
     }
 }
 
+/// Implements [`Request`]. `once as` gives the kind for the fingerprint, and the fields that may differ in a retry.
 macro_rules! requests {
-    ($($message:ty: |$request:pat_param| $parts:expr;)+) => {$(
+    ($($message:ty: |$request:pat_param| $parts:expr $(, once as $kind:literal ignoring [$($ignored:ident),*])?;)+) => {$(
         impl Request for $message {
             fn parts(&mut self) -> Parts<'_> {
                 let $request = self;
                 $parts
             }
+
+            $(fn fingerprint(&self) -> Option<Fingerprint> {
+                let mut request = self.clone();
+                request.request_id.clear();
+                $(request.$ignored = Default::default();)*
+                Some(Fingerprint::of($kind, &request))
+            })?
         }
     )+};
 }
 
 requests! {
     pb::SubmitRequest: |r| new(format!("script {}", r.name.as_deref().unwrap_or("without a name")), &mut r.namespace, r.restore_from.as_mut())
-        .id(&mut r.request_id).owner(&mut r.owner).for_admins(!r.client.is_empty(), "sending rows to another call");
-    pb::ExecuteRequest: |r| new("statement".to_owned(), &mut r.namespace, None).id(&mut r.request_id).owner(&mut r.owner);
+        .id(&mut r.request_id).owner(&mut r.owner).for_admins(!r.client.is_empty(), "sending rows to another call"),
+        once as "submit" ignoring [owner];
+    pb::ExecuteRequest: |r| new("statement".to_owned(), &mut r.namespace, None).id(&mut r.request_id).owner(&mut r.owner),
+        once as "execute" ignoring [owner, session];
     pb::UploadArtifactRequest: |r| new(format!("artifact {:.64}", r.hash), &mut r.namespace, None).owner(&mut r.owner);
     pb::ImportSnapshotRequest: |r| new(format!("directory {}", r.directory), &mut r.namespace, None)
-        .id(&mut r.request_id).owner(&mut r.owner).directory(Some(&mut r.directory));
+        .id(&mut r.request_id).owner(&mut r.owner).directory(Some(&mut r.directory)),
+        once as "import" ignoring [owner, timeout_ms, name, note, labels];
     pb::JobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id);
-    pb::RescaleJobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id);
-    pb::UpdateJobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id).owner(&mut r.owner);
+    pb::RescaleJobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id),
+        once as "rescale" ignoring [];
+    pb::UpdateJobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id).owner(&mut r.owner),
+        once as "update" ignoring [owner, plan_only];
     pb::StopJobRequest: |r| job(&mut r.job, &mut r.namespace)
-        .id(&mut r.request_id).owner(&mut r.owner).directory(r.directory.as_mut());
+        .id(&mut r.request_id).owner(&mut r.owner).directory(r.directory.as_mut()),
+        once as "stop" ignoring [owner, timeout_ms];
     pb::TriggerSnapshotRequest: |r| job(&mut r.job, &mut r.namespace)
         .id(&mut r.request_id).owner(&mut r.owner).directory(r.directory.as_mut())
-        .for_admins(r.evict_oldest, "evicting savepoints, which may belong to other users,");
+        .for_admins(r.evict_oldest, "evicting savepoints, which may belong to other users,"),
+        once as "snapshot" ignoring [owner, timeout_ms, name, note, labels];
     pb::SnapshotRequest: |r| snapshot(&mut r.snapshot, &mut r.namespace, false);
-    pb::AnnotateSnapshotRequest: |r| snapshot(&mut r.snapshot, &mut r.namespace, true).id(&mut r.request_id);
+    pb::AnnotateSnapshotRequest: |r| snapshot(&mut r.snapshot, &mut r.namespace, true).id(&mut r.request_id),
+        once as "annotate" ignoring [];
     pb::DeleteSnapshotRequest: |r| snapshot(&mut r.snapshot, &mut r.namespace, true)
-        .id(&mut r.request_id).owner(&mut r.owner).for_admins(r.force, "force");
+        .id(&mut r.request_id).owner(&mut r.owner).for_admins(r.force, "force"),
+        once as "delete" ignoring [owner];
     pb::RequestRef: |r| cluster(String::new()).id(&mut r.request_id);
     pb::ListJobsRequest: |r| list(&r.namespace, &None, &None);
     pb::ResumeJobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id).owner(&mut r.owner);
@@ -288,14 +316,18 @@ requests! {
     pb::ListReplicationSlotsRequest: |r| list(&r.namespace, &None, &None);
     pb::ListQuotasRequest: |r| list(&r.namespace, &None, &r.level);
     pb::ListPoliciesRequest: |r| list(&r.namespace, &None, &r.level);
-    pb::SetQuotaRequest: |r| cluster(tried(format!("quota {}", r.level), r.dry_run));
-    pb::SetPolicyRequest: |r| cluster(tried(format!("policy {}", r.level), r.dry_run)).owner(&mut r.owner);
-    pb::RemovePolicyRequest: |r| cluster(format!("policy {}", r.level)).owner(&mut r.owner);
+    pb::SetQuotaRequest: |r| cluster(tried(format!("quota {}", r.level), r.dry_run)).id(&mut r.request_id),
+        once as "quota" ignoring [dry_run];
+    pb::SetPolicyRequest: |r| cluster(tried(format!("policy {}", r.level), r.dry_run)).owner(&mut r.owner).id(&mut r.request_id),
+        once as "policy" ignoring [owner, dry_run];
+    pb::RemovePolicyRequest: |r| cluster(format!("policy {}", r.level)).owner(&mut r.owner).id(&mut r.request_id),
+        once as "remove policy" ignoring [owner];
     pb::CollectGarbageRequest: |r| cluster(tried("garbage".to_owned(), r.dry_run));
     pb::AddMemberRequest: |r| cluster(format!("member {} at {}", r.id, r.address));
     pb::RemoveMemberRequest: |r| cluster(format!("member {}", r.id));
     access::CreateTokenRequest: |r| cluster(format!("token for {} as {}", r.user, r.roles.join(", ")));
-    access::RotateJobKeyRequest: |_| cluster("job key".to_owned());
+    access::RotateJobKeyRequest: |r| cluster("job key".to_owned()).id(&mut r.request_id),
+        once as "rotate" ignoring [];
     // Truncate the id, because a user may pass the token itself by mistake.
     access::RevokeTokenRequest: |r| cluster(format!("token {:.12}", r.id));
 }

@@ -9,6 +9,7 @@ use weir_types::snapshot::SnapshotState;
 use weir_types::{Code, Error, Result};
 
 use super::{Leader, answer};
+use crate::access::idempotency;
 
 impl Leader {
     pub(super) fn answer_request(&mut self, request: &RequestId, result: Result<SnapshotId>) {
@@ -74,7 +75,8 @@ impl Leader {
 
     /// Returns the progress of a snapshot request.
     pub(super) fn request_view(&self, request: &str) -> Result<pb::SnapshotProgress> {
-        let id = RequestId::new(request)?;
+        let key = RequestId::new(request)?;
+        let id = self.state(|state| idempotency::find(state, self.waiters.keys(), key));
         let waiting = self.core.jobs().find_map(|(_, snapshots)| {
             let before = snapshots.waiting().position(|wants| wants.id == id)?;
             // The snapshot in flight is ahead of all waiting requests.

@@ -94,6 +94,8 @@ impl Client for Service {
 
     async fn explain(&self, request: Request<pb::SubmitRequest>) -> Result<Response<pb::ExplainReply>, Status> {
         let (call_context, mut request) = visited(request)?;
+        // A client may explain a script with the key of its submission.
+        request.request_id.clear();
         let subject = self.authorizer.admit(&call_context, &mut request).await.map_err(status)?;
         let reach = self.authorizer.reach(&call_context, &request.namespace);
         let planned = self.planner.plan(&request, &reach).await;

@@ -30,6 +30,7 @@ use weir_types::{Code, Error, Result};
 use super::results::{Results, Waiting};
 use super::{ask, status};
 use crate::access::Authorizer;
+use crate::access::idempotency::DECLARATION_PREFIX;
 use crate::cluster::metadata::Machine;
 use crate::disconnect;
 use crate::event::{Event, Request as Asked};
@@ -77,7 +78,7 @@ impl Statements {
             client: waiting.query.clone(),
             ..pb::SubmitRequest::default()
         };
-        let declares = RequestId::new(format!("declare-{}", submission.request_id))?;
+        let declares = RequestId::new(format!("{DECLARATION_PREFIX}{}", submission.request_id))?;
         let answered =
             self.node.read(|machine| machine.0.requests.get(&declares).map(|answered| answered.reply.clone()));
         if let Some(reply) = answered {
