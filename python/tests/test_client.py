@@ -30,6 +30,11 @@ def test_records_flow_through_a_job_and_its_savepoint():
     assert [record.json()["id"] for record in client.read("flow/out", follow=True, limit=2)] == [1, 2]
     first = client.savepoint(job, name="first", labels={"a": "b"}, idempotency_key="savepoint")
     assert client.savepoint(job, name="first", labels={"a": "b"}, idempotency_key="savepoint").id == first.id
+    with raises("FAILED_PRECONDITION"):
+        client.stop(job, idempotency_key="savepoint")
+    with raises("FAILED_PRECONDITION"):
+        client.submit(IDLE_JOB, idempotency_key="submit")
+    assert client.request("GET", "snapshot-requests/savepoint")["snapshot"]["id"] == first.id
     last = client.stop(job)
     assert client.wait(job).state == "STOPPED"
     assert [snapshot.id for snapshot in client.snapshots(job=job, kind="savepoint")] == [last.id, first.id]
@@ -96,6 +101,14 @@ def test_updates_are_applied_and_rows_are_sorted_by_hidden_columns():
         SELECT MOD(a, 3) AS k FROM numbers GROUP BY MOD(a, 3) ORDER BY SUM(a) DESC"""
     ).to_arrow()
     assert table.to_pydict() == {"k": [1, 0, 2]}
+
+
+def test_reading_an_earlier_result_keeps_the_session():
+    client = connect(ADMIN_TOKEN)
+    earlier = client.query("SELECT 1 AS a")
+    client.execute("CREATE TEMPORARY VIEW later AS SELECT 2 AS a")
+    assert earlier.to_arrow().to_pydict() == {"a": [1]}
+    assert client.query("SELECT a FROM later").to_arrow().to_pydict() == {"a": [2]}
 
 
 def test_an_empty_result_has_its_columns():

@@ -12,7 +12,11 @@ const NO_OTHER_HOSTS: &str = r#"access.hosts=["127.0.0.1:1"]"#;
 #[test]
 fn package_and_api_work_against_a_secured_cluster() {
     let cluster = Cluster::start_secured_with(1, 1, 8, &[NO_OTHER_HOSTS]);
-    pytest(&cluster, &["jobmanager"], &["test_client.py", "test_transport.py", "test_api.py", "test_browsers.py"]);
+    pytest(
+        &cluster,
+        &["jobmanager"],
+        &["test_client.py", "test_results.py", "test_transport.py", "test_api.py", "test_browsers.py"],
+    );
 }
 
 #[test]

@@ -217,17 +217,26 @@ class Client:
         return None if job_id is None else self.job(job_id)
 
     def query(self, sql: str, *, max_rows: int | None = None, options: Mapping[str, str] | None = None) -> Result:
-        """Starts a SELECT, SHOW or DESCRIBE statement, which ends after at most `max_rows` rows or changes."""
+        """Starts a SELECT, SHOW or DESCRIBE statement, whose result has at most `max_rows` rows or changes."""
         _require_arrow()
-        body = {"sql": sql, "encoding": "arrow", "max_rows": max_rows, "options": dict(options or {})}
-        return Result(self._statement(body), max_rows is not None, self._update_session)
+        if max_rows is not None and max_rows < 0:
+            raise WeirError("INVALID_ARGUMENT", "max_rows is negative")
+        session = self._session
+
+        def update_session(done: JsonObject) -> None:
+            # A result that is read late must not undo the statements that have run since its query.
+            if self._session == session:
+                self._update_session(done)
+
+        body = {"sql": sql, "encoding": "arrow", "options": dict(options or {})}
+        return Result(self._statement(body), max_rows, update_session)
 
     def query_snapshot(self, snapshot: Snapshot | str, sql: str, *, max_rows: int | None = None) -> Result:
         """Starts a query over the state tables of a snapshot."""
         _require_arrow()
         body = {"sql": sql, "encoding": "arrow", "max_rows": max_rows}
         events = self._transport.send(read_events, "POST", f"snapshots/{_segment(snapshot)}/query", body, self._scope)
-        return Result(events, max_rows is not None, self._update_session)
+        return Result(events, None, self._update_session)
 
     def tables(self) -> list[str]:
         """Lists the names of the persistent tables in the default database."""

@@ -5,10 +5,10 @@ from __future__ import annotations
 import base64
 import itertools
 import warnings
-from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Self
 
+from ._changelog import LiveRows
 from ._errors import WeirError
 from ._models import JsonObject
 from ._transport import Events
@@ -21,16 +21,16 @@ if TYPE_CHECKING:
 class Result:
     """The result of a running query, which can be read once. Closing it cancels the query."""
 
-    def __init__(self, events: Events, has_row_limit: bool, on_done: Callable[[JsonObject], None]) -> None:
+    def __init__(self, events: Events, max_rows: int | None, on_done: Callable[[JsonObject], None]) -> None:
         first = next(events)
         self._close = events.close
         self._events: Iterator[JsonObject] | None = itertools.chain([first], events)
         self._job = first if first["type"] == "job" else {}
-        self._has_row_limit = has_row_limit
+        self._max_rows = max_rows
         self._on_done = on_done
         self.job_id: str | None = self._job.get("id")
         self.truncated = False
-        """Whether the query ended because it reached `max_rows`."""
+        """Whether `max_rows` ended the query or shortened its result."""
 
     def __enter__(self) -> Self:
         return self
@@ -45,7 +45,7 @@ class Result:
 
     def changes(self) -> Iterator[tuple[str, JsonObject]]:
         """Yields each row as it arrives, with its kind of change: `+I`, `-U`, `+U` or `-D`."""
-        for table, kinds in self._batches():
+        for table, kinds in self._batches(self._max_rows):
             yield from zip(kinds, self._visible(table).to_pylist(), strict=True)
 
     def to_arrow(self) -> pyarrow.Table:
@@ -53,21 +53,30 @@ class Result:
         import pyarrow
 
         has_changes = self._job.get("has_changes", False)
+        is_endless = self._job.get("is_endless", False)
         ends_at_limit = self._job.get("limit") is not None and not has_changes
-        if self._job.get("is_endless") and not (self._has_row_limit or ends_at_limit):
+        if is_endless and self._max_rows is None and not ends_at_limit:
             self.close()
             raise WeirError("INVALID_ARGUMENT", "the query is unbounded", hint="Pass max_rows, or use changes().")
-        batches = list(self._batches())
-        if not batches:
-            return pyarrow.table({})
-        table = pyarrow.concat_tables([table for table, _ in batches])
         if has_changes:
-            kinds = [kind for _, kinds in batches for kind in kinds]
-            live = _live_rows(table, kinds, self._job["volatile_columns"])
-            table = table.take(pyarrow.array(live, pyarrow.int64()))
+            rows = LiveRows(self._job["volatile_columns"])
+            # The early changes of a bounded query are provisional, so the limit applies to its final rows.
+            for table, kinds in self._batches(self._max_rows if is_endless else None):
+                # Half of an update would remove its row from the result.
+                count = len(kinds) - (self.truncated and kinds[-1:] == ["-U"])
+                rows.apply(table.slice(0, count), kinds[:count])
+            table = rows.compact()
+        else:
+            tables = [table for table, _ in self._batches(self._max_rows)]
+            table = pyarrow.concat_tables(tables) if tables else pyarrow.table({})
+        if not table.num_columns:
+            return table
         # The sort is stable, so sorting by the last key first gives each key its own placement of nulls.
         for key in reversed(self._job.get("order", [])):
             table = table.take(_sort_indices(table.column(key["column"]).combine_chunks(), key))
+        if has_changes and self._max_rows is not None and table.num_rows > self._max_rows:
+            self.truncated = True
+            table = table.slice(0, self._max_rows)
         return self._visible(table)
 
     def to_pandas(self) -> pandas.DataFrame:
@@ -76,19 +85,28 @@ class Result:
 
         return self.to_arrow().to_pandas(types_mapper=pandas.ArrowDtype)
 
-    def _batches(self) -> Iterator[tuple[pyarrow.Table, list[str]]]:
+    def _batches(self, limit: int | None) -> Iterator[tuple[pyarrow.Table, list[str]]]:
+        """Yields batches with their kinds of change, and cancels the query after `limit` changes."""
         import pyarrow
 
         if self._events is None:
             raise ValueError("the result has already been read or closed")
         events = self._events
         self._events = None
+        own_limit = None if self._job.get("has_changes") else self._job.get("limit")
+        remaining = None if limit is None or (own_limit is not None and own_limit <= limit) else limit
         with self:
             for event in events:
                 report_warnings(event)
                 if event["type"] == "arrow":
                     table = pyarrow.ipc.open_stream(base64.b64decode(event["data"])).read_all()
-                    yield table, event["changes"] or ["+I"] * table.num_rows
+                    if remaining is not None:
+                        table = table.slice(0, remaining)
+                        remaining -= table.num_rows
+                    self.truncated = remaining == 0
+                    yield table, (event["changes"] or ["+I"] * table.num_rows)[: table.num_rows]
+                    if self.truncated:
+                        return
                 elif event["type"] == "done":
                     self.truncated = event["truncated"]
                     self._on_done(event)
@@ -119,24 +137,3 @@ def _sort_indices(values: pyarrow.Array, key: JsonObject) -> pyarrow.Array:
         is_nan = pyarrow.compute.is_nan(values.take(indices))
         indices = indices.take(pyarrow.compute.array_sort_indices(is_nan, options=options))
     return indices
-
-
-def _live_rows(table: pyarrow.Table, kinds: list[str], volatile_columns: list[int]) -> list[int]:
-    """Returns the indices of the rows that no retraction removes. A retraction can arrive before its row."""
-    # Representations are hashable for nested values too, and make NaN equal to itself.
-    rows = list(zip(*(map(repr, column.to_pylist()) for column in table.columns), strict=True))
-    live: defaultdict[tuple[str, ...], list[int]] = defaultdict(list)
-    early_retractions: Counter[tuple[str, ...]] = Counter()
-    for index, (row, kind) in enumerate(zip(rows, kinds, strict=True)):
-        key = tuple(value for column, value in enumerate(row) if column not in volatile_columns)
-        group = live[key]
-        if kind.startswith("+") and early_retractions[key]:
-            early_retractions[key] -= 1
-        elif kind.startswith("+"):
-            group.append(index)
-        elif group:
-            # Remove a row whose volatile values match too, or else the oldest row.
-            del group[next((at for at in reversed(range(len(group))) if rows[group[at]] == row), 0)]
-        else:
-            early_retractions[key] += 1
-    return sorted(itertools.chain.from_iterable(live.values()))
