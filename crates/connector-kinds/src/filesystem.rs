@@ -11,7 +11,7 @@ use weir_types::connector::{
 };
 use weir_types::graph::ConnectorSpec;
 use weir_types::location::{Location, is_object_url};
-use weir_types::output::OutputTarget;
+use weir_types::output::{OVERWRITE, OutputTarget};
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
 
@@ -35,6 +35,9 @@ pub const INACTIVITY_INTERVAL: &str = "sink.rolling-policy.inactivity-interval";
 /// The option for the size of the ranges into which a large CSV or JSON file is divided.
 const SPLIT_SIZE: &str = "source.split-size";
 const SPLIT_BYTES_MIN: u64 = 1 << 20;
+
+/// The option that lets a source resume in a file whose size or modification time has changed.
+pub const ALLOW_CHANGED_FILES: &str = "source.allow-changed-files";
 
 const SINK_PARALLELISM: &str = "sink.parallelism";
 
@@ -178,6 +181,12 @@ const OPTIONS: &[OptionSpec] = &[
         OptionKind::Size,
         "source: larger CSV and JSON files are read in parallel; 0: never; default 128 mb",
     ),
+    OptionSpec::optional(
+        ALLOW_CHANGED_FILES,
+        OptionKind::Boolean,
+        "source: resume in a file even if it has changed; default false",
+    )
+    .affects(Operation),
     OptionSpec::optional("s3.endpoint", OptionKind::Text, "the URL of an S3-compatible server; default Amazon S3")
         .affects(OptionEffect::Location),
     OptionSpec::optional("s3.region", OptionKind::Text, "the bucket's region; default us-east-1").affects(Operation),
@@ -187,6 +196,16 @@ const OPTIONS: &[OptionSpec] = &[
         "whether the bucket is in the path instead of the host name; default true with an endpoint",
     )
     .affects(Operation),
+    OptionSpec::optional("s3.path.style.access", OptionKind::Boolean, "Flink's name for 's3.path-style-access'")
+        .affects(Operation),
+    OptionSpec::optional(
+        "s3.server-side-encryption",
+        OptionKind::Text,
+        "sink: AES256, aws:kms or aws:kms:dsse; default the bucket's setting",
+    )
+    .affects(Operation),
+    OptionSpec::optional("s3.sse-kms-key-id", OptionKind::Text, "sink: the KMS key that encrypts new objects")
+        .affects(Operation),
     OptionSpec::secret("s3.access-key", "the access key id; default none: requests are unsigned"),
     OptionSpec::secret("s3.secret-key", "the secret access key"),
     OptionSpec::secret("s3.session-token", "the session token of temporary credentials"),
@@ -251,13 +270,10 @@ impl Connector for Files {
     }
 
     fn sink_warnings(&self, table: &ConnectorSpec) -> Vec<String> {
-        let skips_header = table.text("csv.ignore-first-line").is_some_and(|value| value.eq_ignore_ascii_case("true"));
-        let warning =
-            "files are written without a header, so reading them with 'csv.ignore-first-line' skips their first row";
         let has_wildcards = table.text("path").is_some_and(|path| path.contains(['*', '?']));
         let literal =
             "a sink does not expand wildcards, so the files are written to a directory with that literal name";
-        skips_header.then_some(warning).into_iter().chain(has_wildcards.then_some(literal)).map(str::to_owned).collect()
+        if has_wildcards { vec![literal.to_owned()] } else { Vec::new() }
     }
 
     /// Output is always transactional, because files become visible only at checkpoints.
@@ -281,6 +297,11 @@ pub fn path(table: &ConnectorSpec) -> Result<&str> {
 /// `INVALID_ARGUMENT` for a malformed URL.
 pub fn location(path: &str) -> Result<Location> {
     if is_object_url(path) { Location::parse(path) } else { Ok(Location::Local(path.into())) }
+}
+
+/// Returns the internal option with the value that `INSERT OVERWRITE … PARTITION` gives a column. NULL is empty.
+pub fn static_partition_option(column: &str) -> String {
+    format!("{OVERWRITE}.{column}")
 }
 
 const RAW_CHARSET: &str = "raw.charset";
@@ -533,8 +554,8 @@ mod tests {
             |key: &str, value: &str| ConnectorSpec { kind: KIND, options: [(key.to_owned(), value.to_owned())].into() };
         assert_eq!(KIND.check_usable(&table(RAW_CHARSET, "utf-16le")).unwrap_err().error.code, Code::Unsupported);
         assert!(KIND.check_usable(&table(RAW_CHARSET, "ISO-8859-1")).is_ok());
-        assert!(KIND.sink_warnings(&table("csv.ignore-first-line", "true"))[0].contains("without a header"));
-        assert!(KIND.sink_warnings(&table("csv.ignore-first-line", "false")).is_empty());
+        assert!(KIND.sink_warnings(&table("path", "out/*"))[0].contains("does not expand wildcards"));
+        assert!(KIND.sink_warnings(&table("csv.ignore-first-line", "true")).is_empty());
     }
 
     #[test]

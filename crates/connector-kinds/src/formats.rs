@@ -180,7 +180,7 @@ pub static CSV: Format = Format {
             OptionSpec::optional(
                 "csv.ignore-first-line",
                 OptionKind::Boolean,
-                "source: the first line of a file is a header; default false",
+                "the first line of a file is a header; default false",
             ),
             OptionSpec::optional(
                 "csv.null-literal",

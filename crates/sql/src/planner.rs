@@ -286,6 +286,7 @@ impl<'a> Planner<'a> {
     fn statement(&mut self, statement: &StatementKind, at: Location) -> Result<()> {
         budget::check();
         self.catalog.inference.working_directory.clone_from(&self.settings.working_directory);
+        self.catalog.is_batch = self.settings.is_batch;
         self.catalog.functions.settings.clone_from(&self.settings.functions);
         match statement {
             StatementKind::CreateTable(definition) => {
@@ -431,6 +432,9 @@ impl<'a> Planner<'a> {
         if !dropped_nulls.is_empty() {
             let connector = &mut Arc::make_mut(&mut table).connector;
             connector.options.insert(SinkSpec::DROPPED_NULLS.to_owned(), dropped_nulls.join("\n"));
+        }
+        if insert.overwrites {
+            batch::mark_static_partition(&mut table, insert, &columns, &exprs)?;
         }
         let rel = Arc::new(Rel { kind: Kind::Calc { input: query, predicate: None, exprs }, columns });
         Ok(Write { table, rel, at, is_batch: self.settings.is_batch, restore: self.settings.restore.clone() })

@@ -11,12 +11,13 @@ const BATCH: &str = "SET 'execution.runtime-mode' = 'batch';";
 const TABLES: &str = "
     CREATE TABLE t (n INT, ts AS TIMESTAMPADD(SECOND, 99 - n, TIMESTAMP '2026-01-01 00:00:00.000'), WATERMARK FOR ts AS ts)
     WITH ('connector' = 'datagen', 'splits' = '2', 'fields.n.kind' = 'sequence', 'fields.n.start' = '0', 'fields.n.end' = '99');
+    CREATE VIEW untimed AS SELECT n, CAST(TO_TIMESTAMP_LTZ(NULLIF(n, 70), 0) AS TIMESTAMP(6)) AS ts FROM t;
     CREATE TABLE endless (n INT) WITH ('connector' = 'datagen');
     CREATE TABLE shown (n INT) WITH ('connector' = 'print');
     CREATE TABLE files (n INT) WITH ('connector' = 'filesystem', 'path' = 'files', 'format' = 'csv');";
 
 /// Queries with their rows in output order.
-const CASES: [(&str, &str); 10] = [
+const CASES: [(&str, &str); 13] = [
     ("SELECT n % 3, COUNT(*) FROM t GROUP BY n % 3 ORDER BY SUM(n) DESC", "0 34, 2 33, 1 33"),
     ("SELECT COUNT(*), COALESCE(SUM(n), -1) FROM t WHERE n < 0", "0 -1"),
     ("SELECT COUNT(*) FROM t WHERE n < 0 GROUP BY ROLLUP (n)", "0"),
@@ -32,6 +33,15 @@ const CASES: [(&str, &str); 10] = [
     (
         "SELECT COUNT(*) FROM TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' MINUTE) GROUP BY window_start, window_end ORDER BY 1",
         "40, 60",
+    ),
+    (
+        "SELECT COUNT(*) FROM TUMBLE(TABLE untimed, DESCRIPTOR(ts), INTERVAL '1' MINUTE) GROUP BY window_start, window_end ORDER BY 1",
+        "39, 60",
+    ),
+    ("SELECT COUNT(*) FROM untimed GROUP BY SESSION(ts, INTERVAL '1.5' SECOND) ORDER BY 1", "29, 70"),
+    (
+        "SELECT COUNT(*) FROM (SELECT MAX(ts) AS ts FROM untimed GROUP BY n / 10) GROUP BY TUMBLE(ts, INTERVAL '1' MINUTE) ORDER BY 1",
+        "4, 6",
     ),
 ];
 
@@ -91,4 +101,15 @@ fn restarts_are_limited_unless_the_script_chooses_a_strategy() {
     };
     assert_eq!(strategy(""), RestartStrategy::FixedDelay { attempts_max: Some(3), delay_ms: 5_000 });
     assert_eq!(strategy("SET 'restart-strategy.type' = 'exponential-delay';"), RestartStrategy::default());
+}
+
+#[test]
+fn a_job_that_writes_files_takes_no_checkpoints_that_would_publish_them() {
+    let intervals = ["files", "shown"].map(|table| {
+        let script = format!(
+            "{BATCH}{TABLES} SET 'execution.checkpointing.interval' = '1 s'; INSERT INTO {table} SELECT n FROM t"
+        );
+        plan(&script, &PlanContext::default()).unwrap().graph.unwrap().options.checkpoint_interval_ms
+    });
+    assert_eq!(intervals, [None, Some(1000)]);
 }

@@ -13,10 +13,12 @@ mod looks;
 pub mod marker;
 mod order;
 mod overwrite;
+mod overwrite_lock;
 pub mod partition_names;
 pub mod parts;
 mod splits;
 pub mod staged;
+pub(crate) mod table_formats;
 pub mod version;
 
 use std::collections::BTreeSet;
@@ -40,6 +42,7 @@ use self::commit::PreparedFiles;
 use self::directory::{Directory, output_error};
 use self::listing::TableFiles;
 use self::overwrite::Replacement;
+use self::overwrite_lock::OverwriteLock;
 use self::parts::file_family;
 use crate::bounds::Bounds;
 use crate::{
@@ -77,7 +80,14 @@ impl SplitEnumerator for Files {
         // A queued range would hold back the watermark, and change which rows of a file are late.
         let split_bytes = if source.spec.watermark.is_some() { None } else { text_split_bytes(&connector) };
         let restored = source.restored_splits.unwrap_or_default().to_vec();
-        blocking(move || splits::list(&connector, &table, split_bytes, &restored)).await.map(Into::into)
+        blocking(move || {
+            let splits = splits::list(&connector, &table, split_bytes, &restored)?;
+            if restored.is_empty() {
+                table_formats::check_plain_files(&connector)?;
+            }
+            Ok(splits.into())
+        })
+        .await
     }
 
     async fn rows(&self, table: &ConnectorSpec) -> Option<u64> {
@@ -110,14 +120,18 @@ impl OutputCommitter for Files {
             overwrite::check_restore(sink)?;
         }
         let directory = Directory::of(&sink.table)?;
-        if sink.overwrites() {
-            let target = directory.clone();
-            blocking(move || overwrite::check_target(&target)).await?;
-        }
-        if directory.location.is_local() {
+        let overwrites = sink.overwrites();
+        if directory.location.is_local() && !overwrites {
             return Ok(());
         }
         blocking(move || {
+            directory.storage.check_writable(&directory.location)?;
+            if overwrites {
+                overwrite::check_target(&directory)?;
+            }
+            if directory.location.is_local() {
+                return Ok(());
+            }
             directory.names(PROBE)?;
             directory.check_not_file()?;
             directory.storage.put(&directory.file(PROBE), &[])?;
@@ -164,12 +178,17 @@ impl OutputCommitter for Files {
         blocking(move || {
             staged::check_within(&Bounds::of(&sink.table), &path, &family)?;
             check_in_sight(&path, &family, writer)?;
-            let lost = commit::resolve_output(&path, &family, sink.chain, &settlement, &transactions);
-            let lost = lost.map_err(|error| unsettled(&path, error))?;
-            // The directory may have been unmounted meanwhile.
-            check_in_sight(&path, &family, writer)?;
-            check_lost(&sink, lost)?;
-            replacement.map_or(Ok(()), |replacement| replacement.apply(&path)).map_err(|error| unsettled(&path, error))
+            let publish = || {
+                let lost = commit::resolve_output(&path, &family, sink.chain, &settlement, &transactions);
+                let lost = lost.map_err(|error| unsettled(&path, error))?;
+                // The directory may have been unmounted meanwhile.
+                check_in_sight(&path, &family, writer)?;
+                check_lost(&sink, lost)
+            };
+            match replacement {
+                Some(replacement) => replacement.commit(&OverwriteLock { table: &path, family: &family }, publish),
+                None => publish(),
+            }
         })
         .await
     }
@@ -220,6 +239,7 @@ impl OutputCommitter for Files {
         let Ok((path, family)) = directory(job, sink) else { return };
         let (job, before) = (job.id.clone(), job.attempt.next());
         let bounds = Bounds::of(&sink.table);
+        let overwrites = sink.overwrites();
         let closed = blocking(move || {
             let within =
                 bounds.check_location(&path.file(staged::STAGED)).and_then(|()| bounds.check_location(&path.location));
@@ -229,6 +249,9 @@ impl OutputCommitter for Files {
             }
             if let Err(error) = marker::remove(&path, &family, before) {
                 tracing::warn!(%job, %path, %error, "could not remove the job's marker file");
+            }
+            if overwrites && let Err(error) = (OverwriteLock { table: &path, family: &family }).clean_up() {
+                tracing::warn!(%job, %path, %error, "could not remove the job's overwrite lock");
             }
             Ok(())
         });

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use weir_connector_kinds::filesystem::{KIND, is_visible_file};
+use weir_connector_kinds::filesystem::{KIND, is_visible_file, static_partition_option};
 use weir_coordination::metadata::JobRecord;
 use weir_storage::Location;
 use weir_types::graph::{ConnectorSpec, OperatorSpec};
@@ -16,6 +16,7 @@ use weir_types::{Code, Error, Result, partition};
 
 use super::directory::Directory;
 use super::listing::TableFiles;
+use super::overwrite_lock::OverwriteLock;
 use super::partition_names::{DEFAULT_NAME, is_null_partition, unescape};
 
 /// The deletion that follows the last commit of a sink.
@@ -26,6 +27,8 @@ pub(super) struct Replacement {
     is_integer: Vec<bool>,
     /// The value in a directory name that stands for NULL.
     default_name: String,
+    /// The partition that the statement names in full. It is replaced even if it receives no rows.
+    named_partition: Option<PartitionKey>,
 }
 
 /// The normalized name and value of each partition column. An unpartitioned table has one partition, with an empty key.
@@ -85,16 +88,31 @@ impl Replacement {
         let OperatorSpec::Sink(spec) = &operator.spec else { return None };
         let mut levels = BTreeMap::new();
         for (column, key) in &spec.metadata {
-            if let Some((level, _)) = partition::parse_key(key) {
+            if let Some((level, name)) = partition::parse_key(key) {
                 let field = operator.schema.fields().get(*column);
-                levels.insert(level, field.is_some_and(|field| field.data_type().is_integer()));
+                levels.insert(level, (name, field.is_some_and(|field| field.data_type().is_integer())));
             }
         }
+        let default_name = sink.table.text("partition.default-name").unwrap_or(DEFAULT_NAME);
+        let named_value = |(name, _): &(&str, bool)| {
+            let value = sink.table.options.get(&static_partition_option(name))?;
+            let is_null = value.is_empty() || is_null_partition(value, default_name);
+            Some((name.to_lowercase(), (!is_null).then(|| value.clone())))
+        };
         Some(Self {
             new_prefix: format!("part-{}-", job.id),
-            is_integer: levels.into_values().collect(),
-            default_name: sink.table.text("partition.default-name").unwrap_or(DEFAULT_NAME).to_owned(),
+            is_integer: levels.values().map(|(_, is_integer)| *is_integer).collect(),
+            default_name: default_name.to_owned(),
+            named_partition: levels.values().map(named_value).collect(),
         })
+    }
+
+    /// Makes the job's files visible with `publish`, and deletes those that they replace. This is idempotent.
+    pub(super) fn commit(&self, lock: &OverwriteLock<'_>, publish: impl FnOnce() -> Result<()>) -> Result<()> {
+        let unsettled = |error| super::unsettled(lock.table, error);
+        lock.acquire().map_err(unsettled)?;
+        publish()?;
+        self.delete_old_files(lock).and_then(|()| lock.complete()).map_err(unsettled)
     }
 
     /// Returns the partition that contains a directory. Other writers may spell it differently, as in `m=01` for `m=1`.
@@ -115,13 +133,19 @@ impl Replacement {
     }
 
     /// Deletes the visible files of other writers: all of them, or those in the partitions that the job has written.
-    pub(super) fn apply(&self, table: &Directory) -> Result<()> {
+    fn delete_old_files(&self, lock: &OverwriteLock<'_>) -> Result<()> {
+        let table = lock.table;
         let tree = table.storage.tree(&table.location)?;
+        // Check after listing, because a concurrent try of this commit may have passed the lock on to another job.
+        if lock.is_complete()? {
+            return Ok(());
+        }
         let is_new = |name: &str| name.starts_with(&self.new_prefix);
         let written: BTreeSet<PartitionKey> = tree
             .iter()
             .filter(|(_, files)| files.iter().any(|file| is_new(&file.name)))
             .filter_map(|(relative, _)| self.partition_of(relative))
+            .chain(self.named_partition.clone())
             .collect();
         for (relative, files) in tree {
             if !self.partition_of(&relative).is_some_and(|key| key.is_empty() || written.contains(&key)) {
@@ -149,10 +173,43 @@ mod tests {
         for name in names {
             table.storage.put(&table.file(name), b"").unwrap();
         }
-        let replacement =
-            Replacement { new_prefix: "part-j-".to_owned(), is_integer, default_name: DEFAULT_NAME.to_owned() };
-        replacement.apply(&table).unwrap();
+        replacement("j", is_integer).commit(&OverwriteLock { table: &table, family: "j-u" }, || Ok(())).unwrap();
+        OverwriteLock { table: &table, family: "j-u" }.clean_up().unwrap();
+        all_files(&table)
+    }
+
+    fn replacement(job: &str, is_integer: Vec<bool>) -> Replacement {
+        Replacement {
+            new_prefix: format!("part-{job}-"),
+            is_integer,
+            default_name: DEFAULT_NAME.to_owned(),
+            named_partition: None,
+        }
+    }
+
+    fn all_files(table: &Directory) -> Vec<String> {
         table.storage.list_recursive(&table.location).unwrap().into_iter().map(|file| file.name).collect()
+    }
+
+    #[test]
+    fn overlapping_and_repeated_commits_leave_the_files_of_the_later_job() {
+        let directory = tempfile::tempdir().unwrap();
+        let table = Directory::local(directory.path());
+        let lock = |family| OverwriteLock { table: &table, family };
+        let commit = |job, publish: &dyn Fn() -> Result<()>| replacement(job, Vec::new()).commit(&lock(job), publish);
+        let put = |name| table.storage.put(&table.file(name), b"");
+
+        commit("a", &|| put("part-a-0").and(Err(Error::unavailable("interrupted")))).unwrap_err();
+        assert_eq!(commit("b", &|| put("part-b-0")).unwrap_err().code, Code::Unavailable);
+        lock("cancelled").clean_up().unwrap();
+        assert_eq!(all_files(&table), [".overwrite-lock", "part-a-0"]);
+
+        commit("a", &|| put("part-a-1")).unwrap();
+        commit("b", &|| put("part-b-0")).unwrap();
+        commit("a", &|| Ok(())).unwrap();
+        lock("a").clean_up().unwrap();
+        lock("b").clean_up().unwrap();
+        assert_eq!(all_files(&table), ["part-b-0"]);
     }
 
     #[test]

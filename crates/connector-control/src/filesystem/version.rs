@@ -1,5 +1,6 @@
-//! Identifies the version of an input file by its size and modification time, so that a replay detects a rewritten file.
+//! Identifies the version of an input file by its size and modification time, so that a reader detects a rewritten file.
 
+use weir_connector_kinds::filesystem::ALLOW_CHANGED_FILES;
 use weir_storage::{FileInfo, FileReader};
 use weir_types::split_state::SplitState;
 use weir_types::{Code, Error, Result};
@@ -28,4 +29,18 @@ pub fn check(file: &FileReader, listed: &SplitState) -> Result<()> {
     }
     Err(Error::new(Code::FailedPrecondition, format!("file {} has changed since the job found it", file.location()))
         .with_hint("Put the original file back with its modification time, or run the script as a new job."))
+}
+
+/// Like [`check`], for a reader that begins or ends in the middle of the file. The rest of the job's rows from that file
+/// would otherwise come from another version.
+///
+/// # Errors
+/// `FAILED_PRECONDITION` if the file has changed.
+pub fn check_partial_read(file: &FileReader, listed: &SplitState) -> Result<()> {
+    check(file, listed).map_err(|error| {
+        error.with_hint(format!(
+            "Run the script as a new job. If the records that the job has read are unchanged, restore it with \
+             '{ALLOW_CHANGED_FILES}' = 'true'."
+        ))
+    })
 }

@@ -26,7 +26,7 @@ pub(super) fn fields(sample: &Sample, table: &ConnectorSpec, schema: &mut FileSc
         }
         let dialect = match dialect {
             Some(dialect) => dialect,
-            None => *dialect.insert(Dialect::detect(&prefix, table, schema)?),
+            None => *dialect.insert(Dialect::detect(&prefix, sample.all_names.len(), table, schema)?),
         };
         columns.add_file(file.reader.location().to_string(), dialect.records(&prefix).take(file.records_max))
     })?;

@@ -65,7 +65,9 @@ pub fn infer(table: &ConnectorSpec, deadline: Instant) -> Result<FileSchema> {
     }
     fields.check_size()?;
     schema.columns = fields.iter().map(|(name, column)| (name.clone(), column.to_string())).collect();
-    schema.partition_columns = partition_columns(&sample.all_names, &fields);
+    let above = sample.partitions_above_pattern(table)?;
+    let paths: Vec<String> = sample.all_names.iter().map(|name| format!("{above}{name}")).collect();
+    schema.partition_columns = partition_columns(&paths, &fields);
     schema.options.retain(|key, _| !table.options.contains_key(key));
     Ok(schema)
 }

@@ -3,12 +3,13 @@
 use std::io::{self, BufReader, Read};
 use std::time::Instant;
 
+use weir_connector_kinds::filesystem::{location, path};
 use weir_storage::FileReader;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
-use crate::filesystem::input;
 use crate::filesystem::listing::TableFiles;
+use crate::filesystem::{input, table_formats};
 
 /// The maximum number of files that are opened.
 pub(super) const FILES_MAX: usize = 32;
@@ -50,7 +51,19 @@ impl Sample {
         let mut all_names: Vec<String> =
             files.list(NAMES_MAX)?.into_iter().filter(|file| file.bytes > 0).map(|file| file.name).collect();
         all_names.sort_unstable();
+        table_formats::check_plain_files(table)?;
         if all_names.is_empty() { Err(no_data(table)) } else { Ok(Self { files, all_names, deadline }) }
+    }
+
+    /// Returns the directories of the form `name=value` that directly precede the first wildcard of the table's path,
+    /// each with a trailing slash.
+    pub(super) fn partitions_above_pattern(&self, table: &ConnectorSpec) -> Result<String> {
+        if self.files.root == location(path(table)?)? {
+            return Ok(String::new());
+        }
+        let root = self.files.root.to_string();
+        let partitions = root.trim_end_matches('/').rsplit('/').take_while(|name| name.contains('='));
+        Ok(partitions.fold(String::new(), |below, name| format!("{name}/{below}")))
     }
 
     /// Visits up to [`FILES_MAX`] evenly spaced files, including the first and the last. Errors name their file.

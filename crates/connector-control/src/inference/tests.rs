@@ -156,3 +156,24 @@ fn a_damaged_parquet_footer_causes_no_panic() {
         }
     }
 }
+
+#[test]
+fn guessed_comments_are_reported_unless_every_line_was_examined() {
+    let schema = schema_of(&[("a", b"# export\ntag,n\nsql,1\n"), ("b", b"tag,n\n#rust,2\n")]).unwrap();
+    assert!(schema.warnings[0].ends_with("set 'csv.allow-comments' to decide"));
+}
+
+#[test]
+fn lakehouse_tables_are_rejected_unless_a_pattern_selects_their_files() {
+    for (metadata, format) in [
+        ("_delta_log/0.json", "Delta Lake"),
+        ("metadata/v1.metadata.json", "Iceberg"),
+        (".hoodie/hoodie.properties", "Hudi"),
+    ] {
+        with_table(&[("a.parquet", PARQUET), (metadata, b"{}")], |mut table, deadline| {
+            assert!(infer(&table, deadline).unwrap_err().message.contains(format));
+            table.options.get_mut("path").unwrap().push_str("/**/*.parquet");
+            assert_eq!(infer(&table, deadline).unwrap().options["format"], "parquet");
+        });
+    }
+}

@@ -262,3 +262,17 @@ async fn values_of_json_mean_what_others_make_of_them() {
     let error = read("json", columns, br#"{"f":1e39}"#, &[]).await.unwrap_err();
     assert!(error.detail.unwrap().starts_with("column f: 1e39 is not a valid FLOAT"));
 }
+
+#[tokio::test]
+async fn a_strict_table_does_not_read_a_code_as_a_number() {
+    let number = || vec![Field::new("v", DataType::Int64, true)];
+    let strict = [("csv.strict", "true")];
+    assert_eq!(read("csv", number(), b"0\n-10", &strict).await.unwrap(), "{\"v\":0}\n{\"v\":-10}\n");
+    for code in ["007", "\"007\"", "+4930"] {
+        assert_eq!(
+            read("csv", number(), code.as_bytes(), &strict).await.unwrap_err().code,
+            Code::MalformedRecord,
+            "{code}"
+        );
+    }
+}

@@ -24,6 +24,14 @@ pub(super) struct LocatedFile {
     pub(super) info: Option<FileInfo>,
 }
 
+impl LocatedFile {
+    /// Returns the value of a partition column. The table's own path may name the partition.
+    fn partition_value(&self, column: &str) -> Result<String> {
+        value_in(&self.relative, column)
+            .or_else(|error| value_in(&self.location.to_string(), column).map_err(|_| error))
+    }
+}
+
 /// The metadata columns of a scan.
 pub(super) struct Metadata {
     schema: SchemaRef,
@@ -70,7 +78,7 @@ impl Metadata {
 
     /// Returns a column that repeats a file's value of the metadata `key` for `rows` rows.
     pub(super) fn column(&self, key: &str, file: &LocatedFile, rows: usize) -> Result<ArrayRef> {
-        let LocatedFile { location, relative, info } = file;
+        let LocatedFile { location, info, .. } = file;
         let info =
             || info.as_ref().ok_or_else(|| Error::unavailable(format!("could not determine {key} of {location}")));
         let number = |number: i64| Arc::new(Int64Array::from_value(number, rows));
@@ -81,7 +89,7 @@ impl Metadata {
             ("file.size", _) => number(i64::try_from(info()?.bytes).unwrap_or(i64::MAX)),
             ("file.modification-time", _) => number(info()?.modified_ms),
             (_, Some((_, column))) => text(
-                Some(value_in(relative, column)?).filter(|value| !is_null_partition(value, &self.default_partition)),
+                Some(file.partition_value(column)?).filter(|value| !is_null_partition(value, &self.default_partition)),
             ),
             _ => return Err(Error::invalid(format!("connector 'filesystem' has no metadata column '{key}'"))),
         })

@@ -2,6 +2,7 @@
 //! files.
 
 mod binary;
+mod deferred;
 mod folders;
 #[cfg(test)]
 mod forms;

@@ -23,6 +23,7 @@ use weir_types::ids::{Attempt, BarrierId};
 use weir_types::output::name_of;
 use weir_types::{Code, Error, Result};
 
+use super::deferred::DeferredRows;
 use super::partitions::Partition;
 use crate::format::avro::container::Waiting;
 use crate::format::parquet::write::Writer;
@@ -31,8 +32,10 @@ use crate::writer::BlockingOutput;
 
 const ROLL_BYTES: u64 = 128 << 20;
 const ROLL_INTERVAL_MS: u64 = 30 * 60_000;
-/// The maximum number of open files. At the limit, the least recently written file is closed.
+/// The maximum number of open files. At the limit, the rows of further partitions are deferred.
 const OPEN_MAX: usize = 64;
+/// The memory limit for deferred rows. Above it, they are spilled.
+const DEFERRED_BYTES: usize = 32 << 20;
 /// The memory limit for the Parquet row groups of all open files. Above it, the largest row group is flushed.
 const ROW_GROUPS_BYTES: usize = 64 << 20;
 
@@ -67,12 +70,14 @@ pub(super) struct PartFiles {
     framing: Framing,
     /// The open files, keyed by partition path.
     open: BTreeMap<String, Open>,
+    /// The limit on open files until the next barrier. It is lowered if their buffers do not fit in memory.
+    open_max: usize,
+    deferred: DeferredRows,
     /// The directories and names of the files closed since the last barrier.
     closed: Vec<(Directory, PartName)>,
     /// The name of the success file, if complete partitions get one.
     mark: Option<String>,
     clock_ms: Option<i64>,
-    writes: u64,
 }
 
 struct Open {
@@ -82,8 +87,6 @@ struct Open {
     bytes: u64,
     since: Instant,
     last_write: Instant,
-    /// The sequence number of the last write, used to find the least recently written file.
-    written: u64,
     /// The buffered records of an incomplete Avro block.
     waiting: Waiting,
     /// The writer of a Parquet file.
@@ -144,10 +147,11 @@ impl PartFiles {
             inactivity_interval: Duration::from_millis(connector.duration_ms(INACTIVITY_INTERVAL, ROLL_INTERVAL_MS)?),
             framing,
             open: BTreeMap::new(),
+            open_max: OPEN_MAX,
+            deferred: DeferredRows::default(),
             closed: Vec::new(),
             mark,
             clock_ms: None,
-            writes: 0,
         })
     }
 
@@ -176,11 +180,6 @@ impl PartFiles {
 
     /// Opens a partition's next file, and records on disk when the partition will be complete.
     fn open(&mut self, path: &str, due_ms: Option<i64>) -> Result<Open> {
-        if self.open.len() >= OPEN_MAX
-            && let Some(oldest) = self.open.iter().min_by_key(|(_, open)| open.written).map(|(path, _)| path.clone())
-        {
-            self.close(&oldest)?;
-        }
         // An unpartitioned table keeps its hidden files directly in its own directory.
         let directory = if path.is_empty() { self.table.clone() } else { self.table.child(STAGED).child(path) };
         self.bounds.check_location(&directory.location)?;
@@ -196,14 +195,63 @@ impl PartFiles {
         let columns = match &self.framing {
             Framing::Container(container) => file.write_all(&container.header()).map(|()| None),
             Framing::RowGroups(files) => files.begin().map(Some),
-            Framing::Lines | Framing::Delimited => Ok(None),
+            Framing::Lines { header } => file.write_all(header).map(|()| None),
+            Framing::Delimited => Ok(None),
         };
         let columns = columns.map_err(|error| self.failed("create a part file", &error))?;
         self.next.number += 1;
         let since = Instant::now();
-        let written = self.writes;
         let waiting = Waiting::default();
-        Ok(Open { file, name, directory, bytes: 0, since, last_write: since, written, waiting, columns })
+        Ok(Open { file, name, directory, bytes: 0, since, last_write: since, waiting, columns })
+    }
+
+    /// Writes records to a partition's file, which is opened and rolled as necessary.
+    fn append(&mut self, path: &str, due_ms: Option<i64>, records: &Records) -> Result<()> {
+        // An idle file becomes visible with the next checkpoint either way, so it is enough to close it before it is written again.
+        if self.open.get(path).is_some_and(|open| open.last_write.elapsed() >= self.inactivity_interval) {
+            self.close(path)?;
+        }
+        if !self.open.contains_key(path) {
+            let open = self.open(path, due_ms)?;
+            self.open.insert(path.to_owned(), open);
+        }
+        let Some(open) = self.open.get_mut(path) else { return Ok(()) };
+        let written = open.add(&self.framing, records);
+        open.last_write = Instant::now();
+        let is_full = open.bytes >= self.roll_bytes || open.since.elapsed() >= self.roll_interval;
+        written.and_then(|()| self.bound_row_groups()).map_err(|error| self.failed("write a part file", &error))?;
+        if is_full { self.close(path) } else { self.bound_unsent_bytes() }
+    }
+
+    fn defer(&mut self, path: &str, due_ms: Option<i64>, records: &Records) -> Result<()> {
+        self.deferred.add(path, due_ms, records)?;
+        if self.deferred.memory_bytes() <= DEFERRED_BYTES {
+            return Ok(());
+        }
+        // Under the name of an unfinished part file, the spill file is deleted if this attempt fails.
+        let file = self.table.file(&self.next.in_progress());
+        self.next.number += 1;
+        self.bounds.check_location(&file)?;
+        self.deferred
+            .spill(&self.table.storage, file)
+            .map_err(|error| self.storage_failed("write a temporary file", error))
+    }
+
+    /// Gives all open and closed files their prepared names, and returns them.
+    fn prepare_files(&mut self, at: BarrierId) -> Result<Vec<(Directory, PartName)>> {
+        let mut closed = std::mem::take(&mut self.closed);
+        for (directory, name) in &closed {
+            let renamed =
+                directory.storage.rename(&directory.file(&name.in_progress()), &directory.file(&name.prepared(at)));
+            renamed.map_err(|error| self.storage_failed("rename a part file", error))?;
+        }
+        for mut open in std::mem::take(&mut self.open).into_values() {
+            open.end(&self.framing).map_err(|error| self.failed("write a part file", &error))?;
+            let finished = open.file.finish_as(&open.directory.file(&open.name.prepared(at)));
+            finished.map_err(|error| self.storage_failed("finish a part file", error))?;
+            closed.push((open.directory, open.name));
+        }
+        Ok(closed)
     }
 
     /// Finishes, syncs and closes a partition's open file.
@@ -231,6 +279,7 @@ impl PartFiles {
         if self.open.values().map(|open| open.file.buffered_bytes()).sum::<usize>() <= UNSENT_BYTES {
             return Ok(());
         }
+        self.open_max = self.open.len().saturating_sub(1).max(1);
         let largest = self.open.iter().max_by_key(|(_, open)| open.file.buffered_bytes()).map(|(path, _)| path.clone());
         largest.map_or(Ok(()), |path| self.close(&path))
     }
@@ -269,37 +318,23 @@ impl BlockingOutput for PartFiles {
                 return Ok(());
             }
         };
-        self.writes += 1;
-        // An idle file becomes visible with the next checkpoint either way, so it is enough to close it before it is written again.
-        if self.open.get(&partition.path).is_some_and(|open| open.last_write.elapsed() >= self.inactivity_interval) {
-            self.close(&partition.path)?;
+        let path = &partition.path;
+        if !self.open.contains_key(path) && (self.open.len() >= self.open_max || self.deferred.contains(path)) {
+            return self.defer(path, due_ms, &records);
         }
-        if !self.open.contains_key(&partition.path) {
-            let open = self.open(&partition.path, due_ms)?;
-            self.open.insert(partition.path.clone(), open);
-        }
-        let Some(open) = self.open.get_mut(&partition.path) else { return Ok(()) };
-        let written = open.add(&self.framing, &records);
-        open.written = self.writes;
-        open.last_write = Instant::now();
-        let is_full = open.bytes >= self.roll_bytes || open.since.elapsed() >= self.roll_interval;
-        written.and_then(|()| self.bound_row_groups()).map_err(|error| self.failed("write a part file", &error))?;
-        if is_full { self.close(&partition.path) } else { self.bound_unsent_bytes() }
+        self.append(path, due_ms, &records)
     }
 
     fn prepare(&mut self, at: BarrierId) -> Result<Option<String>> {
-        let mut closed = std::mem::take(&mut self.closed);
-        for (directory, name) in &closed {
-            let renamed =
-                directory.storage.rename(&directory.file(&name.in_progress()), &directory.file(&name.prepared(at)));
-            renamed.map_err(|error| self.storage_failed("rename a part file", error))?;
-        }
-        for mut open in std::mem::take(&mut self.open).into_values() {
-            open.end(&self.framing).map_err(|error| self.failed("write a part file", &error))?;
-            let finished = open.file.finish_as(&open.directory.file(&open.name.prepared(at)));
-            finished.map_err(|error| self.storage_failed("finish a part file", error))?;
-            closed.push((open.directory, open.name));
-        }
+        let mut closed = Vec::new();
+        std::mem::take(&mut self.deferred).drain(&self.table.storage.clone(), |path, due_ms, records| {
+            if !self.open.contains_key(path) {
+                closed.extend(self.prepare_files(at)?);
+            }
+            self.append(path, due_ms, records)
+        })?;
+        closed.extend(self.prepare_files(at)?);
+        self.open_max = OPEN_MAX;
         // The renames themselves must survive a power failure too.
         let directories: BTreeMap<_, _> =
             closed.iter().map(|(directory, _)| (&directory.location, directory)).collect();

@@ -136,7 +136,7 @@ async fn files_are_closed_when_they_are_large_or_old() {
 }
 
 #[tokio::test]
-async fn more_partitions_than_may_be_open_are_written_all_the_same() {
+async fn more_partitions_than_may_be_open_get_one_file_each() {
     let directory = tempfile::tempdir().unwrap();
     let mut sink = table(directory.path(), &[]).sink(3, 0).unwrap();
     let days: Vec<String> = (0..100).map(|day| day.to_string()).collect();
@@ -154,6 +154,7 @@ async fn more_partitions_than_may_be_open_are_written_all_the_same() {
         lines += text.lines().count();
     }
     assert_eq!(lines, 200);
+    assert_eq!(visible(directory.path()).len(), 100);
 }
 
 #[tokio::test]

@@ -256,6 +256,8 @@ impl FilesystemSource {
         let lent = decoder.take_if(|_| matches!(reading, Reading::Texts(..)));
         let is_replay = self.connector.options.contains_key(REPLAY_OPTION);
         let listed = file.version.clone();
+        let is_partial = position > 0 || end.is_some() || range.is_some();
+        let checks_version = is_partial && !self.connector.boolean(kind::ALLOW_CHANGED_FILES, false)?;
         // A file in a monitored directory may be deleted before it is read. Tolerate that only for whole files, because
         // other splits of a divided file may have been read.
         let may_be_gone = self.is_monitored && file.position == 0 && file.end.is_none() && range.is_none();
@@ -283,6 +285,7 @@ impl FilesystemSource {
             };
             let read = match files.storage.open(&path) {
                 Ok(file) if is_replay => version::check(&file, &listed).and_then(|()| read(&file)),
+                Ok(file) if checks_version => version::check_partial_read(&file, &listed).and_then(|()| read(&file)),
                 Ok(file) => read(&file),
                 Err(missing) if missing.code == Code::NotFound && is_replay => {
                     Err(missing.with_hint("A rebuild needs the files that the job has read."))

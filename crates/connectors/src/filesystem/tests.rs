@@ -469,3 +469,22 @@ async fn a_rollback_aborts_the_upload_of_a_replaced_writer_and_keeps_all_of_a_pr
     listings.for_each(|request| assert!(request.contains("prefix=out%2F."), "committed files are listed: {request}"));
     assert!(table.read(files(&["part-job0-sink_1__-1-0-0.csv"]), 9).await.unwrap().rows(&table.schema) == large);
 }
+
+#[tokio::test]
+async fn a_source_resumes_in_a_changed_file_only_if_the_table_allows_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("a.csv").display().to_string();
+    fs::write(&path, "1\n2\n3\n").unwrap();
+    for (offset, allows, expected) in
+        [(0, "false", Ok(3)), (1, "false", Err(Code::FailedPrecondition)), (1, "true", Ok(2))]
+    {
+        let options = [("path", path.as_str()), ("format", "csv"), (kind::ALLOW_CHANGED_FILES, allows)];
+        let table = Table::new(kind::KIND, &options, Schema::new(vec![Field::new("n", DataType::Int64, true)]));
+        let mut splits = kind::files(["a.csv".to_owned()]);
+        splits[0].offset = offset;
+        // The version of an empty file from 1970.
+        splits[0].context.state = weir_types::split_state::SplitState::from_wire(&[0; 16]);
+        let read = table.read(splits, 100).await.map_err(|error| error.code);
+        assert_eq!(read.map(|read| read.rows(&table.schema).num_rows()), expected);
+    }
+}

@@ -7,7 +7,9 @@ pub(super) mod null_literal;
 #[cfg(test)]
 mod tests;
 
-use arrow::array::{AsArray, RecordBatch};
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray, RecordBatch, StringArray};
 use arrow_schema::{DataType, SchemaRef};
 use weir_connector_kinds::formats::{CSV_STRICT, csv_character};
 use weir_dataflow::element::RowOp;
@@ -21,7 +23,7 @@ use super::columns::Values;
 use super::csv_fields::Marks;
 use super::row_filter::Verdict;
 use super::rows::{Decoder, Misfits, Read, Rows};
-use super::{Column, DecodeError, Encode, Records, check_types, csv_lines, is_scalar, json, written};
+use super::{Column, DecodeError, Encode, Records, check_types, csv_lines, is_scalar, json, strict, written};
 
 /// The option that skips malformed records.
 pub(crate) const IGNORE_ERRORS: &str = "csv.ignore-parse-errors";
@@ -97,6 +99,19 @@ impl CsvOptions {
             ignore_empty_rows: self.ignore_empty_rows,
             is_strict: self.is_strict,
         })
+    }
+
+    /// Returns the line with which a written file begins, which is empty unless the table's files have a header.
+    pub(crate) fn header_line(&self, schema: &SchemaRef) -> Result<Vec<u8>> {
+        let mut line = Records::default();
+        if self.ignore_first_line {
+            let names = schema.fields().iter().map(|field| field.name().as_str());
+            let columns = names.map(|name| (name, Arc::new(StringArray::from(vec![name])) as ArrayRef));
+            let row = RecordBatch::try_from_iter(columns)
+                .map_err(|error| Error::internal("could not build a CSV header").with_detail(error.to_string()))?;
+            csv_lines::write(&row, self.marks, None, &mut line)?;
+        }
+        Ok(line.bytes)
     }
 
     /// Determines whether a field represents NULL. Only strings and arrays can be empty, and spaces are significant
@@ -175,6 +190,7 @@ impl Lines {
             let mut column = rows.columns.all.get_mut(count);
             count += 1;
             if let Some(column) = column.as_mut().filter(|column| self.has_plain_integers && column.is_integer())
+                && !(column.is_strict && strict::is_code(&record.as_bytes()[start..]))
                 && let Some(behind) = column.push_small_integer(marks.integer(record, start))
             {
                 column.apply_filter(&mut rows.misfits.verdict);

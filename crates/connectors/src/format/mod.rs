@@ -115,13 +115,14 @@ pub(crate) fn file_encoder(
         let files = parquet::write::Files::new(spec, schema)?;
         return Ok((Box::new(files.clone()), Framing::RowGroups(files)));
     }
-    Ok((encoder(spec, schema, io)?, if is_text(spec) { Framing::Lines } else { Framing::Delimited }))
+    let header = if name(spec) == "csv" { csv::CsvOptions::new(spec)?.header_line(schema)? } else { Vec::new() };
+    Ok((encoder(spec, schema, io)?, if is_text(spec) { Framing::Lines { header } } else { Framing::Delimited }))
 }
 
 /// The layout of records in an output file.
 pub(crate) enum Framing {
-    /// One record per line.
-    Lines,
+    /// One record per line, after a header that may be empty.
+    Lines { header: Vec<u8> },
     /// Each record is prefixed with its length as a varint.
     Delimited,
     /// The blocks of an Avro container.
@@ -184,7 +185,8 @@ pub(crate) struct Records {
     /// The bytes of all records. Text formats add a line feed after each record, outside its range, so that the buffer
     /// can be written to a file directly.
     pub(crate) bytes: Vec<u8>,
-    places: Vec<(usize, usize)>,
+    /// The start and the end of each record in `bytes`.
+    pub(crate) places: Vec<(usize, usize)>,
     /// The rows for a columnar file format, which uses these instead of `bytes`.
     pub(crate) batches: Vec<RecordBatch>,
 }

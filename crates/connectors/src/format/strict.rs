@@ -48,11 +48,17 @@ pub(super) fn loses_information(text: &str, data_type: &DataType) -> bool {
             let time = text.get(DATE_BYTES..).unwrap_or_default();
             has_finer_digits(time, per_second(*unit)) || (zone.is_none() && time.contains(['+', '-', 'Z', 'z']))
         }
+        DataType::Int64 | DataType::Float64 if is_code(text.as_bytes()) => true,
         DataType::Float64 if text.len() > DOUBLE_DIGITS => {
             text.parse::<i128>().is_ok_and(|integer| integer as f64 as i128 != integer)
         }
         _ => false,
     }
+}
+
+/// Returns whether a number begins like a postal code or a telephone number. Inference makes such a column a STRING.
+pub(super) fn is_code(number: &[u8]) -> bool {
+    matches!(number, [b'+', ..] | [b'0', b'0'..=b'9', ..] | [b'-', b'0', b'0'..=b'9', ..])
 }
 
 /// Returns whether a time has a fraction of a second that is not a multiple of its column's unit.

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use arrow::util::display::array_value_to_string;
+use datafusion::prelude::Expr;
 use sqlparser::ast::Query;
 use sqlparser::tokenizer::Location;
 use weir_connector_kinds::filesystem;
@@ -15,8 +17,10 @@ use super::{Planner, TableUse, Write};
 use crate::error::{invalid, unsupported};
 use crate::lower::{Node, NodeKind};
 use crate::query::Binder;
-use crate::relations::{Rel, Table};
+use crate::relations::simplify::simplify;
+use crate::relations::{Column, Rel, Table, internal};
 use crate::settings::Settings;
+use crate::syntax::Insert;
 
 /// The default restart strategy. It is limited, because a batch job must end even if every attempt fails.
 const RESTART_STRATEGY: RestartStrategy = RestartStrategy::FixedDelay { attempts_max: Some(3), delay_ms: 5_000 };
@@ -45,6 +49,25 @@ impl Planner<'_> {
         Arc::make_mut(table).connector.options.insert(OVERWRITE.to_owned(), "true".to_owned());
         Ok(())
     }
+}
+
+/// Records the constants of a PARTITION clause, so that the partition is replaced even if the query has no rows.
+/// `values` are the expressions of the written `columns`.
+pub(super) fn mark_static_partition(
+    table: &mut Arc<Table>,
+    insert: &Insert,
+    columns: &[Column],
+    values: &[Expr],
+) -> Result<()> {
+    for (column, value) in columns.iter().zip(values) {
+        if insert.partition.iter().any(|(name, _)| name.value == column.name)
+            && let Expr::Literal(constant, _) = simplify(value.clone(), &[])?
+        {
+            let text = constant.to_array().and_then(|array| Ok(array_value_to_string(&array, 0)?)).map_err(internal)?;
+            Arc::make_mut(table).connector.options.insert(filesystem::static_partition_option(&column.name), text);
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether the statements of a job run in batch mode. They must all have the same mode.
@@ -97,12 +120,12 @@ fn absolute_location(table: &ConnectorSpec) -> Option<FileLocation> {
 }
 
 /// Disables state TTL and idle sources, which would make the result depend on the speed of the job. A job that
-/// overwrites a table also takes no periodic checkpoints, because they would publish new files beside the old ones.
+/// writes files also takes no periodic checkpoints, because they would publish part of a result that may still fail.
 pub(super) fn adjust_options(options: &mut JobOptions, settings: &Settings, writes: &[Write]) {
     if !settings.has_restart_strategy() {
         options.restart = RESTART_STRATEGY;
     }
-    if writes.iter().any(|write| write.table.connector.options.contains_key(OVERWRITE)) {
+    if writes.iter().any(|write| write.table.kind() == filesystem::KIND) {
         options.checkpoint_interval_ms = None;
     }
     options.state_ttl_ms = 0;

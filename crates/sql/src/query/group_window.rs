@@ -32,7 +32,7 @@ impl Binder<'_> {
         if let Some(time) = arguments.first()
             && let Some(index) = column_index(&Context::new(source.scope(), place, self.time_zone).bind(time)?.expr)
         {
-            if former_time::is_padded_time(&source.rel, index) {
+            if !self.catalog.is_batch && former_time::is_padded_time(&source.rel, index) {
                 return Err(invalid(
                     place,
                     format!("column {} is not a time attribute", source.rel.columns[index].name),
@@ -47,6 +47,8 @@ impl Binder<'_> {
                     have passed it, and a row that is joined later than that is dropped as late",
                     place.line
                 ));
+            } else if self.catalog.is_batch {
+                source.rel = former_time::for_batch_window(source.rel, index)?;
             }
         }
         let cx = Context::new(source.scope(), place, self.time_zone);

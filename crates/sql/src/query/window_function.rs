@@ -15,7 +15,7 @@ use crate::bind::group_window::{check_time, multiple, positive, without_gaps};
 use crate::bind::literal::interval_ms;
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::deduplicated::timed;
-use crate::relations::{Column, Kind, Rel, Role, column_index};
+use crate::relations::{Column, Kind, Rel, Role, column_index, former_time};
 use crate::syntax::dialect::{PARTITIONED_PREFIX, TABLE_PREFIX};
 
 /// The window functions, each with its parameter names in order.
@@ -67,8 +67,7 @@ impl Binder<'_> {
         };
         let arguments = arguments(name, order, function, at)?;
         let (rel, partition) = self.window_data(name, arguments.data, at)?;
-        let rel = timed(&rel);
-        let time = self.window_time(name, &rel, arguments.time, at)?;
+        let (rel, time) = self.window_time(name, timed(&rel), arguments.time, at)?;
         let window = window_spec(name, &arguments, at)?;
         if let Some(hidden) = rel.columns.iter().find(|column| WINDOW_COLUMNS.contains(&column.name.as_str())) {
             return Err(invalid(at, format!("the input already has a column {}", hidden.name))
@@ -127,7 +126,14 @@ impl Binder<'_> {
         Ok((rel, Some(partition)))
     }
 
-    fn window_time(&self, name: &str, rel: &Rel, time: Option<&ast::Expr>, at: Location) -> Result<usize> {
+    /// Binds the TIMECOL argument. Returns the input, in which that column is a time attribute, and its index.
+    fn window_time(
+        &self,
+        name: &str,
+        rel: Arc<Rel>,
+        time: Option<&ast::Expr>,
+        at: Location,
+    ) -> Result<(Arc<Rel>, usize)> {
         let missing = || invalid(at, "the window function has no DESCRIPTOR(column)").with_hint(example(name));
         let ast::Expr::Function(descriptor) = time.ok_or_else(missing)? else { return Err(missing()) };
         if !descriptor.name.to_string().eq_ignore_ascii_case("descriptor") {
@@ -140,8 +146,9 @@ impl Binder<'_> {
         let scope = crate::bind::Scope::nameless(&rel.columns);
         let value = Context::new(scope, at, self.time_zone).bind(column_name)?;
         let index = column_index(&value.expr).ok_or_else(missing)?;
+        let rel = if self.catalog.is_batch { former_time::for_batch_window(rel, index)? } else { rel };
         check_time(&rel.columns[index], start(column_name.span(), at))?;
-        Ok(index)
+        Ok((rel, index))
     }
 }
 

@@ -4,11 +4,14 @@
 //! Flink's `GROUP BY TUMBLE(…)` accepts it anyway: watermarks still flow, and rows that are late for their window are
 //! dropped.
 
+use arrow::datatypes::DataType;
 use weir_functions::budget;
+use weir_types::Result;
 
 use std::sync::Arc;
 
-use super::column::{Column, Role, column, column_index};
+use super::column::{Role, column, column_index};
+use super::join::filtered;
 use super::rel::{Kind, Rel};
 
 /// Marks a former event-time column as event time again. Returns `None` if it never was event time, or still is.
@@ -16,9 +19,23 @@ pub(crate) fn restored(rel: &Arc<Rel>, index: usize) -> Option<Arc<Rel>> {
     if rel.columns[index].role != Role::Plain || !was_event_time(rel, index, false) {
         return None;
     }
+    Some(with_event_time(Arc::clone(rel), index))
+}
+
+/// Marks a plain timestamp column as event time, which in batch mode needs no watermark. Rows without a time belong to
+/// no window, and are removed.
+pub(crate) fn for_batch_window(rel: Arc<Rel>, index: usize) -> Result<Arc<Rel>> {
+    let time = &rel.columns[index];
+    if time.role != Role::Plain || !matches!(time.data_type, DataType::Timestamp(..)) {
+        return Ok(rel);
+    }
+    Ok(with_event_time(filtered(rel, vec![column(index).is_not_null()])?, index))
+}
+
+fn with_event_time(rel: Arc<Rel>, index: usize) -> Arc<Rel> {
     let mut columns = rel.columns.clone();
-    columns[index] = Column { role: Role::Rowtime, ..rel.columns[index].clone() };
-    Some(Arc::clone(rel).project((0..).map(column).zip(columns)))
+    columns[index].role = Role::Rowtime;
+    rel.project((0..).map(column).zip(columns))
 }
 
 /// Returns whether `rel` was created by [`restored`] for this column.

@@ -84,6 +84,8 @@ pub(crate) struct Catalog {
     hinted: RefCell<Vec<Entry>>,
     /// Whether queries keep the state layout of releases without the optimiser. See [`crate::Joins::AsWritten`].
     pub(crate) as_written: bool,
+    /// Whether the current statement runs in batch mode.
+    pub(crate) is_batch: bool,
     /// The depths of the views and common table expressions that queries have read.
     pub(crate) depths: RefCell<RelDepths>,
     /// The schemas of files, and the tables that `FROM 'file'` has created.

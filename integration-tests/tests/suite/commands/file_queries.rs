@@ -70,6 +70,7 @@ fn records_that_do_not_fit_a_stored_inferred_schema_fail_the_query() {
         ("csv", "d,t,f\n2026-01-01 10:00:00,,", "is not a valid DATE"),
         ("csv", "d,t,f\n,2026-01-01 10:00:00.1234567,", "is not a valid TIMESTAMP(6)"),
         ("csv", "d,t,f\n,,9007199254740993", "is not a valid DOUBLE"),
+        ("csv", "d,t,f\n,,007", "is not a valid DOUBLE"),
         ("csv", "d,t,g\n,,1", "It has g in place of f."),
         ("json", r#"{"d":5}"#, "is not a valid DATE"),
         ("json", r#"{"r":{"c":1}}"#, "does not declare the field 'c'"),
@@ -112,4 +113,20 @@ fn an_overwrite_neither_deletes_its_input_nor_publishes_part_of_its_result() {
     assert_eq!(cluster.weir(&["cancel", job]).code, 0);
     let rows = cluster.weir(&["sql", "--format", "csv", "-e", &format!("SELECT * FROM '{target}'")]);
     assert_eq!(rows.stdout, "column0\n1\n", "{}", rows.stderr);
+}
+
+#[test]
+fn a_partitioned_table_with_headers_reads_what_was_inserted_and_overwritten() {
+    let cluster = Cluster::start(1, 2);
+    let path = cluster.path("sales");
+    let script = format!(
+        "SET 'execution.runtime-mode' = 'batch'; SET 'table.dml-sync' = 'true';
+         CREATE TABLE sales (`net, EUR` INT, dt DATE, shop INT) PARTITIONED BY (dt, shop)
+             WITH ('connector' = 'filesystem', 'path' = '{path}', 'format' = 'csv', 'csv.ignore-first-line' = 'true');
+         INSERT INTO sales PARTITION (dt = DATE '2026-01-01') VALUES (5, 1), (6, 2);
+         INSERT OVERWRITE sales PARTITION (dt = DATE '2026-01-01', shop = 1) SELECT n FROM (VALUES (1)) v (n) WHERE n > 1;
+         SELECT * FROM '{path}/dt=2026-01-01/*/*.csv';"
+    );
+    let ran = cluster.weir(&["sql", "--format", "csv", "-e", &script]);
+    assert_eq!(ran.stdout, "\"net, EUR\",dt,shop\n6,2026-01-01,2\n", "{}", ran.stderr);
 }

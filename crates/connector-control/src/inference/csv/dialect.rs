@@ -81,8 +81,13 @@ impl Record {
 }
 
 impl Dialect {
-    /// Returns the dialect that fits best, and adds its options to `schema`.
-    pub(super) fn detect(prefix: &TextPrefix, table: &ConnectorSpec, schema: &mut FileSchema) -> Result<Self> {
+    /// Returns the dialect that fits the first of `file_count` files best, and adds its options to `schema`.
+    pub(super) fn detect(
+        prefix: &TextPrefix,
+        file_count: usize,
+        table: &ConnectorSpec,
+        schema: &mut FileSchema,
+    ) -> Result<Self> {
         if prefix.text.contains('\0') {
             return Err(Error::new(Code::MalformedRecord, "the file is not text").with_hint("Set the option 'format'."));
         }
@@ -99,9 +104,10 @@ impl Dialect {
             ));
         }
         let mut body = prefix.text.lines().skip_while(|line| line.starts_with('#') || line.trim().is_empty());
+        let has_unseen_lines = !prefix.is_whole_file || file_count > 1;
         if dialect.has_comments
             && !given.has_comments
-            && body.any(|line| line.starts_with('#') && line.contains(dialect.delimiter))
+            && (has_unseen_lines || body.any(|line| line.starts_with('#') && line.contains(dialect.delimiter)))
         {
             schema.warnings.push(format!(
                 "lines that begin with # are skipped as comments, but some may be data; set '{COMMENTS}' to decide"

@@ -1,0 +1,82 @@
+//! Serialises the final commits of the jobs that overwrite one directory, even if they run in different clusters.
+//!
+//! An overwrite publishes its files and then deletes all others, so two interleaved overwrites would empty the table.
+//!
+//! 1. The job creates the lock file, which names it. The lock outlasts failed tries and a failover.
+//! 2. It publishes its files and deletes the old ones.
+//! 3. It creates its completion file, so that a repeated commit does not delete the files of a later overwrite.
+//! 4. It deletes the lock file. The completion file is deleted when the job has ended.
+
+use weir_storage::Created;
+use weir_types::{Code, Error, Result};
+
+use super::directory::Directory;
+
+const LOCK_FILE: &str = ".overwrite-lock";
+const HOLDER_BYTES_MAX: u64 = 256;
+
+/// One sink's access to the lock of its table.
+pub(super) struct OverwriteLock<'a> {
+    pub(super) table: &'a Directory,
+    /// See [`super::parts::file_family`].
+    pub(super) family: &'a str,
+}
+
+impl OverwriteLock<'_> {
+    /// Takes the lock, unless this sink already holds it.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` while another job holds it.
+    pub(super) fn acquire(&self) -> Result<()> {
+        let file = self.table.file(LOCK_FILE);
+        match self.table.storage.put_if_absent(&file, self.family.as_bytes()) {
+            Ok(Created::New) => return Ok(()),
+            Ok(Created::Exists) => {}
+            // A store without conditional writes can still be overwritten by one job at a time.
+            Err(error) if error.code == Code::Unsupported => return Ok(()),
+            Err(error) => return Err(error),
+        }
+        if self.is_held()? {
+            return Ok(());
+        }
+        Err(Error::unavailable(format!("another job is overwriting {}", self.table))
+            .with_hint(format!("{file} begins with the id of that job. If the job no longer exists, delete the file.")))
+    }
+
+    /// Returns whether this sink has replaced the table's files.
+    pub(super) fn is_complete(&self) -> Result<bool> {
+        self.table.has_file(&self.completion_file())
+    }
+
+    /// Records that this sink has replaced the table's files, and releases the lock.
+    pub(super) fn complete(&self) -> Result<()> {
+        self.table.storage.put(&self.table.file(&self.completion_file()), &[])?;
+        self.release()
+    }
+
+    /// Removes the files of a job that has ended.
+    pub(super) fn clean_up(&self) -> Result<()> {
+        self.release()?;
+        self.table.delete_file(&self.completion_file())
+    }
+
+    fn release(&self) -> Result<()> {
+        if self.is_held()? {
+            self.table.delete_file(LOCK_FILE)?;
+            self.table.sync()?;
+        }
+        Ok(())
+    }
+
+    fn is_held(&self) -> Result<bool> {
+        match self.table.storage.read_range(&self.table.file(LOCK_FILE), 0..HOLDER_BYTES_MAX) {
+            Ok(holder) => Ok(holder == self.family.as_bytes()),
+            Err(error) if error.code == Code::NotFound => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn completion_file(&self) -> String {
+        format!(".overwritten-{}", self.family)
+    }
+}
