@@ -45,6 +45,8 @@ pub struct AccumulateRequest {
     pub retractions: BooleanArray,
     /// The arguments of the rows.
     pub arguments: Vec<ArrayRef>,
+    /// Whether the results are computed. Otherwise they are NULL.
+    pub needs_values: bool,
 }
 
 /// The state of each group of an [`AccumulateRequest`] after its rows.

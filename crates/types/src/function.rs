@@ -62,7 +62,12 @@ pub struct FunctionSignature {
     pub result: DataType,
     /// Whether the function declares that equal arguments give equal results.
     pub is_deterministic: bool,
+    /// The literals from which the function has derived this signature.
+    pub literals: LiteralArguments,
 }
+
+/// The arguments of a call that are literals other than NULL, as strings by position.
+pub type LiteralArguments = BTreeMap<u32, String>;
 
 /// A function with the signature that a job calls.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -97,7 +102,12 @@ pub trait FunctionResolver: fmt::Debug + Send + Sync {
     ///
     /// # Errors
     /// If the user may not run functions, the function cannot be loaded, or it does not accept the arguments.
-    fn resolve(&self, definition: &FunctionDefinition, arguments: &[DataType]) -> Result<FunctionSignature>;
+    fn resolve(
+        &self,
+        definition: &FunctionDefinition,
+        arguments: &[DataType],
+        literals: &LiteralArguments,
+    ) -> Result<FunctionSignature>;
 }
 
 /// Returns the fields of a group's state for an aggregate function with this result type. The state includes the last

@@ -25,6 +25,7 @@ const SOURCES: &[(&str, &str)] = &[
     ("EvalCall.java", include_str!("../java/weir/worker/EvalCall.java")),
     ("FunctionLoader.java", include_str!("../java/weir/worker/FunctionLoader.java")),
     ("Invoker.java", include_str!("../java/weir/worker/Invoker.java")),
+    ("Literals.java", include_str!("../java/weir/worker/Literals.java")),
     ("Main.java", include_str!("../java/weir/worker/Main.java")),
     ("Signature.java", include_str!("../java/weir/worker/Signature.java")),
     ("UsageException.java", include_str!("../java/weir/worker/UsageException.java")),

@@ -11,6 +11,7 @@ mod config;
 mod host;
 mod identity;
 mod java;
+mod parameters;
 mod process;
 mod protocol;
 mod python;

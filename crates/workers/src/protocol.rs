@@ -8,7 +8,7 @@ use arrow::datatypes::DataType;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use weir_types::artifact::ArtifactRef;
-use weir_types::function::FunctionDefinition;
+use weir_types::function::{FunctionDefinition, LiteralArguments};
 use weir_types::{Code, Error, Result};
 
 use crate::columns;
@@ -29,7 +29,7 @@ pub(crate) enum Request<'a> {
     /// Calls a scalar or table function for each row.
     Evaluate { id: usize, rows: usize },
     /// Applies rows to accumulators.
-    Accumulate { id: usize, rows: usize, groups: usize },
+    Accumulate { id: usize, rows: usize, groups: usize, needs_values: bool },
 }
 
 /// A function and the argument types of its call.
@@ -40,16 +40,22 @@ pub(crate) struct WireFunction<'a> {
     source: Option<&'a str>,
     files: Vec<String>,
     arguments: Vec<WireType>,
+    literals: &'a LiteralArguments,
 }
 
 impl<'a> WireFunction<'a> {
-    pub(crate) fn new(definition: &'a FunctionDefinition, arguments: &[DataType]) -> Result<Self> {
+    pub(crate) fn new(
+        definition: &'a FunctionDefinition,
+        arguments: &[DataType],
+        literals: &'a LiteralArguments,
+    ) -> Result<Self> {
         Ok(Self {
             name: &definition.name,
             identifier: &definition.identifier,
             source: definition.source.as_deref(),
             files: definition.artifacts.iter().map(artifact_path).collect(),
             arguments: arguments.iter().map(WireType::of).collect::<Result<_>>()?,
+            literals,
         })
     }
 }
@@ -85,7 +91,15 @@ pub(crate) enum ResponseHeader {
     /// The request has succeeded.
     Done,
     /// The result of [`Request::Resolve`].
-    Signature { kind: WireKind, arguments: Vec<WireType>, result: WireType, deterministic: bool },
+    Signature {
+        kind: WireKind,
+        arguments: Vec<WireType>,
+        result: WireType,
+        deterministic: bool,
+        /// The positions of the literals that type inference has examined.
+        #[serde(default)]
+        used_literals: Vec<u32>,
+    },
     /// The request has failed, and the worker exits. Only the detail may quote values.
     Error { message: String, detail: Option<String> },
 }

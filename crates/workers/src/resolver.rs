@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use weir_functions::budget;
 use weir_functions::user::Reply;
 use weir_types::Result;
-use weir_types::function::{FunctionDefinition, FunctionKind, FunctionResolver, FunctionSignature};
+use weir_types::function::{FunctionDefinition, FunctionKind, FunctionResolver, FunctionSignature, LiteralArguments};
 
 use crate::host::{Launcher, Purpose, WorkerHost, can_share_process};
 use crate::identity::WorkerIdentity;
@@ -20,7 +20,7 @@ use crate::wire_type::WireType;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-type CallKey = (FunctionDefinition, Vec<DataType>);
+type CallKey = (FunctionDefinition, Vec<DataType>, LiteralArguments);
 
 /// The resolver for one script. It keeps at most one worker, which ends when the resolver is dropped.
 #[derive(Debug)]
@@ -42,9 +42,14 @@ impl WorkerResolver {
         }
     }
 
-    fn ask_worker(&self, definition: &FunctionDefinition, arguments: &[DataType]) -> Result<FunctionSignature> {
+    fn ask_worker(
+        &self,
+        definition: &FunctionDefinition,
+        arguments: &[DataType],
+        literals: &LiteralArguments,
+    ) -> Result<FunctionSignature> {
         let named = |error| of_function(&definition.name, error);
-        let request = Request::Resolve { function: WireFunction::new(definition, arguments).map_err(named)? };
+        let request = Request::Resolve { function: WireFunction::new(definition, arguments, literals).map_err(named)? };
         let idle = self.worker.lock().take().filter(|(loaded, _)| can_share_process(loaded, definition));
         let worker = match idle {
             Some((_, worker)) => worker,
@@ -52,17 +57,22 @@ impl WorkerResolver {
         };
         let response = wait_for(worker.send(&definition.name, &request, &[])?)?;
         *self.worker.lock() = Some((definition.clone(), worker));
-        signature(response.header, arguments).map_err(named)
+        signature(response.header, arguments, literals).map_err(named)
     }
 }
 
 impl FunctionResolver for WorkerResolver {
-    fn resolve(&self, definition: &FunctionDefinition, arguments: &[DataType]) -> Result<FunctionSignature> {
-        let key = (definition.clone(), arguments.to_vec());
+    fn resolve(
+        &self,
+        definition: &FunctionDefinition,
+        arguments: &[DataType],
+        literals: &LiteralArguments,
+    ) -> Result<FunctionSignature> {
+        let key = (definition.clone(), arguments.to_vec(), literals.clone());
         if let Some(known) = self.signatures.lock().get(&key) {
             return known.clone();
         }
-        let resolved = self.ask_worker(definition, arguments);
+        let resolved = self.ask_worker(definition, arguments, literals);
         self.signatures.lock().insert(key, resolved.clone());
         resolved
     }
@@ -79,8 +89,8 @@ fn wait_for(mut reply: Reply<Response>) -> Result<Response> {
     }
 }
 
-fn signature(header: ResponseHeader, given: &[DataType]) -> Result<FunctionSignature> {
-    let ResponseHeader::Signature { kind, arguments, result, deterministic } = header else {
+fn signature(header: ResponseHeader, given: &[DataType], literals: &LiteralArguments) -> Result<FunctionSignature> {
+    let ResponseHeader::Signature { kind, arguments, result, deterministic, used_literals } = header else {
         return Err(malformed("it is not a signature"));
     };
     let kind = match kind {
@@ -99,5 +109,8 @@ fn signature(header: ResponseHeader, given: &[DataType]) -> Result<FunctionSigna
         if WireType::of(given)? == *expected { Ok(given.clone()) } else { expected.to_arrow() }
     };
     let arguments = arguments.iter().zip(given).map(convert).collect::<Result<_>>()?;
-    Ok(FunctionSignature { kind, arguments, result, is_deterministic: deterministic })
+    // Calls that differ only in other literals share one signature, and therefore one instance of the function.
+    let mut literals = literals.clone();
+    literals.retain(|position, _| used_literals.contains(position));
+    Ok(FunctionSignature { kind, arguments, result, is_deterministic: deterministic, literals })
 }

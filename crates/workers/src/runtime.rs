@@ -13,11 +13,12 @@ use weir_types::{Error, Result};
 use crate::columns::ColumnReader;
 use crate::host::{Launcher, Purpose, WorkerHost, can_share_process};
 use crate::identity::WorkerIdentity;
+use crate::parameters;
 use crate::protocol::{Request, WireFunction, of_function};
 use crate::supervisor::WorkerHandle;
 use crate::wire_type::WireType;
 
-/// The setting with the parameters that functions can read, as `key:value,key:value`.
+/// The setting with the parameters that functions can read.
 const JOB_PARAMETERS: &str = "pipeline.global-job-parameters";
 
 /// Returns the runtime for the functions of a job, or `None` if the JobManager has not permitted it any.
@@ -30,11 +31,7 @@ pub fn job_runtime(host: &Arc<WorkerHost>, deployment: &Deployment) -> Option<Ar
         identity,
         purpose: Purpose::Execution,
     };
-    let pairs = options.other.get(JOB_PARAMETERS).into_iter().flat_map(|pairs| pairs.split(','));
-    let parameters = pairs
-        .filter_map(|pair| pair.split_once(':'))
-        .map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))
-        .collect();
+    let parameters = options.other.get(JOB_PARAMETERS).map(|text| parameters::parse(text)).unwrap_or_default();
     Some(Arc::new(JobRuntime { launcher, parameters }))
 }
 
@@ -60,7 +57,7 @@ impl FunctionRuntime for JobRuntime {
             };
             let request = Request::Open {
                 id,
-                function: WireFunction::new(definition, &signature.arguments)?,
+                function: WireFunction::new(definition, &signature.arguments, &signature.literals)?,
                 result: WireType::of(&result)?,
                 parameters: &self.parameters,
             };
@@ -118,9 +115,14 @@ impl FunctionWorker for OpenFunctions {
         let mut columns: Vec<ArrayRef> =
             vec![Arc::new(request.accumulators), Arc::new(request.groups), Arc::new(request.retractions)];
         columns.extend(request.arguments);
-        self.call(id, &Request::Accumulate { id, rows, groups }, &columns, move |mut reader, result| {
-            let accumulators = reader.column(&DataType::Binary, groups)?.as_binary::<i32>().clone();
-            Ok(AccumulateResponse { accumulators, values: reader.column(result, groups)? })
-        })
+        self.call(
+            id,
+            &Request::Accumulate { id, rows, groups, needs_values: request.needs_values },
+            &columns,
+            move |mut reader, result| {
+                let accumulators = reader.column(&DataType::Binary, groups)?.as_binary::<i32>().clone();
+                Ok(AccumulateResponse { accumulators, values: reader.column(result, groups)? })
+            },
+        )
     }
 }

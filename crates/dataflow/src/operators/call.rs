@@ -10,7 +10,7 @@ use futures::future::{ok, try_join_all};
 use weir_functions::user::{AccumulateRequest, Reply};
 use weir_types::Result;
 use weir_types::function::FunctionKind;
-use weir_types::graph::{CallSpec, FunctionCall};
+use weir_types::graph::{self, CallSpec, FunctionCall, JobGraph};
 
 use super::asynchronous::{AsyncFunction, AsyncOperator, PendingBatches, Results};
 use super::user_function::{UserFunction, UserFunctions, mismatch};
@@ -21,9 +21,19 @@ use crate::operator::Operator;
 const BATCHES_IN_FLIGHT: usize = 4;
 
 /// Creates the operator.
-pub(crate) fn build(spec: &CallSpec, output: SchemaRef, functions: &UserFunctions) -> Result<Box<dyn Operator>> {
-    let functions = spec.calls.iter().map(|call| functions.get(call.function)).collect::<Result<_>>()?;
-    Ok(Box::new(AsyncOperator::new(FunctionCaller { spec: spec.clone(), functions, output }, BATCHES_IN_FLIGHT)))
+pub(crate) fn build(
+    graph: &JobGraph,
+    operator: &graph::Operator,
+    spec: &CallSpec,
+    functions: &UserFunctions,
+) -> Result<Box<dyn Operator>> {
+    let caller = FunctionCaller {
+        spec: spec.clone(),
+        functions: spec.calls.iter().map(|call| functions.get(call.function)).collect::<Result<_>>()?,
+        output: SchemaRef::clone(&operator.schema),
+        may_retract_unseen_rows: graph.may_retract_unseen_rows(operator.id),
+    };
+    Ok(Box::new(AsyncOperator::new(caller, BATCHES_IN_FLIGHT)))
 }
 
 struct FunctionCaller {
@@ -31,6 +41,8 @@ struct FunctionCaller {
     /// The function of each call.
     functions: Vec<UserFunction>,
     output: SchemaRef,
+    /// Whether a retraction may have no stored results. A later filter or key then needs computed ones.
+    may_retract_unseen_rows: bool,
 }
 
 impl AsyncFunction for FunctionCaller {
@@ -38,7 +50,7 @@ impl AsyncFunction for FunctionCaller {
         let results = &self.output.fields()[self.spec.input_columns.len()..];
         let mut replies = Vec::with_capacity(results.len());
         for ((call, function), result) in self.spec.calls.iter().zip(&self.functions).zip(results) {
-            let selected = self.selected_rows(call, &batch)?;
+            let selected = self.selected_rows(call, function, &batch)?;
             replies.push(call_selected(function, &columns(&batch, &call.arguments), selected, result.data_type())?);
         }
         let mut output = columns(&batch, &self.spec.input_columns);
@@ -55,10 +67,17 @@ impl AsyncFunction for FunctionCaller {
 
 impl FunctionCaller {
     /// Returns the rows for which the function is called.
-    fn selected_rows(&self, call: &FunctionCall, batch: &Batch) -> Result<BooleanBuffer> {
+    fn selected_rows(&self, call: &FunctionCall, function: &UserFunction, batch: &Batch) -> Result<BooleanBuffer> {
         let rows = match &batch.ops {
             Some(ops) if self.spec.skips_retractions => {
-                ops.iter().map(|op| *op == RowOp::Insert as u8 || *op == RowOp::UpdateAfter as u8).collect()
+                let recomputes = self.may_retract_unseen_rows && function.signature.is_deterministic;
+                // A delete may carry only its key, and the function may not expect the NULLs in the other columns.
+                let has_arguments = |row| call.arguments.iter().all(|column| batch.rows.column(*column).is_valid(row));
+                BooleanBuffer::collect_bool(ops.len(), |row| {
+                    ops[row] == RowOp::Insert as u8
+                        || ops[row] == RowOp::UpdateAfter as u8
+                        || (recomputes && has_arguments(row))
+                })
             }
             _ => BooleanBuffer::new_set(batch.len()),
         };
@@ -128,6 +147,7 @@ fn whole_groups(arguments: &[ArrayRef]) -> Result<AccumulateRequest> {
         accumulators: BinaryArray::new_null(lists.len()),
         retractions: BooleanBuffer::new_unset(groups.len()).into(),
         groups: groups.into(),
+        needs_values: true,
         arguments: take_arrays(rows.columns(), &UInt32Array::from(positions), None).map_err(mismatch)?,
     })
 }

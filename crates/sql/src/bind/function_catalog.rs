@@ -10,7 +10,9 @@ use datafusion::prelude::Expr;
 use sqlparser::ast::{self, ObjectName, Select};
 use weir_functions::{budget, types};
 use weir_types::artifact::ArtifactRef;
-use weir_types::function::{BoundFunction, FunctionDefinition, FunctionId, FunctionResolver, JobFunctions, Language};
+use weir_types::function::{
+    BoundFunction, FunctionDefinition, FunctionId, FunctionResolver, JobFunctions, Language, LiteralArguments,
+};
 use weir_types::{Code, Error, Result};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -29,6 +31,8 @@ pub(crate) struct FunctionEntry {
     pub(crate) text: String,
     /// `None` for another name of a built-in function, whose calls the parser has renamed.
     pub(crate) implementation: Option<Implementation>,
+    /// Whether this is a stored function with the name of a built-in one, which takes precedence.
+    pub(crate) is_shadowed: bool,
 }
 
 /// The way in which a call is planned.
@@ -49,8 +53,8 @@ pub(crate) struct InlinedFunction {
     pub(super) result: DataType,
 }
 
-/// A function and the argument types of a call.
-type SignatureRequest = (FunctionDefinition, Vec<DataType>);
+/// A function with the argument types and the literals of a call.
+type SignatureRequest = (FunctionDefinition, Vec<DataType>, LiteralArguments);
 
 /// The user-defined functions of a script.
 #[derive(Debug, Default)]
@@ -68,7 +72,7 @@ impl FunctionCatalog {
     /// Returns the declared name and the implementation of the function that a call names.
     pub(crate) fn find(&self, name: &ObjectName) -> Option<(&str, &Implementation)> {
         let [name] = name.0.as_slice() else { return None };
-        let entry = self.entries.get(&name.as_ident()?.value.to_lowercase())?;
+        let entry = self.entries.get(&name.as_ident()?.value.to_lowercase()).filter(|entry| !entry.is_shadowed)?;
         Some((&entry.name, entry.implementation.as_ref()?))
     }
 
@@ -105,6 +109,7 @@ impl FunctionCatalog {
         name: &str,
         function: &ExternalFunction,
         arguments: Vec<DataType>,
+        literals: LiteralArguments,
     ) -> Result<(FunctionId, BoundFunction)> {
         budget::charge(function.source.as_ref().map_or(0, String::len));
         let definition = FunctionDefinition {
@@ -119,9 +124,10 @@ impl FunctionCatalog {
                 None
             },
         };
-        let request = (definition, arguments);
+        let request = (definition, arguments, literals);
         let mut resolved = self.resolved.borrow_mut();
-        if resolved.len() >= SIGNATURES_MAX && !resolved.contains_key(&request) {
+        let signatures = self.bound.borrow().len() + resolved.values().filter(|result| result.is_err()).count();
+        if signatures >= SIGNATURES_MAX && !resolved.contains_key(&request) {
             return Err(Error::invalid(format!(
                 "the script calls more than {SIGNATURES_MAX} different user functions"
             ))
@@ -138,13 +144,13 @@ impl FunctionCatalog {
         Ok((id, function))
     }
 
-    fn resolve(&self, (definition, arguments): &SignatureRequest) -> Result<BoundFunction> {
+    fn resolve(&self, (definition, arguments, literals): &SignatureRequest) -> Result<BoundFunction> {
         let name = &definition.name;
         let resolver = self.resolver.as_ref().ok_or_else(|| {
             Error::new(Code::Unsupported, format!("function {name} cannot be loaded here"))
                 .with_hint("Python and Java functions need a cluster. Use `weir run` or `weir sql`.")
         })?;
-        let mut signature = resolver.resolve(definition, arguments)?;
+        let mut signature = resolver.resolve(definition, arguments, literals)?;
         if signature.arguments.len() != arguments.len() {
             return Err(Error::invalid(format!("function {name} does not take {} arguments", arguments.len())));
         }

@@ -7,10 +7,12 @@ use std::cell::RefCell;
 use std::ops::ControlFlow;
 
 use arrow::datatypes::{DataType, Field};
+use arrow::util::display::array_value_to_string;
+use datafusion::prelude::Expr;
 use sqlparser::ast::{self, FunctionArguments, Visit, Visitor};
 use weir_functions::shape::Shape;
 use weir_functions::types;
-use weir_types::function::{BoundFunction, FunctionId, FunctionKind};
+use weir_types::function::{BoundFunction, FunctionId, FunctionKind, Language, LiteralArguments};
 use weir_types::graph::AggregateFunction;
 use weir_types::{Code, Result};
 
@@ -164,7 +166,11 @@ impl Context<'_> {
         let catalog = self.functions.ok_or_else(|| invalid(self.at, format!("function {name} does not exist")))?;
         let values = self.bind_all(name, arguments)?;
         let given = values.iter().map(|value| value.data_type.clone()).collect();
-        let (id, function) = catalog.bind(name, function, given).map_err(|error| placed(self.at, error))?;
+        let literals = match function.language {
+            Language::Java => literal_arguments(&values),
+            Language::Python => LiteralArguments::new(),
+        };
+        let (id, function) = catalog.bind(name, function, given, literals).map_err(|error| placed(self.at, error))?;
         let cast = |(value, target): (Value, &DataType)| match castable(&value.data_type, target) {
             true => self.cast(value, target),
             false => Err(invalid(
@@ -226,6 +232,14 @@ impl Context<'_> {
         };
         Ok(Value::new(expr, result, true))
     }
+}
+
+fn literal_arguments(values: &[Value]) -> LiteralArguments {
+    let text = |value: &Value| match &value.expr {
+        Expr::Literal(literal, _) if !literal.is_null() => array_value_to_string(&literal.to_array().ok()?, 0).ok(),
+        _ => None,
+    };
+    (0..).zip(values).filter_map(|(position, value)| Some((position, text(value)?))).collect()
 }
 
 fn array_of(element: DataType) -> DataType {

@@ -18,6 +18,12 @@ impl Planner<'_> {
     pub(super) fn create_function(&mut self, function: &CreateFunction, at: Location) -> Result<()> {
         let name = function.name.value.clone();
         self.catalog.functions.entries.remove(&name.to_lowercase());
+        if self.context.session.is_some() && !function.is_temporary && function.has_builtin_name() {
+            self.catalog.remark(format!(
+                "the built-in function {name} takes precedence over a stored function; choose another name, or write CREATE \
+                 TEMPORARY SYSTEM FUNCTION"
+            ));
+        }
         let mut files = Vec::new();
         let implementation = match &function.body {
             FunctionBody::Builtin(_) => None,
@@ -40,7 +46,8 @@ impl Planner<'_> {
         };
         let result =
             if let Some(Implementation::Invalid(error)) = &implementation { Err(error.clone()) } else { Ok(()) };
-        let entry = FunctionEntry { text: function.text(&files), name, implementation };
+        let entry =
+            FunctionEntry { text: function.text(&files), name, implementation, is_shadowed: function.is_shadowed };
         self.catalog.functions.entries.insert(entry.name.to_lowercase(), entry);
         result
     }

@@ -111,14 +111,18 @@ impl<'c> Inherited<'c> {
         let parsed = script::parse(&declared.text, self.databases.within(&declared.database))?;
         let mut statement =
             parsed.into_iter().next().ok_or_else(|| invalid(START, "the stored statement is not a declaration"))?;
+        let is_persistent = self.persistent.as_ptr_range().contains(&std::ptr::from_ref(declared));
         match &mut statement.kind {
             StatementKind::CreateTable(table) => table.name.value.clone_from(&declared.name),
             StatementKind::CreateView(view) => view.name.value.clone_from(&declared.name),
-            // The text must stay as it is stored, whatever files the session names.
-            StatementKind::CreateFunction(function) => function.is_temporary = true,
+            StatementKind::CreateFunction(function) => {
+                // The text must stay as it is stored, whatever files the session names.
+                function.is_temporary = true;
+                // One user's declaration must not change the built-in functions of other users.
+                function.is_shadowed = is_persistent && function.has_builtin_name();
+            }
             _ => return Err(invalid(START, "the stored statement is not a declaration")),
         }
-        let is_persistent = self.persistent.as_ptr_range().contains(&std::ptr::from_ref(declared));
         let of_table = match &mut statement.kind {
             StatementKind::CreateTable(table) => table.options.as_mut_slice(),
             _ => &mut [],
@@ -273,8 +277,11 @@ impl Planner<'_> {
         let databases = self.catalog.places.databases();
         let catalog = |database: &str| self.catalog.places.stored_catalog(database).map(JdbcCatalog::statement);
         known.extend(databases.map(|name| ((ObjectKind::Database, name.clone()), catalog(name).unwrap_or_default())));
-        let functions = self.catalog.functions.entries.values();
-        known.extend(functions.map(|entry| ((ObjectKind::Function, entry.name.clone()), entry.text.clone())));
+        for entry in self.catalog.functions.entries.values() {
+            // A temporary function differs from a shadowed one even if it has the same text.
+            let text = if entry.is_shadowed { String::new() } else { entry.text.clone() };
+            known.insert((ObjectKind::Function, entry.name.clone()), text);
+        }
         for (name, entry) in &self.catalog.entries {
             let kind = match entry {
                 Entry::Table(..) => ObjectKind::Table,

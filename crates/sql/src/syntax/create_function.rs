@@ -36,7 +36,14 @@ impl Reader<'_> {
         } else {
             self.external_function(&name)?
         };
-        Ok(CreateFunction { name, if_not_exists, is_temporary, body, written: self.written_since(from) })
+        Ok(CreateFunction {
+            name,
+            if_not_exists,
+            is_temporary,
+            is_shadowed: false,
+            body,
+            written: self.written_since(from),
+        })
     }
 
     /// Parses `parameters) RETURNS type [LANGUAGE SQL] RETURN expression`.
@@ -121,6 +128,11 @@ impl Reader<'_> {
 }
 
 impl CreateFunction {
+    /// Returns whether a built-in function has the same name.
+    pub(crate) fn has_builtin_name(&self) -> bool {
+        crate::reference::lookup(&self.name.value).is_some()
+    }
+
     /// Returns the statement as SQL, with a USING clause for `files` if it has none.
     pub(crate) fn text(&self, files: &[String]) -> String {
         let using = match &self.body {
@@ -208,7 +220,10 @@ pub(crate) fn resolve(statements: &mut [Statement], database: String) -> Result<
                         invalid(function.name.span.start, message).with_hint("DROP it first, or write IF NOT EXISTS.")
                     );
                 }
-                let builtin = if let FunctionBody::Builtin(builtin) = function.body { Some(builtin) } else { None };
+                let builtin = match function.body {
+                    FunctionBody::Builtin(builtin) if !function.is_shadowed => Some(builtin),
+                    _ => None,
+                };
                 statement.kind.each_expression(&mut |expr| rename(expr, &calls));
                 calls.created.insert(name, builtin);
             }

@@ -317,6 +317,8 @@ pub(crate) struct CreateFunction {
     pub(crate) name: Ident,
     pub(super) if_not_exists: bool,
     pub(crate) is_temporary: bool,
+    /// Whether this is a stored function with the name of a built-in one, which takes precedence.
+    pub(crate) is_shadowed: bool,
     pub(crate) body: FunctionBody,
     /// The source text after the name.
     pub(super) written: String,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Field};
 use weir_sql::{PlanContext, Planned, plan};
 use weir_types::declared::{DeclarationChange, Session};
-use weir_types::function::{FunctionDefinition, FunctionKind, FunctionResolver, FunctionSignature};
+use weir_types::function::{FunctionDefinition, FunctionKind, FunctionResolver, FunctionSignature, LiteralArguments};
 use weir_types::graph::OperatorSpec;
 use weir_types::{Code, Error, Result};
 
@@ -19,7 +19,12 @@ const DECLARATIONS: &str = "CREATE TABLE t (k INT, n INT) WITH ('connector' = 'd
 struct NameResolver;
 
 impl FunctionResolver for NameResolver {
-    fn resolve(&self, definition: &FunctionDefinition, arguments: &[DataType]) -> Result<FunctionSignature> {
+    fn resolve(
+        &self,
+        definition: &FunctionDefinition,
+        arguments: &[DataType],
+        _: &LiteralArguments,
+    ) -> Result<FunctionSignature> {
         let (kind, result) = match definition.identifier.as_str() {
             "Table" => (FunctionKind::Table, DataType::Struct(vec![Field::new("f0", DataType::Int32, true)].into())),
             "Aggregate" => (FunctionKind::Aggregate { can_retract: false }, DataType::Int32),
@@ -30,6 +35,7 @@ impl FunctionResolver for NameResolver {
             arguments: arguments.to_vec(),
             result,
             is_deterministic: definition.identifier != "Random",
+            literals: LiteralArguments::new(),
         })
     }
 }
@@ -138,12 +144,27 @@ fn a_stored_function_that_calls_a_dropped_one_can_only_be_dropped() {
     assert!(context.catalogue.is_empty());
 }
 
+#[test]
+fn only_a_function_of_the_session_hides_a_builtin_one() {
+    let mut context = context();
+    let calls =
+        |context: &mut PlanContext| in_shell(context, "SELECT lower('A')").graph.unwrap().options.functions.len();
+    assert!(in_shell(&mut context, "CREATE FUNCTION lower AS 'Scalar'").warnings[0].contains("takes precedence"));
+    assert_eq!(calls(&mut context), 0);
+    in_shell(&mut context, "CREATE TEMPORARY SYSTEM FUNCTION lower AS 'Scalar'");
+    assert_eq!(calls(&mut context), 1);
+    context.session = None;
+    assert_eq!(calls(&mut context), 0);
+    in_shell(&mut context, "DROP FUNCTION lower");
+    assert!(context.catalogue.is_empty());
+}
+
 /// The resolver of a user who may not run code.
 #[derive(Debug)]
 struct DenyingResolver;
 
 impl FunctionResolver for DenyingResolver {
-    fn resolve(&self, _: &FunctionDefinition, _: &[DataType]) -> Result<FunctionSignature> {
+    fn resolve(&self, _: &FunctionDefinition, _: &[DataType], _: &LiteralArguments) -> Result<FunctionSignature> {
         Err(Error::new(Code::PermissionDenied, "only admins may call functions"))
     }
 }

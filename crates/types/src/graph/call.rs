@@ -9,6 +9,7 @@ use super::{AggregateSpec, JobGraph, OperatorSpec};
 use crate::artifact::ArtifactRef;
 use crate::error::{Error, Result};
 use crate::function::{BoundFunction, FunctionId};
+use crate::ids::OperatorId;
 
 /// Calls functions in a worker process. The output has the selected input columns, followed by one column per call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -17,7 +18,7 @@ pub struct CallSpec {
     pub input_columns: Vec<usize>,
     /// The calls, which are independent of each other.
     pub calls: Vec<FunctionCall>,
-    /// Whether the results of retractions are NULL, because the next operator has stored those of their insertions.
+    /// Whether the results of retractions may be NULL, because the next operator has stored those of their insertions.
     pub skips_retractions: bool,
 }
 
@@ -62,6 +63,30 @@ impl JobGraph {
             .functions
             .get(&id)
             .ok_or_else(|| Error::invalid("the job calls a function that it does not define"))
+    }
+
+    /// Returns whether an operator can receive the retraction of a row that it has never received. That happens if the
+    /// changes of a table reach it row by row, because the row may be older than the job.
+    pub fn may_retract_unseen_rows(&self, operator: OperatorId) -> bool {
+        let mut visited = BTreeSet::new();
+        let mut pending = vec![operator];
+        while let Some(id) = pending.pop() {
+            let passes_retractions = match self.operator(id).map(|operator| &operator.spec) {
+                Some(OperatorSpec::Source(source)) if !source.connector.brings().is_inserts() => return true,
+                Some(OperatorSpec::Rank(rank)) => rank.is_newest() || rank.passes_all_rows(),
+                Some(
+                    OperatorSpec::Calc(_)
+                    | OperatorSpec::Call(_)
+                    | OperatorSpec::LookupJoin(_)
+                    | OperatorSpec::Unnest(_),
+                ) => true,
+                _ => false,
+            };
+            if passes_retractions && visited.insert(id) {
+                pending.extend(self.inputs(id).map(|edge| edge.from));
+            }
+        }
+        false
     }
 
     /// Returns the artifacts that the job's functions need.

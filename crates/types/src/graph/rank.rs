@@ -100,6 +100,17 @@ impl RankSpec {
         self.is_single() && self.newest_first && self.order.is_empty() && retracts
     }
 
+    /// Returns whether every row of an updating input is in the result, so that the operator only stores rows for their
+    /// retractions. It forwards retractions of unknown rows, as the plan would without it.
+    pub fn passes_all_rows(&self) -> bool {
+        let has_room = match &self.input {
+            RowChanges::Inserts => false,
+            RowChanges::Upserts(key) => self.to.is_none() || key.iter().all(|column| self.keys.contains(column)),
+            RowChanges::Retracts | RowChanges::RetractsVolatile(_) => self.to.is_none(),
+        };
+        has_room && self.from == 1 && self.order.is_empty() && !self.newest_first && !self.rank_column
+    }
+
     /// Returns whether a new row at a rank is emitted as an update of that rank. Otherwise rows are inserted and
     /// deleted.
     pub fn updates_places(&self) -> bool {

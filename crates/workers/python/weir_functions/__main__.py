@@ -22,9 +22,8 @@ def serve(channel: Channel, cleanup: ExitStack) -> None:
         if header["request"] == "evaluate":
             channel.send({"response": "done"}, calls[header["id"]].evaluate(buffers, header["rows"]))
         elif header["request"] == "accumulate":
-            channel.send(
-                {"response": "done"}, calls[header["id"]].accumulate(buffers, header["rows"], header["groups"])
-            )
+            results = calls[header["id"]].accumulate(buffers, header["rows"], header["groups"], header["needs_values"])
+            channel.send({"response": "done"}, results)
         else:
             function = load(header["function"])
             arguments = [DataType.from_wire(argument) for argument in header["function"]["arguments"]]

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import copy
 import dataclasses
+import math
 import pickle
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from functools import cached_property
 from itertools import repeat, starmap
 from typing import Any
 
 from . import columns
 from .channel import Buffers, Channel
-from .datatypes import DataType, UsageError
+from .datatypes import FRACTIONS, INTEGERS, DataType, UsageError
 from .loader import UserFunction
 from .row import Row
 
@@ -35,7 +37,7 @@ class Call:
     def evaluate(self, buffers: Buffers, rows: int) -> list[bytes]:
         if self.function.func_type != "general":
             return self._evaluate_vectors(buffers, rows)
-        arguments = [columns.decode(argument, buffers, rows) for argument in self.arguments]
+        arguments = self._decode_arguments(buffers, rows)
         method = self.function.method
         calls: Iterator[Any] = map(method, *arguments) if arguments else starmap(method, repeat((), rows))
         if self.function.kind == "table":
@@ -47,13 +49,13 @@ class Call:
         with converting_results():
             return columns.encode(self.result, results)
 
-    def accumulate(self, buffers: Buffers, rows: int, groups: int) -> list[bytes]:
+    def accumulate(self, buffers: Buffers, rows: int, groups: int, needs_values: bool) -> list[bytes]:
         stored = columns.decode(ACCUMULATOR_TYPE, buffers, groups)
         row_groups = columns.decode(DataType("INT"), buffers, rows)
         retractions = columns.decode(DataType("BOOLEAN"), buffers, rows)
         if self.function.func_type != "general":
             return columns.encode(ACCUMULATOR_TYPE, [None] * groups) + self._reduce_vectors(buffers, row_groups, groups)
-        arguments = [columns.decode(argument, buffers, rows) for argument in self.arguments]
+        arguments = self._decode_arguments(buffers, rows)
         instance = self.function.instance
         accumulators = [instance.create_accumulator() if data is None else pickle.loads(data) for data in stored]
         targets = map(accumulators.__getitem__, row_groups)
@@ -66,10 +68,24 @@ class Call:
         else:
             calls = map(instance.accumulate, targets, *arguments)
         self.channel.collect(calls, rows)
-        values = self.channel.collect(self._copied(map(instance.get_value, accumulators)), groups)
+        values: list[Any] = [None] * groups
+        if needs_values:
+            values = self.channel.collect(self._copied(map(instance.get_value, accumulators)), groups)
         stored = list(map(serialize, accumulators))
         with converting_results():
             return columns.encode(ACCUMULATOR_TYPE, stored) + columns.encode(self.result, values)
+
+    @cached_property
+    def _fractional_arguments(self) -> list[int]:
+        """The positions at which a parameter for integers receives numbers of another type."""
+        types = enumerate(zip(self.arguments, self.function.parameter_types(self.arguments)))
+        return [index for index, (given, wanted) in types if given.name in FRACTIONS and wanted.name in INTEGERS]
+
+    def _decode_arguments(self, buffers: Buffers, rows: int) -> list[list[Any]]:
+        arguments = [columns.decode(argument, buffers, rows) for argument in self.arguments]
+        for index in self._fractional_arguments:
+            arguments[index] = list(map(integer_if_whole, arguments[index]))
+        return arguments
 
     def _copied(self, results: Iterator[Any]) -> Iterator[Any]:
         return map(result_copier(self.result), results) if columns.is_mutable(self.result) else results
@@ -109,6 +125,10 @@ class Call:
         with converting_results():
             values = [tuple(value) if isinstance(value, Row) else value for value in values]
             return vectors.encode(vectors.to_array(values, vectors.arrow_type(self.result)))
+
+
+def integer_if_whole(number: Any) -> Any:
+    return int(number) if number is not None and math.isfinite(number) and int(number) == number else number
 
 
 @contextmanager

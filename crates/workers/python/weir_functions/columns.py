@@ -14,7 +14,7 @@ from itertools import accumulate, chain
 from typing import Any
 
 from .channel import Buffers
-from .datatypes import DataType
+from .datatypes import INTEGERS, DataType
 from .row import Row, named_row
 
 EPOCH_UTC = datetime(1970, 1, 1, tzinfo=timezone.utc)
@@ -97,6 +97,9 @@ def encode(data_type: DataType, values: Sequence[Any]) -> list[bytes]:
             return [b"", *_encode_values(data_type, values)]
         except TypeError:
             # A NULL is the likely cause. Any other error recurs below.
+            if data_type.name in INTEGERS:
+                # As in PyFlink, a float is truncated.
+                values = [int(value) if isinstance(value, float) else value for value in values]
             filler = "" if data_type.name == "STRING" else 0
             buffers = _encode_values(data_type, [filler if value is None else value for value in values])
     else:

@@ -12,6 +12,10 @@ from collections import abc, deque
 from collections.abc import Callable, Iterable
 from typing import Any
 
+# The numeric types, from the narrowest to the widest.
+INTEGERS = ("TINYINT", "SMALLINT", "INT", "BIGINT")
+FRACTIONS = ("DECIMAL", "FLOAT", "DOUBLE")
+
 
 class UsageError(Exception):
     """A mistake in the declaration or the call of a function. Its message quotes no value."""

@@ -16,12 +16,11 @@ from pathlib import Path
 from typing import Any
 
 from .api import Declaration, FunctionContext, TableFunction
-from .datatypes import DataType, UsageError, declared_type, hinted_type, row_of, without_none
+from .datatypes import FRACTIONS, INTEGERS, DataType, UsageError, declared_type, hinted_type, row_of, without_none
 
 ARCHIVE_SUFFIXES = (".zip", ".whl", ".egg")
 ROW_SOURCES = (abc.Iterator, abc.Iterable, abc.Generator)
 VECTOR_LIBRARIES = {"pandas": "pandas", "pyarrow": "arrow"}
-INTEGERS = ("TINYINT", "SMALLINT", "INT", "BIGINT")
 
 
 def load(definition: dict[str, Any]) -> UserFunction:
@@ -102,9 +101,10 @@ class UserFunction:
         deterministic = self.declaration.deterministic
         if deterministic is None:
             deterministic = not hasattr(self.instance, "is_deterministic") or self.instance.is_deterministic()
+        arguments = map(without_narrowing, self.parameter_types(given), given)
         return {
             "kind": self.kind,
-            "arguments": [dataclasses.asdict(argument) for argument in self._argument_types(given)],
+            "arguments": [dataclasses.asdict(argument) for argument in arguments],
             "result": dataclasses.asdict(self._result_type()),
             "deterministic": bool(deterministic),
         }
@@ -136,7 +136,7 @@ class UserFunction:
             result = hinted_type(hint)
         return row_of([result]) if self.kind == "table" and result.name != "ROW" else result
 
-    def _argument_types(self, given: list[DataType]) -> list[DataType]:
+    def parameter_types(self, given: list[DataType]) -> list[DataType]:
         declared = self.declaration.input_types
         if declared is not None:
             declared = declared if isinstance(declared, (list, tuple)) else [declared]
@@ -191,3 +191,17 @@ def argument_type(hint: Any, given: DataType) -> DataType:
         return given
     is_integer = hinted.name in INTEGERS and given.name in INTEGERS
     return given if is_integer or (hinted.name == given.name.removesuffix("_LTZ") and not hinted.children) else hinted
+
+
+def without_narrowing(wanted: DataType, given: DataType) -> DataType:
+    """Returns `wanted`, except that numbers keep their type wherever a cast could overflow or discard digits."""
+    if wanted.children and wanted.name == given.name and len(wanted.children) == len(given.children):
+        return dataclasses.replace(wanted, children=tuple(map(without_narrowing, wanted.children, given.children)))
+    if wanted.name == given.name == "DECIMAL":
+        fits = given.scale <= wanted.scale and given.precision - given.scale <= wanted.precision - wanted.scale
+        return wanted if fits else given
+    numbers = INTEGERS + FRACTIONS
+    # A function that expects a Decimal cannot compute with a float.
+    if wanted.name != "DECIMAL" and wanted.name in numbers and given.name in numbers:
+        return max(wanted, given, key=lambda number: numbers.index(number.name))
+    return wanted

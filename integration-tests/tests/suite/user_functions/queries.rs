@@ -78,9 +78,72 @@ fn aggregate_functions_work_in_groups_windows_and_frames() {
 }
 
 #[test]
+fn numbers_are_not_narrowed_and_the_result_of_a_window_is_computed_once() {
+    check(&[
+        (
+            "CREATE TEMPORARY FUNCTION shown AS $$
+                from typing import Annotated
+                def shown(a: Annotated[int, 'INT'], b: int, c: int) -> str: return f'{a}/{b}/{c}'
+             $$ LANGUAGE PYTHON;
+             SELECT shown(3000000000, 19.99e0, 2.0), plus(1.5e0, 2.75e0)",
+            "3000000000/19.99/2,4",
+        ),
+        (
+            "CREATE TEMPORARY FUNCTION trimmed AS $$
+                class trimmed:
+                    def create_accumulator(self): return []
+                    def accumulate(self, values, value): values.append(value)
+                    def get_value(self, values) -> int:
+                        values.remove(min(values))
+                        values.remove(max(values))
+                        return sum(values)
+             $$ LANGUAGE PYTHON;
+             CREATE TEMPORARY TABLE slow (n INT, ts AS TO_TIMESTAMP_LTZ(n, 0), WATERMARK FOR ts AS ts) WITH (
+                'connector' = 'datagen', 'rows-per-second' = '10',
+                'fields.n.kind' = 'sequence', 'fields.n.start' = '0', 'fields.n.end' = '7');
+             SELECT trimmed(n) FROM slow GROUP BY TUMBLE(ts, INTERVAL '4' SECOND)",
+            "11 3",
+        ),
+    ]);
+}
+
+#[test]
+fn deletes_of_rows_that_are_older_than_the_job_reach_a_keyed_sink() {
+    let cluster = Cluster::start(1, 2);
+    let events = r#"{"op": "d", "before": {"id": 1, "n": 1}}
+        {"op": "u", "before": {"id": 2, "n": 2}, "after": {"id": 2, "n": 12}}
+        {"op": "u", "before": {"id": 3, "n": 3}, "after": {"id": 3, "n": 4}}"#;
+    let path = cluster.write("changes.json", events);
+    for (stream, key, filter, expected) in [
+        ("s/keyed", ", PRIMARY KEY (id) NOT ENFORCED", "", "2,1 3,3 4,3"),
+        ("s/filtered", ", PRIMARY KEY (id) NOT ENFORCED", "WHERE share(n) > 1", "3,3 4,3"),
+        ("s/keyless", "", "WHERE share(n) > 1", "3,3 4,3"),
+    ] {
+        assert_eq!(cluster.weir(&["stream", "create", stream]).code, 0);
+        let script = format!(
+            "{} SET 'table.dml-sync' = 'true';
+             CREATE TEMPORARY TABLE changes (id INT, n INT{key})
+                WITH ('connector' = 'filesystem', 'path' = '{path}', 'format' = 'debezium-json');
+             CREATE TEMPORARY TABLE mirror (id INT, n BIGINT, PRIMARY KEY (id) NOT ENFORCED) WITH (
+                'connector' = 'stream-store', 'stream' = '{stream}', 'changelog.mode' = 'upsert', 'scan.bounded.mode' = 'latest');
+             INSERT INTO mirror VALUES (1, 12), (2, 6), (3, 4), (4, 3);
+             INSERT INTO mirror SELECT id, share(n) FROM changes {filter};
+             SELECT * FROM mirror",
+            python_functions(&cluster, MODULE)
+        );
+        assert_eq!(rows(&cluster, &script), expected, "{stream}");
+    }
+}
+
+#[test]
 fn java_functions_of_each_kind_run_from_a_jar() {
     const SOURCE: &str = "
+        import java.math.*;
+        import org.apache.flink.table.annotation.*;
+        import org.apache.flink.table.api.DataTypes;
+        import org.apache.flink.table.catalog.DataTypeFactory;
         import org.apache.flink.table.functions.*;
+        import org.apache.flink.table.types.inference.*;
         public class Examples {
             public static class Twice extends ScalarFunction {
                 private static final long serialVersionUID = 1;
@@ -89,6 +152,16 @@ fn java_functions_of_each_kind_run_from_a_jar() {
             public static class Upto extends TableFunction<Long> {
                 private static final long serialVersionUID = 1;
                 public void eval(Long n) { for (long i = 1; i <= n; i++) collect(i); }
+            }
+            public static class Third extends ScalarFunction {
+                public BigDecimal eval(Integer scale) { return BigDecimal.ONE.divide(new BigDecimal(3), 9, RoundingMode.DOWN); }
+                public TypeInference getTypeInference(DataTypeFactory factory) {
+                    TypeStrategy result = call -> call.getArgumentValue(0, Integer.class).map(n -> DataTypes.DECIMAL(9, Math.abs(n)));
+                    return TypeInference.newBuilder().typedArguments(DataTypes.INT()).outputTypeStrategy(result).build();
+                }
+            }
+            public static class IfMissing extends ScalarFunction {
+                public int eval(@DataTypeHint(inputGroup = InputGroup.ANY) Object value, int n) { return value == null ? n : 0; }
             }
             public static class Sum { public long value; }
             public static class Total extends AggregateFunction<Long, Sum> {
@@ -106,9 +179,12 @@ fn java_functions_of_each_kind_run_from_a_jar() {
          CREATE TEMPORARY FUNCTION twice AS 'Examples$Twice';
          CREATE TEMPORARY FUNCTION upto AS 'Examples$Upto';
          CREATE TEMPORARY FUNCTION total AS 'Examples$Total' LANGUAGE JAVA;
-         SELECT k, total(twice(i)) FROM t, LATERAL TABLE(upto(n)) u(i) GROUP BY k",
+         CREATE TEMPORARY FUNCTION third AS 'Examples$Third';
+         CREATE TEMPORARY FUNCTION if_missing AS 'Examples$IfMissing';
+         SELECT k, total(twice(i)), third(1), third(-3), if_missing(CAST(NULL AS DATE), 7)
+         FROM t, LATERAL TABLE(upto(n)) u(i) GROUP BY k",
         table(&cluster),
         jar.display()
     );
-    assert_eq!(rows(&cluster, &script), "a,14 b,12");
+    assert_eq!(rows(&cluster, &script), "a,14,0.3,0.333,7 b,12,0.3,0.333,7");
 }

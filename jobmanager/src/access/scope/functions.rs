@@ -10,7 +10,7 @@ use arrow::datatypes::DataType;
 use weir_coordination::metadata::State;
 use weir_types::access::Role;
 use weir_types::declared::ObjectKind;
-use weir_types::function::{FunctionDefinition, FunctionResolver, FunctionSignature};
+use weir_types::function::{FunctionDefinition, FunctionResolver, FunctionSignature, LiteralArguments};
 use weir_types::quota::DEFAULT_NAME;
 use weir_types::{Code, Error, Result};
 use weir_workers::{WorkerHost, WorkerIdentity, WorkerResolver};
@@ -76,7 +76,12 @@ struct CheckedResolver {
 }
 
 impl FunctionResolver for CheckedResolver {
-    fn resolve(&self, definition: &FunctionDefinition, arguments: &[DataType]) -> Result<FunctionSignature> {
+    fn resolve(
+        &self,
+        definition: &FunctionDefinition,
+        arguments: &[DataType],
+        literals: &LiteralArguments,
+    ) -> Result<FunctionSignature> {
         let inner = self.inner.clone()?;
         if let Some(owner) = self.untrusted.get(&definition.name.to_lowercase()) {
             let message = format!(
@@ -86,6 +91,6 @@ impl FunctionResolver for CheckedResolver {
             return Err(Error::new(Code::PermissionDenied, message)
                 .with_hint("Review the function, drop it, and create it again as an admin."));
         }
-        inner.resolve(definition, arguments)
+        inner.resolve(definition, arguments, literals)
     }
 }

@@ -13,7 +13,7 @@ use crate::pb::graph::v1::user_function::{Kind as WireKind, Language as WireLang
 impl From<&BoundFunction> for pb::UserFunction {
     fn from(BoundFunction { definition, signature, version }: &BoundFunction) -> Self {
         let FunctionDefinition { name, language, identifier, source, artifacts, executable } = definition.clone();
-        let FunctionSignature { kind, arguments, result, is_deterministic } = signature;
+        let FunctionSignature { kind, arguments, result, is_deterministic, literals } = signature;
         let language = match language {
             Language::Python => WireLanguage::Python,
             Language::Java => WireLanguage::Java,
@@ -37,6 +37,7 @@ impl From<&BoundFunction> for pb::UserFunction {
             types: schema_to_wire(&Schema::new(fields.collect::<Vec<_>>())),
             is_deterministic: *is_deterministic,
             version: version.clone(),
+            literals: literals.clone(),
         }
     }
 }
@@ -56,6 +57,7 @@ impl TryFrom<pb::UserFunction> for BoundFunction {
             types,
             is_deterministic,
             version,
+            literals,
         } = function;
         let language = match WireLanguage::try_from(language) {
             Ok(WireLanguage::Python) => Language::Python,
@@ -76,7 +78,7 @@ impl TryFrom<pb::UserFunction> for BoundFunction {
         let result = required(arguments.pop(), "the result type of a function")?;
         Ok(Self {
             definition: FunctionDefinition { name, language, identifier, source, artifacts, executable },
-            signature: FunctionSignature { kind, arguments, result, is_deterministic },
+            signature: FunctionSignature { kind, arguments, result, is_deterministic, literals },
             version,
         })
     }

@@ -81,6 +81,9 @@ impl GroupAggregate {
 
     /// Emits and removes up to one batch of the groups whose windows close at this watermark.
     pub(super) fn close(&mut self, watermark_ms: i64, out: &mut dyn Collector) -> Result<Progress> {
+        if self.pending.is_some() {
+            return self.resume_pending(out).map(|_| Progress::More);
+        }
         let Some(closing) = &mut self.closing else { return Ok(Progress::Done) };
         let Some(mut first) = closing.open.first_entry().filter(|first| first.key().saturating_sub(1) <= watermark_ms)
         else {
@@ -104,11 +107,21 @@ impl GroupAggregate {
         });
         self.touched.begin(self.table.keys.slots());
         self.touched.add(&over, |_| false);
-        if !over.is_empty() {
-            self.emit(None, None, out)?;
-            self.drop_groups(&over)?;
+        if over.is_empty() {
+            return Ok(Progress::More);
+        }
+        if self.user_calls.is_empty() {
+            self.emit_closed(out)?;
+        } else {
+            self.pending = Some(self.request_window_results()?);
         }
         Ok(Progress::More)
+    }
+
+    /// Emits and removes the touched groups.
+    pub(super) fn emit_closed(&mut self, out: &mut dyn Collector) -> Result<()> {
+        self.emit(None, None, out)?;
+        self.drop_groups(&self.touched.slots.clone())
     }
 }
 

@@ -48,7 +48,7 @@ use aging::Aging;
 use changes::{Changes, Touched, retracts};
 use closing::Closing;
 use counted::Counted;
-use user_calls::PendingBatch;
+use user_calls::PendingRequests;
 pub(crate) use user_calls::UserAggregate;
 
 /// The `GROUP BY` operator, which emits a changelog of its groups' results.
@@ -78,7 +78,7 @@ pub struct GroupAggregate {
     /// The restored groups that `finish_restore` still has to process.
     restored: Vec<u32>,
     user_calls: Vec<UserAggregate>,
-    pending: Option<PendingBatch>,
+    pending: Option<PendingRequests>,
 }
 
 impl GroupAggregate {

@@ -3,13 +3,15 @@
 //! The operator owns the accumulators, and workers keep nothing between requests. For each batch, it sends the
 //! accumulators of the touched groups with their rows, and applies the batch when all replies have arrived. The next
 //! batch needs the new accumulators, so only one is in flight.
+//!
+//! The result of a window is requested only when the window closes, because computing it may change the accumulator.
 
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, StructArray, UInt32Array};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, StructArray, UInt32Array, new_empty_array};
 use arrow::compute::take_arrays;
 use futures::future::{MaybeDone, maybe_done, try_join_all};
 use hashbrown::HashMap;
@@ -51,22 +53,32 @@ impl UserAggregate {
     }
 }
 
-/// A batch whose groups have been located, and which waits for the workers.
-pub(super) struct PendingBatch {
-    input: Input,
-    changes: Changes,
+/// The requests for the touched groups, which wait for the workers.
+pub(super) struct PendingRequests {
+    purpose: Purpose,
     replies: MaybeDone<Reply<Vec<AccumulateResponse>>>,
 }
 
-impl PendingBatch {
+/// The step that follows the replies.
+enum Purpose {
+    ApplyBatch(Box<Input>, Changes),
+    CloseWindows,
+}
+
+impl PendingRequests {
+    fn new(purpose: Purpose, replies: Vec<Reply<AccumulateResponse>>) -> Self {
+        let replies: Reply<_> = Box::pin(try_join_all(replies));
+        Self { purpose, replies: maybe_done(replies) }
+    }
+
     pub(super) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         Pin::new(&mut self.replies).poll(cx)
     }
 }
 
-impl fmt::Debug for PendingBatch {
+impl fmt::Debug for PendingRequests {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PendingBatch").finish_non_exhaustive()
+        f.debug_struct("PendingRequests").finish_non_exhaustive()
     }
 }
 
@@ -82,7 +94,7 @@ impl GroupAggregate {
     }
 
     /// Sends the requests for a batch.
-    pub(super) fn request(&self, batch: &Batch, input: Input, changes: Changes) -> Result<PendingBatch> {
+    pub(super) fn request(&self, batch: &Batch, input: Input, changes: Changes) -> Result<PendingRequests> {
         let slots = self.remaining_groups();
         let group_of: HashMap<u32, u32> = slots.iter().copied().zip(0..).collect();
         let parts = [TableSlice { table: &self.table, slots: Slots::List(&slots) }];
@@ -109,22 +121,47 @@ impl GroupAggregate {
             replies.push(user.function.accumulate(AccumulateRequest {
                 accumulators: accumulators.collect(),
                 groups: groups.into(),
+                needs_values: self.closing.is_none(),
                 retractions: BooleanArray::from(rows.iter().map(is_retraction).collect::<Vec<_>>()),
                 arguments: take_arrays(arguments.columns(), &UInt32Array::from(rows), None).map_err(mismatch)?,
             })?);
         }
-        let replies: Reply<_> = Box::pin(try_join_all(replies));
-        Ok(PendingBatch { input, changes, replies: maybe_done(replies) })
+        Ok(PendingRequests::new(Purpose::ApplyBatch(Box::new(input), changes), replies))
     }
 
-    /// Applies the pending batch if its replies have arrived.
+    /// Requests the results of the touched groups, whose windows close.
+    pub(super) fn request_window_results(&self) -> Result<PendingRequests> {
+        let parts = [TableSlice { table: &self.table, slots: Slots::List(&self.touched.slots) }];
+        let request = |user: &UserAggregate| {
+            let states = aggregate_column(&parts, user.index, &self.plan.calls[user.index])?;
+            let stored = states.as_struct().column(0).as_binary::<i32>();
+            user.function.accumulate(AccumulateRequest {
+                accumulators: (0..states.len())
+                    .map(|group| states.is_valid(group).then(|| stored.value(group)))
+                    .collect(),
+                groups: Vec::<u32>::new().into(),
+                retractions: Vec::<bool>::new().into(),
+                arguments: user.function.signature.arguments.iter().map(new_empty_array).collect(),
+                needs_values: true,
+            })
+        };
+        Ok(PendingRequests::new(Purpose::CloseWindows, self.user_calls.iter().map(request).collect::<Result<_>>()?))
+    }
+
+    /// Completes the pending step if its replies have arrived.
     pub(super) fn resume_pending(&mut self, out: &mut dyn Collector) -> Result<Progress> {
         let Some(mut pending) = self.pending.take() else { return Ok(Progress::Done) };
         let Some(responses) = Pin::new(&mut pending.replies).take_output() else {
             self.pending = Some(pending);
             return Ok(Progress::More);
         };
-        self.apply(&pending.input, &pending.changes, &responses?, out)?;
+        match pending.purpose {
+            Purpose::ApplyBatch(input, changes) => self.apply(&input, &changes, &responses?, out)?,
+            Purpose::CloseWindows => {
+                self.store(&responses?)?;
+                self.emit_closed(out)?;
+            }
+        }
         Ok(Progress::Done)
     }
 

@@ -43,6 +43,12 @@ impl Emitted {
         }
     }
 
+    /// Queues a row of the current batch, without a rank.
+    pub(super) fn push_input_row(&mut self, op: RowOp, row: u32) {
+        self.ops.push(op as u8);
+        self.rows.push(FRESH | row);
+    }
+
     /// Queues the removed and then the inserted rows, without ranks. A row that is in both lists is omitted.
     pub(super) fn push_net_changes(&mut self, [inserted, removed]: [&[u32]; 2]) {
         for (op, rows, opposite) in [(RowOp::Delete, removed, inserted), (RowOp::Insert, inserted, removed)] {
@@ -94,6 +100,19 @@ impl Emitted {
 }
 
 impl Rank {
+    /// Queues the batch's retractions of unknown keys. If the key has a new row by now, a consumer that replaces rows by
+    /// key needs no retraction, and must not see a delete.
+    pub(super) fn forward_unknown_retractions(&mut self, input: &Input) {
+        for &row in self.changing.iter().flat_map(|changing| changing.strays()) {
+            let key = self.sorted.keys.find(input.hashes[row as usize], &input.keys, row as usize);
+            if key.is_none_or(|key| self.sorted.lists[key as usize].is_empty()) {
+                self.emitted.push_input_row(RowOp::Delete, row);
+            } else if self.update_before {
+                self.emitted.push_input_row(RowOp::UpdateBefore, row);
+            }
+        }
+    }
+
     /// Emits one batch of the differences between the old and the new Top-N results.
     pub(super) fn emit(&mut self, pending: &mut Pending, out: &mut dyn Collector) -> Result<()> {
         let mut after = Vec::new();

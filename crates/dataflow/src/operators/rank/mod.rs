@@ -8,6 +8,7 @@
 //! - A window Top-N is emitted once, when the watermark passes the end of the window, and its state is then removed.
 //! - If the operator selects the newest row of each key, regardless of arrival order, it also forwards retractions for
 //!   unknown keys. The state of such a key has expired, or was started later than the state downstream.
+//!   An operator that passes all rows, such as the one that stores the results of functions, does the same.
 //! - If the result has one row per key and the input is append-only, [`deduplicate::Deduplicate`] is used instead.
 //! - In batch mode, [`at_end::FinalRows`] holds rows until the input ends.
 
@@ -56,6 +57,8 @@ pub struct Rank {
     by_place: bool,
     /// See [`RankSpec::is_newest`].
     is_newest: bool,
+    /// See [`RankSpec::passes_all_rows`].
+    passes_all_rows: bool,
     /// Whether every stored row is in the result, so that changes need no comparison of whole lists.
     emits_all: bool,
     /// Whether each update is preceded by an `UpdateBefore` row.
@@ -117,6 +120,7 @@ impl Rank {
             ranks: Ranks { function: spec.function, from: spec.from, to: spec.to.unwrap_or(u64::MAX) },
             by_place: spec.updates_places(),
             is_newest: spec.is_newest(),
+            passes_all_rows: spec.passes_all_rows(),
             emits_all: spec.from == 1 && spec.to.is_none() && !spec.rank_column && spec.order.is_empty(),
             update_before: spec.update_before,
             range,
@@ -201,6 +205,9 @@ impl Operator for Rank {
             && let Some(changing) = &mut self.changing
         {
             changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), |_, _| (0, 0))?;
+            for &row in changing.strays() {
+                self.emitted.push_input_row(RowOp::Delete, row);
+            }
             self.emitted.push_net_changes(changing.came_and_gone());
             self.pending = Some(Pending { input, touched: Vec::new(), next: 0 });
             return self.resume(out);
@@ -214,6 +221,9 @@ impl Operator for Rank {
             for &row in changing.strays().iter().filter(|_| self.is_newest) {
                 let entry = Entry { lead: input.leads[row as usize], row: FRESH | row };
                 self.emitted.push(RowOp::Delete, &Ranked { entry, rank: self.ranks.from });
+            }
+            if self.passes_all_rows {
+                self.forward_unknown_retractions(&input);
             }
             self.pending = Some(Pending { input, touched, next: 0 });
             return self.resume(out);

@@ -247,7 +247,7 @@ impl<'a> Builder<'a> {
                 Stage::Operator(Box::new(LookupJoin::new(spec.as_ref().clone(), output, changes, rows).await?))
             }
             OperatorSpec::Call(spec) => {
-                Stage::Operator(call::build(spec, Arc::clone(&operator.schema), &self.functions)?)
+                Stage::Operator(call::build(&self.plan.graph, operator, spec, &self.functions)?)
             }
             OperatorSpec::Unnest(spec) => {
                 let output = Arc::clone(&operator.schema);

@@ -58,10 +58,11 @@ final class AggregateCall extends Call {
             ((Boolean) retractions.apply(row) ? retract : method).invoke(arguments);
             channel.markProgress();
         }
+        boolean needsValues = header.get("needs_values").asBoolean();
         Object[] values = new Object[accumulators.length];
         Object[] serialized = new Object[accumulators.length];
         for (int group = 0; group < accumulators.length; group++) {
-            values[group] = resultConverter.fromResult(function.getValue(accumulators[group]));
+            values[group] = needsValues ? resultConverter.fromResult(function.getValue(accumulators[group])) : null;
             serialized[group] = serialize(accumulators[group]);
             channel.markProgress();
         }

@@ -4,9 +4,9 @@ import java.lang.reflect.Constructor;
 import java.net.MalformedURLException;
 import java.net.URL;
 import java.nio.file.Path;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
-import java.util.function.UnaryOperator;
 import org.apache.flink.configuration.Configuration;
 import org.apache.flink.configuration.CoreOptions;
 import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.databind.JsonNode;
@@ -56,7 +56,10 @@ final class FunctionLoader {
         }
         try {
             String name = definition.get("name").asText();
-            return chooseOverload(name, function, inference, WireType.parseAll(definition.get("arguments")));
+            List<WireType> given = WireType.parseAll(definition.get("arguments"));
+            List<DataType> types = given.stream().map(type -> type.toFlink(DataType::notNull)).toList();
+            Literals literals = new Literals(definition.get("literals"));
+            return chooseOverload(inference, new CallSite(typeFactory, name, function, given, literals, types));
         } catch (ValidationException error) {
             throw new UsageException("the call matches none of its signatures", error);
         }
@@ -78,16 +81,29 @@ final class FunctionLoader {
 
     /**
      * The server does not report whether arguments can be NULL. This chooses the overload for arguments that cannot,
-     * unless another overload takes the same SQL types and also accepts NULL.
+     * and then lets as many of them be NULL as is possible with the same SQL types.
      */
-    private Signature chooseOverload(
-            String name, UserDefinedFunction function, TypeInference inference, List<WireType> given) {
-        Signature strict = infer(inference, new CallSite(typeFactory, name, function, given, DataType::notNull));
+    private static Signature chooseOverload(TypeInference inference, CallSite strict) {
+        List<WireType> expected = infer(inference, strict).expectedTypes();
+        List<DataType> nullable = strict.given().stream().map(type -> type.toFlink(DataType::nullable)).toList();
+        if (takes(inference, strict.withTypes(nullable), expected)) {
+            return infer(inference, strict.withTypes(nullable));
+        }
+        List<DataType> types = new ArrayList<>(strict.types());
+        for (int index = 0; index < types.size(); index++) {
+            types.set(index, nullable.get(index));
+            if (!takes(inference, strict.withTypes(types), expected)) {
+                types.set(index, strict.types().get(index));
+            }
+        }
+        return infer(inference, strict.withTypes(types));
+    }
+
+    private static boolean takes(TypeInference inference, CallSite site, List<WireType> expected) {
         try {
-            Signature lenient = infer(inference, new CallSite(typeFactory, name, function, given, DataType::nullable));
-            return lenient.expectedTypes().equals(strict.expectedTypes()) ? lenient : strict;
+            return infer(inference, site).expectedTypes().equals(expected);
         } catch (ValidationException error) {
-            return strict;
+            return false;
         }
     }
 
@@ -99,28 +115,21 @@ final class FunctionLoader {
         DataType accumulator = inference.getAccumulatorTypeStrategy()
                 .flatMap(strategy -> strategy.inferType(site.withTypes(parameters)))
                 .orElse(types.getOutputDataType());
-        return new Signature(site.function(), site.given(), parameters, types.getOutputDataType(), accumulator);
+        return new Signature(
+                site.function(), site.given(), site.literals(), parameters, types.getOutputDataType(), accumulator);
     }
 
-    /** Describes a call to Flink's type inference. The values of literals are not known. */
+    /** Describes a call to Flink's type inference. */
     private record CallSite(
             DataTypeFactory factory,
             String name,
             UserDefinedFunction function,
             List<WireType> given,
+            Literals literals,
             List<DataType> types)
             implements CallContext {
-        CallSite(
-                DataTypeFactory factory,
-                String name,
-                UserDefinedFunction function,
-                List<WireType> given,
-                UnaryOperator<DataType> nullability) {
-            this(factory, name, function, given, given.stream().map(type -> type.toFlink(nullability)).toList());
-        }
-
         CallSite withTypes(List<DataType> castTypes) {
-            return new CallSite(factory, name, function, given, castTypes);
+            return new CallSite(factory, name, function, given, literals, castTypes);
         }
 
         @Override
@@ -135,7 +144,7 @@ final class FunctionLoader {
 
         @Override
         public boolean isArgumentLiteral(int position) {
-            return isArgumentNull(position);
+            return isArgumentNull(position) || literals.string(position).isPresent();
         }
 
         @Override
@@ -145,7 +154,7 @@ final class FunctionLoader {
 
         @Override
         public <T> Optional<T> getArgumentValue(int position, Class<T> type) {
-            return Optional.empty();
+            return literals.value(position, given.get(position), type);
         }
 
         @Override

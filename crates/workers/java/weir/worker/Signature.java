@@ -21,6 +21,7 @@ import org.apache.flink.table.types.logical.utils.LogicalTypeChecks;
 record Signature(
         UserDefinedFunction function,
         List<WireType> given,
+        Literals literals,
         List<DataType> parameters,
         DataType result,
         DataType accumulator) {
@@ -72,6 +73,7 @@ record Signature(
                 "kind", kind,
                 "arguments", expectedTypes(),
                 "result", WireType.of(column.getLogicalType()),
+                "used_literals", literals.used(),
                 "deterministic", function.isDeterministic());
     }
 }
