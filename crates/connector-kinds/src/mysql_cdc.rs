@@ -83,6 +83,8 @@ static OPTIONS: &[OptionSpec] = &[
     ignored("chunk-meta.group.size", Integer),
     ignored("chunk-key.even-distribution.factor.lower-bound", Text),
     ignored("chunk-key.even-distribution.factor.upper-bound", Text),
+    ignored("split-key.even-distribution.factor.lower-bound", Text),
+    ignored("split-key.even-distribution.factor.upper-bound", Text),
     ignored("scan.snapshot.fetch.size", Integer),
     ignored("scan.incremental.snapshot.enabled", Boolean),
     ignored("scan.incremental.snapshot.chunk.key-column", Text),

@@ -19,7 +19,11 @@ static PRINT: Descriptor = Descriptor {
     partitions: Partitions::Ignored,
     ..Descriptor::new(
         "print",
-        &[OptionSpec::optional(IDENTIFIER, OptionKind::Text, "a prefix printed before every row").affects(Operation)],
+        &[
+            OptionSpec::optional(IDENTIFIER, OptionKind::Text, "a prefix printed before every row").affects(Operation),
+            OptionSpec::optional("sink.parallelism", OptionKind::Integer, "the maximum number of printing subtasks")
+                .affects(Operation),
+        ],
         &[],
     )
 };

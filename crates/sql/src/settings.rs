@@ -349,6 +349,8 @@ const IGNORED: &[&str] = &[
     "taskmanager.",
     "jobmanager.",
     "rest.",
+    "yarn.",
+    "kubernetes.",
     "sql-client.",
 ];
 
