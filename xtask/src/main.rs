@@ -3,6 +3,7 @@
 
 mod dist;
 mod run;
+mod suite;
 mod tidy;
 
 use std::process::ExitCode;
@@ -12,13 +13,16 @@ use anyhow::{Result, bail};
 const USAGE: &str = "\
 Usage: cargo xtask COMMAND [ARGUMENTS]
 
-  test [--release] [FILTER…]     build the binaries that tests start, then run all tests
+  test [--release] [FILTER…]     build the binaries, fetch the servers that tests need, and run all tests
   quickstart [--release] [ARG…]  build the binaries, then run `weir quickstart ARG…`
-  sim [SEEDS]                    run so many seeds of the simulations (default 10000)
-  random [QUERIES]               compare so many random queries with DuckDB (default 10000)
-  updates [SEEDS]                update so many random jobs while killing processes, and compare with DuckDB (default 200)
-  steady [CHECKPOINTS]           check that the state of every operator levels off over so many checkpoints (default 10000)
-  flink DIR [PART…]              let Flink, which lies or comes into DIR, answer the cases of sql-tests anew: all, or files whose path has PART
+  sim [SEEDS]                    run this many seeds of the simulations (default 10000)
+  random [QUERIES]               compare this many random queries with DuckDB (default 10000)
+  scenarios [--FLAG VALUE…]      run random jobs with operations and faults, and compare them with DuckDB: --minutes (30),
+                                 --count, --seed, --with FEATURES, --script JSON, --threads (2), --timeout SECONDS (30),
+                                 --shrink RUNS (30), --binaries DIRECTORY
+  steady [CHECKPOINTS]           check that the state of every operator levels off over this many checkpoints (default 10000)
+  flink DIR [PART…]              recompute the expected results of sql-tests with Flink, which is downloaded to DIR if necessary;
+                                 PART selects files by their path
   soak [--debug] [--FLAG VALUE…]  chaos test of a cluster of hosts in containers: --minutes (30), --seed, --faults, --report FILE,
                                  --binaries DIRECTORY (those that are there, instead of building)
   tidy                           check what neither rustc nor clippy checks
@@ -40,11 +44,11 @@ fn main() -> ExitCode {
 fn dispatch(arguments: &[String]) -> Result<()> {
     let Some((command, rest)) = arguments.split_first() else { bail!("no command given\n\n{USAGE}") };
     match command.as_str() {
-        "test" => run::test(rest),
+        "test" => suite::run(rest),
         "quickstart" => run::quickstart(rest),
         "sim" => run::simulate(rest),
         "random" => run::random(rest),
-        "updates" => run::updates(rest),
+        "scenarios" => run::scenarios(rest),
         "steady" => run::steady(rest),
         "flink" => run::flink(rest),
         "soak" => run::soak(rest),

@@ -3,36 +3,34 @@
 //!
 //! The binaries are always built first, with the same profile, so that none is stale.
 
-use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 
 /// The environment variable that gives tests the directory of the binaries.
-const BIN_DIR_VARIABLE: &str = "WEIR_BIN_DIR";
+pub(crate) const BIN_DIR_VARIABLE: &str = "WEIR_BIN_DIR";
 
 /// The default duration of a soak test.
 const SOAK_MINUTES: &str = "30";
 
 /// The build profile for both the binaries and the tests that run them.
 #[derive(Clone, Copy)]
-enum Profile {
+pub(crate) enum Profile {
     Dev,
     Release,
 }
 
 impl Profile {
     /// The profile that a leading `--release` chooses, and the arguments after it.
-    fn take(arguments: &[String]) -> (Self, &[String]) {
+    pub(crate) fn take(arguments: &[String]) -> (Self, &[String]) {
         match arguments.split_first() {
             Some((first, rest)) if first == "--release" => (Profile::Release, rest),
             _ => (Profile::Dev, arguments),
         }
     }
 
-    fn flags(self) -> &'static [&'static str] {
+    pub(crate) fn flags(self) -> &'static [&'static str] {
         match self {
             Profile::Dev => &[],
             Profile::Release => &["--release"],
@@ -45,43 +43,6 @@ impl Profile {
             Profile::Release => "release",
         }
     }
-}
-
-/// Runs all tests, with cargo-nextest if it is installed.
-pub(crate) fn test(arguments: &[String]) -> Result<()> {
-    let started = Instant::now();
-    let (profile, filters) = Profile::take(arguments);
-    let binaries = build_binaries(profile)?;
-    let nextest = cargo().args(["nextest", "--version"]).stdout(Stdio::null()).stderr(Stdio::null()).status();
-    if nextest.is_ok_and(|status| status.success()) {
-        let mut command = cargo();
-        command.args(["nextest", "run", "--workspace", "--locked", "--no-fail-fast"]).args(profile.flags());
-        return succeed(command.args(filters).env(BIN_DIR_VARIABLE, &binaries));
-    }
-    let mut command = cargo();
-    command.args(["test", "--workspace", "--locked", "--no-fail-fast"]).args(profile.flags());
-    command.arg("--").args(filters).env(BIN_DIR_VARIABLE, &binaries).stdout(Stdio::piped());
-    let mut child = command.spawn().with_context(|| format!("could not start {command:?}"))?;
-    let mut total = Totals::default();
-    let mut panics = PanicSummary::default();
-    for line in BufReader::new(child.stdout.take().context("no output to read")?).lines() {
-        let line = line?;
-        println!("{line}");
-        total.add(&line);
-        panics.add(&line);
-    }
-    let passed = child.wait()?.success();
-    if !passed {
-        println!("\n{}", panics.lines.join("\n"));
-    }
-    let Totals { passed: count, failed, ignored, filtered } = total;
-    println!(
-        "\ntest result: {}. {count} passed; {failed} failed; {ignored} ignored; 0 measured; {filtered} filtered out; \
-         finished in {:.2}s (all crates)",
-        if passed { "ok" } else { "FAILED" },
-        started.elapsed().as_secs_f64()
-    );
-    if passed { Ok(()) } else { bail!("some tests failed") }
 }
 
 /// Runs `weir quickstart` on freshly built binaries.
@@ -116,15 +77,41 @@ pub(crate) fn random(arguments: &[String]) -> Result<()> {
     succeed(cargo().args(arguments).env("WEIR_RANDOM_QUERIES", queries).env("WEIR_RANDOM_SEED", seed))
 }
 
-/// Updates many random jobs. The first seed is `WEIR_UPDATE_SEED`, or else is derived from the current time.
-pub(crate) fn updates(arguments: &[String]) -> Result<()> {
-    let seeds = if arguments.is_empty() { "200" } else { count(arguments)? };
+/// Runs random scenarios. Each flag becomes a variable of the test, and the first seed defaults to the current time.
+pub(crate) fn scenarios(arguments: &[String]) -> Result<()> {
+    const FLAGS: [&str; 8] = ["minutes", "count", "seed", "with", "script", "threads", "timeout", "shrink"];
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_secs();
-    let seed = std::env::var("WEIR_UPDATE_SEED").unwrap_or_else(|_| (now * 1_000).to_string());
-    let binaries = build_binaries(Profile::Dev)?;
     let mut command = cargo();
-    command.args(["test", "--workspace", "--locked", "--test", "suite", "random_updates", "--", "--nocapture"]);
-    succeed(command.env(BIN_DIR_VARIABLE, binaries).env("WEIR_UPDATE_SEEDS", seeds).env("WEIR_UPDATE_SEED", seed))
+    command.args(["test", "--workspace", "--locked", "--test", "scenarios", "--", "--ignored", "--nocapture"]);
+    command.env("WEIR_SCENARIO_SEED", (now * 1_000).to_string());
+    command.env("WEIR_SCENARIO_PAIRS", target_directory()?.join("scenario-pairs.tsv"));
+    let mut binaries = std::env::var_os(BIN_DIR_VARIABLE);
+    for pair in arguments.chunks(2) {
+        let [flag, value] = pair else { bail!("{} needs a value", pair[0]) };
+        match flag.strip_prefix("--") {
+            Some("binaries") => binaries = Some(value.into()),
+            Some(name) if FLAGS.contains(&name) => {
+                _ = command.env(format!("WEIR_SCENARIO_{}", name.to_uppercase()), value)
+            }
+            _ => bail!("unknown flag {flag}; the flags are --{} and --binaries", FLAGS.join(", --")),
+        }
+    }
+    let binaries = match binaries {
+        Some(given) => std::path::absolute(given)?,
+        None => build_binaries(Profile::Dev)?,
+    };
+    fetch_servers(&["duckdb", "kafka", "postgres", "mysql9"]);
+    succeed(command.env(BIN_DIR_VARIABLE, binaries))
+}
+
+/// Fetches the named servers, or all if `names` is empty, unless `WEIR_TEST_SERVERS` provides them. The tests report
+/// any that are still missing.
+pub(crate) fn fetch_servers(names: &[&str]) {
+    if std::env::var_os("WEIR_TEST_SERVERS").is_none()
+        && let Err(error) = succeed(Command::new(root().join(".ci/servers")).arg("--best-effort").args(names))
+    {
+        eprintln!("warning: {error:#}");
+    }
 }
 
 /// Runs the long steady-state test, which checks that the memory, disk and checkpoint sizes of every stateful operator
@@ -199,7 +186,7 @@ pub(crate) fn soak(arguments: &[String]) -> Result<()> {
 
 /// Builds all binaries and returns their directory. Building the whole workspace keeps features the same for every
 /// command, so compiled dependencies are reused.
-fn build_binaries(profile: Profile) -> Result<PathBuf> {
+pub(crate) fn build_binaries(profile: Profile) -> Result<PathBuf> {
     let mut command = cargo();
     command
         .args(["build", "--workspace", "--bins", "--locked", "--exclude", "xtask", "--exclude", "weir-benches"])
@@ -261,79 +248,5 @@ pub(crate) fn succeed(command: &mut Command) -> Result<()> {
     match status.success() {
         true => Ok(()),
         false => bail!("{} failed: {status}", command.get_program().display()),
-    }
-}
-
-/// The totals of the summary lines of all test binaries.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Totals {
-    passed: u64,
-    failed: u64,
-    ignored: u64,
-    filtered: u64,
-}
-
-impl Totals {
-    fn add(&mut self, line: &str) {
-        let Some(counts) = line.strip_prefix("test result: ").and_then(|line| line.split_once(". ")) else { return };
-        for count in counts.1.split("; ") {
-            let Some((number, what)) = count.split_once(' ') else { continue };
-            let number = number.parse::<u64>().unwrap_or(0);
-            match what {
-                "passed" => self.passed += number,
-                "failed" => self.failed += number,
-                "ignored" => self.ignored += number,
-                "filtered out" => self.filtered += number,
-                _ => {}
-            }
-        }
-    }
-}
-
-/// The first lines of each panic. They are repeated at the end, because the logs of a failed test's cluster bury them.
-#[derive(Default)]
-struct PanicSummary {
-    lines: Vec<String>,
-    lines_wanted: usize,
-}
-
-impl PanicSummary {
-    const LINES_PER_PANIC: usize = 4;
-    const CHARACTERS_PER_LINE: usize = 400;
-
-    fn add(&mut self, line: &str) {
-        if line.starts_with("thread '") && line.contains(" panicked at ") {
-            self.lines_wanted = Self::LINES_PER_PANIC;
-        }
-        if self.lines_wanted > 0 {
-            self.lines_wanted -= 1;
-            self.lines.push(line.chars().take(Self::CHARACTERS_PER_LINE).collect());
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_summary_has_the_start_of_a_panic() {
-        let output = ["running 1 test", "thread 'a' panicked at a.rs:1:1:", "failed", "left: 1", "right: 2", "a log"];
-        let mut panics = PanicSummary::default();
-        output.iter().for_each(|line| panics.add(line));
-        assert_eq!(panics.lines, output[1..5]);
-    }
-
-    #[test]
-    fn results_of_several_test_binaries_add_up() {
-        let mut total = Totals::default();
-        for line in [
-            "running 3 tests",
-            "test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 2 filtered out; finished in 0.01s",
-            "test result: FAILED. 4 passed; 5 failed; 0 ignored; 0 measured; 0 filtered out; finished in 1.50s",
-        ] {
-            total.add(line);
-        }
-        assert_eq!(total, Totals { passed: 7, failed: 5, ignored: 1, filtered: 2 });
     }
 }

@@ -5,22 +5,24 @@ use std::process::{Command, Stdio};
 
 use weir_types::{Error, Result};
 
+use crate::programs::{find_installed, report_missing};
+
 /// The DuckDB executable, which computes reference results.
 pub struct DuckDb(PathBuf);
 
 impl DuckDb {
-    /// Finds DuckDB through `WEIR_DUCKDB`, or on the `PATH`.
+    /// Finds DuckDB through `WEIR_DUCKDB`, among the fetched servers, or on the `PATH`. Reports a skip otherwise.
     ///
     /// # Panics
     /// If `CI` is set and DuckDB is not found.
     pub fn find() -> Option<Self> {
-        let path = std::env::var_os("WEIR_DUCKDB").map_or_else(|| "duckdb".into(), PathBuf::from);
+        let fetched = || find_installed("duckdb").map_or_else(|| "duckdb".into(), |directory| directory.join("duckdb"));
+        let path = std::env::var_os("WEIR_DUCKDB").map_or_else(fetched, PathBuf::from);
         let version = Command::new(&path).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
         if version.is_ok_and(|status| status.success()) {
             return Some(Self(path));
         }
-        assert!(std::env::var_os("CI").is_none(), "CI is set, but there is no {}", path.display());
-        eprintln!("skipped: there is no DuckDB on the PATH, and WEIR_DUCKDB names none");
+        report_missing("duckdb");
         None
     }
 

@@ -6,6 +6,16 @@ use std::{fs, io};
 
 use crate::programs::installed;
 
+/// Returns whether the default interpreter of Python functions is installed, and reports a skip otherwise.
+pub fn has_python() -> bool {
+    let check = Command::new("python3").args(["-Sc", "import sys; assert sys.version_info >= (3, 9)"]).output();
+    let is_installed = check.is_ok_and(|output| output.status.success());
+    if !is_installed {
+        crate::skips::report("python3 is not on the PATH. Install Python 3.9 or later.");
+    }
+    is_installed
+}
+
 /// Returns the directory of Flink's jars, or `None` if the test must be skipped.
 pub fn flink_lib() -> Option<PathBuf> {
     Some(installed("flink")?.join("lib"))

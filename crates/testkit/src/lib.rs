@@ -14,3 +14,4 @@ pub mod port;
 pub mod programs;
 pub mod registry;
 pub mod search;
+pub mod skips;

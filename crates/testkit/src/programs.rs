@@ -128,18 +128,20 @@ impl Drop for Programs {
     }
 }
 
-/// Returns the directory of a server fetched by `.ci/servers`. Prints a message and returns `None` if it is missing.
+/// Returns the directory of a server fetched by `.ci/servers`. Reports a skip and returns `None` if it is missing.
 ///
 /// # Panics
 /// If it is missing and `CI` is set, because CI must not skip tests.
 pub fn installed(name: &str) -> Option<PathBuf> {
     let found = find_installed(name);
     if found.is_none() {
-        let missing = format!("there is no {name} in {}: .ci/servers fetches it", servers_directory().display());
-        assert!(env::var_os("CI").is_none(), "CI is set, but {missing}");
-        eprintln!("skipped: {missing}");
+        report_missing(name);
     }
     found
+}
+
+pub(crate) fn report_missing(name: &str) {
+    crate::skips::report(&format!("{name} is not installed. Run `.ci/servers {name}`."));
 }
 
 /// Like [`installed`], for a program that the test may not need.

@@ -27,6 +27,8 @@ impl Registry {
     /// returns `None` if it is not installed.
     pub fn shared() -> Option<&'static Self> {
         static SHARED: OnceLock<Option<Registry>> = OnceLock::new();
+        // Every test reports its own skip.
+        installed("registry")?;
         SHARED.get_or_init(Self::start).as_ref()
     }
 

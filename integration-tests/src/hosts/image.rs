@@ -14,10 +14,12 @@ use crate::cluster::binary_path;
 const NAME: &str = "weir-test";
 const TAG: &str = "latest";
 
-/// Returns why hosts cannot be started here, or `None` if they can. Panics if they cannot and `CI` is set.
+/// Returns why hosts cannot be started here, or `None` if they can. A reason is also reported as a skip.
 pub async fn unavailable() -> Option<String> {
     let reason = why_unavailable().await?;
-    assert!(std::env::var_os("CI").is_none(), "CI is set, but {reason}");
+    weir_testkit::skips::report(&format!(
+        "Containers are unavailable: {reason}. Start Docker, and run the tests as root."
+    ));
     Some(reason)
 }
 

@@ -22,13 +22,12 @@ const PATIENT: &[&str] = &["heartbeat.timeout_ms=30000"];
 /// One job has state to write. The other has only source positions, so its snapshot fails when the manifest is written.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_on_a_full_disk_fails_fast_and_suggests_what_to_delete() {
-    if let Some(reason) = unavailable().await {
-        eprintln!("skipped: {reason}");
+    if unavailable().await.is_some() {
         return;
     }
     let mut hosts = Hosts::start(1, 1, SLOTS, PATIENT).await;
     if !hosts.have_disks() {
-        eprintln!("skipped: there are no loop devices");
+        weir_testkit::skips::report_optional("There are no loop devices. Load the kernel module `loop`.");
         return;
     }
     let mut feed = Feed::start(&mut hosts).await;

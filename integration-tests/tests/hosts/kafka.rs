@@ -76,8 +76,7 @@ async fn kafka_for(hosts: &Hosts) -> Option<(Topics, Proxy)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_from_kafka_are_in_kafka_once_whichever_host_is_lost_in_a_transaction() {
-    if let Some(reason) = unavailable().await {
-        eprintln!("skipped: {reason}");
+    if unavailable().await.is_some() {
         return;
     }
     let hosts = Hosts::start(3, 2, 2, SETTINGS).await;

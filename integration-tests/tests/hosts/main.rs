@@ -63,8 +63,7 @@ fn kinds(hosts: &Hosts) -> Vec<Kind> {
 /// `WEIR_SOAK_MINUTES` sets the duration.
 #[tokio::test(flavor = "multi_thread")]
 async fn chaos_of_hosts_networks_and_disks_causes_no_loss_duplicates_or_leaks() {
-    if let Some(reason) = unavailable().await {
-        eprintln!("skipped: {reason}");
+    if unavailable().await.is_some() {
         return;
     }
     let seed = asked("WEIR_CHAOS_SEED").unwrap_or(SEED);

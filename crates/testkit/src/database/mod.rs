@@ -138,6 +138,11 @@ impl DatabaseServer {
         self.programs.directory().join("ca.pem")
     }
 
+    /// Returns the directory of the server's data.
+    pub fn data_directory(&self) -> PathBuf {
+        self.programs.directory().join("data")
+    }
+
     /// Returns the server's output.
     pub fn log(&self) -> String {
         self.programs.log(NAME)

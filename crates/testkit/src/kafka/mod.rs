@@ -94,6 +94,8 @@ impl Kafka {
     /// not installed.
     pub fn shared() -> Option<&'static Self> {
         static SHARED: OnceLock<Option<Kafka>> = OnceLock::new();
+        // Every test reports its own skip.
+        installed("kafka")?;
         SHARED.get_or_init(|| Self::start(Options::default())).as_ref()
     }
 

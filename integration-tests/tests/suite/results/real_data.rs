@@ -32,7 +32,7 @@ fn file() -> Option<PathBuf> {
 #[tokio::test(flavor = "multi_thread")]
 async fn changed_files_per_repository_and_week_equal_the_batch_computation_less_the_late_rows() {
     let Some(path) = file() else {
-        eprintln!("skipped: the real data is not present");
+        weir_testkit::skips::report_optional("The data set commits.jsonl.gz is not distributed with the sources.");
         return;
     };
     let mut text = String::new();
