@@ -422,7 +422,8 @@ impl Cluster {
         serde_json::from_str(&ran.stdout).unwrap_or_else(|error| panic!("{error}: {}", ran.stdout))
     }
 
-    fn weir_command(&self, arguments: &[&str]) -> Command {
+    /// Returns the command that runs `weir` with these arguments against this cluster.
+    pub fn weir_command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(self.binaries.join("weir"));
         command.args(arguments).current_dir(self.dir.path()).envs(self.storage.environment());
         command.env("WEIR_JOBMANAGER", self.jobmanagers().join(",")).env("WEIR_STORE", self.address("store"));

@@ -1,0 +1,76 @@
+//! Tests features in combination. A seed yields a query, data, connectors, settings, operations and faults. The job runs
+//! on real processes, and its committed output must equal DuckDB's answer. See `docs/internals/scenarios.md`.
+
+#![expect(clippy::expect_used, clippy::panic, reason = "helpers of tests fail them by panicking")]
+
+mod campaign;
+mod coverage;
+mod known_faults;
+mod model;
+mod oracle;
+mod system;
+
+use std::str::FromStr;
+use std::time::{Duration, Instant};
+
+use weir_integration_tests::cluster::DEADLINE;
+use weir_testkit::skips;
+
+use campaign::Campaign;
+use coverage::Status;
+use known_faults::KNOWN_FAULTS;
+use model::Scenario;
+use system::servers::Servers;
+
+/// The test suite runs the seeds below this one.
+const FIXED_SEEDS: u64 = 30;
+
+#[test]
+fn scenarios_of_fixed_seeds_give_exact_results() {
+    let Some(servers) = Servers::new() else { return };
+    let mut scenarios: Vec<Scenario> = (0..FIXED_SEEDS).map(Scenario::generate).collect();
+    for known in KNOWN_FAULTS {
+        let omitted: Vec<u64> = scenarios.extract_if(.., |it| (known.affects)(it)).map(|it| it.seed).collect();
+        skips::report_known_fault(&format!("{} Omitted seeds: {omitted:?}", known.description));
+    }
+    scenarios.retain(Servers::can_run);
+    Campaign { threads: 2, timeout: DEADLINE, shrink_runs: 0 }.run(&servers, scenarios.into_iter()).conclude();
+}
+
+#[test]
+#[ignore = "`cargo xtask scenarios` runs it"]
+fn long_run() {
+    let servers = Servers::new().expect("DuckDB, which .ci/servers fetches");
+    let campaign = Campaign {
+        threads: flag("THREADS").unwrap_or(2),
+        timeout: flag("TIMEOUT").map_or(DEADLINE / 2, Duration::from_secs),
+        shrink_runs: flag("SHRINK").unwrap_or(30),
+    };
+    if let Some(scripts) = flag::<String>("SCRIPT") {
+        let scenarios = scripts.lines().map(|script| serde_json::from_str(script).expect("the script of a scenario"));
+        return campaign.run(&servers, scenarios).conclude();
+    }
+    let deadline = Instant::now() + Duration::from_mins(flag("MINUTES").unwrap_or(30));
+    let required = flag::<String>("WITH").unwrap_or_default();
+    let has_features = |scenario: &Scenario| {
+        let features = scenario.features();
+        required.split(',').all(|wanted| features.iter().any(|feature| feature.starts_with(wanted)))
+    };
+    assert!((0..50_000).map(Scenario::generate).any(|it| has_features(&it)), "no scenario has the features {required}");
+    let seeds = (flag("SEED").unwrap_or(FIXED_SEEDS)..).take_while(|_| Instant::now() < deadline);
+    let scenarios = seeds.map(Scenario::generate).filter(has_features).filter(Servers::can_run);
+    let mut report = campaign.run(&servers, scenarios.take(flag("COUNT").unwrap_or(usize::MAX)));
+    KNOWN_FAULTS.iter().for_each(|known| println!("known fault: {}", known.description));
+    if let Some(file) = flag::<String>("PAIRS") {
+        report.coverage.add_possible_pairs();
+        std::fs::write(&file, report.coverage.lines().join("\n")).expect("a writable file");
+        println!("{file} lists all pairs, of which {} are untested", report.coverage.count(Status::Untested));
+    }
+    report.conclude();
+}
+
+/// Returns the value of a flag of `cargo xtask scenarios`.
+fn flag<T: FromStr>(name: &str) -> Option<T> {
+    let value = std::env::var(format!("WEIR_SCENARIO_{name}")).ok()?;
+    Some(value.parse().unwrap_or_else(|_| panic!("{value:?} is not valid for --{}", name.to_lowercase())))
+}

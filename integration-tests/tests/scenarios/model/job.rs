@@ -1,0 +1,146 @@
+//! One version of a job, the edits that lead to the next version, and the updates that Weir must accept.
+
+use super::choice::{Choice, choices};
+use super::query::{COLUMNS, Clauses, Dialect, views};
+use super::setup::{Function, Input, Operation, Setup, Sink, SinkMode, Source, Summary, Ttl};
+
+choices! {
+    /// A change of the script. Edits that apply to few jobs have large weights.
+    Edit {
+        RenameTables: 1,
+        WidenColumns: 1,
+        ReorderItems: 1,
+        RemoveItem: 1,
+        AddItem: 1,
+        ReplaceItem: 1,
+        AddFilter: 2,
+        RemoveFilters: 1,
+        ChangeKey: 1,
+        ChangeLimit: 1,
+        ResizeWindow: 6,
+        ChangeInput: 2,
+        ToggleSummary: 1,
+        ToggleFunction: 2,
+        ChangeParameter: 6,
+        RaiseTtl: 8,
+        AddSink: 1,
+        /// Writes to another stream, directory, topic or database, or to the first one again.
+        MoveSink: 4,
+        /// Addresses the sink's server by another name.
+        RenameSinkHost: 4,
+        AddTopic: 8,
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Job {
+    pub(crate) setup: Setup,
+    pub(crate) clauses: Clauses,
+    /// The job parameter by which the function multiplies.
+    pub(crate) factor: i64,
+    pub(crate) table_prefix: &'static str,
+    pub(crate) integer_type: &'static str,
+    /// The names of the external tables that receive the results.
+    pub(crate) destinations: Vec<&'static str>,
+    pub(crate) sink_host: &'static str,
+    pub(crate) has_second_topic: bool,
+}
+
+impl Job {
+    pub(crate) fn new(setup: Setup, clauses: Clauses) -> Self {
+        Self {
+            setup,
+            clauses,
+            factor: 2,
+            table_prefix: "table_",
+            integer_type: "INT",
+            destinations: vec!["results"],
+            sink_host: "127.0.0.1",
+            has_second_topic: false,
+        }
+    }
+
+    /// Applies edits, each with a selector for its details. Returns `None` if an edit does not apply to the job, or if
+    /// the output after the update would depend on timing.
+    pub(crate) fn edited(&self, edits: &[(Edit, usize)]) -> Option<Self> {
+        let new = edits.iter().try_fold(self.clone(), |job, (edit, selector)| job.with_edit(*edit, *selector))?;
+        let is_corrected = self.is_updating() && new.is_updating();
+        let is_continued = self.emits_in_time_slices() && new.emits_in_time_slices();
+        let is_predictable = self.has_results_of(&new) || is_corrected || is_continued;
+        let has_same_data = self.setup.uses_event_time() == new.setup.uses_event_time();
+        (new.setup.is_valid() && has_same_data && is_predictable).then_some(new)
+    }
+
+    fn with_edit(&self, edit: Edit, selector: usize) -> Option<Self> {
+        let mut new = self.clone();
+        let Self { setup, clauses, .. } = &mut new;
+        let items = clauses.items.len();
+        match edit {
+            Edit::RenameTables => new.table_prefix = "renamed_",
+            Edit::WidenColumns => new.integer_type = "BIGINT",
+            Edit::ReorderItems if items > 1 => clauses.items.rotate_left(1),
+            Edit::RemoveItem if items > 1 => _ = clauses.items.remove(selector % items),
+            Edit::AddItem if items < COLUMNS - 1 => clauses.items.push(selector),
+            Edit::ReplaceItem if items > 0 => clauses.items[selector % items] = selector,
+            Edit::AddFilter => clauses.filters.push(selector),
+            Edit::RemoveFilters => clauses.filters.clear(),
+            Edit::ChangeKey => clauses.key = selector,
+            Edit::ChangeLimit if !setup.operation.is_window() => clauses.limit = selector,
+            Edit::ResizeWindow if setup.operation == Operation::Tumble => clauses.limit += 1,
+            Edit::ChangeInput => {
+                let neighbour = (setup.input as usize + selector % 2 * 2).checked_sub(1)?;
+                setup.input = Input::WEIGHTS.get(neighbour)?.0;
+            }
+            Edit::ToggleSummary => setup.summary = toggled(setup.summary, [Summary::No, Summary::Yes]),
+            Edit::ToggleFunction => setup.function = toggled(setup.function, [Function::None, Function::Python]),
+            Edit::ChangeParameter if setup.function == Function::Python => new.factor += 1,
+            Edit::RaiseTtl if setup.ttl == Ttl::Week => setup.ttl = Ttl::Month,
+            Edit::AddSink if self.destinations.len() == 1 => new.destinations.push("copies"),
+            Edit::MoveSink => new.destinations[0] = toggled(self.destinations[0], ["results", "moved"]),
+            Edit::RenameSinkHost if !matches!(setup.sink, Sink::Stream | Sink::Directory) => {
+                new.sink_host = toggled(self.sink_host, ["127.0.0.1", "localhost"]);
+            }
+            // The new topic stays empty, and would hold back the watermark.
+            Edit::AddTopic if setup.source == Source::Kafka && !setup.uses_event_time() => new.has_second_topic = true,
+            _ => return None,
+        }
+        let changes_unused_clause = new.clauses != self.clauses && self.has_results_of(&new);
+        (new != *self && !changes_unused_clause).then_some(new)
+    }
+
+    pub(crate) fn has_results_of(&self, other: &Self) -> bool {
+        views(self, Dialect::DuckDb) == views(other, Dialect::DuckDb)
+    }
+
+    /// Returns whether the planner certainly treats the result as updating, so that an update corrects the sink.
+    fn is_updating(&self) -> bool {
+        let Setup { operation, summary, .. } = self.setup;
+        let may_be_inner_join = operation == Operation::Select && self.clauses.rejects_unmatched_rows();
+        summary == Summary::Yes || !(self.setup.is_append_only() || may_be_inner_join)
+    }
+
+    /// Returns whether the result is append-only, and all rows with the same time in `c0` are emitted together.
+    fn emits_in_time_slices(&self) -> bool {
+        let Setup { operation, input, sink_mode, .. } = self.setup;
+        let is_sliced = match operation {
+            Operation::Select | Operation::EventTimeOver => input.has_event_time() && input.has_unique_ids(),
+            _ => operation != Operation::Session,
+        };
+        self.setup.is_append_only() && is_sliced && sink_mode != SinkMode::Upsert
+    }
+
+    /// Returns whether the manual allows Weir to reject an update with this edit. Any other rejection is a failure.
+    pub(crate) fn may_reject(&self, edit: Edit) -> bool {
+        let is_replayable = !self.setup.source.is_database() && self.setup.ttl == Ttl::None;
+        match edit {
+            Edit::RenameTables | Edit::RaiseTtl => false,
+            Edit::MoveSink | Edit::RenameSinkHost | Edit::AddTopic | Edit::ResizeWindow => true,
+            Edit::ChangeInput if self.setup.uses_event_time() => true,
+            _ => !is_replayable,
+        }
+    }
+}
+
+fn toggled<T: PartialEq>(value: T, [first, second]: [T; 2]) -> T {
+    if value == first { second } else { first }
+}

@@ -1,0 +1,153 @@
+//! Scenarios as plain data, and their generation and shrinking. Nothing in this module performs I/O.
+
+pub(crate) mod choice;
+pub(crate) mod data;
+pub(crate) mod job;
+pub(crate) mod query;
+pub(crate) mod setup;
+pub(crate) mod step;
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use weir_integration_tests::random::Random;
+
+use choice::{Choice, generator};
+use job::{Edit, Job};
+use query::Clauses;
+use setup::Setup;
+use step::{Step, Volume};
+
+/// A job and the events of its life. Its text form is one line of JSON, the scenario's *script*.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Scenario {
+    /// The seed of the rows.
+    pub(crate) seed: u64,
+    pub(crate) setup: Setup,
+    pub(crate) clauses: Clauses,
+    /// The input that exists before the job is submitted.
+    pub(crate) backlog: Volume,
+    pub(crate) steps: Vec<Step>,
+}
+
+impl Scenario {
+    pub(crate) fn generate(seed: u64) -> Self {
+        let mut scenario = Self {
+            seed,
+            setup: Setup::generate(seed),
+            clauses: Clauses::generate(&mut generator(seed, "clauses")),
+            backlog: Volume::draw(&mut generator(seed, "backlog")),
+            steps: Vec::new(),
+        };
+        let random = &mut generator(seed, "steps");
+        let mut job = scenario.job();
+        for _ in 0..2 + random.below(3) {
+            scenario.steps.push(applicable(Step::feed, &job, random));
+            // Without a check, the operation meets a job that has unread input and uncommitted output.
+            if random.below(2) == 0 {
+                scenario.steps.push(Step::Check);
+            }
+            let operation = applicable(Step::operation, &job, random);
+            scenario.steps.push(operation.clone());
+            if let Step::Update(edits, _) = &operation {
+                job = job.edited(edits).expect("an applicable edit");
+                // Repeating an edit reverses it in many cases, which tests a rollback.
+                if let Some(reverted) = job.edited(edits)
+                    && random.below(3) == 0
+                {
+                    job = reverted;
+                    scenario.steps.extend([Step::Check, Step::Update(edits.clone(), None)]);
+                }
+            }
+        }
+        scenario
+    }
+
+    /// Returns the first version of the job.
+    pub(crate) fn job(&self) -> Job {
+        Job::new(self.setup, self.clauses.clone())
+    }
+
+    pub(crate) fn features(&self) -> Vec<String> {
+        self.setup.features().into_iter().chain(self.steps.iter().flat_map(Step::features)).collect()
+    }
+
+    pub(crate) fn has_edit(&self, wanted: Edit) -> bool {
+        self.steps
+            .iter()
+            .any(|step| matches!(step, Step::Update(edits, _) if edits.iter().any(|(edit, _)| *edit == wanted)))
+    }
+
+    /// Simplifies the scenario for as long as it `fails`, with at most `runs_max` calls. Real processes do not repeat a
+    /// run exactly, so the result is short but not necessarily minimal.
+    pub(crate) fn shrunk(mut self, runs_max: usize, mut fails: impl FnMut(&Self) -> bool) -> Self {
+        let mut position = 0;
+        let mut unsuccessful = 0;
+        for _ in 0..runs_max {
+            let mut candidates = self.simplifications();
+            if unsuccessful >= candidates.len() {
+                break;
+            }
+            position %= candidates.len();
+            let candidate = candidates.swap_remove(position);
+            if fails(&candidate) {
+                self = candidate;
+                unsuccessful = 0;
+            } else {
+                position += 1;
+                unsuccessful += 1;
+            }
+        }
+        self
+    }
+
+    fn simplifications(&self) -> Vec<Self> {
+        let replaced = |index: usize, step: Option<Step>| {
+            let steps = [&self.steps[..index], step.as_slice(), &self.steps[index + 1..]].concat();
+            Self { steps, ..self.clone() }
+        };
+        let mut simpler: Vec<Self> = (0..self.steps.len()).rev().map(|index| replaced(index, None)).collect();
+        for (index, step) in self.steps.iter().enumerate() {
+            simpler.extend(step.simplifications().into_iter().map(|step| replaced(index, Some(step))));
+        }
+        simpler.push(Self { backlog: Volume::Small, ..self.clone() });
+        simpler.extend(self.setup.simplifications().map(|setup| Self { setup, ..self.clone() }));
+        simpler.push(Self { clauses: Clauses { filters: Vec::new(), ..self.clauses.clone() }, ..self.clone() });
+        simpler.retain(|scenario| scenario != self);
+        simpler
+    }
+}
+
+fn applicable(draw: fn(&mut Random) -> Step, job: &Job, random: &mut Random) -> Step {
+    std::iter::repeat_with(|| draw(random)).find(|step| step.applies_to(job)).expect("an endless sequence")
+}
+
+impl fmt::Display for Scenario {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&serde_json::to_string(self).map_err(|_| fmt::Error)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::setup::Source;
+    use super::*;
+
+    #[test]
+    fn a_script_restores_its_scenario() {
+        for scenario in (0..100).map(Scenario::generate) {
+            assert_eq!(serde_json::from_str::<Scenario>(&scenario.to_string()).unwrap(), scenario);
+        }
+    }
+
+    #[test]
+    fn shrinking_keeps_only_the_cause_of_a_failure() {
+        let fails = |it: &Scenario| it.setup.source == Source::Directory && it.steps.contains(&Step::RollingRestart);
+        for scenario in (0..).map(Scenario::generate).filter(fails).take(5) {
+            let shrunk = scenario.shrunk(200, fails);
+            assert_eq!(shrunk.setup, Setup { source: Source::Directory, ..Setup::default() });
+            assert_eq!(shrunk.steps, [Step::RollingRestart]);
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Writes a job's query in the dialects of Weir and DuckDB.
+//!
+//! A row's id is also its event time in seconds. Every query has [`COLUMNS`] integer columns.
+
+use serde::{Deserialize, Serialize};
+use weir_integration_tests::random::Random;
+
+use super::choice::is_default;
+use super::job::Job;
+use super::setup::{Function, Input, Operation, Summary};
+
+/// The number of result columns. They are named `c0`, `c1` and so on, and unused ones are NULL.
+pub(crate) const COLUMNS: usize = 4;
+/// A span of event time that all window sizes divide.
+pub(crate) const PERIOD: i64 = 120;
+/// An upper bound on the time by which joins and sessions hold their results back.
+pub(crate) const RESULT_DELAY: i64 = 40;
+
+const FILTERS: &[&str] = &["k > 0", "k > 2", "v > 3", "v > 7", "g <> 1", "k IN (1, 3, 4)", "MOD(id, 3) > 0"];
+const CALLS: &[&str] = &[
+    "COUNT(*)",
+    "COUNT(1)",
+    "SUM(v)",
+    "MIN(v)",
+    "MAX(v)",
+    "MAX(id)",
+    "COUNT(DISTINCT v)",
+    "COUNT(DISTINCT g)",
+    "COUNT(DISTINCT v) FILTER (WHERE g > 1)",
+];
+/// The number of leading [`CALLS`] that are also used with `OVER`.
+const OVER_CALLS: usize = 6;
+const VALUES: &[&str] = &["id", "k", "g", "v", "v * 2"];
+const KEYS: &[&str] = &["k", "g", "MOD(id, 5)"];
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Dialect {
+    Weir,
+    DuckDb,
+}
+
+/// The details of a query. Each number selects from a list modulo its length, so it is valid for every operation.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Clauses {
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) filters: Vec<usize>,
+    /// The selected calls or values.
+    pub(crate) items: Vec<usize>,
+    pub(crate) key: usize,
+    /// Selects the limit of a Top-N, the length of a frame or a window, or the threshold of `HAVING`.
+    pub(crate) limit: usize,
+}
+
+impl Clauses {
+    pub(crate) fn generate(random: &mut Random) -> Self {
+        Self {
+            filters: (0..random.below(2)).map(|_| selector(random)).collect(),
+            items: (0..2 + random.below(2)).map(|_| selector(random)).collect(),
+            key: selector(random),
+            limit: selector(random),
+        }
+    }
+
+    pub(crate) fn window_size(&self) -> i64 {
+        select(&[20, 60], self.limit)
+    }
+
+    /// Returns whether a filter on the second table's column turns an outer join into an inner one.
+    pub(crate) fn rejects_unmatched_rows(&self) -> bool {
+        self.filters.iter().any(|filter| select(FILTERS, *filter).starts_with('g'))
+    }
+}
+
+pub(crate) fn selector(random: &mut Random) -> usize {
+    random.below(90) as usize
+}
+
+fn select<T: Copy>(list: &[T], selector: usize) -> T {
+    list[selector % list.len()]
+}
+
+/// Returns the statements that create the view `answer` over the tables `$a` and `$b`.
+pub(crate) fn views(job: &Job, dialect: Dialect) -> String {
+    let value = match (job.setup.function, dialect) {
+        (Function::None, _) => "v".to_owned(),
+        (Function::Python, Dialect::Weir) => "scaled(v) AS v".to_owned(),
+        (Function::Python, Dialect::DuckDb) => format!("v * {} AS v", job.factor),
+    };
+    let time = if job.setup.uses_event_time() { ", ts" } else { "" };
+    let mut views = Vec::new();
+    if job.setup.input == Input::TemporalJoin && dialect == Dialect::Weir {
+        let ranked = "SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY ts DESC) n FROM $b";
+        views.push(format!("b_versions AS SELECT k, g, ts FROM ({ranked}) t WHERE n = 1"));
+    }
+    views.push(format!("input_rows AS SELECT id, k, g, {value}{time} FROM ({}) i", input(job.setup.input, dialect)));
+    let rows = operation(job, dialect);
+    let group = if job.setup.uses_event_time() { format!("c0 - MOD(c0, {PERIOD})") } else { "MOD(c0, 4)".to_owned() };
+    views.push(match job.setup.summary {
+        Summary::No => format!("answer AS {rows}"),
+        Summary::Yes => {
+            format!("answer AS SELECT {group} d0, COUNT(*) d1, SUM(c1) d2, MAX(c2) d3 FROM ({rows}) q GROUP BY {group}")
+        }
+    });
+    views.iter().map(|view| format!("CREATE VIEW {view};")).collect::<Vec<_>>().join("\n")
+}
+
+/// Returns a relation with the columns `id`, `k`, `g` and `v`, and with `ts` if it has an event time.
+fn input(input: Input, dialect: Dialect) -> String {
+    const PAIRS: &str = "SELECT a.id * 1000000 + b.id AS id, a.k, b.g, a.v FROM";
+    const ENRICHED: &str = "SELECT a.id, a.k, b.g, a.v, a.ts FROM";
+    const NEARBY: &str = "a.k = b.k AND b.ts BETWEEN a.ts - INTERVAL '5' SECOND AND a.ts + INTERVAL '9' SECOND";
+    const RANKED: &str = "SELECT *, ROW_NUMBER() OVER (PARTITION BY k, g ORDER BY id DESC) n FROM $a";
+    match input {
+        Input::Table => "SELECT * FROM $a".to_owned(),
+        Input::Projection => "SELECT id, k, g, v + 1 AS v, ts FROM $a".to_owned(),
+        Input::Union => "SELECT * FROM $a UNION ALL SELECT * FROM $b".to_owned(),
+        Input::Join => format!("{PAIRS} $a a JOIN $b b ON a.j = b.j"),
+        Input::SwappedJoin => format!("{PAIRS} $b b JOIN $a a ON a.j = b.j"),
+        Input::FilteredJoin => format!("{PAIRS} $b b JOIN $a a ON a.j = b.j AND a.v > b.g"),
+        Input::LeftJoin => format!("{ENRICHED} $a a LEFT JOIN $b b ON a.id + 41 = b.id"),
+        Input::RightJoin => format!("{ENRICHED} $b b RIGHT JOIN $a a ON a.id + 41 = b.id"),
+        Input::AntiJoin => {
+            "SELECT * FROM $a a WHERE NOT EXISTS (SELECT 1 FROM $b b WHERE b.v = a.v AND b.k = a.k)".to_owned()
+        }
+        Input::Latest => format!("SELECT * FROM ({RANKED}) t WHERE n <= 1"),
+        Input::LatestTwo => format!("SELECT * FROM ({RANKED}) t WHERE n <= 2"),
+        Input::Aggregate => "SELECT MAX(id) AS id, k, g, SUM(v) AS v FROM $a GROUP BY k, g".to_owned(),
+        Input::IntervalJoin => format!("{ENRICHED} $a a JOIN $b b ON {NEARBY}"),
+        Input::LeftIntervalJoin => format!("{ENRICHED} $a a LEFT JOIN $b b ON {NEARBY}"),
+        Input::TemporalJoin => match dialect {
+            Dialect::Weir => format!("{ENRICHED} $a a JOIN b_versions FOR SYSTEM_TIME AS OF a.ts AS b ON a.k = b.k"),
+            Dialect::DuckDb => format!("{ENRICHED} $a a ASOF JOIN $b b ON a.k = b.k AND a.ts >= b.ts"),
+        },
+    }
+}
+
+fn operation(job: &Job, dialect: Dialect) -> String {
+    let key = select(KEYS, job.clauses.key);
+    let limit = select(&[1, 2, 3, 4], job.clauses.limit);
+    let filters = job.clauses.filters.iter().map(|filter| select(FILTERS, *filter));
+    let filter = ["TRUE"].into_iter().chain(filters).collect::<Vec<_>>().join(" AND ");
+    let rows = format!("input_rows WHERE {filter}");
+    let list = |first: &str, choices: &[&str], suffix: &str| {
+        let items = job.clauses.items.iter().map(|item| format!("{}{suffix}", select(choices, *item)));
+        let all = [first.to_owned()].into_iter().chain(items).chain(std::iter::repeat("NULL".to_owned()));
+        let named = (0..COLUMNS).zip(all).map(|(number, item)| format!("CAST({item} AS BIGINT) AS c{number}"));
+        format!("SELECT {}", named.collect::<Vec<_>>().join(", "))
+    };
+    let group = format!("COALESCE({key}, -1)");
+    let frame = |order| format!(" OVER (PARTITION BY {key} ORDER BY {order} ROWS {limit} PRECEDING)");
+    match job.setup.operation {
+        Operation::Select => format!("{} FROM {rows}", list("id", VALUES, "")),
+        Operation::Group if limit < 3 => format!("{} FROM {rows} GROUP BY {key}", list(&group, CALLS, "")),
+        Operation::Group => {
+            format!("{} FROM {rows} GROUP BY {key} HAVING COUNT(*) >= {limit}", list(&group, CALLS, ""))
+        }
+        Operation::TopN => format!(
+            "{} FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY {key} ORDER BY v DESC NULLS LAST, id) n FROM {rows}) t \
+             WHERE n <= {limit}",
+            list(&group, VALUES, "")
+        ),
+        Operation::Over => format!("{} FROM {rows}", list(&group, &CALLS[..OVER_CALLS], &frame("id"))),
+        Operation::EventTimeOver => format!("{} FROM {rows}", list("id", &CALLS[..OVER_CALLS], &frame("ts"))),
+        Operation::Session => {
+            format!("{} FROM {} GROUP BY window_start, window_end, k", list("MAX(id)", CALLS, ""), sessions(dialect))
+        }
+        Operation::Tumble | Operation::Hop | Operation::Cumulate => {
+            let end = match dialect {
+                Dialect::Weir => "TIMESTAMPDIFF(SECOND, TIMESTAMP '1970-01-01 00:00:00', window_end)",
+                Dialect::DuckDb => "window_end",
+            };
+            format!(
+                "{} FROM {} WHERE {filter} GROUP BY window_start, window_end, {key}",
+                list(&format!("{end} - 1"), CALLS, ""),
+                windows(job, dialect)
+            )
+        }
+    }
+}
+
+/// Assigns the rows to windows. The longest `HOP` and `CUMULATE` windows consist of two slices.
+fn windows(job: &Job, dialect: Dialect) -> String {
+    let slice = job.clauses.window_size();
+    let long = 2 * slice;
+    let one_interval = format!("INTERVAL '{slice}' SECOND");
+    let two_intervals = format!("{one_interval}, INTERVAL '{long}' SECOND(3)");
+    let (function, intervals, condition) = match job.setup.operation {
+        Operation::Hop => ("HOP", two_intervals, "TRUE".to_owned()),
+        Operation::Cumulate => ("CUMULATE", two_intervals, format!("n = 1 OR id % {long} < {slice}")),
+        _ => ("TUMBLE", one_interval, "n = 1".to_owned()),
+    };
+    match dialect {
+        Dialect::Weir => format!("TABLE({function}(TABLE input_rows, DESCRIPTOR(ts), {intervals}))"),
+        Dialect::DuckDb => format!(
+            "(SELECT *, 0 AS window_start, (id // {slice} + n) * {slice} AS window_end \
+             FROM input_rows, (VALUES (1), (2)) slices (n) WHERE {condition})"
+        ),
+    }
+}
+
+fn sessions(dialect: Dialect) -> &'static str {
+    match dialect {
+        Dialect::Weir => "TABLE(SESSION(TABLE input_rows PARTITION BY k, DESCRIPTOR(ts), INTERVAL '7.5' SECOND))",
+        Dialect::DuckDb => {
+            "(SELECT *, 0 AS window_start, COUNT(*) FILTER (gap > 7.5) OVER (PARTITION BY k ORDER BY id) AS window_end \
+             FROM (SELECT *, id - LAG(id) OVER (PARTITION BY k ORDER BY id) AS gap FROM input_rows))"
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! The dimensions in which jobs differ, and the combinations for which the oracle can predict the output.
+//!
+//! A dimension is an enum in `choices!` and a field in `setup!`. Generation, shrinking and coverage follow from these.
+
+use serde::{Deserialize, Serialize};
+
+use super::choice::{Choice, choices, generator, is_default};
+
+choices! {
+    /// The connector of the tables `a` and `b`.
+    Source {
+        Stream: 6,
+        /// A monitored directory.
+        Directory: 4,
+        Kafka: 2,
+        /// A stream of Debezium events.
+        ChangeStream: 2,
+        PostgresCdc: 4,
+        MySqlCdc: 2,
+    }
+    Layout {
+        OnePartition: 3,
+        /// Three partitions, or three files at a time, of very different sizes.
+        UnevenPartitions: 6,
+        FilePerRow: 2,
+    }
+    /// The operation that the query applies to its [`Input`].
+    Operation {
+        Select: 9,
+        Group: 7,
+        TopN: 3,
+        Over: 2,
+        EventTimeOver: 1,
+        Tumble: 6,
+        Hop: 1,
+        Cumulate: 1,
+        Session: 1,
+    }
+    /// A relation over the tables. Neighbours differ by a small edit.
+    Input {
+        Table: 10,
+        Projection: 1,
+        Union: 2,
+        Join: 1,
+        SwappedJoin: 1,
+        FilteredJoin: 1,
+        LeftJoin: 1,
+        RightJoin: 1,
+        AntiJoin: 1,
+        Latest: 1,
+        LatestTwo: 1,
+        Aggregate: 1,
+        IntervalJoin: 2,
+        LeftIntervalJoin: 2,
+        TemporalJoin: 4,
+    }
+    /// Whether the result is aggregated once more.
+    Summary { No: 4, Yes: 1, }
+    Function { None: 4, Python: 1, }
+    SinkMode { Changelog: 1, Upsert: 3, Append: 5, }
+    Sink { Stream: 4, Directory: 4, Kafka: 2, Postgres: 4, MySql: 1, }
+    Delivery { ExactlyOnce: 3, AtLeastOnce: 1, }
+    Parallelism { One: 1, Two: 1, Three: 1, }
+    Ending { Drain: 2, Cancel: 1, }
+    /// With `Default`, all of the following dimensions have their default too.
+    Settings { Default: 1, Custom: 1, }
+    Interval { Default: 1, Short: 3, }
+    Barriers { Aligned: 1, Unaligned: 1, }
+    Checkpoints { Incremental: 3, Full: 1, }
+    Memory { Default: 1, Spilling: 1, }
+    Ttl { None: 3, Week: 1, Month: 0, }
+    Restarts { Unlimited: 5, One: 1, }
+}
+
+macro_rules! setup {
+    ($($field:ident: $dimension:ty,)+) => {
+        /// One value of each dimension.
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+        #[serde(default, deny_unknown_fields)]
+        pub(crate) struct Setup {
+            $(#[serde(skip_serializing_if = "is_default")] pub(crate) $field: $dimension,)+
+        }
+
+        impl Setup {
+            /// Draws the dimensions in order. The default of each must be valid with all values of the earlier ones.
+            pub(crate) fn generate(seed: u64) -> Self {
+                let mut setup = Self::default();
+                $(
+                    let random = &mut generator(seed, stringify!($field));
+                    let mut draws = std::iter::repeat_with(|| Self { $field: Choice::draw(random), ..setup });
+                    setup = draws.find(Self::is_valid).expect("an endless sequence");
+                )+
+                setup
+            }
+
+            /// Returns the valid setups in which one more dimension has its default.
+            pub(crate) fn simplifications(&self) -> impl Iterator<Item = Self> {
+                let all = [$(Self { $field: Default::default(), ..*self },)+];
+                all.into_iter().rev().filter(move |simpler| simpler != self && simpler.is_valid())
+            }
+
+            pub(crate) fn features(&self) -> Vec<String> {
+                vec![$(format!("{}={:?}", stringify!($field), self.$field),)+]
+            }
+        }
+    };
+}
+
+setup! {
+    source: Source,
+    layout: Layout,
+    operation: Operation,
+    input: Input,
+    summary: Summary,
+    function: Function,
+    sink_mode: SinkMode,
+    sink: Sink,
+    delivery: Delivery,
+    parallelism: Parallelism,
+    ending: Ending,
+    settings: Settings,
+    interval: Interval,
+    barriers: Barriers,
+    checkpoints: Checkpoints,
+    memory: Memory,
+    ttl: Ttl,
+    restarts: Restarts,
+}
+
+impl Setup {
+    pub(crate) fn is_valid(&self) -> bool {
+        let layout_fits = match self.layout {
+            Layout::OnePartition => true,
+            Layout::UnevenPartitions => !self.source.is_database(),
+            Layout::FilePerRow => self.source == Source::Directory,
+        };
+        let input_fits = match self.operation {
+            Operation::Select => true,
+            Operation::Group | Operation::TopN | Operation::Over => !self.input.uses_event_time(),
+            Operation::EventTimeOver => self.input.has_event_time() && self.input.has_unique_ids(),
+            _ => self.input.has_event_time(),
+        };
+        let sink_fits = match self.sink_mode {
+            SinkMode::Changelog => matches!(self.sink, Sink::Stream | Sink::Kafka),
+            SinkMode::Upsert => self.has_key() && matches!(self.sink, Sink::Stream | Sink::Postgres | Sink::MySql),
+            SinkMode::Append => self.is_append_only(),
+        };
+        let delivery_fits = self.delivery == Delivery::ExactlyOnce || self.sink != Sink::Directory;
+        let settings = (self.interval, self.barriers, self.checkpoints, self.memory, self.ttl, self.restarts);
+        let settings_fit = self.settings == Settings::Custom || is_default(&settings);
+        layout_fits && input_fits && sink_fits && delivery_fits && settings_fit
+    }
+
+    /// Returns whether the results wait for the watermark. Their first column is then a time.
+    pub(crate) fn uses_event_time(&self) -> bool {
+        self.operation.is_window() || self.operation == Operation::EventTimeOver || self.input.uses_event_time()
+    }
+
+    pub(crate) fn is_append_only(&self) -> bool {
+        let keeps_rows = matches!(self.operation, Operation::Select | Operation::EventTimeOver);
+        let has_updates = self.input.has_updates() || self.source.has_updates();
+        self.summary == Summary::No && (self.operation.is_window() || (keeps_rows && !has_updates))
+    }
+
+    /// Returns whether the first column is unique in the result.
+    fn has_key(&self) -> bool {
+        let selects_ids = self.operation == Operation::Select && self.input.has_unique_ids();
+        self.summary == Summary::Yes || self.operation == Operation::Group || selects_ids
+    }
+
+    /// Returns whether an at-least-once sink ends up with exact rows even if the job repeats some of its output.
+    pub(crate) fn is_idempotent(&self) -> bool {
+        let is_copy = self.operation == Operation::Select && self.input.is_stateless() && self.summary == Summary::No;
+        is_copy && self.sink_mode == SinkMode::Upsert
+    }
+}
+
+impl Source {
+    pub(crate) fn is_database(self) -> bool {
+        matches!(self, Self::PostgresCdc | Self::MySqlCdc)
+    }
+
+    pub(crate) fn has_updates(self) -> bool {
+        self.is_database() || self == Self::ChangeStream
+    }
+}
+
+impl Layout {
+    pub(crate) fn partitions(self) -> usize {
+        if self == Self::UnevenPartitions { 3 } else { 1 }
+    }
+}
+
+impl Operation {
+    pub(crate) fn is_window(self) -> bool {
+        matches!(self, Self::Tumble | Self::Hop | Self::Cumulate | Self::Session)
+    }
+}
+
+impl Input {
+    pub(crate) fn uses_event_time(self) -> bool {
+        matches!(self, Self::IntervalJoin | Self::LeftIntervalJoin | Self::TemporalJoin)
+    }
+
+    pub(crate) fn is_stateless(self) -> bool {
+        matches!(self, Self::Table | Self::Projection | Self::Union)
+    }
+
+    pub(crate) fn reads_both_tables(self) -> bool {
+        !matches!(self, Self::Table | Self::Projection | Self::Latest | Self::LatestTwo | Self::Aggregate)
+    }
+
+    pub(crate) fn has_unique_ids(self) -> bool {
+        !matches!(self, Self::IntervalJoin | Self::LeftIntervalJoin)
+    }
+
+    pub(crate) fn has_event_time(self) -> bool {
+        self.is_stateless() || self.uses_event_time()
+    }
+
+    fn has_updates(self) -> bool {
+        !self.has_event_time() && !matches!(self, Self::Join | Self::SwappedJoin | Self::FilteredJoin)
+    }
+}
+
+impl Parallelism {
+    pub(crate) fn argument(self) -> &'static str {
+        match self {
+            Self::One => "1",
+            Self::Two => "2",
+            Self::Three => "3",
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! The steps of a scenario: input, checks, operations and faults. Any subsequence of steps is a valid scenario too.
+
+use serde::{Deserialize, Serialize};
+use weir_integration_tests::random::Random;
+
+use super::choice::{Choice, choices, weighted};
+use super::job::{Edit, Job};
+use super::query::selector;
+use super::setup::{Delivery, Layout, Parallelism, Restarts, Sink, Source};
+
+choices! {
+    Volume {
+        Small: 8,
+        Medium: 6,
+        /// More rows than a batch, a flush of a sink or a chunk of an initial snapshot.
+        Large: 1,
+        None: 1,
+    }
+    /// The part of the input that falls behind until the next feed.
+    Lag { None: 3, FirstTable: 1, SecondTable: 2, Partition: 2, }
+    Process { FirstTaskManager: 1, SecondTaskManager: 1, AllTaskManagers: 2, JobManager: 2, Store: 1, }
+    /// A fail point of the JobManager that every checkpoint reaches.
+    CheckpointStage { Reserved: 1, Acknowledged: 1, Published: 1, Completed: 2, }
+    UpdateState { Saving: 1, Rebuilding: 1, Switching: 1, }
+    /// A fail point of the JobManager that every update reaches.
+    UpdateStage { Paused: 1, Switched: 1, }
+    /// A change of the captured table `a`.
+    Migration {
+        /// Adds a column that the job does not read, in the middle if the database can.
+        AddColumn: 2,
+        /// Replaces the table with a copy, through two renames.
+        SwapTable: 2,
+        Truncate: 1,
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Step {
+    /// Inserts rows. It also updates and deletes rows, if the source has updates and the query ignores event time.
+    Feed(Volume, Lag),
+    /// Waits until the committed output equals the oracle's.
+    Check,
+    /// Takes a savepoint, which must still be intact after the job has ended.
+    Savepoint,
+    /// Pins a checkpoint, which must still be intact after the job has ended.
+    PinCheckpoint,
+    /// Stops the job, feeds it, and restores it.
+    Restore(Parallelism),
+    Rescale(Parallelism),
+    /// Updates the job, and feeds it meanwhile.
+    Update(Vec<(Edit, usize)>, Option<UpdateFault>),
+    Migrate(Migration),
+    /// Kills a process, feeds the job, and starts the process again.
+    Kill(Process),
+    Crash(CheckpointStage),
+    /// Shuts the TaskManagers down gracefully and starts them again, one at a time.
+    RollingRestart,
+    /// Makes PostgreSQL close the job's connections.
+    Disconnect,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum UpdateFault {
+    /// Kills a process once the update has reached a state, or has ended.
+    Kill(Process, UpdateState),
+    Crash(UpdateStage),
+}
+
+impl Step {
+    pub(crate) fn feed(random: &mut Random) -> Self {
+        Self::Feed(Volume::draw(random), Lag::draw(random))
+    }
+
+    /// Draws an operation or a fault. It may not apply to the job.
+    pub(crate) fn operation(random: &mut Random) -> Self {
+        let edits = (0..1 + random.below(4) / 2).map(|_| (Edit::draw(random), selector(random))).collect();
+        let faults = [
+            (None, 4),
+            (Some(UpdateFault::Kill(Process::draw(random), UpdateState::draw(random))), 2),
+            (Some(UpdateFault::Crash(UpdateStage::draw(random))), 1),
+        ];
+        let steps = [
+            (Self::Savepoint, 1),
+            (Self::PinCheckpoint, 1),
+            (Self::Restore(Parallelism::draw(random)), 3),
+            (Self::Rescale(Parallelism::draw(random)), 2),
+            (Self::Update(edits, weighted(random, &faults)), 36),
+            (Self::Migrate(Migration::draw(random)), 5),
+            (Self::Kill(Process::draw(random)), 5),
+            (Self::Crash(CheckpointStage::draw(random)), 2),
+            (Self::RollingRestart, 2),
+            (Self::Disconnect, 2),
+        ];
+        weighted(random, &steps)
+    }
+
+    /// Returns whether the step has a meaning for the job, and a predictable outcome. Other steps are omitted.
+    pub(crate) fn applies_to(&self, job: &Job) -> bool {
+        let setup = job.setup;
+        let is_exactly_once = setup.delivery == Delivery::ExactlyOnce;
+        let tolerates_replay = is_exactly_once || setup.is_idempotent();
+        let tolerates_faults = tolerates_replay && setup.restarts == Restarts::Unlimited;
+        match self {
+            Self::Feed(_, Lag::FirstTable | Lag::SecondTable) => setup.input.reads_both_tables(),
+            // A file that appears later than newer ones is late.
+            Self::Feed(_, Lag::Partition) => {
+                setup.layout == Layout::UnevenPartitions && setup.source != Source::Directory
+            }
+            Self::Feed(_, Lag::None) | Self::Check | Self::Savepoint | Self::PinCheckpoint | Self::Restore(_) => true,
+            Self::Update(edits, fault) => {
+                job.edited(edits).is_some() && (fault.is_none() || (is_exactly_once && tolerates_faults))
+            }
+            Self::Migrate(Migration::Truncate) => setup.source.is_database() && !setup.uses_event_time(),
+            Self::Migrate(_) => setup.source.is_database(),
+            Self::Rescale(_) | Self::RollingRestart => tolerates_replay,
+            Self::Kill(_) | Self::Crash(_) => tolerates_faults,
+            Self::Disconnect => {
+                tolerates_faults && (setup.source == Source::PostgresCdc || setup.sink == Sink::Postgres)
+            }
+        }
+    }
+
+    pub(crate) fn simplifications(&self) -> Vec<Self> {
+        let mut simpler = match self {
+            Self::Feed(volume, lag) => vec![Self::Feed(Volume::Small, *lag), Self::Feed(*volume, Lag::None)],
+            Self::Update(edits, fault) => {
+                let single_edits = edits.iter().map(|edit| Self::Update(vec![*edit], *fault));
+                single_edits.chain([Self::Update(edits.clone(), None)]).collect()
+            }
+            _ => Vec::new(),
+        };
+        simpler.retain(|step| step != self);
+        simpler
+    }
+
+    pub(crate) fn features(&self) -> Vec<String> {
+        match self {
+            Self::Check => Vec::new(),
+            Self::Feed(volume, lag) => vec![format!("volume={volume:?}"), format!("lag={lag:?}")],
+            Self::Restore(_) => vec!["step=Restore".to_owned()],
+            Self::Rescale(_) => vec!["step=Rescale".to_owned()],
+            Self::Update(edits, fault) => {
+                let fault = fault.map(|fault| match fault {
+                    UpdateFault::Kill(process, _) => format!("update_fault=Kill({process:?})"),
+                    UpdateFault::Crash(_) => format!("update_fault={fault:?}"),
+                });
+                edits.iter().map(|(edit, _)| format!("edit={edit:?}")).chain(fault).collect()
+            }
+            _ => vec![format!("step={self:?}")],
+        }
+    }
+}

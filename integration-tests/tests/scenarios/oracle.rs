@@ -1,0 +1,143 @@
+//! Computes with DuckDB which rows a destination must contain, and compares them with its actual rows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::json;
+use weir_integration_tests::workload::lines;
+use weir_testkit::duckdb::DuckDb;
+
+use crate::model::data::Dataset;
+use crate::model::job::Job;
+use crate::model::query::{COLUMNS, Dialect, views};
+
+pub(crate) type ResultRow = [Option<i64>; COLUMNS];
+/// The number of copies of each row. It is negative if a changelog has retracted more copies than it has added.
+pub(crate) type Table = BTreeMap<ResultRow, i64>;
+
+/// A version of the job that an update has replaced.
+pub(crate) struct FormerVersion {
+    pub(crate) job: Job,
+    /// The event time of the first row that this version cannot have read.
+    pub(crate) until: i64,
+}
+
+/// The permitted contents of one destination.
+///
+/// An update does not change the rows that an append-only sink has received, and its exact moment is unknown. Each time
+/// slice before the update must therefore equal the answer of one version, and each later slice that of the new one.
+pub(crate) struct Expectation {
+    current: Table,
+    /// The answers of former versions, each with its [`FormerVersion::until`].
+    former: Vec<(Table, i64)>,
+    slice_length: i64,
+    /// The time from which rows are not compared, because the watermark need not have reached them.
+    horizon: i64,
+}
+
+impl Expectation {
+    pub(crate) fn new(
+        duckdb: &DuckDb,
+        data: &Dataset,
+        job: &Job,
+        history: &[FormerVersion],
+        destination: &str,
+    ) -> Self {
+        let has_left_rows = |version: &&FormerVersion| {
+            let wrote_here = version.job.destinations.contains(&destination);
+            wrote_here && job.setup.is_append_only() && !version.job.has_results_of(job)
+        };
+        let former: Vec<_> = history.iter().filter(has_left_rows).collect();
+        let sizes = former.iter().map(|version| version.job.clauses.window_size());
+        Self {
+            current: answer(duckdb, data, job),
+            former: former.iter().map(|version| (answer(duckdb, data, &version.job), version.until)).collect(),
+            slice_length: if job.setup.operation.is_window() {
+                sizes.fold(job.clauses.window_size(), i64::max)
+            } else {
+                1
+            },
+            horizon: data.horizon(&job.setup),
+        }
+    }
+
+    /// Describes how `actual` differs from the permitted contents, or returns `None` if it does not.
+    pub(crate) fn difference(&self, actual: &Table) -> Option<String> {
+        let times = actual.keys().chain(self.current.keys()).map(|row| row[0].expect("a value in the first column"));
+        let starts: BTreeSet<i64> = times.map(|time| time - time.rem_euclid(self.slice_length)).collect();
+        let mut excess = Table::new();
+        for &start in starts.range(..self.horizon) {
+            let slice = first_row_at(start)..first_row_at(start + self.slice_length);
+            let is_equal = |answer: &Table| answer.range(slice.clone()).eq(actual.range(slice.clone()));
+            if is_equal(&self.current) || self.former.iter().any(|(answer, until)| start < *until && is_equal(answer)) {
+                continue;
+            }
+            excess.extend(actual.range(slice.clone()));
+            self.current.range(slice).for_each(|(row, count)| *excess.entry(*row).or_default() -= count);
+        }
+        let describe = |sign: i64| {
+            let rows: Vec<_> = excess.iter().filter(|(_, count)| count.signum() == sign).map(|(row, _)| row).collect();
+            format!("{} {}", rows.len(), json!(rows[..rows.len().min(3)]))
+        };
+        (!excess.is_empty()).then(|| format!("missing {}, surplus {}", describe(-1), describe(1)))
+    }
+}
+
+fn first_row_at(time: i64) -> ResultRow {
+    std::array::from_fn(|column| (column == 0).then_some(time))
+}
+
+fn answer(duckdb: &DuckDb, data: &Dataset, job: &Job) -> Table {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut script = String::new();
+    for table in &data.tables {
+        let name = table.name;
+        let file = directory.path().join(name);
+        let rows: Vec<_> = table.rows.values().map(|row| json!(row)).collect();
+        std::fs::write(&file, lines(&rows)).expect("a writable directory");
+        script += &DuckDb::table(&format!("{name}_rows"), "id BIGINT, j INT, k INT, g INT, v INT", &file);
+        script += &format!("CREATE VIEW {name} AS SELECT *, make_timestamp(id * 1000000) AS ts FROM {name}_rows;\n");
+    }
+    script += &views(job, Dialect::DuckDb).replace('$', "");
+    let mut answers = duckdb.answers(&script, &[("SELECT * FROM answer".to_owned(), COLUMNS)]).expect("DuckDB runs");
+    parse_table(&answers.remove(0).expect("a query that DuckDB accepts"), ' ')
+}
+
+/// Parses rows of integers and NULLs.
+pub(crate) fn parse_table(rows: &[String], separator: char) -> Table {
+    let value = |text: &str| (!text.eq_ignore_ascii_case("null")).then(|| text.parse().expect("an integer"));
+    let row = |line: &String| line.split(separator).map(value).collect::<Vec<_>>().try_into().expect("all columns");
+    sum_changes(rows.iter().map(|line| (row(line), 1)))
+}
+
+pub(crate) fn sum_changes(changes: impl Iterator<Item = (ResultRow, i64)>) -> Table {
+    let mut table = Table::new();
+    changes.for_each(|(row, count)| *table.entry(row).or_default() += count);
+    table.retain(|_, count| *count != 0);
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table(rows: &[(i64, i64)]) -> Table {
+        sum_changes(rows.iter().map(|(time, value)| ([Some(*time), Some(*value), None, None], 1)))
+    }
+
+    #[test]
+    fn only_whole_slices_before_an_update_may_have_the_former_rows() {
+        let expectation = Expectation {
+            current: table(&[(0, 2), (5, 2), (10, 2), (20, 2)]),
+            former: vec![(table(&[(0, 1), (5, 1), (10, 1)]), 10)],
+            slice_length: 10,
+            horizon: 20,
+        };
+        let accepts = |rows: &[(i64, i64)]| expectation.difference(&table(rows)).is_none();
+        assert!(accepts(&[(0, 2), (5, 2), (10, 2)]));
+        assert!(accepts(&[(0, 1), (5, 1), (10, 2), (20, 2)]));
+        assert!(!accepts(&[(0, 1), (5, 2), (10, 2)]), "a slice mixes the versions");
+        assert!(!accepts(&[(0, 1), (5, 1), (10, 1)]), "the former version has continued");
+        assert!(!accepts(&[(0, 2), (5, 2)]), "a row is lost");
+        assert!(!accepts(&[(0, 2), (5, 2), (10, 2), (10, 2)]), "a row is repeated");
+    }
+}

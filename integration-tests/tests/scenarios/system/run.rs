@@ -1,0 +1,321 @@
+//! Executes the steps of a scenario, and checks the output and the cleanup.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use super::deployment::{Deployment, TASK_MANAGERS, id_of, items};
+use super::script::script;
+use super::servers::Servers;
+use super::sinks::{self, Destination};
+use super::sources::{self, Origin};
+use super::{Failure, Result, Symptom};
+use crate::model::Scenario;
+use crate::model::data::{Change, Dataset};
+use crate::model::job::{Edit, Job};
+use crate::model::setup::{Delivery, Ending, Memory, Setup};
+use crate::model::step::{Lag, Migration, Process, Step, UpdateFault, Volume};
+use crate::oracle::{Expectation, FormerVersion};
+
+#[derive(Debug, Default)]
+pub(crate) struct Outcome {
+    /// The features that took effect in a run whose results were right.
+    pub(crate) covered: BTreeSet<String>,
+    pub(crate) rejections: Vec<Rejection>,
+    pub(crate) failure: Option<Failure>,
+    /// The number of steps that were started.
+    pub(crate) steps_started: usize,
+    /// The latest SQL script.
+    pub(crate) sql: String,
+}
+
+/// A combination of features that Weir declined with an error, as its manual allows.
+#[derive(Debug)]
+pub(crate) struct Rejection {
+    pub(crate) features: Vec<String>,
+    pub(crate) error: String,
+}
+
+/// Runs a scenario on a new cluster. `timeout` limits each wait.
+pub(crate) fn run(scenario: &Scenario, servers: &Servers, timeout: Duration) -> Outcome {
+    let mut outcome = Outcome::default();
+    let result =
+        catch_unwind(AssertUnwindSafe(|| Run::new(scenario, servers, timeout, &mut outcome).execute(scenario)));
+    outcome.failure = result.unwrap_or_else(|_| Err(Symptom::Panic.with("see the message above"))).err();
+    outcome
+}
+
+struct Run<'a> {
+    /// This field is dropped first, so that no process still uses the databases when they are dropped.
+    deployment: Deployment,
+    servers: &'a Servers,
+    prefix: String,
+    origin: Box<dyn Origin + 'a>,
+    destinations: BTreeMap<&'static str, Box<dyn Destination + 'a>>,
+    data: Dataset,
+    job: Job,
+    history: Vec<FormerVersion>,
+    /// The snapshots that must outlive the job.
+    kept_snapshots: Vec<String>,
+    has_spilled: bool,
+    outcome: &'a mut Outcome,
+}
+
+/// The effect of a step that has not failed.
+enum Effect {
+    Applied,
+    /// Weir rejected the step with this error, and the job continues.
+    Rejected(String),
+    /// The job ended with this error instead of producing wrong results.
+    Ended(String),
+}
+
+impl<'a> Run<'a> {
+    fn new(scenario: &Scenario, servers: &'a Servers, timeout: Duration, outcome: &'a mut Outcome) -> Self {
+        let deployment = Deployment::start(&scenario.setup, timeout);
+        let prefix = servers.unique_prefix();
+        let origin = sources::open(&scenario.setup, servers, &deployment.cluster, &prefix);
+        let data = Dataset::new(scenario.seed, &scenario.setup);
+        data.tables.iter().for_each(|table| origin.create(&deployment.cluster, table.name));
+        Self {
+            deployment,
+            servers,
+            prefix,
+            origin,
+            destinations: BTreeMap::new(),
+            data,
+            job: scenario.job(),
+            history: Vec::new(),
+            kept_snapshots: Vec::new(),
+            has_spilled: false,
+            outcome,
+        }
+    }
+
+    fn execute(mut self, scenario: &Scenario) -> Result {
+        let setup = scenario.setup;
+        self.feed(scenario.backlog, Lag::None);
+        let sql = self.prepare(&scenario.job());
+        if let Err(failure) = self.deployment.submit(&sql, setup.parallelism, &[]) {
+            // Some operators in event time accept only inserts.
+            if !(setup.uses_event_time() && setup.source.has_updates() && failure.detail.contains("UNSUPPORTED")) {
+                return Err(failure);
+            }
+            self.reject(Vec::new(), failure.detail);
+            return Ok(());
+        }
+        self.deployment.eventually(|| self.deployment.job_in("RUNNING"))?;
+        let mut features = BTreeSet::new();
+        for step in &scenario.steps {
+            self.outcome.steps_started += 1;
+            if !step.applies_to(&self.job) {
+                continue;
+            }
+            match self.step(step)? {
+                Effect::Applied => features.extend(step.features()),
+                Effect::Rejected(error) => self.reject(step.features(), error),
+                Effect::Ended(error) => {
+                    self.reject(step.features(), error);
+                    return Ok(());
+                }
+            }
+        }
+        self.finish()?;
+        let memory = if self.has_spilled { Memory::Spilling } else { Memory::Default };
+        features.extend(Setup { memory, ..setup }.features());
+        self.outcome.covered = features;
+        Ok(())
+    }
+
+    fn reject(&mut self, mut features: Vec<String>, error: String) {
+        features.extend(self.job.setup.features());
+        self.outcome.rejections.push(Rejection { features, error });
+    }
+
+    fn step(&mut self, step: &Step) -> Result<Effect> {
+        match step {
+            Step::Feed(volume, lag) => self.feed(*volume, *lag),
+            Step::Check => self.check()?,
+            Step::Savepoint => self.kept_snapshots.push(id_of(&self.deployment.operate(&["savepoint"])?)),
+            Step::PinCheckpoint => {
+                // A newer checkpoint can replace this one before it is pinned.
+                let pinned = self.deployment.eventually(|| {
+                    self.deployment.weir(&["snapshots", "pin", &id_of(&self.deployment.operate(&["checkpoint"])?)])
+                })?;
+                self.kept_snapshots.push(id_of(&pinned));
+            }
+            Step::Restore(parallelism) => {
+                let savepoint = id_of(&self.deployment.operate(&["stop"])?);
+                self.feed(Volume::Small, Lag::None);
+                let sql = self.prepare(&self.job.clone());
+                self.deployment.submit(&sql, *parallelism, &["-s", &savepoint])?;
+            }
+            Step::Rescale(parallelism) => _ = self.deployment.operate(&["rescale", "-p", parallelism.argument()])?,
+            Step::Update(edits, fault) => return self.update(edits, *fault),
+            Step::Migrate(migration) => return self.migrate(*migration),
+            Step::Kill(process) => {
+                self.deployment.kill(*process);
+                if *process != Process::Store {
+                    self.feed(Volume::Small, Lag::None);
+                }
+                self.deployment.restart(*process);
+            }
+            Step::Crash(stage) => {
+                self.deployment.set_fail_point(&format!("snapshot.{stage:?}").to_lowercase());
+                self.feed(Volume::Small, Lag::None);
+                self.deployment.crash_with(&["checkpoint", &self.deployment.job_id.clone()])?;
+            }
+            Step::RollingRestart => {
+                for name in TASK_MANAGERS {
+                    self.deployment.operate(&["checkpoint"])?;
+                    self.deployment.cluster.terminate(name);
+                    self.deployment.cluster.restart(name);
+                }
+            }
+            Step::Disconnect => self.servers.disconnect(&self.prefix),
+        }
+        Ok(Effect::Applied)
+    }
+
+    fn feed(&mut self, volume: Volume, lag: Lag) {
+        let changes = self.data.advance(volume, lag);
+        self.write(&changes);
+    }
+
+    fn write(&self, changes: &[Vec<Change>]) {
+        for (table, changes) in self.data.tables.iter().zip(changes).filter(|(_, changes)| !changes.is_empty()) {
+            self.origin.write(&self.deployment.cluster, table.name, changes);
+        }
+    }
+
+    /// Creates the destinations of a version of the job, and returns its script.
+    fn prepare(&mut self, job: &Job) -> String {
+        for name in &job.destinations {
+            self.destinations.entry(name).or_insert_with(|| {
+                sinks::create(&job.setup, self.servers, &self.deployment.cluster, &format!("{}{name}", self.prefix))
+            });
+        }
+        let destinations: Vec<_> = job.destinations.iter().map(|name| self.destinations[name].as_ref()).collect();
+        self.outcome.sql = script(job, self.origin.as_ref(), &destinations);
+        self.outcome.sql.clone()
+    }
+
+    fn update(&mut self, edits: &[(Edit, usize)], fault: Option<UpdateFault>) -> Result<Effect> {
+        let new = self.job.edited(edits).expect("applicable edits");
+        let sql = self.prepare(&new);
+        let file = self.deployment.cluster.write("new.sql", &sql);
+        let job_id = self.deployment.job_id.clone();
+        // A checkpoint shows that the job has recovered from earlier faults, so that they cannot fail the update.
+        self.deployment.operate(&["checkpoint"])?;
+        let is_crashing = matches!(fault, Some(UpdateFault::Crash(_)));
+        if let Err(failure) =
+            self.deployment.weir(&["update", &job_id, &file, if is_crashing { "--plan" } else { "-d" }])
+        {
+            let is_rejection = failure.symptom == Symptom::CommandFailed && !failure.detail.contains("INTERNAL");
+            let is_allowed = is_rejection && edits.iter().any(|(edit, _)| self.job.may_reject(*edit));
+            return if is_allowed { Ok(Effect::Rejected(failure.detail)) } else { Err(failure) };
+        }
+        self.feed(Volume::Small, Lag::None);
+        match fault {
+            None => {}
+            Some(UpdateFault::Kill(process, state)) => {
+                self.deployment.update_in(&format!("{state:?}").to_uppercase())?;
+                self.deployment.kill(process);
+                self.deployment.restart(process);
+            }
+            Some(UpdateFault::Crash(stage)) => {
+                self.deployment.set_fail_point(&format!("update.{stage:?}").to_lowercase());
+                self.deployment.crash_with(&["update", &job_id, &file])?;
+            }
+        }
+        let status = self.deployment.update_in("COMPLETED")?;
+        if status["state"] == "FAILED" {
+            // A fault may fail the update, but the old version must then continue and accept it again.
+            return match fault {
+                Some(_) => self.update(edits, None),
+                None => Err(Symptom::CommandFailed.with(format!("the update failed: {}", status["failure"]))),
+            };
+        }
+        self.history.push(FormerVersion { job: std::mem::replace(&mut self.job, new), until: self.data.now() });
+        Ok(Effect::Applied)
+    }
+
+    fn migrate(&mut self, migration: Migration) -> Result<Effect> {
+        self.origin.migrate(migration);
+        if migration == Migration::AddColumn {
+            return Ok(Effect::Applied);
+        }
+        if migration == Migration::Truncate {
+            self.data.tables[0].rows.clear();
+        }
+        // The log lacks the rows of these migrations. The job may fail, but must not continue with wrong results.
+        self.feed(Volume::Medium, Lag::None);
+        match self.check() {
+            Err(failure) if failure.symptom == Symptom::JobFailed => Ok(Effect::Ended(failure.detail)),
+            result => result.map(|()| Effect::Applied),
+        }
+    }
+
+    fn check(&mut self) -> Result {
+        self.converge(&self.expectations())
+    }
+
+    fn expectations(&self) -> Vec<Expectation> {
+        let expect = |name: &&str| Expectation::new(&self.servers.duckdb, &self.data, &self.job, &self.history, name);
+        self.job.destinations.iter().map(expect).collect()
+    }
+
+    /// Waits until the output is right. An exactly-once sink needs checkpoints for that.
+    fn converge(&mut self, expectations: &[Expectation]) -> Result {
+        let shown = self.deployment.eventually(|| {
+            let shown = self.deployment.job_in("RUNNING")?;
+            if self.job.setup.delivery == Delivery::ExactlyOnce {
+                self.deployment.weir(&["checkpoint", &self.deployment.job_id])?;
+            }
+            self.compare(expectations).map_err(|Failure { symptom, detail }| {
+                symptom
+                    .with(format!("{detail}; late rows: {}; waiting for {}", shown["late_rows"], shown["waiting_for"]))
+            })?;
+            Ok(shown)
+        })?;
+        let mut subtasks = items(&shown["chains"]).flat_map(|chain| items(&chain["subtasks"]));
+        self.has_spilled |=
+            subtasks.any(|subtask| subtask["spill"]["lookups"] != 0 || subtask["spill"]["disk_bytes"] != 0);
+        Ok(())
+    }
+
+    fn compare(&self, expectations: &[Expectation]) -> Result {
+        for (name, expectation) in self.job.destinations.iter().zip(expectations) {
+            if let Some(difference) = expectation.difference(&self.destinations[name].read(&self.deployment.cluster)) {
+                return Err(Symptom::WrongRows.with(format!("{name}: {difference}")));
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self) -> Result {
+        self.feed(Volume::Small, Lag::None);
+        let closing_rows = self.data.close();
+        self.write(&closing_rows);
+        let expectations = self.expectations();
+        // The output can be right by coincidence while the job still has unread input, so it must be right twice.
+        self.converge(&expectations)?;
+        self.converge(&expectations)?;
+        let (command, state): (&[&str], _) = match self.job.setup.ending {
+            Ending::Drain => (&["stop", "--drain"], "STOPPED"),
+            Ending::Cancel => (&["cancel"], "CANCELLED"),
+        };
+        self.deployment.operate(command)?;
+        self.deployment.eventually(|| self.deployment.job_in(state))?;
+        self.compare(&expectations)?;
+        for snapshot in &self.kept_snapshots {
+            self.deployment.weir(&["snapshots", "verify", snapshot])?;
+        }
+        self.deployment.eventually(|| {
+            let mut left = self.deployment.leftovers()?;
+            left.extend(self.origin.leftovers());
+            left.extend(self.destinations.values().flat_map(|destination| destination.leftovers()));
+            if left.is_empty() { Ok(()) } else { Err(Symptom::Leftovers.with(left.join(", "))) }
+        })
+    }
+}

@@ -1,0 +1,177 @@
+//! Reads the committed results from the external system of each sink connector.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use serde_json::Value;
+use weir_integration_tests::cluster::Cluster;
+use weir_kafka_client::Stage;
+use weir_testkit::database::Product;
+
+use super::servers::{Database, Servers};
+use crate::model::job::Job;
+use crate::model::setup::{Delivery, Setup, Sink, SinkMode};
+use crate::oracle::{ResultRow, Table, parse_table, sum_changes};
+
+pub(super) const RESULT_COLUMNS: &str = "c0 BIGINT, c1 BIGINT, c2 BIGINT, c3 BIGINT";
+
+/// An external table that receives results.
+pub(super) trait Destination {
+    /// Returns the contents of the table's `WITH` clause.
+    fn options(&self, job: &Job) -> String;
+
+    fn read(&self, cluster: &Cluster) -> Table;
+
+    /// Lists the resources that Weir still has in the system.
+    fn leftovers(&self) -> Vec<String> {
+        Vec::new()
+    }
+}
+
+pub(super) fn create<'a>(
+    setup: &Setup,
+    servers: &'a Servers,
+    cluster: &Cluster,
+    name: &str,
+) -> Box<dyn Destination + 'a> {
+    let mode = setup.sink_mode;
+    let table = |product| {
+        let database = servers.create_database(product, name.to_owned());
+        let key = if mode == SinkMode::Upsert { ", PRIMARY KEY (c0)" } else { "" };
+        database.sql(&format!("CREATE TABLE results ({RESULT_COLUMNS}{key})"));
+        Box::new(DatabaseTable(database))
+    };
+    match setup.sink {
+        Sink::Stream => {
+            let name = format!("test/{name}");
+            cluster.weir_json(&["stream", "create", &name]);
+            Box::new(Stream { name, mode })
+        }
+        Sink::Directory => Box::new(Directory(cluster.path(name))),
+        Sink::Kafka => {
+            servers.runtime.block_on(servers.kafka().create(name, 2));
+            Box::new(Topic { servers, name: name.to_owned(), mode })
+        }
+        Sink::Postgres => table(Product::Postgres),
+        Sink::MySql => table(Product::MySql),
+    }
+}
+
+fn delivery_option(job: &Job) -> &'static str {
+    match job.setup.delivery {
+        Delivery::ExactlyOnce => "'sink.delivery-guarantee' = 'exactly-once'",
+        Delivery::AtLeastOnce => "'sink.delivery-guarantee' = 'at-least-once'",
+    }
+}
+
+fn record_options(job: &Job) -> String {
+    let format = if job.setup.sink_mode == SinkMode::Append { "json" } else { "debezium-json" };
+    format!("'format' = '{format}', {}", delivery_option(job))
+}
+
+fn parse_lines(text: &str) -> Vec<Value> {
+    text.lines().map(|line| serde_json::from_str(line).expect("JSON lines")).collect()
+}
+
+/// Applies a log of records. In an upsert table, only the last change of each key counts.
+fn materialize(records: &[Value], mode: SinkMode) -> Table {
+    let row = |value: &Value| -> ResultRow { ["c0", "c1", "c2", "c3"].map(|column| value[column].as_i64()) };
+    let images = records.iter().flat_map(|record| [(&record["before"], -1), (&record["after"], 1)]);
+    let changes = images.filter(|(image, _)| !image.is_null()).map(|(image, count)| (row(image), count));
+    match mode {
+        SinkMode::Append => sum_changes(records.iter().map(|record| (row(record), 1))),
+        SinkMode::Changelog => sum_changes(changes),
+        SinkMode::Upsert => {
+            let latest: BTreeMap<_, _> = changes.map(|(row, count)| (row[0], (row, count.max(0)))).collect();
+            sum_changes(latest.into_values())
+        }
+    }
+}
+
+struct Stream {
+    name: String,
+    mode: SinkMode,
+}
+
+impl Destination for Stream {
+    fn options(&self, job: &Job) -> String {
+        format!("'connector' = 'stream-store', 'stream' = '{}', {}", self.name, record_options(job))
+    }
+
+    fn read(&self, cluster: &Cluster) -> Table {
+        let ran = cluster.weir(&["stream", "read", &self.name]);
+        assert_eq!(ran.code, 0, "{}", ran.stderr);
+        materialize(&parse_lines(&ran.stdout), self.mode)
+    }
+}
+
+struct Directory(String);
+
+impl Directory {
+    fn files(&self, prefix: &str) -> Vec<String> {
+        let entries = fs::read_dir(&self.0).into_iter().flatten().flatten();
+        let matching = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix));
+        matching.map(|entry| entry.path().display().to_string()).collect()
+    }
+}
+
+impl Destination for Directory {
+    fn options(&self, _: &Job) -> String {
+        format!("'connector' = 'filesystem', 'path' = '{}', 'format' = 'json'", self.0)
+    }
+
+    fn read(&self, _: &Cluster) -> Table {
+        let text: String = self.files("part-").iter().map(|file| fs::read_to_string(file).expect("a file")).collect();
+        materialize(&parse_lines(&text), SinkMode::Append)
+    }
+
+    fn leftovers(&self) -> Vec<String> {
+        self.files(".part-")
+    }
+}
+
+struct Topic<'a> {
+    servers: &'a Servers,
+    name: String,
+    mode: SinkMode,
+}
+
+impl Destination for Topic<'_> {
+    fn options(&self, job: &Job) -> String {
+        let connector = self.servers.kafka().connector().replace("127.0.0.1", job.sink_host);
+        let name = &self.name;
+        format!("{connector}, 'topic' = '{name}', 'sink.transactional-id-prefix' = '{name}', {}", record_options(job))
+    }
+
+    fn read(&self, _: &Cluster) -> Table {
+        materialize(&self.servers.runtime.block_on(self.servers.kafka().read(&self.name)), self.mode)
+    }
+
+    fn leftovers(&self) -> Vec<String> {
+        let listed = self.servers.runtime.block_on(self.servers.kafka().client.open_transactions(&self.name));
+        let open = listed.expect("transactions").into_iter().filter(|transaction| transaction.stage != Stage::Aborted);
+        open.map(|transaction| format!("{transaction:?}")).collect()
+    }
+}
+
+struct DatabaseTable<'a>(Database<'a>);
+
+impl Destination for DatabaseTable<'_> {
+    fn options(&self, job: &Job) -> String {
+        let scheme = if self.0.is_postgres() { "postgresql" } else { "mysql" };
+        let url = format!("jdbc:{scheme}://{}:{}/{}", job.sink_host, self.0.server.port(), self.0.name);
+        let login = self.0.login_options();
+        format!("'connector' = 'jdbc', 'url' = '{url}', 'table-name' = 'results', {login}, {}", delivery_option(job))
+    }
+
+    fn read(&self, _: &Cluster) -> Table {
+        parse_table(&self.0.sql("SELECT * FROM results"), '|')
+    }
+
+    fn leftovers(&self) -> Vec<String> {
+        let schema = if self.0.is_postgres() { "public" } else { &self.0.name };
+        self.0.sql(&format!(
+            "SELECT table_name FROM information_schema.tables WHERE table_schema = '{schema}' AND table_name <> 'results'"
+        ))
+    }
+}

@@ -1,0 +1,237 @@
+//! Writes the input tables to the external system of each source connector.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use weir_integration_tests::cluster::Cluster;
+use weir_integration_tests::workload::lines;
+use weir_store_client::partition_of;
+use weir_testkit::database::Product;
+use weir_types::ids::Parallelism;
+
+use super::servers::{Database, Servers};
+use crate::model::data::{Change, Row};
+use crate::model::job::Job;
+use crate::model::setup::{Layout, Setup, Source};
+use crate::model::step::Migration;
+
+/// The external system that has the input tables.
+pub(super) trait Origin {
+    fn create(&self, cluster: &Cluster, table: &str);
+
+    /// Returns the contents of the table's `WITH` clause.
+    fn options(&self, table: &str, job: &Job) -> String;
+
+    /// Applies at least one change.
+    fn write(&self, cluster: &Cluster, table: &str, changes: &[Change]);
+
+    fn migrate(&mut self, migration: Migration) {
+        panic!("{migration:?} needs a database");
+    }
+
+    /// Lists the resources that Weir still has in the system.
+    fn leftovers(&self) -> Vec<String> {
+        Vec::new()
+    }
+}
+
+pub(super) fn open<'a>(setup: &Setup, servers: &'a Servers, cluster: &Cluster, prefix: &str) -> Box<dyn Origin + 'a> {
+    let partitions = setup.layout.partitions();
+    let captured = |product| CapturedTables {
+        database: servers.create_database(product, format!("{prefix}input")),
+        key: primary_key(setup),
+        migrations: 0,
+    };
+    match setup.source {
+        Source::Stream | Source::ChangeStream => {
+            Box::new(Streams { partitions, is_debezium: setup.source.has_updates() })
+        }
+        Source::Directory => Box::new(Directories { root: cluster.path("input"), layout: setup.layout }),
+        Source::Kafka => Box::new(KafkaTopics { servers, prefix: prefix.to_owned(), partitions }),
+        Source::PostgresCdc => Box::new(captured(Product::Postgres)),
+        Source::MySqlCdc => Box::new(captured(Product::MySql)),
+    }
+}
+
+/// Returns the key of a captured table. An initial snapshot in the order of `code` is not in the order of time.
+pub(super) fn primary_key(setup: &Setup) -> &'static str {
+    if setup.uses_event_time() { "code" } else { "id" }
+}
+
+fn rows_of(partition: usize, changes: &[Change]) -> Vec<Value> {
+    changes.iter().map(Change::row).filter(|row| row.partition == partition).map(|row| json!(row)).collect()
+}
+
+struct Streams {
+    partitions: usize,
+    is_debezium: bool,
+}
+
+impl Origin for Streams {
+    fn create(&self, cluster: &Cluster, table: &str) {
+        cluster.weir_json(&["stream", "create", &format!("test/{table}"), "-p", &self.partitions.to_string()]);
+    }
+
+    fn options(&self, table: &str, _: &Job) -> String {
+        let format = if self.is_debezium { "debezium-json" } else { "json" };
+        format!("'connector' = 'stream-store', 'stream' = 'test/{table}', 'format' = '{format}'")
+    }
+
+    fn write(&self, cluster: &Cluster, table: &str, changes: &[Change]) {
+        let count = Parallelism::new(self.partitions as u32).expect("a few partitions");
+        let mut keys: Vec<String> = (0..100).map(|key| key.to_string()).collect();
+        keys.sort_by_key(|key| partition_of(key.as_bytes(), count));
+        keys.dedup_by_key(|key| partition_of(key.as_bytes(), count));
+        let record = |change: &Change| {
+            let mut record = match change {
+                Change::Insert(row) if !self.is_debezium => json!(row),
+                Change::Insert(row) => json!({"op": "c", "after": row}),
+                Change::Update { before, after } => json!({"op": "u", "before": before, "after": after}),
+                Change::Delete(row) => json!({"op": "d", "before": row}),
+            };
+            record["route"] = json!(keys[change.row().partition]);
+            record
+        };
+        let file = cluster.write("rows.jsonl", &lines(&changes.iter().map(record).collect::<Vec<_>>()));
+        cluster.weir_json(&["stream", "append", &format!("test/{table}"), &file, "--key", "route"]);
+    }
+}
+
+struct Directories {
+    root: String,
+    layout: Layout,
+}
+
+impl Origin for Directories {
+    fn create(&self, _: &Cluster, table: &str) {
+        fs::create_dir_all(Path::new(&self.root).join(table)).expect("a directory");
+    }
+
+    fn options(&self, table: &str, _: &Job) -> String {
+        let path = format!("{}/{table}", self.root);
+        format!(
+            "'connector' = 'filesystem', 'path' = '{path}', 'format' = 'json', 'source.monitor-interval' = '200 ms'"
+        )
+    }
+
+    fn write(&self, _: &Cluster, table: &str, changes: &[Change]) {
+        let files: Vec<Vec<Value>> = match self.layout {
+            Layout::FilePerRow => changes.iter().map(|change| vec![json!(change.row())]).collect(),
+            layout => (0..layout.partitions()).map(|partition| rows_of(partition, changes)).collect(),
+        };
+        // The files overlap in time, so they must appear together.
+        let staged = Path::new(&self.root).join("staged");
+        fs::create_dir(&staged).expect("a directory");
+        for (number, rows) in files.iter().enumerate() {
+            fs::write(staged.join(format!("{number:05}.json")), lines(rows)).expect("a file");
+        }
+        fs::rename(staged, format!("{}/{table}/{:07}", self.root, changes[0].row().id)).expect("a new name");
+    }
+}
+
+struct KafkaTopics<'a> {
+    servers: &'a Servers,
+    prefix: String,
+    partitions: usize,
+}
+
+impl Origin for KafkaTopics<'_> {
+    fn create(&self, _: &Cluster, table: &str) {
+        let Self { servers, prefix, partitions } = self;
+        servers.runtime.block_on(servers.kafka().create(&format!("{prefix}{table}"), *partitions as i32));
+        servers.runtime.block_on(servers.kafka().create(&format!("{prefix}{table}2"), 1));
+    }
+
+    fn options(&self, table: &str, job: &Job) -> String {
+        let name = format!("{}{table}", self.prefix);
+        let topics = if job.has_second_topic { format!("{name};{name}2") } else { name.clone() };
+        format!(
+            "{}, 'topic' = '{topics}', 'format' = 'json', 'properties.group.id' = '{name}', \
+             'properties.auto.offset.reset' = 'earliest'",
+            self.servers.kafka().connector()
+        )
+    }
+
+    fn write(&self, _: &Cluster, table: &str, changes: &[Change]) {
+        let topic = format!("{}{table}", self.prefix);
+        for partition in 0..self.partitions {
+            let rows = rows_of(partition, changes);
+            self.servers.runtime.block_on(self.servers.kafka().append(&topic, Some(partition as i32), &rows));
+        }
+    }
+}
+
+struct CapturedTables<'a> {
+    database: Database<'a>,
+    key: &'static str,
+    migrations: u32,
+}
+
+impl Origin for CapturedTables<'_> {
+    fn create(&self, _: &Cluster, table: &str) {
+        let columns = "id BIGINT, code BIGINT, j INT, k INT, g INT, v INT";
+        self.database.sql(&format!("CREATE TABLE {table} ({columns}, PRIMARY KEY ({}))", self.key));
+        if self.database.is_postgres() {
+            self.database.sql(&format!("ALTER TABLE {table} REPLICA IDENTITY FULL"));
+        }
+    }
+
+    fn options(&self, table: &str, _: &Job) -> String {
+        let Database { server, name } = &self.database;
+        let connector = match server.product() {
+            Product::Postgres => format!("'postgres-cdc', 'slot.name' = '{name}'"),
+            _ => "'mysql-cdc'".to_owned(),
+        };
+        format!(
+            "'connector' = {connector}, 'hostname' = '127.0.0.1', 'port' = '{}', {}, 'database-name' = '{name}', \
+             'table-name' = '{table}'",
+            server.port(),
+            self.database.login_options()
+        )
+    }
+
+    fn write(&self, _: &Cluster, table: &str, changes: &[Change]) {
+        let statement = |change: &Change| {
+            let Row { id, code, j, k, g, v, .. } = change.row();
+            let v = json!(v);
+            match change {
+                Change::Insert(_) => {
+                    format!("INSERT INTO {table} (id, code, j, k, g, v) VALUES ({id}, {code}, {j}, {k}, {g}, {v});\n")
+                }
+                Change::Update { .. } => {
+                    format!("UPDATE {table} SET j = {j}, k = {k}, g = {g}, v = {v} WHERE id = {id};\n")
+                }
+                Change::Delete(_) => format!("DELETE FROM {table} WHERE id = {id};\n"),
+            }
+        };
+        self.database.sql(&format!("BEGIN; {} COMMIT;", changes.iter().map(statement).collect::<String>()));
+    }
+
+    fn migrate(&mut self, migration: Migration) {
+        self.migrations += 1;
+        let name = format!("unused{}", self.migrations);
+        self.database.sql(&match (migration, self.database.server.product()) {
+            (Migration::AddColumn, Product::Postgres) => format!("ALTER TABLE a ADD {name} INT DEFAULT 7"),
+            (Migration::AddColumn, _) => format!("ALTER TABLE a ADD {name} INT DEFAULT 7 AFTER code"),
+            (Migration::SwapTable, Product::Postgres) => format!(
+                "BEGIN; CREATE TABLE shadow (LIKE a INCLUDING ALL); ALTER TABLE shadow REPLICA IDENTITY FULL;
+                 INSERT INTO shadow SELECT * FROM a; ALTER TABLE a RENAME TO {name}; ALTER TABLE shadow RENAME TO a; COMMIT"
+            ),
+            (Migration::SwapTable, _) => format!(
+                "CREATE TABLE shadow LIKE a; INSERT INTO shadow SELECT * FROM a; RENAME TABLE a TO {name}, shadow TO a"
+            ),
+            (Migration::Truncate, _) => "TRUNCATE a".to_owned(),
+        });
+    }
+
+    fn leftovers(&self) -> Vec<String> {
+        if !self.database.is_postgres() {
+            return Vec::new();
+        }
+        self.database.sql(
+            "SELECT 'slot ' || slot_name FROM pg_replication_slots WHERE database = current_database();
+             SELECT 'publication ' || pubname FROM pg_publication",
+        )
+    }
+}
