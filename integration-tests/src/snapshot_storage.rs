@@ -133,6 +133,25 @@ impl SnapshotStorage {
         }
     }
 
+    /// Copies all files of a bucket into a local directory.
+    pub fn download(&self, directory: &Path) {
+        self.copy_tree(&self.root, &directory.into());
+    }
+
+    /// Replaces all files of a bucket with those in a local directory.
+    pub fn replace_with(&self, directory: &Path) {
+        for file in self.storage.list_recursive(&self.root).expect("a listing") {
+            self.delete(&self.location(&file.name));
+        }
+        self.copy_tree(&directory.into(), &self.root);
+    }
+
+    fn copy_tree(&self, from: &Location, to: &Location) {
+        for file in self.storage.list_recursive(from).expect("a listing") {
+            self.write(&to.join(&file.name).to_string(), self.read(&from.join(&file.name).to_string()));
+        }
+    }
+
     /// Moves a directory of files.
     pub fn rename(&self, from: &str, to: &str) {
         self.copy(from, to);

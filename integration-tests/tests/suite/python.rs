@@ -7,7 +7,7 @@ use weir_integration_tests::cluster::Cluster;
 use weir_testkit::programs::installed;
 
 /// Allows tables only one loopback port, so that no script can make the cluster connect to another machine.
-const NO_OTHER_HOSTS: &str = r#"access.hosts=["127.0.0.1:1"]"#;
+pub(crate) const NO_OTHER_HOSTS: &str = r#"access.hosts=["127.0.0.1:1"]"#;
 
 #[test]
 fn package_and_api_work_against_a_secured_cluster() {
@@ -35,10 +35,13 @@ fn responses_conform_to_the_openapi_document() {
     pytest(&Cluster::start_secured_with(1, 1, 2, &[NO_OTHER_HOSTS]), &["jobmanager"], &["test_openapi.py"]);
 }
 
-/// Installs the package with pip into the cluster's directory, and runs test files against the named JobManagers.
 fn pytest(cluster: &Cluster, jobmanagers: &[&str], files: &[&str]) {
+    pytest_of(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../python"), cluster, jobmanagers, files);
+}
+
+/// Installs a package with pip into the cluster's directory, and runs test files against the named JobManagers.
+pub(crate) fn pytest_of(package: &Path, cluster: &Cluster, jobmanagers: &[&str], files: &[&str]) {
     let Some(tools) = installed("schemathesis") else { return };
-    let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("../python");
     let site = cluster.path("site-packages");
     let python = |arguments: &[&str]| {
         let mut command = Command::new(tools.join("bin/python"));
@@ -47,7 +50,7 @@ fn pytest(cluster: &Cluster, jobmanagers: &[&str], files: &[&str]) {
         command
     };
     let install = ["pip", "install", "--no-index", "--no-build-isolation", "--no-cache-dir", "--target", &site];
-    run(python(&install).arg(&package));
+    run(python(&install).arg(package));
     let addresses: Vec<String> = jobmanagers.iter().map(|name| cluster.http_address(name)).collect();
     let token = std::fs::read_to_string(cluster.certificates().admin_token()).unwrap_or_default();
     run(python(&["pytest", "-q", "--tb=short", "-p", "no:cacheprovider", "--basetemp", &cluster.path("pytest")])

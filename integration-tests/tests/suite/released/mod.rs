@@ -2,8 +2,12 @@
 //!
 //! `testdata/released/VERSION.tar.gz` contains a cluster directory written by VERSION (a stream, a running job with its
 //! `job.sql` and checkpoints, a savepoint with a label and a note, a quota and a policy), and VERSION's own output for
-//! the rest of the input. To generate it, use that version's binaries:
+//! the rest of the input. The submodules have further fixtures. To record all of them, use the binaries of the commit
+//! VERSION:
 //! `WEIR_BIN_DIR=… WEIR_RELEASE=VERSION cargo test -p weir-integration-tests --test suite released`.
+
+mod api;
+mod connectors;
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -61,7 +65,7 @@ fn weir_json(arguments: &[&str]) -> Value {
 }
 
 fn script(scope: &str) -> String {
-    include_str!("../../testdata/released/job.sql").replace("SCOPE", scope)
+    include_str!("../../../testdata/released/job.sql").replace("SCOPE", scope)
 }
 
 /// Polls a job until `is_done` holds.
@@ -159,18 +163,36 @@ fn run(command: &mut Command) {
     assert!(command.status().expect("a program").success(), "{command:?}");
 }
 
-#[test]
-fn cluster_of_a_released_version_resumes_after_an_upgrade() {
-    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/released");
-    let _place = ClusterGuard;
-    if let Ok(version) = std::env::var("WEIR_RELEASE") {
-        return leave(&version, &data);
-    }
-    let files = std::fs::read_dir(&data).expect("released versions").map(|file| file.expect("a file").path());
+/// Returns the version whose fixtures the tests record instead of checking the existing ones.
+fn recorded_version() -> Option<String> {
+    std::env::var("WEIR_RELEASE").ok()
+}
+
+fn fixture_directory(kind: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/released").join(kind)
+}
+
+/// Returns the archive to record, if any.
+fn new_fixture(kind: &str) -> Option<PathBuf> {
+    Some(fixture_directory(kind).join(format!("{}.tar.gz", recorded_version()?)))
+}
+
+/// Returns the archives of all releases.
+fn fixtures(kind: &str) -> Vec<PathBuf> {
+    let files = std::fs::read_dir(fixture_directory(kind)).expect("fixtures").map(|file| file.expect("a file").path());
     let mut archives: Vec<PathBuf> = files.filter(|path| path.extension().is_some_and(|end| end == "gz")).collect();
     archives.sort();
     assert!(!archives.is_empty());
-    for archive in archives {
+    archives
+}
+
+#[test]
+fn cluster_of_a_released_version_resumes_after_an_upgrade() {
+    let _place = ClusterGuard;
+    if let Some(version) = recorded_version() {
+        return leave(&version, &fixture_directory(""));
+    }
+    for archive in fixtures("") {
         let _removed = std::fs::remove_dir_all(PLACE);
         std::fs::create_dir_all(PLACE).expect("a directory");
         run(Command::new("tar").args(["-C", PLACE, "-xzf"]).arg(&archive));
