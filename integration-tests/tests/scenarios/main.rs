@@ -10,6 +10,7 @@ mod model;
 mod oracle;
 mod system;
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
@@ -22,19 +23,29 @@ use known_faults::KNOWN_FAULTS;
 use model::Scenario;
 use system::servers::Servers;
 
-/// The test suite runs the seeds below this one.
-const FIXED_SEEDS: u64 = 30;
+/// The seeds of the test suite. They are chosen to cover many pairs of features in little time.
+const FIXED_SEEDS: [u64; 17] = [2, 3, 115, 195, 443, 456, 492, 586, 610, 639, 893, 922, 1094, 1174, 1365, 1401, 1489];
+
+#[test]
+fn fixed_seeds_include_every_connector_and_operation() {
+    let kinds = ["source=", "sink=", "operation="];
+    let features = |seed| Scenario::generate(seed).features();
+    let mut absent: BTreeSet<String> = (0..500).flat_map(features).collect();
+    FIXED_SEEDS.into_iter().flat_map(features).for_each(|feature| _ = absent.remove(&feature));
+    absent.retain(|feature| kinds.iter().any(|kind| feature.starts_with(kind)));
+    assert!(absent.is_empty(), "add seeds with {absent:?}; `cargo xtask scenarios --with FEATURE` finds some");
+}
 
 #[test]
 fn scenarios_of_fixed_seeds_give_exact_results() {
     let Some(servers) = Servers::new() else { return };
-    let mut scenarios: Vec<Scenario> = (0..FIXED_SEEDS).map(Scenario::generate).collect();
+    let mut scenarios = FIXED_SEEDS.map(Scenario::generate).to_vec();
     for known in KNOWN_FAULTS {
         let omitted: Vec<u64> = scenarios.extract_if(.., |it| (known.affects)(it)).map(|it| it.seed).collect();
         skips::report_known_fault(&format!("{} Omitted seeds: {omitted:?}", known.description));
     }
     scenarios.retain(Servers::can_run);
-    Campaign { threads: 2, timeout: DEADLINE, shrink_runs: 0 }.run(&servers, scenarios.into_iter()).conclude();
+    Campaign { threads: 1, timeout: DEADLINE, shrink_runs: 0 }.run(&servers, scenarios.into_iter()).conclude();
 }
 
 #[test]
@@ -57,7 +68,7 @@ fn long_run() {
         required.split(',').all(|wanted| features.iter().any(|feature| feature.starts_with(wanted)))
     };
     assert!((0..50_000).map(Scenario::generate).any(|it| has_features(&it)), "no scenario has the features {required}");
-    let seeds = (flag("SEED").unwrap_or(FIXED_SEEDS)..).take_while(|_| Instant::now() < deadline);
+    let seeds = (flag("SEED").unwrap_or(0)..).take_while(|_| Instant::now() < deadline);
     let scenarios = seeds.map(Scenario::generate).filter(has_features).filter(Servers::can_run);
     let mut report = campaign.run(&servers, scenarios.take(flag("COUNT").unwrap_or(usize::MAX)));
     KNOWN_FAULTS.iter().for_each(|known| println!("known fault: {}", known.description));

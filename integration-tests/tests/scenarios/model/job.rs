@@ -134,7 +134,7 @@ impl Job {
         let is_replayable = !self.setup.source.is_database() && self.setup.ttl == Ttl::None;
         match edit {
             Edit::RenameTables | Edit::RaiseTtl => false,
-            Edit::MoveSink | Edit::RenameSinkHost | Edit::AddTopic | Edit::ResizeWindow => true,
+            Edit::MoveSink | Edit::RenameSinkHost | Edit::AddTopic | Edit::ResizeWindow | Edit::ChangeParameter => true,
             Edit::ChangeInput if self.setup.uses_event_time() => true,
             _ => !is_replayable,
         }

@@ -46,6 +46,8 @@ pub(crate) enum Step {
     PinCheckpoint,
     /// Stops the job, feeds it, and restores it.
     Restore(Parallelism),
+    /// Suspends the job, feeds it, and resumes it.
+    Resume,
     Rescale(Parallelism),
     /// Updates the job, and feeds it meanwhile.
     Update(Vec<(Edit, usize)>, Option<UpdateFault>),
@@ -83,6 +85,7 @@ impl Step {
             (Self::Savepoint, 1),
             (Self::PinCheckpoint, 1),
             (Self::Restore(Parallelism::draw(random)), 3),
+            (Self::Resume, 2),
             (Self::Rescale(Parallelism::draw(random)), 2),
             (Self::Update(edits, weighted(random, &faults)), 36),
             (Self::Migrate(Migration::draw(random)), 5),
@@ -112,6 +115,7 @@ impl Step {
             }
             Self::Migrate(Migration::Truncate) => setup.source.is_database() && !setup.uses_event_time(),
             Self::Migrate(_) => setup.source.is_database(),
+            Self::Resume => is_exactly_once,
             Self::Rescale(_) | Self::RollingRestart => tolerates_replay,
             Self::Kill(_) | Self::Crash(_) => tolerates_faults,
             Self::Disconnect => {

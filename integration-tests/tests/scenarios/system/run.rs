@@ -150,6 +150,11 @@ impl<'a> Run<'a> {
                 let sql = self.prepare(&self.job.clone());
                 self.deployment.submit(&sql, *parallelism, &["-s", &savepoint])?;
             }
+            Step::Resume => {
+                self.deployment.operate(&["suspend"])?;
+                self.feed(Volume::Small, Lag::None);
+                self.deployment.job_id = id_of(&self.deployment.weir(&["resume", "-d", &self.deployment.job_id])?);
+            }
             Step::Rescale(parallelism) => _ = self.deployment.operate(&["rescale", "-p", parallelism.argument()])?,
             Step::Update(edits, fault) => return self.update(edits, *fault),
             Step::Migrate(migration) => return self.migrate(*migration),

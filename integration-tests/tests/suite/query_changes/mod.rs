@@ -1,8 +1,6 @@
 //! Tests that a job gives the results of its new query after the query has changed.
 
 mod migrations;
-mod random_queries;
-mod random_updates;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
