@@ -7,6 +7,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use weir_integration_tests::cluster::Cluster;
+use weir_testkit::functions::has_python;
 
 #[derive(Debug, PartialEq)]
 struct Example<'a> {
@@ -42,6 +43,9 @@ fn check_section(section: &str) {
         let name = path.file_stem().expect("a file name").to_string_lossy().to_lowercase();
         let namespace = format!("{section}-{name}");
         for Example { script, output } in examples(&page) {
+            if script.contains("LANGUAGE PYTHON") && !has_python() {
+                continue;
+            }
             let input = File::open(cluster.write("example.sql", script)).expect("the file just written");
             let ran = cluster.weir_with_input(&["sql", "--namespace", &namespace, "-f", "-"], input.into());
             examples_run += 1;

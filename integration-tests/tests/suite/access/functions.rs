@@ -3,6 +3,8 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use weir_testkit::functions::has_python;
+
 use super::{DENIED, Site};
 
 /// An interpreter that every user may run.
@@ -14,6 +16,9 @@ fn sql(statement: &str) -> [&str; 7] {
 
 #[test]
 fn by_default_only_the_code_of_admins_runs() {
+    if !has_python() {
+        return;
+    }
     let site = Site::start(&[]);
     let ada = site.token("ada", &["developer:shop"]);
     let marker = site.file("loaded");
@@ -39,6 +44,9 @@ fn by_default_only_the_code_of_admins_runs() {
 
 #[test]
 fn developers_run_functions_as_the_user_of_their_namespace() {
+    if !has_python() {
+        return;
+    }
     let site = Site::start(&[r#"access.function_users=["shop=nobody"]"#]);
     let ada = site.token("ada", &["developer:shop", "developer:bank"]);
     let source = "import os, pwd

@@ -233,11 +233,7 @@ async fn inspected_state_matches_later_output_and_diffs_match_the_input_between_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pyarrow_reads_state_files_as_they_are() {
-    let python = |code: &str| Command::new("python3").args(["-c", code]).output();
-    if !python("import pyarrow").is_ok_and(|output| output.status.success()) {
-        eprintln!("SKIPPED: python3 has no pyarrow here, so nobody else reads the state files");
-        return;
-    }
+    let Some(pyarrow) = weir_testkit::programs::installed("pyarrow") else { return };
     let cluster = Cluster::start(1, 1);
     let (_job, savepoint) = three_readings(&cluster).await;
     let code = format!(
@@ -250,7 +246,7 @@ async fn pyarrow_reads_state_files_as_they_are() {
          print(json.dumps([fields, sorted(rows)]))",
         text(&savepoint["directory"])
     );
-    let output = python(&code).expect("python3");
+    let output = Command::new(pyarrow.join("bin/python")).args(["-c", &code]).output().expect("Python");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let found: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     let fields = json!([

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use serde_json::json;
 use weir_integration_tests::cluster::Cluster;
+use weir_testkit::functions::has_python;
 
 use super::{MODULE, python_functions, rows};
 use crate::support::{covering, has_read, runs_after, submit};
@@ -35,6 +36,9 @@ fn script(cluster: &Cluster, module: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn results_and_accumulators_survive_a_kill_a_rescale_and_a_new_version() {
+    if !has_python() {
+        return;
+    }
     let mut cluster = Cluster::start(0, 0);
     cluster.add_task_manager_with("spilling", 2, &["state.memory=1KiB"]);
     add_changes(&cluster, 0, 0..200, 0..10);
@@ -69,6 +73,9 @@ async fn results_and_accumulators_survive_a_kill_a_rescale_and_a_new_version() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_endless_loop_an_exception_and_a_crash_affect_only_their_own_jobs() {
+    if !has_python() {
+        return;
+    }
     let cluster = Cluster::start(1, 3);
     let query = |body: &str, input: &str| {
         format!(

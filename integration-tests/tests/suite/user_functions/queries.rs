@@ -1,7 +1,7 @@
 //! Tests the results of calls in each part of a query. `share` fails for 0 and NULL, which shows an unguarded call.
 
 use weir_integration_tests::cluster::Cluster;
-use weir_testkit::functions::build_jar;
+use weir_testkit::functions::{build_jar, has_python};
 
 use super::{MODULE, python_functions, rows};
 
@@ -14,6 +14,9 @@ fn table(cluster: &Cluster) -> String {
 }
 
 fn check(cases: &[(&str, &str)]) {
+    if !has_python() {
+        return;
+    }
     let cluster = Cluster::start(1, 4);
     let declarations = python_functions(&cluster, MODULE) + table(&cluster).as_str();
     for (query, expected) in cases {

@@ -3,6 +3,7 @@
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::job_in_state;
 use weir_proto::pb::client::v1::JobState;
+use weir_testkit::functions::has_python;
 
 use super::{ENDLESS_JOB, assert_fails, query, wait_until};
 use crate::support::submit;
@@ -14,6 +15,9 @@ fn collect(cluster: &Cluster) -> usize {
 
 #[test]
 fn a_directory_of_several_parts_is_charged_once_and_kept_for_its_function() {
+    if !has_python() {
+        return;
+    }
     let mut cluster = Cluster::start(1, 1);
     std::fs::create_dir_all(cluster.path("code/package")).expect("a directory");
     cluster.write("code/package/__init__.py", "");
@@ -37,6 +41,9 @@ fn a_directory_of_several_parts_is_charged_once_and_kept_for_its_function() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_and_its_savepoint_keep_their_artifacts() {
+    if !has_python() {
+        return;
+    }
     let cluster = Cluster::start(1, 1);
     let script = format!(
         "SET 'execution.checkpointing.interval' = '1h'; SET 'python.files' = 'module.py';

@@ -5,6 +5,7 @@ use std::path::Path;
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::job_in_state;
 use weir_proto::pb::client::v1::JobState;
+use weir_testkit::functions::has_python;
 
 use super::{ENDLESS_JOB, assert_fails, inline, query, wait_until};
 use crate::support::submit;
@@ -16,6 +17,9 @@ fn calling(body: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_faulty_worker_ends_only_its_own_job() {
+    if !has_python() {
+        return;
+    }
     let mut cluster = Cluster::start(0, 0);
     cluster.add_task_manager_with("tm-1", 4, &["functions.memory_limit=64MiB"]);
     let bystander = submit(&cluster, &(inline("def f(a) -> int: return a") + ENDLESS_JOB), &[]);
@@ -36,6 +40,9 @@ async fn a_faulty_worker_ends_only_its_own_job() {
 
 #[test]
 fn an_endless_loop_times_out() {
+    if !has_python() {
+        return;
+    }
     let mut cluster = Cluster::start(0, 0);
     cluster.add_task_manager_with("tm-1", 1, &["functions.call_timeout=1s"]);
     assert_fails(&cluster, &calling("while True: pass"), "function f failed: a call took longer than 1");
@@ -43,6 +50,9 @@ fn an_endless_loop_times_out() {
 
 #[test]
 fn a_worker_inherits_no_secrets_and_may_use_its_standard_streams() {
+    if !has_python() {
+        return;
+    }
     let mut cluster = Cluster::start(1, 1);
     cluster.kill("tm-1");
     cluster.restart_with("tm-1", &[("WEIR_SECRET_default__key", "hidden".to_owned())]);
@@ -53,6 +63,9 @@ fn a_worker_inherits_no_secrets_and_may_use_its_standard_streams() {
 
 #[test]
 fn a_function_is_closed_when_its_job_ends() {
+    if !has_python() {
+        return;
+    }
     let cluster = Cluster::start(1, 1);
     let marker = cluster.path("closed");
     let source =
@@ -63,6 +76,9 @@ fn a_function_is_closed_when_its_job_ends() {
 
 #[test]
 fn a_killed_task_manager_leaves_no_processes_or_files() {
+    if !has_python() {
+        return;
+    }
     let mut cluster = Cluster::start(1, 1);
     let report = cluster.path("report");
     let source = format!(

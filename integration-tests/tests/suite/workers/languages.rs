@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use weir_integration_tests::cluster::Cluster;
-use weir_testkit::functions::{build_jar, flink_lib, pandas_python};
+use weir_testkit::functions::{build_jar, flink_lib, has_python, pandas_python};
 
 use super::{assert_fails, inline, query};
 
@@ -46,6 +46,9 @@ fn python_functions_take_and_return_every_type() {
 
 #[test]
 fn mistakes_in_python_declarations_are_reported_during_planning() {
+    if !has_python() {
+        return;
+    }
     let cluster = Cluster::start(0, 0);
     for (source, expected) in [
         ("def f(a): return a", "it has no result type"),
