@@ -310,7 +310,8 @@ requests! {
         once as "delete" ignoring [owner];
     pb::RequestRef: |r| cluster(String::new()).id(&mut r.request_id);
     pb::ListJobsRequest: |r| list(&r.namespace, &None, &None);
-    pb::ResumeJobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id).owner(&mut r.owner);
+    pb::ResumeJobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id).owner(&mut r.owner),
+        once as "resume" ignoring [owner];
     pb::ListSnapshotsRequest: |r| list(&r.namespace, &r.owner, &None);
     pb::ListDeletedRequest: |r| list(&r.namespace, &None, &None);
     pb::ListReplicationSlotsRequest: |r| list(&r.namespace, &None, &None);

@@ -16,7 +16,7 @@ use weir_connector_control::Handle as _;
 use weir_connector_control::filesystem::commit::PreparedFiles;
 use weir_connector_control::filesystem::directory::Directory;
 use weir_connector_control::filesystem::{marker, parts};
-use weir_connector_kinds::filesystem::{KIND, is_visible_file, text_ranges};
+use weir_connector_kinds::filesystem::{ALLOW_CHANGED_FILES, KIND, is_visible_file, text_ranges};
 use weir_connector_kinds::row_group_filter::ROW_GROUP_FILTER;
 use weir_dataflow::element::Batch;
 use weir_dataflow::source::SourceEvent;
@@ -478,9 +478,9 @@ async fn a_source_resumes_in_a_changed_file_only_if_the_table_allows_it() {
     for (offset, allows, expected) in
         [(0, "false", Ok(3)), (1, "false", Err(Code::FailedPrecondition)), (1, "true", Ok(2))]
     {
-        let options = [("path", path.as_str()), ("format", "csv"), (kind::ALLOW_CHANGED_FILES, allows)];
-        let table = Table::new(kind::KIND, &options, Schema::new(vec![Field::new("n", DataType::Int64, true)]));
-        let mut splits = kind::files(["a.csv".to_owned()]);
+        let options = [("path", path.as_str()), ("format", "csv"), (ALLOW_CHANGED_FILES, allows)];
+        let table = Table::new(KIND, &options, Schema::new(vec![Field::new("n", DataType::Int64, true)]));
+        let mut splits = weir_connector_kinds::filesystem::files(["a.csv".to_owned()]);
         splits[0].offset = offset;
         // The version of an empty file from 1970.
         splits[0].context.state = weir_types::split_state::SplitState::from_wire(&[0; 16]);
