@@ -260,6 +260,9 @@ pub trait InputPinner: Send + Sync {
     /// Releases the pins of a snapshot that is about to be deleted.
     async fn release_snapshot(&self, sources: &JobSources<'_>, snapshot: &SnapshotId) -> Result<()>;
 
+    /// Releases the pins that such a snapshot has for sources which an update has removed from its job.
+    async fn release_former_sources(&self, job: &JobRecord, snapshot: &SnapshotEntry) -> Result<()>;
+
     /// Releases the resources of a job that has ended, but not those of its snapshots.
     async fn release_job(&self, sources: &JobSources<'_>);
 

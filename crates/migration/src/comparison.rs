@@ -349,6 +349,11 @@ impl<'a> Comparer<'a> {
         if self.watermark(old, before, &old_columns)? != self.watermark(operator, spec, &rows.columns)? {
             rows.time_difference = Some(format!("the watermark of table {table} has changed"));
         }
+        let max_ahead = |spec: &SourceSpec| spec.watermark.as_ref()?.limits.max_ahead_ms;
+        let [old_rule, rule] = [self.old, graph].map(|graph| graph.options.event_time.has_partition_lateness);
+        if old_rule != rule || max_ahead(before) != max_ahead(spec) {
+            rows.time_difference = Some(format!("the rules for late rows of table {table} have changed"));
+        }
         // A shorter timeout permits every run that a longer one permits, because idleness depends on timing.
         let [from, to] = [self.old, graph].map(|graph| graph.options.source_idle_timeout_ms);
         if from > 0 && (to == 0 || to > from) {

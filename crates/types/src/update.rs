@@ -3,6 +3,8 @@
 //! While state is rebuilt, a job runs a combined graph: the old graph, followed by shadow operators that write to no sink.
 //! The uid of a shadow operator is that of its original with a prefix.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::connector::TableIdentity;
@@ -135,6 +137,8 @@ pub struct UpdateHistory {
     pub savepoint_lifetimes: Vec<(BarrierId, u64)>,
     /// The last attempt that ran a version which was abandoned after its switch.
     pub abandoned_attempt: Option<Attempt>,
+    /// The stream of each source that any version has had. Snapshots pin it even after the source is gone.
+    pub streams: BTreeMap<OperatorUid, String>,
 }
 
 /// The ways in which a job's output differs from that of its current script alone.

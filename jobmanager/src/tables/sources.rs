@@ -3,7 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use weir_connector_control::{Assignment, Capabilities, DiscoveredSplits, JobSources, Names, NewSource, of, sources};
+use weir_connector_control::{
+    Assignment, Capabilities, DiscoveredSplits, JobSources, Names, NewSource, of, pinners, sources,
+};
 use weir_coordination::checkpoint::SubtaskKey;
 use weir_coordination::metadata::{JobRecord, SnapshotEntry, SourceRecord};
 use weir_store_client::StoreClient;
@@ -158,9 +160,12 @@ pub(crate) async fn note_refusal(store: &StoreClient, job: &JobRecord, snapshot:
 }
 
 /// Releases the data that is retained for a snapshot. Called before its catalogue entry is removed.
-pub(crate) async fn drop_pins(store: &StoreClient, job: &JobRecord, snapshot: &SnapshotId) -> Result<()> {
+pub(crate) async fn drop_pins(store: &StoreClient, job: &JobRecord, snapshot: &SnapshotEntry) -> Result<()> {
     for (connector, sources) in by_connector(store, job, |connector| connector.pins) {
-        connector.release_snapshot(&sources, snapshot).await?;
+        connector.release_snapshot(&sources, &snapshot.id).await?;
+    }
+    for connector in pinners(store) {
+        connector.release_former_sources(job, snapshot).await?;
     }
     Ok(())
 }

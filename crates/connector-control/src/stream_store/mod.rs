@@ -16,7 +16,7 @@ use weir_coordination::metadata::{JobRecord, ReaderGroup, SnapshotEntry, SourceR
 use weir_coordination::restore::Extent;
 use weir_store_client::StoreClient;
 use weir_types::graph::ConnectorSpec;
-use weir_types::ids::{Attempt, OperatorUid, SnapshotId};
+use weir_types::ids::{Attempt, OperatorUid, PinHolder, SnapshotId};
 use weir_types::output::{CommittedSink, Settlement};
 use weir_types::snapshot::SourcePositions;
 use weir_types::time::Millis;
@@ -116,6 +116,15 @@ impl InputPinner for Streams {
 
     async fn release_snapshot(&self, sources: &JobSources<'_>, snapshot: &SnapshotId) -> Result<()> {
         groups::drop_pins(&self.store, sources, snapshot).await
+    }
+
+    async fn release_former_sources(&self, job: &JobRecord, snapshot: &SnapshotEntry) -> Result<()> {
+        let former = snapshot.sources.iter().filter(|old| job.sources.iter().all(|source| source.uid != old.uid));
+        let streams: Vec<_> = former.filter_map(|old| job.update.as_ref()?.history.streams.get(&old.uid)).collect();
+        for stream in streams {
+            found(self.store.unpin(&stream.parse()?, &PinHolder::new(snapshot.id.as_str())?).await)?;
+        }
+        Ok(())
     }
 
     async fn release_job(&self, sources: &JobSources<'_>) {

@@ -349,6 +349,9 @@ impl State {
         let JobUpdate { graph_changes, version_barrier, mut history, .. } = record.update.take().unwrap_or_default();
         history.savepoint_lifetimes.extend(plan.recipe.savepoint_lifetime_ms.map(|ms| (record.last_barrier, ms)));
         history.savepoint_lifetimes.dedup_by_key(|(_, ms)| *ms);
+        for source in [&plan.old, &plan.new].into_iter().chain(&plan.combined).flat_map(|version| &version.sources) {
+            history.streams.extend(source.group.as_ref().map(|group| (source.uid.clone(), group.stream.to_string())));
+        }
         record.update = Some(JobUpdate {
             number,
             steps,

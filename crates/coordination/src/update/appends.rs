@@ -56,10 +56,11 @@ pub(super) fn align_event_time(
     if old_timed.is_empty() || new_timed.is_empty() {
         return Ok(());
     }
-    let clocks = |operators: &[&Operator]| -> BTreeMap<String, String> {
+    let clocks = |operators: &[&Operator]| -> BTreeMap<String, (String, Option<u64>)> {
         let clock = |operator: &&Operator| match &operator.spec {
             OperatorSpec::Source(source) => {
-                Some((uid(operator).to_owned(), source.watermark.as_ref()?.expr.text.clone()))
+                let watermark = source.watermark.as_ref()?;
+                Some((uid(operator).to_owned(), (watermark.expr.text.clone(), watermark.limits.max_ahead_ms)))
             }
             _ => None,
         };

@@ -21,7 +21,7 @@ use weir_types::ids::OperatorId;
 use weir_types::migration::JOB_PARAMETERS;
 use weir_types::update::{ResultPath, ShadowRole, UpdateRecipe};
 
-use super::operators::{expressions, has_ttl, holds_results, is_stateful, needs_history, uid, upstream};
+use super::operators::{expressions, has_ttl, holds_results, is_stateful, is_timed, needs_history, uid, upstream};
 use super::{UpdateInput, obstacle};
 
 /// The part of its input that an operator needs.
@@ -220,6 +220,10 @@ impl Branch {
         }
         if demand == Demand::Changes {
             return Ok(());
+        }
+        let [old, new] = [&input.job.graph, &self.graph].map(|graph| graph.options.event_time.has_partition_lateness);
+        if old != new && is_timed(operator) {
+            return Err(obstacle(format!("{name} would be rebuilt with the old rule for late rows")));
         }
         if has_ttl(&self.graph, operator) {
             return Err(obstacle(format!("the state of {name} has a TTL, and past expiries cannot be repeated")));

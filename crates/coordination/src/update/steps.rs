@@ -49,6 +49,9 @@ pub(super) fn describe(
         let Some(compared) = input.comparison.operator(uid(operator)) else { continue };
         let effect = match (&operator.spec, &compared.state) {
             (OperatorSpec::Source(_), _) => source_effect(input, operator, combined, recipe),
+            (OperatorSpec::Sink(_), _) if is_recomputed(next, sinks, operator) => {
+                sink_effect(operator, SinkEffect::Corrected)
+            }
             (OperatorSpec::Sink(_), _) => sink_effect(operator, sinks.effect(operator.id)),
             (_, StateVerdict::Rebuilt { reason }) => ("rebuilt", format!("from {}: {reason}", origins(next, operator))),
             _ if next.rebuilt.contains(&operator.id) => (
@@ -73,6 +76,13 @@ pub(super) fn describe(
         }
     }
     steps
+}
+
+/// Returns whether the sink of an unchanged statement is compared with state that is rebuilt for another statement.
+fn is_recomputed(next: &Branch, sinks: &SinkPlan, sink: &Operator) -> bool {
+    let corrections = sinks.corrections.iter().filter(|correction| correction.sink == sink.id);
+    sinks.effect(sink.id) == SinkEffect::Kept
+        && corrections.flat_map(|correction| &correction.new).any(|path| next.rebuilt.contains(&path.origin))
 }
 
 fn sink_effect(sink: &Operator, effect: SinkEffect) -> (&'static str, String) {

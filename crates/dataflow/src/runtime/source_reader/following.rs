@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::watch;
 use tokio::time::Instant;
+use weir_types::connector::Replay;
 use weir_types::graph::{OperatorSpec, SourceSpec};
 use weir_types::ids::{BarrierId, OperatorUid, SubtaskIndex};
 use weir_types::snapshot::{Barrier, SplitPosition, StopMode};
@@ -109,7 +110,7 @@ impl Pairing {
         Self {
             publisher: is_followed.then(|| plan.source_marks.of(uid, plan.id.index)),
             follower,
-            reads_whole_splits: context.spec.connector.kind.as_str() == "filesystem",
+            reads_whole_splits: context.spec.connector.kind.descriptor().replay == Replay::WholeSplits,
             is_shadow: original.is_some(),
         }
     }

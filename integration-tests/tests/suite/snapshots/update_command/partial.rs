@@ -63,3 +63,26 @@ async fn a_new_ttl_keeps_the_totals_and_only_an_expired_savepoint_is_deleted() {
     let listed = job.cluster.weir_json(&["snapshots", "list"]).to_string();
     assert!([young, own].iter().all(|id| listed.contains(id.as_str().expect("an id"))), "{listed}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expired_savepoint_releases_a_stream_that_the_job_no_longer_reads() {
+    let cluster = Cluster::start(1, 2);
+    for stream in ["test/in", "test/other"] {
+        cluster.weir_json(&["stream", "create", stream, "--partitions", "1"]);
+    }
+    let id = submit(&cluster, &script(SUMS), &[]);
+    let mut job = UpdatedJob { cluster, id, rows_appended: 0, records_seen: 0 };
+    let moved =
+        format!("CREATE TABLE other WITH ('stream' = 'test/other') LIKE input; {}", SUMS.replace("input", "other"));
+    job.update_with(&moved, &["--keep-savepoint", "1ms"]);
+    job.append(&[(1, 1)]);
+    let deadline = Instant::now() + DEADLINE;
+    loop {
+        let ran = job.cluster.weir(&["stream", "truncate", "test/in", "--before", "0=1"]);
+        if ran.code == 0 {
+            break;
+        }
+        assert!(Instant::now() < deadline, "{}", ran.stderr);
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
