@@ -1,7 +1,7 @@
 //! Identifies the version of an input file by its size and modification time, so that a reader detects a rewritten file.
 
 use weir_connector_kinds::filesystem::ALLOW_CHANGED_FILES;
-use weir_storage::{FileInfo, FileReader};
+use weir_storage::{Bytes, FileInfo, FileReader};
 use weir_types::split_state::SplitState;
 use weir_types::{Code, Error, Result};
 
@@ -35,12 +35,65 @@ pub fn check(file: &FileReader, listed: &SplitState) -> Result<()> {
 /// would otherwise come from another version.
 ///
 /// # Errors
-/// `FAILED_PRECONDITION` if the file has changed.
+/// `NOT_FOUND` if the file has changed. As with a deleted file, a restart cannot help.
 pub fn check_partial_read(file: &FileReader, listed: &SplitState) -> Result<()> {
     check(file, listed).map_err(|error| {
-        error.with_hint(format!(
+        Error { code: Code::NotFound, ..error }.with_hint(format!(
             "Run the script as a new job. If the records that the job has read are unchanged, restore it with \
              '{ALLOW_CHANGED_FILES}' = 'true'."
         ))
     })
+}
+
+/// Detects that an open local file is rewritten in place, by its first and last bytes. Appending to the file is harmless,
+/// and the reader of an object detects a replacement itself.
+#[derive(Debug)]
+pub struct RewriteGuard<'a> {
+    file: &'a FileReader,
+    ends: Option<[Bytes; 2]>,
+}
+
+impl<'a> RewriteGuard<'a> {
+    /// Records the ends of a file that has not been read yet.
+    pub fn new(file: &'a FileReader) -> Self {
+        Self { file, ends: local_ends(file) }
+    }
+
+    /// Checks that the bytes that have been read so far are from one version.
+    ///
+    /// # Errors
+    /// `IO` if the file has been rewritten.
+    pub fn check(&self) -> Result<()> {
+        if local_ends(self.file) == self.ends {
+            return Ok(());
+        }
+        Err(Error::new(Code::Io, format!("file {} was rewritten while it was being read", self.file.location()))
+            .with_hint("Write new data under a new name."))
+    }
+}
+
+/// Reads both ends of the range that a local file had when it was opened. Returns `None` if the file has shrunk.
+fn local_ends(file: &FileReader) -> Option<[Bytes; 2]> {
+    const END_BYTES: u64 = 1024;
+    file.location().as_local()?;
+    let size = file.info().bytes;
+    Some([file.read_range(0..END_BYTES).ok()?, file.read_range(size.saturating_sub(END_BYTES)..size).ok()?])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_open_file_may_grow_but_not_be_rewritten() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a");
+        std::fs::write(&path, "1\n2\n").unwrap();
+        let file = weir_storage::Storage::local().open(&path.as_path().into()).unwrap();
+        let guard = RewriteGuard::new(&file);
+        for (contents, is_same_version) in [("1\n2\n3\n", true), ("2\n1\n3\n", false), ("1\n", false)] {
+            std::fs::write(&path, contents).unwrap();
+            assert_eq!(guard.check().is_ok(), is_same_version, "{contents}");
+        }
+    }
 }

@@ -475,9 +475,7 @@ async fn a_source_resumes_in_a_changed_file_only_if_the_table_allows_it() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("a.csv").display().to_string();
     fs::write(&path, "1\n2\n3\n").unwrap();
-    for (offset, allows, expected) in
-        [(0, "false", Ok(3)), (1, "false", Err(Code::FailedPrecondition)), (1, "true", Ok(2))]
-    {
+    for (offset, allows, expected) in [(0, "false", Ok(3)), (1, "false", Err(Code::NotFound)), (1, "true", Ok(2))] {
         let options = [("path", path.as_str()), ("format", "csv"), (ALLOW_CHANGED_FILES, allows)];
         let table = Table::new(KIND, &options, Schema::new(vec![Field::new("n", DataType::Int64, true)]));
         let mut splits = weir_connector_kinds::filesystem::files(["a.csv".to_owned()]);

@@ -4,6 +4,7 @@ use std::io::Read;
 use std::ops::Range;
 
 use weir_connector_control::filesystem::input;
+use weir_connector_control::filesystem::version::RewriteGuard;
 use weir_connector_control::object_lines::ObjectLines;
 use weir_dataflow::batch_size::BatchSize;
 use weir_storage::{FileReader, Location, io_error};
@@ -47,6 +48,7 @@ impl Texts {
         take: impl Fn(Decoded, usize) -> bool,
     ) -> Result<()> {
         let path = file.location();
+        let guard = RewriteGuard::new(file);
         let in_file = |error| in_file(path, error);
         let (mut reader, start) = match range {
             None => (RecordReader::new(self.open_whole(file)?, self.framing, 0), 0),
@@ -78,6 +80,7 @@ impl Texts {
                 records += chunk.len();
                 bytes += chunk.records().map(<[u8]>::len).sum::<usize>();
             }
+            guard.check()?;
             if records == 0 {
                 return Ok(());
             }
