@@ -44,11 +44,14 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
         println!("\n{}\n{} names the tests.", reasons.join("\n"), skips_file.display());
     }
     println!(
-        "\ntest result: {}. {} passed; {} failed; {skipped} ignored; finished in {:.2}s (all crates)",
+        "\ntest result: {}. {} passed; {} failed; {skipped} ignored; 0 measured; {} filtered out; \
+         finished in {:.2}s (all crates)",
         if is_success { "ok" } else { "FAILED" },
         // The harness has counted the skipped tests as passed.
         totals.passed.saturating_sub(skipped),
         totals.failed,
+        // Without filters, the tests that one command omits run in another.
+        if filters.is_empty() { 0 } else { totals.filtered },
         started.elapsed().as_secs_f64()
     );
     if is_success { Ok(()) } else { bail!("some tests failed") }
@@ -110,6 +113,7 @@ fn summarize_skips(reports: &str) -> (usize, Vec<String>) {
 struct Totals {
     passed: usize,
     failed: usize,
+    filtered: usize,
 }
 
 impl Totals {
@@ -122,6 +126,7 @@ impl Totals {
             match (pair[0].parse::<usize>(), pair[1]) {
                 (Ok(count), "passed") => self.passed += count,
                 (Ok(count), "failed" | "timed") => self.failed += count,
+                (Ok(count), "filtered") => self.filtered += count,
                 _ => {}
             }
         }
@@ -173,7 +178,7 @@ mod tests {
         ] {
             total.add(line);
         }
-        assert_eq!(total, Totals { passed: 17, failed: 8 });
+        assert_eq!(total, Totals { passed: 17, failed: 8, filtered: 2 });
     }
 
     #[test]
