@@ -119,6 +119,11 @@ pub trait Source {
         None
     }
 
+    /// Returns the part of [`Source::lag`] that can be read now, which excludes the records of open transactions.
+    fn readable_lag(&self, split: usize) -> Option<u64> {
+        self.lag(split)
+    }
+
     /// Returns the offset from which a split resumes after the events returned so far, and the context to store beside it.
     ///
     /// A source implements this if its offsets need a context, or move without rows. If it returns `None`, a snapshot stores the

@@ -65,6 +65,8 @@ pub struct ReadBlock {
     /// The partition's end when the block was read, including records of undecided transactions. The reader is caught
     /// up if this equals [`ReadBlock::next_offset`].
     pub end: Offset,
+    /// The offset up to which the partition could be read without waiting for a transaction.
+    pub readable_end: Offset,
 }
 
 impl ReadBlock {
@@ -282,10 +284,10 @@ impl Reader {
             }
         };
         let message = session.reply(&mut self.paused, credit_step).await?;
-        let Some(pb::ReadReply { partition, end, frames, skipped }) = message else {
+        let Some(pb::ReadReply { partition, end, unreadable, frames, skipped }) = message else {
             return Err(Error::unavailable("the store ended the read"));
         };
-        self.accept(PartitionId(partition), Offset(end), frames, skipped)
+        self.accept(PartitionId(partition), Offset(end), Offset(end.saturating_sub(unreadable)), frames, skipped)
     }
 
     async fn connect(&self) -> Result<Session> {
@@ -312,6 +314,7 @@ impl Reader {
         &mut self,
         partition: PartitionId,
         end: Offset,
+        readable_end: Offset,
         mut frames: Bytes,
         skipped: Vec<pb::OffsetRange>,
     ) -> Result<()> {
@@ -347,7 +350,7 @@ impl Reader {
             let last = until.map_or(header.end_offset(), |until| header.end_offset().min(until));
             if last > next {
                 let rows = (next.0 - header.base_offset.0) as u32..(last.0 - header.base_offset.0) as u32;
-                let block = ReadBlock { partition, first: next, block: header.block(&frames), rows, end };
+                let block = ReadBlock { partition, first: next, block: header.block(&frames), rows, end, readable_end };
                 self.ready.push_back(Ready::Block(block, credit));
                 next = last;
                 // If a later frame is damaged, the next read must not fetch this block again.

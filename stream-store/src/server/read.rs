@@ -226,8 +226,10 @@ impl Session {
 
     async fn send(&mut self, index: usize, frames: Bytes, skipped: Vec<pb::OffsetRange>) -> Result<bool> {
         let source = &mut self.sources[index];
-        source.told_end = self.stream.partition(source.id)?.end();
-        let reply = pb::ReadReply { partition: source.id.0, end: source.told_end.0, frames, skipped };
+        let partition = self.stream.partition(source.id)?;
+        source.told_end = partition.end();
+        let unreadable = source.told_end.0.saturating_sub(partition.readable_end(self.isolation).0);
+        let reply = pb::ReadReply { partition: source.id.0, end: source.told_end.0, unreadable, frames, skipped };
         Ok(tokio::select! {
             sent = self.replies.send(Ok(reply)) => sent.is_ok(),
             () = self.context.stopping.cancelled() => {

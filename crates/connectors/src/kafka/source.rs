@@ -116,7 +116,8 @@ impl Split {
     /// Enqueues a batch, and returns the number of bytes added to the queue.
     fn on_batch(&mut self, batch: Batch) -> usize {
         self.readable = batch.ends.readable;
-        self.caught_up = batch.next_offset >= batch.ends.readable;
+        // The records of an open transaction are waiting too.
+        self.caught_up = batch.next_offset >= batch.ends.high_watermark;
         self.is_absent &= batch.is_empty();
         if batch.is_empty() && self.queue.is_empty() {
             // The skipped offsets hold transaction markers or aborted records.

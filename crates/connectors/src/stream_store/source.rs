@@ -73,6 +73,8 @@ struct Partition {
     end: Option<u64>,
     /// The partition's end as the store last reported it, or `None` before the first response.
     store_end: Option<u64>,
+    /// The end without the records of undecided transactions.
+    readable_end: u64,
     finished: bool,
     reported: bool,
     /// Whether all remaining records up to the end offset are in the queue.
@@ -144,6 +146,7 @@ impl StreamSource {
                 position: split.offset,
                 end: split.end,
                 store_end: None,
+                readable_end: 0,
                 finished: split.finished || split.end.is_some_and(|end| split.offset >= end),
                 reported: false,
                 complete: false,
@@ -214,6 +217,7 @@ impl StreamSource {
                 self.queued_bytes += block.block.payload().len();
                 partition.caught_up = block.next_offset() >= block.end;
                 partition.store_end = Some(block.end.0);
+                partition.readable_end = block.readable_end.0;
                 partition.queue.push_back(Queued { block, taken: 0, rows: None });
                 self.pauses.on_queue_changed(split, &partition.id, false);
             }
@@ -315,6 +319,11 @@ impl Source for StreamSource {
     fn lag(&self, split: usize) -> Option<u64> {
         let partition = self.partitions.get(split)?;
         Some(partition.end.or(partition.store_end)?.saturating_sub(partition.position))
+    }
+
+    fn readable_lag(&self, split: usize) -> Option<u64> {
+        let partition = self.partitions.get(split)?;
+        Some(self.lag(split)?.min(partition.readable_end.saturating_sub(partition.position)))
     }
 
     fn confirm_empty(&mut self, split: usize) -> Option<Instant> {

@@ -32,6 +32,9 @@ use crate::checkpoint::{self, Trigger};
 use crate::metadata::{Command, JobRecord, Reply, SourceRecord};
 use crate::scheduler::assign_splits;
 
+/// A table is not known to be empty while its check is overdue by more than this.
+const CHECK_DELAY_MAX_MS: u64 = 3_000;
+
 /// The split discovery state of a running job.
 #[derive(Debug, Default)]
 pub(super) struct Discovery {
@@ -100,8 +103,10 @@ impl Discovery {
     }
 
     /// Returns the start of a source's last check, if that check has confirmed that no splits are waiting.
-    pub(super) fn found_nothing_at(&self, source: &OperatorUid) -> Option<Millis> {
-        self.tables.get(source)?.found_nothing_at
+    pub(super) fn found_nothing_at(&self, source: &OperatorUid, now: Millis) -> Option<Millis> {
+        let table = self.tables.get(source)?;
+        let is_overdue = now.since(table.checking_since.unwrap_or(table.at)) > CHECK_DELAY_MAX_MS;
+        if is_overdue { None } else { table.found_nothing_at }
     }
 
     /// Returns whether new splits are being committed. Preparing an attempt must wait for them.

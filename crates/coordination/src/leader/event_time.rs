@@ -85,7 +85,7 @@ impl SourceTimes {
             answer.table_ms = table.watermark_ms(assigned);
             // A split that never ends holds back the watermark on behalf of the whole table.
             answer.may_idle = table.times().any(|time| time.has_endless_split)
-                || table.is_idle(assigned, timeout_ms, discovery.found_nothing_at(uid));
+                || table.is_idle(assigned, timeout_ms, discovery.found_nothing_at(uid, now));
         }
         let peers = self.peers.entry(source.id).or_insert_with(|| SourcePeers::of(&job.graph, source));
         let slowest = |id: &OperatorId| {

@@ -126,6 +126,13 @@ impl RowTimes {
         Some(self.delayed(Some(*recent.select_nth_unstable(middle).1)))
     }
 
+    /// Returns the greatest watermark up to `limit_ms`, unless the last row's watermark is beyond that limit.
+    pub(crate) fn corrected_ms(&self, limit_ms: i64) -> Option<i64> {
+        let mut watermarks = (0..self.times.len()).map(|row| self.watermark_of(row));
+        let last_ms = watermarks.next_back().filter(|ms| *ms <= limit_ms)?;
+        Some(watermarks.filter(|ms| *ms <= limit_ms).fold(last_ms, i64::max))
+    }
+
     /// Returns whether the watermark, which was `since_ms` before the batch, had passed one of the last rows.
     pub(crate) fn ends_late(&self, since_ms: i64) -> bool {
         let first = self.times.len().saturating_sub(RECENT_ROWS);

@@ -102,7 +102,10 @@ pub enum ReaderEvent {
 
 impl SourceReader {
     /// Creates a reader for `splits`.
-    pub fn new(source: Box<dyn Source>, splits: Vec<SplitPosition>, rules: ReaderRules, now: Instant) -> Self {
+    pub fn new(source: Box<dyn Source>, splits: Vec<SplitPosition>, mut rules: ReaderRules, now: Instant) -> Self {
+        if source.awaits_splits() && source.has_finite_splits() {
+            rules.lateness.on_several_splits();
+        }
         Self {
             is_open: source.awaits_splits(),
             is_exhausted: false,
@@ -287,7 +290,7 @@ impl SourceReader {
                 self.advance_event_time(now, work);
             }
             ReaderEvent::Event(SourceEvent::SplitFinished { split }) => {
-                self.split(split)?.position.finished = true;
+                self.split(split)?.finish();
                 self.advance_event_time(now, work);
                 self.end_if_finished(work);
             }
@@ -362,10 +365,12 @@ impl SourceReader {
         match self.rules.lateness {
             _ if !self.source.is_in_write_order(split) => {}
             Lateness::SingleSplit(borders) | Lateness::Partition(borders) => pieces = times.divide(borders, since_ms),
-            // Changes of old rows are no sign of a wrong watermark.
-            Lateness::Operator => {
-                is_suspect = watermark_ms > plausible_until_ms() || (batch.ops.is_none() && times.ends_late(since_ms));
+            Lateness::Operator if watermark_ms > plausible_until_ms() => {
+                is_suspect = true;
+                self.splits[split].corrected_ms = times.corrected_ms(plausible_until_ms());
             }
+            // Changes of old rows are no sign of a wrong watermark.
+            Lateness::Operator => is_suspect = batch.ops.is_none() && times.ends_late(since_ms),
         }
         let rows = batch.len();
         let ends = pieces.iter().skip(1).map(|piece| piece.start).chain([rows]);

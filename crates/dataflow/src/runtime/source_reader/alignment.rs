@@ -16,6 +16,8 @@ use weir_types::event_time::Alignment;
 
 /// The number of rows that a subtask may read ahead. They also bridge the time in which reports are exchanged.
 const ROWS_AHEAD_MAX: usize = 16_384;
+/// A smaller lag is no backlog. A busy partition always has one, and would otherwise throttle a table that is ahead.
+pub(super) const BACKLOG_RECORDS_MIN: u64 = 8_192;
 /// Rows within this time of the oldest backlog do not count as ahead, so that a job that keeps up is never paused.
 pub(super) const TOLERATED_DRIFT_MS: u64 = 30_000;
 /// A backlog that delivers nothing for this long, for example in an outage, no longer pauses other splits.

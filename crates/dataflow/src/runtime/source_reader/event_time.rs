@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use weir_types::event_time::{Alignment, PeerTime, SourceTime};
 
 use super::SourceReader;
+use super::alignment::BACKLOG_RECORDS_MIN;
 use super::idleness::CHECK_INTERVAL;
 use super::split::{Split, plausible_until_ms};
 use crate::element::Watermark;
@@ -48,7 +49,7 @@ impl TimeSummary {
         } else {
             self.idle_ms = self.idle_ms.max(Some(watermark_ms));
         }
-        if split.has_backlog() {
+        if split.has_backlog(BACKLOG_RECORDS_MIN) {
             self.oldest = least(self.oldest, Some((split.progress_ms(), index)));
         }
     }
@@ -71,7 +72,7 @@ impl SourceReader {
         self.summary = TimeSummary { awaited_ms: self.held.first().map(|_| i64::MIN), ..TimeSummary::default() };
         for (index, split) in self.splits.iter_mut().enumerate() {
             if !split.position.finished {
-                split.has_lag = self.pairing.is_reading(index) && self.source.lag(index).is_some_and(|lag| lag > 0);
+                split.lag = if self.pairing.is_reading(index) { self.source.readable_lag(index) } else { Some(0) };
                 split.is_in_write_order = self.source.is_in_write_order(index);
             }
             self.summary.add(index, split);
@@ -83,7 +84,12 @@ impl SourceReader {
             (None, None, _) if !self.is_open => {}
             (None, None, None) => self.emit_watermark(finished_ms.unwrap_or(i64::MIN), work),
             (None, None, Some(peers)) => match peers.answer(now) {
-                PeerTime { table_ms, may_idle: true, .. } => self.emit_idle(table_ms.unwrap_or(i64::MIN), work),
+                // The idleness of a directory depends on listings, which only the JobManager makes.
+                PeerTime { table_ms, may_idle: true, .. }
+                    if peers.is_current(now) || !self.source.has_finite_splits() =>
+                {
+                    self.emit_idle(table_ms.unwrap_or(i64::MIN), work)
+                }
                 PeerTime { table_ms, .. } => self.emit_watermark(table_ms.unwrap_or(i64::MIN), work),
             },
         }
@@ -154,9 +160,15 @@ impl SourceReader {
 
     fn source_time(&self) -> SourceTime {
         let TimeSummary { awaited_ms, idle_ms, finished_ms, oldest, unfinished, .. } = self.summary;
+        let backlog_ms = if self.aligner.is_stalled() { None } else { oldest.map(|(time_ms, _)| time_ms) };
         SourceTime {
-            emitted_ms: (!self.idle && !self.ended).then_some(self.watermark.0),
-            backlog_ms: if self.aligner.is_stalled() { None } else { oldest.map(|(time_ms, _)| time_ms) },
+            emitted_ms: match self.watermark {
+                _ if self.idle || self.ended => None,
+                // As in Flink, a partition that has never had a row does not pause its group.
+                Watermark::MIN => backlog_ms,
+                Watermark(watermark_ms) => Some(watermark_ms),
+            },
+            backlog_ms,
             unfinished_ms: awaited_ms.or(idle_ms),
             finished_ms,
             splits: (self.splits.len() + self.held.len()) as u64,

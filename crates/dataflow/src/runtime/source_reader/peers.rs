@@ -52,12 +52,12 @@ impl PeerLink {
         }
     }
 
+    pub(super) fn is_current(&self, now: Instant) -> bool {
+        now < self.answered_at + ANSWER_LIFETIME
+    }
+
     pub(super) fn answer(&self, now: Instant) -> PeerTime {
-        if now < self.answered_at + ANSWER_LIFETIME {
-            self.answer
-        } else {
-            PeerTime { slowest_ms: None, ..self.answer }
-        }
+        if self.is_current(now) { self.answer } else { PeerTime { slowest_ms: None, ..self.answer } }
     }
 
     pub(super) fn on_answer(&mut self, answer: PeerTime, now: Instant) {

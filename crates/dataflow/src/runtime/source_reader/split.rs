@@ -33,8 +33,8 @@ pub(super) struct Split {
     pub(super) position: SplitPosition,
     pub(super) timer: IdleTimer,
     pub(super) metrics: Option<Arc<SplitMetrics>>,
-    /// Whether the source counts unread records.
-    pub(super) has_lag: bool,
+    /// See [`Source::readable_lag`](crate::source::Source::readable_lag).
+    pub(super) lag: Option<u64>,
     /// See [`Source::is_in_write_order`](crate::source::Source::is_in_write_order).
     pub(super) is_in_write_order: bool,
     supply: Supply,
@@ -45,6 +45,8 @@ pub(super) struct Split {
     recent_ms: i64,
     /// Whether the watermark may stem from a wrong timestamp.
     is_suspect: bool,
+    /// The watermark of the correct rows, if they have resumed after an implausible timestamp.
+    pub(super) corrected_ms: Option<i64>,
 }
 
 impl Split {
@@ -54,22 +56,29 @@ impl Split {
             position,
             timer: IdleTimer::new(now),
             metrics: None,
-            has_lag: false,
+            lag: None,
             is_in_write_order: true,
             supply: Supply::Unknown,
             is_paused: false,
             start_ms: i64::MIN,
             recent_ms: i64::MIN,
+            corrected_ms: None,
         }
     }
 
     /// Returns whether the split holds back the watermark.
     pub(super) fn is_awaited(&self) -> bool {
-        !self.position.finished && (self.has_lag || !self.timer.is_idle()) && self.supply != Supply::Deleted
+        !self.position.finished && (self.lag > Some(0) || !self.timer.is_idle()) && self.supply != Supply::Deleted
     }
 
-    pub(super) fn has_backlog(&self) -> bool {
-        self.is_awaited() && (self.has_lag || matches!(self.supply, Supply::Backlog | Supply::Unknown))
+    /// Returns whether at least this many records may be ready to be read.
+    pub(super) fn has_backlog(&self, records: u64) -> bool {
+        // A source knows its lag only once it has delivered rows.
+        let has_records = match self.lag {
+            Some(lag) if self.progress_ms() > i64::MIN => lag >= records,
+            lag => lag > Some(0) || matches!(self.supply, Supply::Backlog | Supply::Unknown),
+        };
+        has_records && self.is_awaited()
     }
 
     pub(super) fn is_paused(&self) -> bool {
@@ -83,7 +92,7 @@ impl Split {
     pub(super) fn watermark_ms(&self) -> i64 {
         if !self.is_in_write_order {
             i64::MIN
-        } else if self.is_suspect && self.has_backlog() {
+        } else if self.is_suspect && self.has_backlog(1) {
             self.recent_ms
         } else {
             self.position.event_time_ms().max(self.start_ms)
@@ -97,6 +106,12 @@ impl Split {
 
     pub(super) fn raise_watermark(&mut self, watermark_ms: i64) {
         self.position.watermark_ms = self.position.watermark_ms.max(watermark_ms);
+    }
+
+    /// Finishes the split. Its watermark applies to the splits that are discovered later, so a wrong one is discarded.
+    pub(super) fn finish(&mut self) {
+        self.position.finished = true;
+        self.position.watermark_ms = self.corrected_ms.unwrap_or(self.position.watermark_ms);
     }
 
     pub(super) fn on_sample(&mut self, start_ms: i64) {

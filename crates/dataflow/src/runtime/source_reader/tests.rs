@@ -430,6 +430,26 @@ fn a_wrong_timestamp_neither_makes_rows_late_nor_releases_the_backlog_after_it()
 }
 
 #[test]
+fn a_wrong_timestamp_within_a_finished_split_does_not_affect_later_splits() {
+    let mut reader = Scenario::open(vec![at_start("a")]);
+    reader.reader.rules.lateness = Lateness::Operator;
+    reader.found(backlog(0, false), 0);
+    reader.rows(0, &[100, i64::MAX / 2, 110, 120, 130], 0);
+    assert_eq!(reader.found(ReaderEvent::Event(SourceEvent::SplitFinished { split: 0 }), 0), ["watermark 120"]);
+    assert_eq!(reader.reader.positions()[0].watermark_ms, 120);
+}
+
+#[test]
+fn a_split_that_has_never_had_a_row_does_not_pause_its_group() {
+    let mut reader = Scenario::new(vec![at_start("a"), at_start("b")], None);
+    reader.reader.aligner = Aligner::new(Alignment::MaxDrift(50));
+    reader.rows(0, &[100], 0);
+    assert!(reader.reader.splits[0].is_paused(), "the other split may have a backlog");
+    reader.found(backlog(1, true), 0);
+    assert!(!reader.reader.splits[0].is_paused());
+}
+
+#[test]
 fn a_sample_lets_event_time_advance_to_the_start_of_an_unread_split() {
     let mut reader = Scenario::new(vec![at_start("a"), at_start("b")], None);
     reader.found(ReaderEvent::Event(SourceEvent::Sample { split: 1, rows: rows(&[(0, 9_000), (0, 300)]) }), 0);
