@@ -70,7 +70,7 @@ impl SnapshotIo {
                 self.roots.within(&entry.directory, storage::remove(&entry)).await?;
             }
             match &record {
-                Some(record) => sources::drop_pins(&self.store, record, &entry.id).await,
+                Some(record) => sources::drop_pins(&self.store, record, &entry).await,
                 None => Ok(()),
             }
         };
