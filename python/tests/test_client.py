@@ -30,9 +30,9 @@ def test_records_flow_through_a_job_and_its_savepoint():
     assert [record.json()["id"] for record in client.read("flow/out", follow=True, limit=2)] == [1, 2]
     first = client.savepoint(job, name="first", labels={"a": "b"}, idempotency_key="savepoint")
     assert client.savepoint(job, name="first", labels={"a": "b"}, idempotency_key="savepoint").id == first.id
-    with raises("FAILED_PRECONDITION"):
+    with raises("INVALID_ARGUMENT"):
         client.stop(job, idempotency_key="savepoint")
-    with raises("FAILED_PRECONDITION"):
+    with raises("INVALID_ARGUMENT"):
         client.submit(IDLE_JOB, idempotency_key="submit")
     assert client.request("GET", "snapshot-requests/savepoint")["snapshot"]["id"] == first.id
     last = client.stop(job)

@@ -7,7 +7,7 @@
 use prost::Message;
 use weir_coordination::metadata::State;
 use weir_types::ids::RequestId;
-use weir_types::{Code, Error, Result};
+use weir_types::{Error, Result};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The prefix of the id under which the log records the declarations of a statement.
@@ -30,7 +30,7 @@ impl Fingerprint {
 /// Returns the id under which a request is executed.
 ///
 /// # Errors
-/// `FAILED_PRECONDITION` if another request with this key has taken effect.
+/// `INVALID_ARGUMENT` if another request with this key has taken effect.
 pub(super) fn bind(state: &State, key: RequestId, fingerprint: &Fingerprint) -> Result<RequestId> {
     let stem = stem(&key);
     let bound = RequestId::new(format!("{stem}.{}", fingerprint.0))?;
@@ -48,11 +48,8 @@ pub(super) fn bind(state: &State, key: RequestId, fingerprint: &Fingerprint) -> 
         }
     }
     if is_taken {
-        return Err(Error::new(
-            Code::FailedPrecondition,
-            "the idempotency key was already used for a different request",
-        )
-        .with_hint("Use a new key for each operation, and repeat a key only to retry the same request."));
+        return Err(Error::invalid("the idempotency key was already used for a different request")
+            .with_hint("Use a new key for each operation, and repeat a key only to retry the same request."));
     }
     Ok(bound)
 }
@@ -87,6 +84,7 @@ fn hash(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use weir_coordination::metadata::{Answered, Applied, Reply, Requests};
+    use weir_types::Code;
 
     use super::*;
 
@@ -108,7 +106,7 @@ mod tests {
             for prefix in ["", DECLARATION_PREFIX] {
                 let state = after(&format!("{prefix}{first}"), Ok(Applied::default()));
                 assert_eq!(bound(&state, key, "savepoint").as_ref(), Ok(&first));
-                assert_eq!(bound(&state, key, "stop"), Err(Code::FailedPrecondition));
+                assert_eq!(bound(&state, key, "stop"), Err(Code::InvalidArgument));
             }
             let state = after(&first, Err(Error::invalid("rejected")));
             assert_eq!(bound(&state, key, "stop"), Ok(second));

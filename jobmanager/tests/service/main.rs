@@ -67,7 +67,9 @@ async fn a_job_is_deployed_runs_takes_a_savepoint_and_stops() {
     assert!(one.outcome().await && two.outcome().await);
 
     // The same request finds the same savepoint again.
-    assert_eq!(soon(jobmanager.savepoint(&job, "request-1", None)).await.unwrap().unwrap(), savepoint);
+    assert_eq!(soon(jobmanager.savepoint(&job, "request-1", Some(&parent))).await.unwrap().unwrap(), savepoint);
+    let elsewhere = soon(jobmanager.savepoint(&job, "request-1", None)).await.unwrap().unwrap_err();
+    assert_eq!(from_status(&elsewhere).code, Code::InvalidArgument);
 
     let asked = jobmanager.stop_job(&job);
     let barrier = one.trigger().await;
@@ -216,7 +218,7 @@ async fn a_savepoint_waits_for_the_next_attempt_where_a_new_jobmanager_finds_non
 }
 
 #[tokio::test]
-async fn a_savepoint_whose_request_id_is_used_meanwhile_is_refused_and_the_next_one_is_taken() {
+async fn a_savepoint_whose_request_id_is_used_meanwhile_gets_its_own_reply() {
     let cluster = Cluster::new();
     let mut jobmanager = cluster.start().await;
     let job = jobmanager.submit(cluster.script("")).await;
@@ -232,13 +234,9 @@ async fn a_savepoint_whose_request_id_is_used_meanwhile_is_refused_and_the_next_
     let mut worker = TaskManager::join(&jobmanager, "worker", 1, vec![]).await;
     let deployment = worker.deployment().await;
     worker.report(&deployment, SubtaskState::Running).await;
-    let refused = soon(asked).await.unwrap().unwrap_err();
-    assert_eq!(from_status(&refused).code, Code::InvalidArgument);
-
-    let next = jobmanager.savepoint(&job, "build-8", None);
     let barrier = worker.trigger().await;
     worker.acknowledge(&deployment, &barrier).await;
-    assert_eq!(soon(next).await.unwrap().unwrap().state, "COMPLETED");
+    assert_eq!(soon(asked).await.unwrap().unwrap().state, "COMPLETED");
     jobmanager.stop().await;
 }
 
