@@ -75,8 +75,8 @@ fn mismatch(manifest: &Manifest, reason: &str) -> Error {
     Error::new(Code::FailedPrecondition, message)
         .with_detail(format!("it holds {rows} rows that were in flight between operators, and {reason}"))
         .with_hint(
-            "Restore it with the original script, or change only filters and expressions. Make the other changes \
-             afterwards with `weir update`.",
+            "Restore it with the original script, or change only the filter or expression that fails. Make the other \
+             changes afterwards with `weir update`.",
         )
 }
 

@@ -1,10 +1,11 @@
 //! Finds the edge of a changed plan on which in-flight rows keep their meaning.
 //!
-//! An edge lies between anchors: the nearest sources, stateful operators and sinks in each direction.
+//! An edge has two sides: all operators that feed it, and all that it feeds. Their anchors are the sources, stateful
+//! operators and sinks among them.
 //!
 //! ```text
-//! source ──▶ calc ══edge══▶ calc ──▶ aggregate
-//! └── upstream ──┘          └── downstream ──┘
+//! source ──▶ calc ══edge══▶ aggregate ──▶ calc ──▶ sink
+//! └── upstream ─┘           └─────── downstream ──────┘
 //! ```
 //!
 //! Two edges correspond if they have the same column types and partitioning, their anchors are the same and keep their
@@ -17,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use weir_types::changelog::Changelog;
 use weir_types::graph::{Edge, Exchange, JobGraph, OperatorSpec, Output};
 use weir_types::ids::{ChainId, OperatorId, OperatorUid, Parallelism};
-use weir_types::migration::StateMigrations;
+use weir_types::migration::{StateMigrations, TableMigration};
 
 /// Pairs the edges of a snapshot's plan with those of a new plan.
 pub(super) struct EdgeMatcher {
@@ -81,7 +82,8 @@ enum Direction {
     Downstream,
 }
 
-/// The operators on one side of an edge, up to and including the anchors.
+/// The operators on one side of an edge. It extends past stateful operators, which may forward columns that they do
+/// not store.
 #[derive(Default)]
 struct Side<'a> {
     /// The operators in breadth-first order, each with the number of edges that lead on from it.
@@ -134,7 +136,8 @@ impl Plan {
                     }
                 };
                 side.anchors.entry(self.unconverted_state(uid)?).or_default().push(anchor);
-            } else if visited.insert(operator.id) {
+            }
+            if visited.insert(operator.id) {
                 match direction {
                     Direction::Upstream => queue.extend(self.graph.inputs(operator.id)),
                     Direction::Downstream => queue.extend(self.graph.outputs(operator.id)),
@@ -149,10 +152,16 @@ impl Plan {
     fn unconverted_state<'a>(&'a self, uid: &'a OperatorUid) -> Option<&'a OperatorUid> {
         match self.migrations.get(uid) {
             None => Some(uid),
-            Some(migration) if migration.tables.is_empty() => migration.from.as_ref(),
+            Some(migration) if migration.tables.iter().all(is_identity) => migration.from.as_ref(),
             Some(_) => None,
         }
     }
+}
+
+/// Returns whether a migration keeps every row of a table, and every column in its position.
+fn is_identity(TableMigration { from, to, columns, filters, seen_bits }: &TableMigration) -> bool {
+    let keeps_bits = (0_u32..).zip(seen_bits).all(|(position, former)| position == *former);
+    from == to && columns.is_empty() && filters.is_empty() && keeps_bits
 }
 
 #[cfg(test)]
@@ -199,8 +208,12 @@ mod tests {
     }
 
     #[test]
-    fn rows_have_no_edge_if_their_receiver_or_its_state_changes() {
-        for inserts in [TOTALS.replace("SUM", "MAX"), TOTALS.replace("FROM i", "FROM i WHERE k > 0")] {
+    fn rows_have_no_edge_if_their_receiver_its_state_or_both_sides_change() {
+        for inserts in [
+            TOTALS.replace("SUM", "MAX"),
+            TOTALS.replace("SUM(CAST", "1 + SUM(TRY_CAST"),
+            TOTALS.replace("FROM i", "FROM i WHERE k > 0"),
+        ] {
             assert_eq!(counterpart(graph(&inserts)), None, "{inserts}");
         }
     }
