@@ -18,8 +18,9 @@ $$ LANGUAGE PYTHON;";
 pub(super) fn script(job: &Job, origin: &dyn Origin, destinations: &[&dyn Destination]) -> String {
     let Job { setup, table_prefix: prefix, integer_type: integer, .. } = job;
     let mut statements = settings(setup);
+    statements.push(format!("SET 'pipeline.global-job-parameters' = 'factor:{}';", job.factor));
     if setup.function == Function::Python {
-        statements.push(format!("SET 'pipeline.global-job-parameters' = 'factor:{}';\n{FUNCTION}", job.factor));
+        statements.push(FUNCTION.to_owned());
     }
     let key_clause =
         |column: Option<&str>| column.map_or(String::new(), |it| format!(", PRIMARY KEY ({it}) NOT ENFORCED"));
