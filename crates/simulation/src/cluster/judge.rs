@@ -101,7 +101,7 @@ impl World {
         }
     }
 
-    fn want(&mut self, job: &JobId, request: RequestId, kind: SnapshotKind, trigger: Trigger) {
+    pub(super) fn want(&mut self, job: &JobId, request: RequestId, kind: SnapshotKind, trigger: Trigger) {
         self.ask_leader(|leader, world| leader.want(world, job, request, kind, trigger));
     }
 
@@ -299,7 +299,7 @@ impl World {
     }
 
     /// Advances time without faults or quotas.
-    fn pass(&mut self, ms: u64) {
+    pub(super) fn pass(&mut self, ms: u64) {
         let until = self.now + ms;
         while self.now < until {
             self.start_members();

@@ -1,17 +1,22 @@
 //! Users who suspend jobs at any moment, and who follow the remedy that Weir suggests. Also the planned shutdown of
 //! TaskManagers.
 
+use weir_coordination::checkpoint::Trigger;
 use weir_coordination::metadata::{Remedy, State};
 use weir_types::control::FromTaskManager;
-use weir_types::ids::{JobId, TaskManagerId};
+use weir_types::ids::{JobId, RequestId, TaskManagerId};
 use weir_types::job::JobState;
 use weir_types::restore::ClaimMode;
+use weir_types::snapshot::SnapshotKind;
 
 use super::jobs::{JobSpec, RestoreSpec};
+use super::store::Record;
 use super::world::World;
 
 /// The time that jobs have to leave a TaskManager.
 const DRAIN_MS: u64 = 500;
+/// The time that a healthy cluster gets for one command.
+const STEP_MS: u64 = 800;
 
 impl World {
     pub(super) fn suspend(&mut self, job: &JobId) {
@@ -66,6 +71,26 @@ impl World {
             assert_eq!(ended, Some(JobState::Stopped), "the successor of {job} has not run");
             self.seen("a suspended job is resumed");
         }
+    }
+
+    /// Suspends and resumes a job whose commit has stalled, so that its successor must commit the pending output.
+    pub(super) fn repair_stalled_commit(&mut self) {
+        let ended = self.jobs.values().find(|job| job.transactional).map(|job| job.id.clone());
+        let Some(job) = ended.and_then(|ended| self.follow_remedy(&ended)) else { return };
+        self.pass(STEP_MS);
+        self.store.stalled_job = Some(job.clone());
+        let value = self.next_number();
+        self.store.streams.get_mut(&self.jobs[&job].stream).unwrap()[0].records.push(Record { key: 0, value });
+        self.pass(STEP_MS);
+        self.want(&job, RequestId::new("stalled").unwrap(), SnapshotKind::Checkpoint, Trigger::User);
+        self.pass(STEP_MS);
+        self.suspend(&job);
+        self.pass(STEP_MS);
+        self.follow_remedy(&job);
+        self.pass(STEP_MS);
+        self.heal();
+        self.end_jobs();
+        self.judge_end();
     }
 
     /// Shuts a TaskManager down as SIGTERM does. It exits at its deadline, whether or not its jobs have left.

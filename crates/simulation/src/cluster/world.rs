@@ -35,6 +35,8 @@ const WITHOUT_ROOM: u64 = 250;
 const WITH_LULL: u64 = 150;
 /// Seeds per thousand that continue with a restore after all jobs have ended.
 const WITH_RESTORE: u64 = 200;
+/// Seeds per thousand that end with the repair of a job that cannot commit.
+const WITH_STALLED_COMMIT: u64 = 60;
 /// How long faults are injected initially, and again after such a restore.
 const TROUBLED_MS: u64 = 4_000;
 const TROUBLED_AGAIN_MS: u64 = 1_500;
@@ -259,6 +261,9 @@ impl World {
             self.judge_end();
         }
         self.resume_suspended();
+        if self.random.chance(WITH_STALLED_COMMIT) {
+            self.repair_stalled_commit();
+        }
     }
 
     fn trouble_for(&mut self, ms: u64) {
