@@ -92,7 +92,7 @@ pub(crate) async fn commit_restored(
             && error.code != Code::OutputLost
             && (error.code.is_retryable() || !record.ignores_lost_output())
         {
-            return Err(naming(record, group[0], error));
+            return Err(unconfirmed(naming(record, group[0], error)));
         }
     }
     let writers: BTreeSet<&OperatorUid> = restored.iter().map(|restored| &restored.sink).collect();
