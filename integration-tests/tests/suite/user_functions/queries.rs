@@ -1,7 +1,7 @@
 //! Tests the results of calls in each part of a query. `share` fails for 0 and NULL, which shows an unguarded call.
 
 use weir_integration_tests::cluster::Cluster;
-use weir_testkit::functions::{build_jar, has_python};
+use weir_testkit::functions::{build_jar, flink_lib, has_python};
 
 use super::{MODULE, python_functions, rows};
 
@@ -112,6 +112,9 @@ fn numbers_are_not_narrowed_and_the_result_of_a_window_is_computed_once() {
 
 #[test]
 fn deletes_of_rows_that_are_older_than_the_job_reach_a_keyed_sink() {
+    if !has_python() {
+        return;
+    }
     let cluster = Cluster::start(1, 2);
     let events = r#"{"op": "d", "before": {"id": 1, "n": 1}}
         {"op": "u", "before": {"id": 2, "n": 2}, "after": {"id": 2, "n": 12}}
@@ -174,6 +177,9 @@ fn java_functions_of_each_kind_run_from_a_jar() {
                 public Long getValue(Sum sum) { return sum.value; }
             }
         }";
+    if flink_lib().is_none() {
+        return;
+    }
     let directory = tempfile::tempdir().unwrap();
     let jar = build_jar(directory.path(), &[("Examples.java", SOURCE)]).unwrap();
     let cluster = Cluster::start(1, 1);
