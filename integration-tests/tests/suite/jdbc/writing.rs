@@ -88,7 +88,8 @@ pub(super) fn the_last_change_of_each_key_is_applied(site: &Site) {
     });
     let rows = site.server.sql("SELECT k, n FROM keyed0 ORDER BY n; SELECT k, n FROM keyed1 ORDER BY n");
     assert_eq!(rows, ["kept|1", "RENAMED|2", "back|6"].repeat(2));
-    site.server.sql("DELETE FROM keyed1");
+    // The statement can deadlock with a retry of the commit.
+    becomes(true, || site.server.try_sql("DELETE FROM keyed1").is_ok());
     site.await_finish(&job);
     assert_eq!(site.server.sql("SELECT k FROM keyed1"), ["BACK"]);
 }
