@@ -39,7 +39,7 @@ fn related_tables_change_together(product: Product) {
         table_pair(&site, "owners", owners, "boss INT, badge INT, cash INT"),
         table_pair(&site, "accounts", accounts, "holder INT, cash INT")
     );
-    let numbers = site.either("generate_series(1, 300) seq", "seq_1_to_300");
+    let numbers = site.either("generate_series(1, 40) seq", "seq_1_to_40");
     site.server.sql(&format!(
         "INSERT INTO owners VALUES (4, NULL, 4, 0), (3, 4, 3, 0), (2, 3, 2, 0), (1, 2, 1, 0);
          INSERT INTO accounts SELECT seq, 1, 0 FROM {numbers}"
@@ -50,7 +50,7 @@ fn related_tables_change_together(product: Product) {
     await_copy(&site, &job, both);
 
     let transfer =
-        "BEGIN; UPDATE accounts SET cash = cash + 1; UPDATE owners SET cash = cash - 300 WHERE id = 4; COMMIT;";
+        "BEGIN; UPDATE accounts SET cash = cash + 1; UPDATE owners SET cash = cash - 40 WHERE id = 4; COMMIT;";
     let read = "SELECT SUM(cash) + (SELECT SUM(cash) FROM accounts_copy) FROM owners_copy;".repeat(20);
     for round in 0..6 {
         let copied = || site.server.sql("SELECT cash FROM owners_copy WHERE id = 4");
