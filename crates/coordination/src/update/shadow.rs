@@ -24,6 +24,9 @@ use weir_types::update::{ResultPath, ShadowRole, UpdateRecipe};
 use super::operators::{expressions, has_ttl, holds_results, is_stateful, is_timed, needs_history, uid, upstream};
 use super::{UpdateInput, obstacle};
 
+/// The prefix of the job options that permit a job to run user-defined functions.
+const WORKER_IDENTITY: &str = "$functions.";
+
 /// The part of its input that an operator needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Demand {
@@ -171,6 +174,10 @@ impl Branch {
 
     /// Registers the user-defined functions of a shadow under ids that the old version does not use.
     fn copy_functions(&self, spec: &mut OperatorSpec, combined: &mut JobGraph) -> Result<()> {
+        // The old version has no permission to run functions unless it calls some itself.
+        for (key, value) in self.graph.options.other.iter().filter(|(key, _)| key.starts_with(WORKER_IDENTITY)) {
+            combined.options.other.entry(key.clone()).or_insert_with(|| value.clone());
+        }
         let functions = &mut combined.options.functions;
         let mut copy = |id: &mut FunctionId| -> Result<()> {
             let function = self.graph.function(*id)?.clone();

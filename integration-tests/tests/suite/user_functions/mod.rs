@@ -2,6 +2,7 @@
 
 mod failures;
 mod queries;
+mod updates;
 
 use weir_integration_tests::cluster::Cluster;
 
