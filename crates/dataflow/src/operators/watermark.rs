@@ -126,11 +126,10 @@ impl RowTimes {
         Some(self.delayed(Some(*recent.select_nth_unstable(middle).1)))
     }
 
-    /// Returns the greatest watermark up to `limit_ms`, unless the last row's watermark is beyond that limit.
-    pub(crate) fn corrected_ms(&self, limit_ms: i64) -> Option<i64> {
-        let mut watermarks = (0..self.times.len()).map(|row| self.watermark_of(row));
-        let last_ms = watermarks.next_back().filter(|ms| *ms <= limit_ms)?;
-        Some(watermarks.filter(|ms| *ms <= limit_ms).fold(last_ms, i64::max))
+    /// Returns the greatest watermark up to `limit_ms`, of the rows and of `since_ms`.
+    pub(crate) fn corrected_ms(&self, since_ms: i64, limit_ms: i64) -> Option<i64> {
+        let watermarks = (0..self.times.len()).map(|row| self.watermark_of(row)).chain([since_ms]);
+        watermarks.filter(|ms| (i64::MIN + 1..=limit_ms).contains(ms)).max()
     }
 
     /// Returns whether the watermark, which was `since_ms` before the batch, had passed one of the last rows.

@@ -161,7 +161,8 @@ impl SourceReader {
         for (index, split) in self.splits.iter_mut().enumerate() {
             let lag = self.source.lag(index);
             total = lag.map(|lag| lag + total.unwrap_or(0)).or(total);
-            let is_awaited = split.is_awaited() && self.rules.watermark.is_some();
+            // A shadow is silent whenever it waits for the source that it follows.
+            let is_awaited = split.is_awaited() && self.rules.watermark.is_some() && !self.pairing.is_shadow;
             let awaited_since = if is_awaited { split.timer.silent_since() } else { None };
             let Split { position, metrics: own, .. } = split;
             let own = own
@@ -367,7 +368,9 @@ impl SourceReader {
             Lateness::SingleSplit(borders) | Lateness::Partition(borders) => pieces = times.divide(borders, since_ms),
             Lateness::Operator if watermark_ms > plausible_until_ms() => {
                 is_suspect = true;
-                self.splits[split].corrected_ms = times.corrected_ms(plausible_until_ms());
+                let Split { corrected_ms, position, .. } = &mut self.splits[split];
+                *corrected_ms =
+                    times.corrected_ms(corrected_ms.unwrap_or(position.event_time_ms()), plausible_until_ms());
             }
             // Changes of old rows are no sign of a wrong watermark.
             Lateness::Operator => is_suspect = batch.ops.is_none() && times.ends_late(since_ms),

@@ -45,7 +45,7 @@ pub(super) struct Split {
     recent_ms: i64,
     /// Whether the watermark may stem from a wrong timestamp.
     is_suspect: bool,
-    /// The watermark of the correct rows, if they have resumed after an implausible timestamp.
+    /// The watermark of the other rows, if the split has had an implausible timestamp.
     pub(super) corrected_ms: Option<i64>,
 }
 
@@ -93,13 +93,13 @@ impl Split {
         if !self.is_in_write_order {
             i64::MIN
         } else if self.is_suspect && self.has_backlog(1) {
-            self.recent_ms
+            self.recent_ms.min(self.corrected_ms.unwrap_or(i64::MAX))
         } else {
             self.position.event_time_ms().max(self.start_ms)
         }
     }
 
-    /// Returns the time by which the split is aligned. It never exceeds [`Split::watermark_ms`].
+    /// Returns the time by which the split is aligned. Only an implausible time exceeds [`Split::watermark_ms`].
     pub(super) fn progress_ms(&self) -> i64 {
         if self.is_in_write_order { self.recent_ms } else { i64::MIN }
     }

@@ -435,7 +435,8 @@ fn a_wrong_timestamp_within_a_finished_split_does_not_affect_later_splits() {
     reader.reader.rules.lateness = Lateness::Operator;
     reader.found(backlog(0, false), 0);
     reader.rows(0, &[100, i64::MAX / 2, 110, 120, 130], 0);
-    assert_eq!(reader.found(ReaderEvent::Event(SourceEvent::SplitFinished { split: 0 }), 0), ["watermark 120"]);
+    assert_eq!(reader.rows(0, &[i64::MAX / 2], 0)[1..], ["watermark 120"]);
+    assert_eq!(reader.found(ReaderEvent::Event(SourceEvent::SplitFinished { split: 0 }), 0), NOTHING);
     assert_eq!(reader.reader.positions()[0].watermark_ms, 120);
 }
 
