@@ -124,12 +124,17 @@ fn malformed_records(evidence: &Evidence<'_>, OperatorDiagnosis { node, .. }: &O
     Some(Finding::new(FindingKind::MalformedRecords, message, advice).at(node.id, None))
 }
 
-fn late_rows(OperatorDiagnosis { node, measurements, .. }: &OperatorDiagnosis) -> Option<Finding> {
-    let late = measurements.late_rows_per_second;
-    if late == 0.0 || late < measurements.rows_in_per_second * LATE {
+fn late_rows(OperatorDiagnosis { node, measurements, totals }: &OperatorDiagnosis) -> Option<Finding> {
+    // Input that arrives in bursts, such as files, has no current rate most of the time.
+    let (late, all) = if measurements.rows_in_per_second > 0.0 {
+        (measurements.late_rows_per_second, measurements.rows_in_per_second)
+    } else {
+        (totals.late_rows as f64, totals.rows_in as f64)
+    };
+    if late == 0.0 || late < all * LATE {
         return None;
     }
-    let share = percent((late / measurements.rows_in_per_second).min(1.0));
+    let share = percent((late / all).min(1.0));
     let message = format!("{share} of the rows reach {} after the watermark has passed them.", node.name);
     let advice = "Increase the delay in `WATERMARK FOR`, and check the input for timestamps in the future.";
     Some(Finding::new(FindingKind::LateRows, message, advice).at(node.id, None))
