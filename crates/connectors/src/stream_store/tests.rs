@@ -535,7 +535,8 @@ async fn a_store_that_is_away_for_a_while_costs_a_pause() {
     prepared.await.unwrap();
     let read = loop {
         match source.next().await.unwrap() {
-            SourceEvent::Backlog { split: 0, is_empty: false } => {}
+            // The source may reach the store before the sink does.
+            SourceEvent::Backlog { split: 0, .. } => {}
             SourceEvent::Rows { rows, next_offset: 10, .. } => break rows,
             event => panic!("expected all rows at once: {event:?}"),
         }
