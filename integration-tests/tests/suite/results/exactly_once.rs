@@ -166,12 +166,13 @@ async fn a_rollback_is_repeated_after_a_jobmanager_crash() {
 async fn a_task_manager_or_store_crash_does_not_lose_or_duplicate_prepared_output() {
     let mut steps = Steps::start("1 h").await;
     for (process, step) in [("tm-1", "sink.prepared"), ("store", "store.prepared"), ("store", "store.decided")] {
-        // The previous step's savepoint may still be in flight, so the process may hit the fail point as soon as it
-        // starts.
+        // The previous step's savepoint may still be in flight, so the store may hit the fail point as soon as it starts.
         steps.append_more();
         let proof = steps.arm(process, step);
         if process == "tm-1" {
             steps.runs_again().await;
+            // The checkpoint of the planned restart may have committed all earlier output.
+            steps.append_more();
         }
         let asked = async {
             // A savepoint taken before there is output completes without hitting the fail point, so request another.
