@@ -3,6 +3,7 @@
 //!
 //! Invariant: every problem that can be detected in advance is reported here, before the job starts.
 
+mod captured_tables;
 pub(crate) mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use weir_types::connector::KEY_FIELDS;
-use weir_types::graph::ConnectorSpec;
+use weir_types::graph::{ConnectorSpec, SourceSpec};
 use weir_types::snapshot::{OffsetContext, SplitPosition};
 use weir_types::split_state::SplitState;
 use weir_types::{Code, Error, Result};
@@ -26,6 +26,44 @@ const IS_REPEATED: u8 = 0x20;
 pub fn declared_key(table: &ConnectorSpec) -> Vec<&str> {
     let names = table.text(PRIMARY_KEY).or(table.text(KEY_FIELDS));
     names.map(|names| names.split(';').collect()).unwrap_or_default()
+}
+
+/// The metadata columns that describe a change instead of its row.
+const CHANGE_METADATA: [&str; 2] = ["op_ts", "row_kind"];
+
+/// Implements [`Connector::copy_start`](weir_types::connector::Connector::copy_start). `has_initial_snapshot` says whether
+/// the table's startup mode reads the existing rows.
+pub(crate) fn copy_start(
+    scan: &SourceSpec,
+    split: &SplitPosition,
+    has_initial_snapshot: bool,
+) -> Result<SplitPosition> {
+    let table = &scan.connector;
+    let obstacle = if !has_initial_snapshot {
+        Some("its startup mode reads only changes".to_owned())
+    } else if table.kind.is_bounded(table) {
+        None
+    } else if table.brings().is_inserts() && !table.is_upsert() {
+        Some("it reads every change as an insert".to_owned())
+    } else {
+        let key = scan.metadata.values().find(|key| CHANGE_METADATA.contains(&key.as_str()));
+        key.map(|key| format!("the metadata column {key} describes past changes"))
+    };
+    if let Some(obstacle) = obstacle {
+        return Err(Error::new(Code::FailedPrecondition, obstacle));
+    }
+    let position = TablePosition {
+        changes_read: 0,
+        copy: CopyProgress::NotStarted,
+        scope: CopyScope::default(),
+        ..TablePosition::from_split(split)?
+    };
+    Ok(position.to_split()?.until(split.end))
+}
+
+/// Implements [`Connector::is_copied`](weir_types::connector::Connector::is_copied).
+pub(crate) fn is_copied(split: &SplitPosition) -> bool {
+    TablePosition::from_split(split).is_ok_and(|position| position.copy == CopyProgress::Complete)
 }
 
 /// A point between two transactions of a database's log.

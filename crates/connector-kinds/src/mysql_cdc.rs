@@ -4,8 +4,9 @@ use regex::{Regex, RegexBuilder};
 use weir_types::changelog::Changelog;
 use weir_types::connector::OptionEffect::{Location, Operation, Range};
 use weir_types::connector::OptionKind::{Boolean, Choice, Duration, Integer, Text};
-use weir_types::connector::{Connector, ConnectorKind, Declared, Descriptor, OptionKind, OptionSpec, Refusal};
-use weir_types::graph::ConnectorSpec;
+use weir_types::connector::{Connector, ConnectorKind, Declared, Descriptor, OptionKind, OptionSpec, Refusal, Replay};
+use weir_types::graph::{ConnectorSpec, SourceSpec};
+use weir_types::snapshot::SplitPosition;
 use weir_types::{Error, Result};
 
 /// The connector.
@@ -98,6 +99,7 @@ static OPTIONS: &[OptionSpec] = &[
 static DESCRIPTOR: Descriptor = Descriptor {
     source: true,
     captures_changes: true,
+    replay: Replay::CurrentRows,
     projection_push_down: true,
     metadata: &[
         ("table_name", "STRING NOT NULL"),
@@ -129,6 +131,16 @@ impl Connector for MySqlCdc {
 
     fn is_bounded(&self, table: &ConnectorSpec) -> bool {
         matches!(StartupMode::of(table), Ok(StartupMode::Snapshot))
+    }
+
+    fn copy_start(&self, scan: &SourceSpec, split: &SplitPosition) -> Result<SplitPosition> {
+        let has_initial_snapshot =
+            matches!(StartupMode::of(&scan.connector)?, StartupMode::Initial | StartupMode::Snapshot);
+        crate::cdc::copy_start(scan, split, has_initial_snapshot)
+    }
+
+    fn is_copied(&self, split: &SplitPosition) -> bool {
+        crate::cdc::is_copied(split)
     }
 
     fn check(&self, table: &mut Declared<'_>) -> Result<(), Refusal> {

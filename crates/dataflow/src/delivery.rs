@@ -6,6 +6,7 @@ use std::time::Duration;
 use weir_types::changelog::Changelog;
 use weir_types::graph::{CalcSpec, JobGraph, OperatorSpec, SinkSpec};
 use weir_types::ids::OperatorId;
+use weir_types::update::ShadowRole;
 
 /// A sink does not wait for a barrier if checkpoints are further apart than this.
 const BARRIER_WAIT_MAX_MS: u64 = 10_000;
@@ -72,7 +73,8 @@ fn separations(graph: &JobGraph, changelogs: &BTreeMap<OperatorId, Changelog>) -
 /// The guarantees that the sinks of a job need from one of its sources.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OutputNeeds {
-    /// Whether barriers should fall between the transactions of the input, because output is committed at them.
+    /// Whether barriers should fall between the transactions of the input, because output is committed at them or
+    /// an update compares two readers there.
     pub whole_transactions: bool,
     /// The rows beyond the source's position that a failed attempt may have left in a keyed sink.
     pub leftovers: Leftovers,
@@ -97,8 +99,10 @@ impl OutputNeeds {
     pub fn of(graph: &JobGraph, source: OperatorId, is_resumed: bool) -> Self {
         let mut specs = graph.operators.iter().map(|operator| &operator.spec);
         let commits = specs.any(|spec| matches!(spec, OperatorSpec::Sink(sink) if is_exactly_once(sink)));
+        let mut uids = graph.operators.iter().filter_map(|operator| operator.uid.as_deref());
+        let is_rebuilding = uids.any(|uid| ShadowRole::parse(uid).is_some());
         Self {
-            whole_transactions: commits && graph.options.unaligned_after_ms().is_none(),
+            whole_transactions: (commits || is_rebuilding) && graph.options.unaligned_after_ms().is_none(),
             leftovers: if is_resumed { leftovers(graph, source) } else { Leftovers::None },
             accepts_repeats: accepts_repeats(graph, source),
         }

@@ -17,10 +17,10 @@ use serde::{Serialize, Serializer};
 
 use crate::changelog::{Changelog, Takes};
 use crate::error::{Error, Result};
-use crate::graph::ConnectorSpec;
+use crate::graph::{ConnectorSpec, SourceSpec};
 use crate::ids::Parallelism;
 use crate::output::OutputTarget;
-use crate::snapshot::SplitPosition;
+use crate::snapshot::{OffsetContext, SplitPosition};
 use crate::time::Millis;
 pub use identity::{Dataset, TableIdentities, TableIdentity, TableRelation};
 pub use properties::{OptionEffect, Replay, SinkStorage};
@@ -76,6 +76,20 @@ pub trait Connector: Send + Sync {
                 .is_ok_and(|splits| splits.iter().all(|split| split.end.is_some())),
             None => table.text("scan.bounded.mode").is_some_and(|mode| mode != "unbounded"),
         }
+    }
+
+    /// Returns the position from which a source with [`Replay::CurrentRows`] copies a split again.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION` if the scan's rows differ from those of a copy. The message says why.
+    fn copy_start(&self, _scan: &SourceSpec, split: &SplitPosition) -> Result<SplitPosition> {
+        let context = OffsetContext { log_id: split.context.log_id.clone(), ..OffsetContext::default() };
+        Ok(SplitPosition { context, ..SplitPosition::new(split.split.clone(), 0, split.end) })
+    }
+
+    /// Returns whether a source with [`Replay::CurrentRows`] has copied all rows of a split.
+    fn is_copied(&self, split: &SplitPosition) -> bool {
+        split.finished
     }
 
     /// Returns statistics for the rows in which a column has the given value, for tables that mix several kinds of

@@ -1,6 +1,6 @@
-//! Gathers the facts from which `weir_coordination::update` plans an update. Nothing is changed.
+//! Gathers the facts from which `weir_coordination::update` plans an update. The job is not changed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chrono::{DateTime, SecondsFormat};
@@ -13,15 +13,15 @@ use weir_proto::pb::client::v1 as pb;
 use weir_service::units::TimeSpan;
 use weir_sql::{Joins, Planned};
 use weir_store_client::StoreClient;
-use weir_types::connector::{OptionEffect, TableIdentities};
-use weir_types::graph::{JobGraph, OperatorSpec};
+use weir_types::connector::TableIdentities;
+use weir_types::graph::JobGraph;
 use weir_types::ids::RequestId;
 use weir_types::migration::Tolerance;
 use weir_types::snapshot::OperatorSnapshot;
 use weir_types::update::{OutputHistory, PartialResult};
 use weir_types::{Code, Error, Result};
 
-use super::{Planner, STORE_PATIENCE, script, shown_script};
+use super::{Planner, STORE_PATIENCE, captured_tables, script, shown_script};
 use crate::access::AccessScope;
 use crate::tables::{checks, extents, identities, output, sources};
 
@@ -84,6 +84,9 @@ impl Planner {
             designed => designed,
         };
         let (UpdateDesign { combined, new, mut recipe, steps }, explain) = designed?;
+        if !request.plan_only {
+            captured_tables::prepare_added(store, job, &new.graph).await?;
+        }
         let lifetime_ms = request.keep_savepoint_ms.unwrap_or(SAVEPOINT_LIFETIME_MS);
         recipe.savepoint_lifetime_ms = Some(lifetime_ms);
         warnings.extend(retention_warning(store, job, lifetime_ms));
@@ -115,8 +118,9 @@ impl Planner {
         let job = order.job.clone();
         let (graph, explain) = Box::pin(self.new_version(order, script, tolerance)).await?;
         check_slots(order, &graph)?;
-        check_change_capture(&job.graph, &graph)?;
+        captured_tables::check_edits(store, &job.graph, &graph)?;
         let sources = enumerate(store, &job, &graph).await?;
+        captured_tables::check_added(&job.graph, &graph, &sources)?;
         // A table that continues is asked at its new address and with its new login.
         let mut reachable = job.clone();
         for operator in &mut reachable.graph.operators {
@@ -255,25 +259,4 @@ async fn enumerate(store: &StoreClient, job: &JobRecord, graph: &JobGraph) -> Re
     let known: Vec<_> = job.sources.iter().map(part).collect();
     let own = BTreeSet::from([job.id.clone()]);
     Ok(sources::enumerate(store, &job.id, graph, Names::LookOver(&own), Some(&known)).await?.0)
-}
-
-/// Rejects changes to the tables that read a database's log, because their replication slots belong to a job from its submission on.
-fn check_change_capture(old: &JobGraph, new: &JobGraph) -> Result<()> {
-    fn tables(graph: &JobGraph) -> BTreeMap<Option<&str>, BTreeMap<&str, &str>> {
-        use OptionEffect::{Key, Location, Range, Rows};
-        let tables = graph.operators.iter().filter_map(|operator| match &operator.spec {
-            OperatorSpec::Source(source) => Some((operator.uid.as_deref(), &source.connector)),
-            _ => None,
-        });
-        let captured = tables.filter(|(_, table)| table.kind.descriptor().captures_changes);
-        captured.map(|(uid, table)| (uid, table.options_affecting(&[Location, Range, Key, Rows]))).collect()
-    }
-    if tables(old) == tables(new) {
-        return Ok(());
-    }
-    Err(Error::new(
-        Code::FailedPrecondition,
-        "an update cannot add or remove a CDC table, or change the data that it reads",
-    )
-    .with_hint("Use `weir stop` and `weir run -s SAVEPOINT`."))
 }

@@ -11,7 +11,8 @@ use arrow_schema::DataType;
 use weir_types::changelog::Takes;
 use weir_types::connector::OptionEffect::{Location, Operation};
 use weir_types::connector::{
-    Connector, ConnectorKind, Dataset, Declared, Descriptor, OptionKind, OptionSpec, Refusal, SECRET, TableIdentity,
+    Connector, ConnectorKind, Dataset, Declared, Descriptor, OptionKind, OptionSpec, Refusal, Replay, SECRET,
+    TableIdentity,
 };
 use weir_types::graph::ConnectorSpec;
 use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE, OutputTarget};
@@ -127,6 +128,7 @@ static DESCRIPTOR: Descriptor = Descriptor {
     source: true,
     sink: true,
     lookup: true,
+    replay: Replay::CurrentRows,
     projection_push_down: true,
     ..Descriptor::new("jdbc", OPTIONS, &[TABLE_NAME])
 };

@@ -32,6 +32,8 @@ pub(super) struct Delivery {
     pub(super) batch: Option<Batch>,
     pub(super) position: TablePosition,
     pub(super) has_backlog: bool,
+    /// Whether the table's copy ends here, so that the absence of further rows is part of the delivery's epoch.
+    pub(super) ends_copy: bool,
     pub(super) epoch: Epoch,
 }
 
@@ -198,10 +200,11 @@ impl Feed {
         } else {
             progress.rows_to_copy = progress.rows_to_copy.map(|left| left.saturating_sub(rows));
         }
+        let ends_copy = position.copy == CopyProgress::Complete && progress.position.copy != CopyProgress::Complete;
         progress.rows_queued += rows;
         progress.has_backlog = has_backlog;
         progress.position = position.clone();
-        permit.send(Ok(Delivery { batch, position, has_backlog, epoch: self.epochs.open() }));
+        permit.send(Ok(Delivery { batch, position, has_backlog, ends_copy, epoch: self.epochs.open() }));
     }
 
     /// Reports a lost connection. The table does not become idle while changes may be waiting in the database.
@@ -214,6 +217,7 @@ impl Feed {
             batch: None,
             position: progress.position.clone(),
             has_backlog: true,
+            ends_copy: false,
             epoch: self.epochs.open(),
         }));
     }

@@ -245,7 +245,7 @@ impl Core {
         let Some((entry, plan)) = entry.zip(update.plan.as_ref()) else { return };
         driver.failures = 0;
         let is_saving = update.state == UpdateState::Saving;
-        let is_aligned = is_saving || is_caught_up(&plan.recipe, &entry.sources);
+        let is_aligned = is_saving || is_caught_up(plan, &entry.sources);
         if entry.kind == SnapshotKind::Savepoint {
             driver.next = NextStep::Propose(UpdateChange::Saved(entry.id.clone()));
         } else if entry.trigger == Trigger::UpdatePause {

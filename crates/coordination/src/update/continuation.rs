@@ -11,7 +11,7 @@ use super::appends::is_same;
 use super::operators::{downstream, find, is_timed};
 use super::sink_table::Sink;
 use super::sources::{record, rename_group, scan};
-use super::{UpdateInput, obstacle};
+use super::{UpdateInput, copies, obstacle};
 use crate::metadata::{JobVersion, SourceRecord};
 
 /// A source in one version.
@@ -99,6 +99,10 @@ fn continued_splits(input: &UpdateInput<'_>, old: Source<'_>, new: Source<'_>) -
 /// Rejects a new table that replaces input of an existing sink, but skips records that the job has read. That happens if
 /// they have expired, or if the table starts at the offsets that the job itself has committed.
 fn check_start(input: &UpdateInput<'_>, new: Source<'_>) -> Result<()> {
+    // A copy has all current rows, whatever its position in the log.
+    if copies::is_copyable(new.spec) {
+        return Ok(());
+    }
     let consumers = downstream(input.graph, new.operator.id);
     if !Sink::all(&input.job.graph).any(|sink| consumers.iter().any(|consumer| consumer.uid == sink.operator.uid)) {
         return Ok(());

@@ -9,6 +9,7 @@ use weir_types::ids::OperatorUid;
 use weir_types::snapshot::{OperatorSnapshot, SourcePositions, SplitPosition};
 use weir_types::update::{Handover, ShadowRole, UpdateRecipe, previous_uid};
 
+use super::copies;
 use super::operators::uid;
 use crate::metadata::{JobRecord, State, UpdatePlan, UpdateState};
 use crate::restore::{Prepared, lay_out};
@@ -18,15 +19,20 @@ fn splits<'a>(sources: &'a [SourcePositions], uid: &str) -> BTreeMap<&'a str, &'
     splits.map(|split| (split.split.as_str(), split)).collect()
 }
 
-/// Returns whether every shadow source has read exactly the input of the old version, or has reached its goal.
-pub(crate) fn is_caught_up(recipe: &UpdateRecipe, sources: &[SourcePositions]) -> bool {
+/// Returns whether every shadow source has read exactly the input of the old version, has copied its table, or has
+/// reached its goal.
+pub(crate) fn is_caught_up(plan: &UpdatePlan, sources: &[SourcePositions]) -> bool {
     sources.iter().all(|source| {
         let Some((_, original)) = ShadowRole::parse(&source.uid) else { return true };
         let own = splits(sources, &source.uid);
+        if let Some(kind) = plan.combined.as_ref().and_then(|combined| copies::connector(&combined.graph, &source.uid))
+        {
+            return own.values().chain(splits(sources, original).values()).all(|split| kind.is_copied(split));
+        }
         let follows = splits(sources, original)
             .into_iter()
             .all(|(name, old)| own.get(name).is_some_and(|own| own.offset == old.offset));
-        let mut goals = recipe.goals.iter().filter(|(uid, ..)| *uid == source.uid);
+        let mut goals = plan.recipe.goals.iter().filter(|(uid, ..)| *uid == source.uid);
         follows
             && goals
                 .all(|(_, name, goal)| own.get(name.as_str()).is_some_and(|own| own.finished || own.offset >= *goal))
@@ -45,7 +51,8 @@ pub fn progress(state: &State, job: &JobRecord) -> (u64, u64) {
     let positions = state.recovery_point(&job.id).map(|entry| entry.sources.as_slice()).unwrap_or_default();
     let mut read: u64 = 0;
     let mut total: u64 = 0;
-    for source in &job.sources {
+    // The offsets of a copied table do not count records.
+    for source in job.sources.iter().filter(|source| copies::connector(&job.graph, &source.uid).is_none()) {
         let Some((ShadowRole::Replay | ShadowRole::Past, original)) = ShadowRole::parse(&source.uid) else { continue };
         let both = [splits(positions, &source.uid), splits(positions, original)];
         for start in &source.splits {

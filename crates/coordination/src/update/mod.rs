@@ -6,6 +6,7 @@
 
 mod appends;
 mod continuation;
+mod copies;
 mod handover;
 mod history;
 mod open_windows;

@@ -44,6 +44,14 @@ pub(super) fn needs_history(operator: &Operator) -> bool {
         }
 }
 
+/// Returns whether the operator needs the earlier versions of updated rows, and not only the newest row of each key.
+pub(super) fn needs_versions(operator: &Operator) -> bool {
+    match &operator.spec {
+        OperatorSpec::Rank(rank) if rank.newest_first => is_timed(operator),
+        _ => needs_history(operator),
+    }
+}
+
 pub(super) fn has_ttl(graph: &JobGraph, operator: &Operator) -> bool {
     match &operator.spec {
         OperatorSpec::Over(_) => graph.options.state_ttl_ms(uid(operator)).is_some(),

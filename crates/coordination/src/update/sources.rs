@@ -10,8 +10,8 @@ use weir_types::update::{ShadowRole, UpdateRecipe};
 use weir_types::{Error, Result};
 
 use super::open_windows::OpenWindows;
-use super::operators::{downstream, find, is_timed, needs_history, uid};
-use super::{UpdateInput, obstacle};
+use super::operators::{downstream, find, needs_versions, uid};
+use super::{UpdateInput, copies, obstacle};
 use crate::checkpoint::short;
 use crate::metadata::{JobRecord, JobVersion, SourceRecord, State};
 
@@ -29,8 +29,8 @@ pub enum Compaction {
 pub struct SourceHistory {
     /// The start offsets by split, before any restore, or `None` if the job that started there is unknown.
     pub(super) starts: Option<BTreeMap<String, u64>>,
-    /// The offsets in the job's newest snapshot, by split.
-    offsets: BTreeMap<String, u64>,
+    /// The positions in the job's newest snapshot, by split.
+    positions: BTreeMap<String, SplitPosition>,
 }
 
 /// Returns a job, followed by the jobs from whose snapshots it descends.
@@ -47,9 +47,10 @@ pub fn source_histories(state: &State, job: &JobRecord) -> BTreeMap<OperatorUid,
         let start = first.and_then(|first| first.sources.iter().find(|other| other.uid == source.uid));
         let newest =
             state.recovery_point(&job.id).and_then(|entry| entry.sources.iter().find(|other| other.uid == source.uid));
+        let positions = newest.map_or(&source.splits, |newest| &newest.splits).iter();
         let history = SourceHistory {
             starts: start.map(|start| offsets(&start.splits)),
-            offsets: offsets(newest.map_or(&source.splits, |newest| &newest.splits)),
+            positions: positions.map(|split| (split.split.clone(), split.clone())).collect(),
         };
         (source.uid.clone(), history)
     };
@@ -93,6 +94,9 @@ pub(super) fn combine(input: &UpdateInput<'_>, mut graph: JobGraph, recipe: &mut
         if let OperatorSpec::Source(spec) = &mut graph.operators[index].spec {
             // A shadow must not skip missing records.
             spec.connector.options.remove("properties.auto.offset.reset");
+            if let Some(old) = find(old_graph, original).and_then(scan) {
+                copies::share_connection(&mut spec.connector, &old.connector);
+            }
         }
         let known = record(&input.job.sources, original).or_else(|| record(input.sources, original));
         let mut source = known.ok_or_else(|| Error::internal(format!("table {table} has no splits")))?.clone();
@@ -102,7 +106,10 @@ pub(super) fn combine(input: &UpdateInput<'_>, mut graph: JobGraph, recipe: &mut
             if limit(&graph, shadow.id) != limit(old_graph, leader.id) {
                 return Err(obstacle(format!("table {table} would be read with another parallelism")));
             }
-            if role != ShadowRole::Next {
+            if role != ShadowRole::Next && copies::is_copyable(spec) {
+                let newest = input.histories.get(original).map(|history| history.positions.values().cloned().collect());
+                source.splits = copies::start(&graph, &shadow, spec, role, &newest.unwrap_or(source.splits))?;
+            } else if role != ShadowRole::Next {
                 check_compaction(input, &graph, &shadow, &source)?;
                 let windows = OpenWindows::of(input, &graph, recipe, &shadow);
                 if rewind(input, spec, windows.as_ref(), &mut source)? {
@@ -114,7 +121,7 @@ pub(super) fn combine(input: &UpdateInput<'_>, mut graph: JobGraph, recipe: &mut
                     recipe.goals.extend(newest.map(|at| (uid(&shadow).to_owned(), at.split.clone(), at.offset)));
                 }
             }
-        } else {
+        } else if !copies::is_copyable(spec) {
             for split in &source.splits {
                 let extent = input.extents.get(original).and_then(|extents| extents.get(&split.split));
                 let is_endless = split.end.is_none() && spec.connector.kind.generator().is_some();
@@ -134,10 +141,6 @@ pub(super) fn combine(input: &UpdateInput<'_>, mut graph: JobGraph, recipe: &mut
 /// Rejects the replay of a compacted log, unless only the newest row of each key matters.
 fn check_compaction(input: &UpdateInput<'_>, graph: &JobGraph, shadow: &Operator, source: &SourceRecord) -> Result<()> {
     let Some(Compaction::Enabled(topic)) = input.compactions.get(&source.uid) else { return Ok(()) };
-    let needs_versions = |operator: &Operator| match &operator.spec {
-        OperatorSpec::Rank(rank) if rank.newest_first => is_timed(operator),
-        _ => needs_history(operator),
-    };
     let is_upsert = scan(shadow).is_some_and(|spec| spec.connector.is_upsert());
     if is_upsert && !downstream(graph, shadow.id).into_iter().any(needs_versions) {
         return Ok(());
@@ -213,7 +216,7 @@ fn is_replaced(known: &OffsetContext, current: &OffsetContext) -> bool {
 pub(super) fn records_to_read(input: &UpdateInput<'_>, original: &str, shadow: &SourceRecord) -> u64 {
     let remaining = |split: &SplitPosition| {
         let end = input.extents.get(original).and_then(|extents| Some(extents.get(&split.split)?.end));
-        let end = end.or_else(|| input.histories.get(original)?.offsets.get(&split.split).copied());
+        let end = end.or_else(|| Some(input.histories.get(original)?.positions.get(&split.split)?.offset));
         end.unwrap_or(0).saturating_sub(split.offset)
     };
     shadow.splits.iter().map(remaining).fold(0, u64::saturating_add)

@@ -4,11 +4,11 @@ use weir_types::graph::{Operator, OperatorSpec};
 use weir_types::migration::StateVerdict;
 use weir_types::update::{ShadowRole, UpdateRecipe};
 
-use super::UpdateInput;
 use super::operators::{find, is_stateful, uid, upstream};
 use super::shadow::Branch;
 use super::sinks::{SinkEffect, SinkPlan};
 use super::sources::{Compaction, records_to_read};
+use super::{UpdateInput, copies};
 use crate::metadata::{JobVersion, UpdateStep};
 
 /// The description of a sink that is neither corrected nor filled exactly.
@@ -115,6 +115,7 @@ fn source_effect(
     let skips_input = recipe.goals.iter().any(|(shadow, ..)| uids.contains(shadow));
     let mut detail = match shadows.map(|shadow| records_to_read(input, uid(source), shadow)).reduce(u64::saturating_add)
     {
+        Some(_) if copies::connector(input.graph, uid(source)).is_some() => "its current rows are copied".to_owned(),
         Some(records) if skips_input => format!("about {records} records, for the open windows"),
         Some(0) => "from its start".to_owned(),
         Some(records) => format!("about {records} records"),

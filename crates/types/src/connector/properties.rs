@@ -17,6 +17,9 @@ pub enum Replay {
     ToOffset,
     /// A second reader can stop only at the end of a split.
     WholeSplits,
+    /// A second reader can [copy](super::Connector::copy_start) the table's current rows, but not its past ones. If the
+    /// table is unbounded, both readers then pass every barrier at the same change.
+    CurrentRows,
 }
 
 /// The fate of the rows that a sink receives.

@@ -131,7 +131,8 @@ impl Job {
 
     /// Returns whether the manual allows Weir to reject an update with this edit. Any other rejection is a failure.
     pub(crate) fn may_reject(&self, edit: Edit) -> bool {
-        let is_replayable = !self.setup.source.is_database() && self.setup.ttl == Ttl::None;
+        let needs_past_changes = self.setup.source.is_database() && self.setup.uses_event_time();
+        let is_replayable = !needs_past_changes && self.setup.ttl == Ttl::None;
         match edit {
             Edit::RenameTables | Edit::RaiseTtl => false,
             Edit::MoveSink | Edit::RenameSinkHost | Edit::AddTopic | Edit::ResizeWindow | Edit::ChangeParameter => true,

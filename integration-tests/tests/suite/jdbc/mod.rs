@@ -4,6 +4,7 @@ mod access;
 mod reading;
 mod recovery;
 mod replication;
+mod updates;
 mod writing;
 
 use std::io::{BufRead, BufReader, Write};

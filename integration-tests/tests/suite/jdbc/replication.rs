@@ -7,10 +7,10 @@ use crate::support::capture::{becomes, source_options};
 use crate::support::jobmanagers::asked;
 use crate::support::submit;
 
-const KEY: &str = "id INT PRIMARY KEY NOT ENFORCED";
+pub(super) const KEY: &str = "id INT PRIMARY KEY NOT ENFORCED";
 
 /// Creates and declares a captured table and its copy. In `definition`, `#` stands for the suffix of their names.
-fn table_pair(site: &Site, name: &str, definition: &str, columns: &str) -> String {
+pub(super) fn table_pair(site: &Site, name: &str, definition: &str, columns: &str) -> String {
     let create = format!("CREATE TABLE {name}# (id INT PRIMARY KEY, {definition});");
     let identity = site.either(format!("ALTER TABLE {name} REPLICA IDENTITY FULL"), String::new());
     site.server.sql(&(create.replace('#', "") + &create.replace('#', "_copy") + &identity));
@@ -21,7 +21,7 @@ fn table_pair(site: &Site, name: &str, definition: &str, columns: &str) -> Strin
 }
 
 #[track_caller]
-fn await_copy(site: &Site, job: &str, query: &str) {
+pub(super) fn await_copy(site: &Site, job: &str, query: &str) {
     becomes(site.server.sql(&query.replace('#', "")), || {
         let shown = site.show(job);
         assert_ne!(shown["state"], "FAILED", "{}", shown["failure"]);

@@ -87,6 +87,11 @@ impl Pairing {
             OperatorSpec::Source(spec) => Some((operator.uid.as_deref()?, spec)),
             _ => None,
         });
+        let replay = context.spec.connector.kind.descriptor().replay;
+        if replay == Replay::CurrentRows {
+            // The connector keeps its readers in step.
+            return Self { is_shadow: ShadowRole::parse(uid).is_some(), ..Self::default() };
+        }
         let sources: BTreeMap<&str, &SourceSpec> = sources.collect();
         let is_followed =
             sources.keys().any(|other| ShadowRole::parse(other).is_some_and(|(_, original)| original == uid));
@@ -110,7 +115,7 @@ impl Pairing {
         Self {
             publisher: is_followed.then(|| plan.source_marks.of(uid, plan.id.index)),
             follower,
-            reads_whole_splits: context.spec.connector.kind.descriptor().replay == Replay::WholeSplits,
+            reads_whole_splits: replay == Replay::WholeSplits,
             is_shadow: original.is_some(),
         }
     }
