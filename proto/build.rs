@@ -16,6 +16,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .bytes(".")
         .btree_map(".")
         .boxed(".weir.metadata.v1.BeginUpdate.plan")
+        .boxed(".weir.metadata.v1.ImportJob.job")
         .boxed(".weir.control.v1.Deployment.handover")
         .compile_fds(descriptors)?;
     Ok(())

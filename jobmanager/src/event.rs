@@ -85,6 +85,8 @@ pub(crate) enum Request {
     Cancel(pb::JobRequest, Answer<pb::JobDetail>),
     Suspend(pb::JobRequest, Answer<pb::JobDetail>),
     Resume(Box<pb::ResumeJobRequest>, UpdateCaller, Answer<pb::SubmitReply>),
+    Versions(pb::JobRequest, Answer<pb::ListJobVersionsReply>),
+    ImportJobs(pb::ImportJobsRequest, Answer<pb::ImportJobsReply>),
     Trigger(pb::TriggerSnapshotRequest, Answer<pb::Snapshot>),
     Stop(pb::StopJobRequest, Answer<pb::Snapshot>),
     Update(Box<pb::UpdateJobRequest>, UpdateCaller, Answer<pb::JobUpdate>),

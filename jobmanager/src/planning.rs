@@ -4,6 +4,7 @@
 //! Invariant: every problem that can be detected in advance is reported here, before the job starts.
 
 mod captured_tables;
+pub(crate) mod stored;
 pub(crate) mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -284,13 +285,6 @@ impl Planner {
     }
 }
 
-/// Prepends a session's temporary declarations to an interactive statement, so that the stored script describes the
-/// whole job, and masks the secrets.
-fn shown_script(statement: String, session: Option<pb::Session>) -> String {
-    let declared = session.into_iter().flat_map(|session| session.temporary).map(|declared| declared.text);
-    declared.chain([statement]).map(|text| weir_sql::without_secrets(&text)).collect::<Vec<_>>().join("\n")
-}
-
 /// Returns the job name for a query, which is the beginning of its text.
 fn title(query: &str) -> String {
     let words = query.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -364,12 +358,16 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
         }
         JobOrigin::Script | JobOrigin::ChangedJob(_) => {
             let (id, mut planned, mut graph) = script(planner, &request, &reach).await?;
+            if is_resumed {
+                stored::check_unmasked(&request, &graph)?;
+            }
             let restoring = open_inputs(store, &reach, &graph, restoring).await?;
             if let Some((_, held)) = &restoring {
                 let aliases = planner.uid_aliases(held, &request, &id, &graph, ended).await?;
                 (planned, graph) = planner.fitted(held, &request, (planned, graph), aliases).await?;
                 reach.confine(&mut graph).await?;
             }
+            graph.options.overrides = stored::shown_overrides(&request);
             // A claim in the script refers to the snapshot that the first job was restored from.
             let claim_mode = if is_resumed { ClaimMode::NoClaim } else { planned.claim_mode };
             (id, JobPlan { graph, explain: planned.explain, warnings: planned.warnings, claim_mode }, restoring)
@@ -422,7 +420,7 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
         id,
         name: graph.name.clone(),
         // The stored script is for display, so its secrets are masked.
-        sql: shown_script(request.sql, request.session),
+        sql: stored::shown_script(request.sql, request.session),
         owner: request.owner,
         namespace: request.namespace,
         graph,

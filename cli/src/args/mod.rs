@@ -115,7 +115,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         scope: ScopeArgs,
     },
-    /// Inspect a job
+    /// Inspect a job, or import the jobs of a lost cluster
     #[command(after_help = examples(&["weir job show clicks"]))]
     #[command(subcommand)]
     Job(JobCommand),
@@ -182,7 +182,7 @@ pub(crate) enum Command {
         namespace: NamespaceArgs,
     },
     /// Replace the script of a running job, and migrate or rebuild its state
-    #[command(after_help = examples(&["weir update clicks clicks.sql --plan", "weir update clicks clicks.sql", "weir update clicks --cancel"]))]
+    #[command(after_help = examples(&["weir update clicks clicks.sql --plan", "weir update clicks clicks.sql", "weir update clicks --cancel", "weir update clicks --rollback"]))]
     Update(update::UpdateArgs),
     /// End a job immediately, even if it is blocked or restarting, and retain its latest checkpoint
     #[command(after_help = examples(&["weir suspend clicks"]))]
@@ -411,6 +411,35 @@ pub(crate) enum JobCommand {
         job: String,
         #[command(flatten)]
         namespace: NamespaceArgs,
+    },
+    /// List the versions of a job's script, newest first
+    #[command(after_help = examples(&["weir job history clicks"]))]
+    History {
+        /// Job name, id, or id prefix of at least 8 digits
+        job: String,
+        #[command(flatten)]
+        namespace: NamespaceArgs,
+    },
+    /// Print a job's script, with its secrets masked
+    #[command(after_help = examples(&["weir job script clicks", "weir job script clicks 1"]))]
+    Script {
+        /// Job name, id, or id prefix of at least 8 digits
+        job: String,
+        /// The number of an earlier version
+        #[arg(value_name = "VERSION")]
+        number: Option<u32>,
+        #[command(flatten)]
+        namespace: NamespaceArgs,
+    },
+    /// Import the jobs and snapshots of a lost cluster, as suspended jobs
+    #[command(after_help = examples(&["weir job import --dry-run", "weir job import s3://bucket/weir"]))]
+    Import {
+        /// Directories or bucket URLs to search, instead of this cluster's checkpoint and savepoint directories
+        #[arg(value_name = "DIR", value_hint = ValueHint::DirPath)]
+        directories: Vec<PathBuf>,
+        /// List the jobs, and change nothing
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 

@@ -12,8 +12,11 @@ pub(crate) struct UpdateArgs {
     /// Job name, id, or id prefix of at least 8 digits
     pub job: String,
     /// File with the whole new script, or `-` for standard input
-    #[arg(value_hint = ValueHint::FilePath, required_unless_present_any = ["status", "cancel"])]
+    #[arg(value_hint = ValueHint::FilePath, required_unless_present_any = ["status", "cancel", "rollback"])]
     pub script: Option<PathBuf>,
+    /// Return to the job's previous version
+    #[arg(long, conflicts_with_all = ["script", "set", "status", "cancel"])]
+    pub rollback: bool,
     /// Show what would be kept, migrated and rebuilt, and change nothing
     #[arg(long)]
     pub plan: bool,

@@ -8,7 +8,7 @@ use weir_types::{Code, Error, Result};
 use weir_views::jobs::{Job, JobDetail};
 
 use crate::args::{Global, JobCommand};
-use crate::commands::show;
+use crate::commands::{job_history, show};
 use crate::connect::JobManager;
 use crate::identity::{Identity, NamespaceArgs, ScopeArgs};
 use crate::{connect, output};
@@ -33,8 +33,16 @@ pub(crate) async fn list(global: &Global, running: bool, scheduled: bool, all: b
 
 /// `weir job …`.
 pub(crate) async fn job(global: &Global, command: JobCommand) -> Result<()> {
-    let JobCommand::Show { job, namespace } = command;
-    let namespace = Identity::load(global)?.namespace(&namespace)?;
+    match command {
+        JobCommand::Show { job, namespace } => show_job(global, job, &namespace).await,
+        JobCommand::History { job, namespace } => job_history::history(global, job, &namespace).await,
+        JobCommand::Script { job, number, namespace } => job_history::script(global, job, number, &namespace).await,
+        JobCommand::Import { directories, dry_run } => job_history::import(global, &directories, dry_run).await,
+    }
+}
+
+async fn show_job(global: &Global, job: String, namespace: &NamespaceArgs) -> Result<()> {
+    let namespace = Identity::load(global)?.namespace(namespace)?;
     let request =
         pb::JobRequest { request_id: connect::request_id(), job, namespace, force: false, history_since_ms: None };
     let detail =

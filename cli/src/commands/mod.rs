@@ -6,6 +6,7 @@ pub(crate) mod certificates;
 mod cluster;
 pub(crate) mod diagnosis;
 mod group;
+mod job_history;
 mod jobs;
 mod policy;
 mod quota;

@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn run(global: &Global, args: UpdateArgs) -> Result<()> {
     let namespace = Identity::load(global)?.namespace(&args.namespace)?;
-    let Some(script) = &args.script else {
+    if args.status || args.cancel {
         let request = pb::JobRequest { job: args.job, namespace, ..pb::JobRequest::default() };
         if args.cancel {
             let cancel = |mut jobmanager: JobManager, request| async move { jobmanager.cancel_update(request).await };
@@ -32,20 +32,24 @@ pub(crate) async fn run(global: &Global, args: UpdateArgs) -> Result<()> {
         let update = connect::ask(global, request, describe).await?;
         print_steps(global, &update)?;
         return print_state(global, &update);
-    };
+    }
     let mut options = settings(&args.set)?;
-    add_working_directory(global, &mut options);
+    let mut sql = String::new();
+    if let Some(script) = &args.script {
+        add_working_directory(global, &mut options);
+        sql = read_script(script)?;
+        Uploader { global, owner: "", namespace: namespace.as_deref().unwrap_or_default() }
+            .upload_all(&mut sql, &mut options)
+            .await?;
+    }
     let once = Once::new(args.request_id);
-    let mut sql = read_script(script)?;
-    Uploader { global, owner: "", namespace: namespace.as_deref().unwrap_or_default() }
-        .upload_all(&mut sql, &mut options)
-        .await?;
     let request = pb::UpdateJobRequest {
         request_id: once.id.clone(),
         job: args.job,
         namespace,
         sql,
         options,
+        rollback: args.rollback,
         plan_only: args.plan,
         from_now: args.from_now,
         keep_savepoint_ms: args.keep_savepoint.map(|span| u64::try_from(span.0.as_millis()).unwrap_or(u64::MAX)),

@@ -9,6 +9,7 @@ use weir_types::connector::OptionEffect;
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SourceSpec};
 use weir_types::ids::OperatorUid;
 use weir_types::migration::JOB_PARAMETERS;
+use weir_types::output::DELIVERY_GUARANTEE;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::terms::widens;
@@ -199,7 +200,10 @@ pub fn without_secrets(graph: &JobGraph) -> JobGraph {
         };
         let significant = significant_options(table);
         let identity = table.kind.descriptor().identity;
-        let kept = table.shown().into_iter().filter(|(key, _)| significant.contains_key(key) || identity.contains(key));
+        // The guarantee tells a cluster that imports the job whether a restore could repeat committed output.
+        let is_kept =
+            |key: &&str| significant.contains_key(key) || identity.contains(key) || *key == DELIVERY_GUARANTEE;
+        let kept = table.shown().into_iter().filter(|(key, _)| is_kept(key));
         table.options = kept.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     }
     plan

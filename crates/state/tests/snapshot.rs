@@ -127,6 +127,7 @@ fn manifest(operators: Vec<OperatorSnapshot>, nonce: &str) -> Manifest {
         table_operators: Vec::new(),
         operator_names: Default::default(),
         plan: None,
+        job_context: None,
         operators,
     }
 }

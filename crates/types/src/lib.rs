@@ -46,5 +46,6 @@ pub mod time;
 pub mod transaction;
 pub mod units;
 pub mod update;
+pub mod version;
 
 pub use error::{Code, Error, Result};

@@ -11,6 +11,7 @@ use crate::connector::TableIdentity;
 use crate::graph::JobGraph;
 use crate::ids::{Attempt, BarrierId, OperatorId, OperatorUid};
 use crate::time::Millis;
+use crate::version::VersionCause;
 
 /// The role of an operator in a combined graph that is not part of the old version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -113,6 +114,9 @@ pub struct UpdateRecipe {
     /// The way back after the switch, or `None` in the plans of releases that had none.
     #[serde(default)]
     pub reversal: Option<Reversal>,
+    /// The entry for the job's history of versions, or `None` in the plans of releases that had no history.
+    #[serde(default)]
+    pub cause: Option<VersionCause>,
 }
 
 /// The facts with which a job returns to its old version before the new one has completed a snapshot.
@@ -135,7 +139,7 @@ pub struct UpdateHistory {
     pub output: OutputHistory,
     /// The lifetime in ms of the savepoints that updates took after each barrier, in the order of the barriers.
     pub savepoint_lifetimes: Vec<(BarrierId, u64)>,
-    /// The last attempt that ran a version which was abandoned after its switch.
+    /// The last attempt whose version ended without a paused checkpoint, so that its snapshots must not complete.
     pub abandoned_attempt: Option<Attempt>,
     /// The stream of each source that any version has had. Snapshots pin it even after the source is gone.
     pub streams: BTreeMap<OperatorUid, String>,

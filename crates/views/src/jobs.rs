@@ -145,6 +145,44 @@ views! {
         warnings: Vec<String> = job.warnings.clone(),
     }
 
+    /// A version of a job's script.
+    JobVersion(version: &pb::JobVersion) {
+        /// Counts the versions from 1, including those of the jobs that this job has resumed.
+        number: u32 = version.number,
+        /// `submission`, `import`, `update`, `rollback` or `resume`.
+        cause: String = version.cause.clone(),
+        since_ms: u64 = version.since_ms,
+        /// The script, with its secrets masked.
+        sql: String = version.sql.clone(),
+        /// The settings that override the script's `SET` statements, with their secrets masked.
+        options: BTreeMap<String, String> = version.options.clone(),
+    }
+
+    /// The result of importing the jobs of a lost cluster.
+    JobImport(reply: &pb::ImportJobsReply) {
+        jobs: Vec<FoundJob> = list(&reply.jobs),
+        warnings: Vec<String> = reply.warnings.clone(),
+    }
+
+    /// A job of another cluster that has snapshots in a directory.
+    FoundJob(job: &pb::FoundJob) {
+        id: String = job.id.clone(),
+        name: String = job.name.clone(),
+        namespace: String = job.namespace.clone(),
+        owner: String = job.owner.clone(),
+        cluster: String = job.cluster.clone(),
+        /// The ids of its snapshots, newest first.
+        snapshots: Vec<String> = job.snapshots.clone(),
+        /// The directory of the newest snapshot.
+        directory: String = job.directory.clone(),
+        /// The time of the newest snapshot.
+        taken_at_ms: u64 = job.taken_at_ms,
+        /// `imported`, `skipped`, or `found` in a dry run.
+        outcome: String = job.outcome.clone(),
+        /// Why the job is skipped, or why resuming it could repeat output.
+        remark: Option<String> = job.remark.clone(),
+    }
+
     /// A change of a job's parallelism.
     Rescaling(reply: &pb::RescaleJobReply) {
         id: String = reply.job_id.clone(),

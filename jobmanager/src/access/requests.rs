@@ -324,6 +324,7 @@ requests! {
     pb::RemovePolicyRequest: |r| cluster(format!("policy {}", r.level)).owner(&mut r.owner).id(&mut r.request_id),
         once as "remove policy" ignoring [owner];
     pb::CollectGarbageRequest: |r| cluster(tried("garbage".to_owned(), r.dry_run));
+    pb::ImportJobsRequest: |r| cluster(tried("jobs of another cluster".to_owned(), r.dry_run));
     pb::AddMemberRequest: |r| cluster(format!("member {} at {}", r.id, r.address));
     pb::RemoveMemberRequest: |r| cluster(format!("member {}", r.id));
     access::CreateTokenRequest: |r| cluster(format!("token for {} as {}", r.user, r.roles.join(", ")));
@@ -399,6 +400,7 @@ macro_rules! nothing_made {
 nothing_made!(CollectGarbageReply, DeleteSnapshotReply, ListDeletedReply, ListMembersReply, ListReplicationSlotsReply);
 nothing_made!(ListPoliciesReply, ListSnapshotsReply, PlanRestoreReply, Policy, SetQuotaReply);
 nothing_made!(SnapshotExplanation, SnapshotProgress, UploadArtifactReply, VerifySnapshotReply);
+nothing_made!(ImportJobsReply, ListJobVersionsReply);
 impl Made for access::RotateJobKeyReply {}
 impl Made for () {}
 impl Made for (JobId, watch::Receiver<u64>) {}

@@ -73,7 +73,8 @@ impl Leader {
                 self.decide(self.table_io().prepare(record, attempt, placements, prepared, pins_start, retained));
             }
             Effect::RollBack { record, restored, placements, prepared } => {
-                self.decide(self.table_io().roll_back(record, restored, placements, prepared))
+                let imported_writer = self.state(|state| state.imported_writer(&record));
+                self.decide(self.table_io().roll_back(record, restored, imported_writer, placements, prepared))
             }
             Effect::LookForSplits { record, sources } => self.decide(self.table_io().find_splits(record, sources)),
             Effect::SettleOutput(record, settlement) => self.decide(self.table_io().settle_output(record, settlement)),

@@ -17,6 +17,7 @@ use super::jobs::request_id;
 use super::{Leader, answer};
 use crate::event::{Answer, Event};
 use crate::snapshots::import::{self, Examined};
+use crate::snapshots::lost_jobs;
 use crate::snapshots::stoppable::Stopper;
 
 /// The maximum number of concurrent imports. Each uses one I/O thread.
@@ -57,6 +58,16 @@ impl Leader {
         self.work(async move {
             let examined = import::examine(directory, stop).await.map(Box::new);
             Event::Examined { request: id, wanted: Box::new(request), examined }
+        });
+    }
+
+    /// Imports the jobs of a lost cluster. They are suspended, so the core has nothing to do for them.
+    pub(super) fn import_jobs(&self, request: pb::ImportJobsRequest, to: Answer<pb::ImportJobsReply>) {
+        let roots = [self.checkpoint_root.clone(), self.savepoint_root.clone()];
+        let imported = lost_jobs::import(self.node.clone(), self.cluster.clone(), roots, request);
+        self.work(async move {
+            answer(to, imported.await);
+            None
         });
     }
 

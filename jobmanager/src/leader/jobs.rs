@@ -60,6 +60,8 @@ impl Leader {
             },
             Request::Suspend(request, to) => self.suspend(&request, to),
             Request::Resume(request, client, to) => self.resume(*request, client, to),
+            Request::Versions(wanted, to) => answer(to, self.wanted(&wanted).and_then(|job| self.versions_view(&job))),
+            Request::ImportJobs(request, to) => self.import_jobs(request, to),
             Request::Trigger(request, to) => self.trigger(request, to),
             Request::Stop(request, to) => self.stop(request, to),
             Request::Update(request, caller, to) => self.update(*request, caller, to),

@@ -6,8 +6,6 @@ use weir_proto::pb::client::v1 as pb;
 use weir_types::ids::JobId;
 use weir_types::job::JobChange;
 use weir_types::restore::ClaimMode;
-use weir_types::transaction::IGNORE_LOST_OUTPUT;
-use weir_types::update::ShadowRole;
 use weir_types::{Code, Error, Result};
 
 use super::jobs::request_id;
@@ -15,7 +13,7 @@ use super::{Leader, Then, answer};
 use crate::access::AccessScope;
 use crate::cluster::metadata;
 use crate::event::{Answer, UpdateCaller};
-use crate::planning::{JobOrigin, JobPlan};
+use crate::planning::{JobOrigin, JobPlan, stored};
 
 impl Leader {
     pub(super) fn suspend(&mut self, request: &pb::JobRequest, to: Answer<pb::JobDetail>) {
@@ -69,15 +67,18 @@ fn successor(
     let pb::ResumeJobRequest { request_id, sql, mut options, mut allow_non_restored_state, .. } = request;
     let origin = if sql.is_some() {
         JobOrigin::ChangedJob(job.id.clone())
+    } else if job.import.is_some() {
+        // The plan in a snapshot lacks most options, so the stored script is planned again.
+        options = job.graph.options.overrides.clone().into_iter().chain(options).collect();
+        JobOrigin::ChangedJob(job.id.clone())
     } else if options.is_empty() {
-        // Consent to drop state, output or watermarks applies only to the snapshot for which it was given.
+        // Consent to drop state applies only to the snapshot for which it was given.
         let repeats_restore = point.is_some_and(|point| !point.own);
         allow_non_restored_state |=
             repeats_restore && job.restore.as_ref().is_some_and(|restore| restore.allow_non_restored_state);
         let mut plan = stored_plan(job)?;
         if !repeats_restore {
-            plan.graph.options.other.remove(IGNORE_LOST_OUTPUT);
-            plan.graph.options.event_time.reset_ahead_ms = None;
+            stored::withdraw_consent(&mut plan.graph);
         }
         JobOrigin::UnchangedJob(job.id.clone(), Box::new(plan))
     } else {
@@ -105,15 +106,13 @@ fn successor(
 
 /// Returns a job's plan at its target parallelism.
 fn stored_plan(job: &JobRecord) -> Result<JobPlan> {
-    let mut uids = job.graph.operators.iter().filter_map(|operator| operator.uid.as_deref());
-    if job.update.is_some() && uids.any(|uid| ShadowRole::parse(uid).is_some()) {
+    if job.has_shadows() {
         let message = format!("job {} ended while an update was rebuilding its state", job.id);
         return Err(Error::new(Code::FailedPrecondition, message).with_hint(
             "Resume it with the old script and --allow-non-restored-state, which drops the unfinished rebuild.",
         ));
     }
-    let mut graph = job.graph.clone().at_parallelism(job.parallelism_wanted)?;
-    graph.options.state_migrations.clear();
+    let graph = stored::redeployed(&job.graph, job.parallelism_wanted)?;
     Ok(JobPlan { graph, explain: job.plan.clone(), warnings: Vec::new(), claim_mode: ClaimMode::NoClaim })
 }
 

@@ -94,6 +94,15 @@ impl Leader {
         self.tell(Decide::UpdateRequested(job.clone()));
     }
 
+    pub(super) fn versions_view(&self, job: &JobId) -> Result<pb::ListJobVersionsReply> {
+        self.state(|state| {
+            let record = state.job(job)?;
+            let past = record.versions.history.past.iter().rev().cloned();
+            let versions = std::iter::once(record.current_version()).chain(past).map(Into::into).collect();
+            Ok(pb::ListJobVersionsReply { versions })
+        })
+    }
+
     pub(super) fn update_view(&self, job: &JobId) -> Result<pb::JobUpdate> {
         self.state(|state| {
             let record = state.job(job)?;

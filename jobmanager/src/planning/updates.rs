@@ -6,12 +6,12 @@ use std::sync::Arc;
 use chrono::{DateTime, SecondsFormat};
 use weir_access::Caller;
 use weir_connector_control::Names;
-use weir_coordination::metadata::{JobRecord, JobVersion, NewUpdate, SourceRecord, UpdatePlan, slots_needed};
+use weir_coordination::metadata::{JobRecord, JobVersion, NewUpdate, SourceRecord, State, UpdatePlan, slots_needed};
 use weir_coordination::update::{self, TimeIndex, UpdateDesign, UpdateInput, output_history, source_histories};
 use weir_functions::codec::decode_logical;
 use weir_proto::pb::client::v1 as pb;
 use weir_service::units::TimeSpan;
-use weir_sql::{Joins, Planned};
+use weir_sql::{FileSchemas, Joins};
 use weir_store_client::StoreClient;
 use weir_types::connector::TableIdentities;
 use weir_types::graph::JobGraph;
@@ -19,9 +19,10 @@ use weir_types::ids::RequestId;
 use weir_types::migration::Tolerance;
 use weir_types::snapshot::OperatorSnapshot;
 use weir_types::update::{OutputHistory, PartialResult};
+use weir_types::version::VersionCause;
 use weir_types::{Code, Error, Result};
 
-use super::{Planner, STORE_PATIENCE, captured_tables, script, shown_script};
+use super::{Planner, STORE_PATIENCE, captured_tables, script, stored};
 use crate::access::AccessScope;
 use crate::tables::{checks, extents, identities, output, sources};
 
@@ -44,12 +45,52 @@ pub(crate) struct UpdateOrder {
     pub(crate) time_index: TimeIndex,
 }
 
-/// The new script as it is planned for a new job, with the facts that do not depend on the tolerance.
+/// The new version as it is planned for a new job, with the facts that do not depend on the tolerance.
 struct NewScript {
-    request: pb::SubmitRequest,
-    planned: Planned,
+    /// The script, with its secrets masked.
+    sql: String,
     graph: JobGraph,
+    explain: String,
+    warnings: Vec<String>,
+    /// The means to plan the script again, or `None` for the stored plan of a rollback.
+    submission: Option<(pb::SubmitRequest, FileSchemas)>,
     identities: TableIdentities,
+}
+
+impl NewScript {
+    async fn planned(planner: &Planner, order: &UpdateOrder) -> Result<Self> {
+        let request = submission(order);
+        let (_, planned, graph) = Box::pin(script(planner, &request, &order.scope)).await?;
+        stored::check_unmasked(&request, &graph)?;
+        Ok(Self {
+            sql: stored::shown_script(request.sql.clone(), None),
+            graph,
+            explain: planned.explain,
+            warnings: planned.warnings,
+            submission: Some((request, planned.file_schemas)),
+            identities: TableIdentities::default(),
+        })
+    }
+
+    async fn previous(order: &UpdateOrder) -> Result<Self> {
+        let UpdateOrder { request, job, scope, .. } = order;
+        if !request.sql.is_empty() || !request.options.is_empty() {
+            return Err(Error::invalid("a rollback takes no script and no options"));
+        }
+        let (version, plan) = job.previous_version()?;
+        let mut graph = stored::redeployed(&plan.graph, job.parallelism_wanted)?;
+        graph.options.parallelism_min = job.graph.options.parallelism_min;
+        stored::withdraw_consent(&mut graph);
+        scope.confine(&mut graph).await?;
+        Ok(Self {
+            sql: version.sql.clone(),
+            graph,
+            explain: plan.explain.clone(),
+            warnings: Vec::new(),
+            submission: None,
+            identities: TableIdentities::default(),
+        })
+    }
 }
 
 impl Planner {
@@ -57,25 +98,27 @@ impl Planner {
     pub(crate) async fn plan_update(&self, order: UpdateOrder) -> Result<(NewUpdate, Vec<String>)> {
         let UpdateOrder { id, request, job, number, scope, .. } = &order;
         let planner = self.for_caller(scope);
-        let submission = submission(&order);
-        let (_, mut planned, mut graph) = Box::pin(script(&planner, &submission, scope)).await?;
+        let (mut script, cause) = if request.rollback {
+            (Box::pin(NewScript::previous(&order)).await?, VersionCause::Rollback)
+        } else {
+            (Box::pin(NewScript::planned(&planner, &order)).await?, VersionCause::Update)
+        };
         // The new script runs in the owner's name.
         if request.owner != job.owner {
             order.caller.check_admin("updating the job of another user")?;
         }
         let mut home = job.store.clone();
-        if graph.has_streams() {
+        if script.graph.has_streams() {
             self.store.wait_ready(STORE_PATIENCE).await?;
-            scope.check_groups(&self.store, &graph).await?;
+            scope.check_groups(&self.store, &script.graph).await?;
             home = home.or(self.store.identity().await?);
         }
         let store = &self.store.only(home.as_ref())?;
-        let identities = identities::identify(store, &job.graph, &graph).await?;
-        let mut warnings = std::mem::take(&mut planned.warnings);
-        warnings.extend(checks::couple_related_sinks(store, &mut graph).await);
-        warnings.extend(checks::check_tables(store, &graph).await?);
-        output::check_new(store, &graph, true).await?;
-        let script = NewScript { request: submission, planned, graph, identities };
+        script.identities = identities::identify(store, &job.graph, &script.graph).await?;
+        let mut warnings = std::mem::take(&mut script.warnings);
+        warnings.extend(checks::couple_related_sinks(store, &mut script.graph).await);
+        warnings.extend(checks::check_tables(store, &script.graph).await?);
+        output::check_new(store, &script.graph, true).await?;
         let design = |tolerance| Box::pin(planner.design(&order, &script, store, tolerance));
         let designed = match design(if request.from_now { Tolerance::FromNow } else { Tolerance::Exact }).await {
             Err(error) if !request.from_now && error.code == Code::FailedPrecondition => {
@@ -83,17 +126,21 @@ impl Planner {
             }
             designed => designed,
         };
-        let (UpdateDesign { combined, new, mut recipe, steps }, explain) = designed?;
+        let (UpdateDesign { combined, mut new, mut recipe, steps }, explain) = designed?;
         if !request.plan_only {
             captured_tables::prepare_added(store, job, &new.graph).await?;
         }
+        if let Some((submission, _)) = &script.submission {
+            new.graph.options.overrides = stored::shown_overrides(submission);
+        }
+        recipe.cause = Some(cause);
         let lifetime_ms = request.keep_savepoint_ms.unwrap_or(SAVEPOINT_LIFETIME_MS);
         recipe.savepoint_lifetime_ms = Some(lifetime_ms);
         warnings.extend(retention_warning(store, job, lifetime_ms));
         warnings.extend(partial_warnings(&new.graph, &recipe.output));
         warnings.extend(self.sampler.missing_columns(&new.graph).await);
         let plan = UpdatePlan {
-            sql: shown_script(request.sql.clone(), None),
+            sql: script.sql.clone(),
             explain,
             store: home,
             old: JobVersion { graph: job.graph.clone(), sources: job.sources.clone() },
@@ -101,6 +148,7 @@ impl Planner {
             new,
             recipe,
         };
+        warnings.extend(self.node.read(|machine| restart_loop_warning(&machine.0, job, &plan)));
         Ok((
             NewUpdate { request: id.clone(), job: job.id.clone(), number: *number, plan: Arc::new(plan), steps },
             warnings,
@@ -179,11 +227,14 @@ impl Planner {
         let UpdateOrder { job, scope, .. } = order;
         let aliases = weir_migration::continued_tables(&job.graph, &script.graph, &script.identities, tolerance);
         let sizes = job.graph.options.table_rows();
-        if aliases.is_empty() && sizes == script.graph.options.table_rows() {
-            return Ok((script.graph.clone(), script.planned.explain.clone()));
+        if aliases.is_empty() && (script.submission.is_none() || sizes == script.graph.options.table_rows()) {
+            return Ok((script.graph.clone(), script.explain.clone()));
         }
-        let mut planned =
-            self.plan_with(&script.request, Joins::Anew, sizes, aliases, &script.planned.file_schemas).await?;
+        let (request, schemas) = script.submission.as_ref().ok_or_else(|| {
+            Error::new(Code::FailedPrecondition, "the tables of the previous version no longer match those of the job")
+                .with_hint("Print that version with `weir job script JOB VERSION`, and update the job with it.")
+        })?;
+        let mut planned = self.plan_with(request, Joins::Anew, sizes, aliases, schemas).await?;
         let mut graph = planned.graph.take().ok_or_else(|| Error::internal("the script no longer has a job"))?;
         graph.validate()?;
         self.node.read(|machine| scope.check_owners(&machine.0, &planned.tables))?;
@@ -208,6 +259,18 @@ fn submission(order: &UpdateOrder) -> pb::SubmitRequest {
         namespace: job.namespace.clone(),
         ..pb::SubmitRequest::default()
     }
+}
+
+/// Describes how a job that keeps failing is updated.
+fn restart_loop_warning(state: &State, job: &JobRecord, plan: &UpdatePlan) -> Option<String> {
+    state.fails_repeatedly(job).then(|| match state.forced_switch_barrier(job, plan) {
+        Ok(_) => {
+            "the job fails repeatedly; if it fails again, the new version starts from its newest snapshot, and no \
+                  savepoint is taken"
+                .to_owned()
+        }
+        Err(obstacle) => format!("the job fails repeatedly, and the update needs it to run because {obstacle}"),
+    })
 }
 
 /// Describes the partial results of a job that runs `graph`.

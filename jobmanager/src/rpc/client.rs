@@ -184,6 +184,20 @@ impl Client for Service {
             .await
     }
 
+    async fn list_job_versions(
+        &self,
+        request: Request<pb::JobRequest>,
+    ) -> Result<Response<pb::ListJobVersionsReply>, Status> {
+        self.ask(request, Asked::Versions).await
+    }
+
+    async fn import_jobs(
+        &self,
+        request: Request<pb::ImportJobsRequest>,
+    ) -> Result<Response<pb::ImportJobsReply>, Status> {
+        self.ask(request, Asked::ImportJobs).await
+    }
+
     async fn trigger_snapshot(
         &self,
         request: Request<pb::TriggerSnapshotRequest>,

@@ -103,7 +103,7 @@ fn check_manifest(directory: &str, manifest: &Manifest, names: &BTreeSet<String>
     let refused = |what: &str| Error::new(Code::FailedPrecondition, format!("{directory} {what}"));
     if manifest.kind != SnapshotKind::Savepoint {
         return Err(refused("is a checkpoint; only savepoints can be imported")
-            .with_hint("`weir run -s` can restore from it in place."));
+            .with_hint("`weir run -s` can restore from it in place, and `weir job import` imports it with its job."));
     }
     let corrupt = |what: String| {
         Error::new(Code::Corrupt, format!("manifest {directory}/{MANIFEST} is damaged")).with_detail(what)
@@ -222,6 +222,7 @@ mod tests {
             table_operators: Vec::new(),
             operator_names: Default::default(),
             plan: None,
+            job_context: None,
             operators: vec![OperatorSnapshot { uid: "aa".to_owned(), ..OperatorSnapshot::default() }],
         }
     }

@@ -5,6 +5,7 @@ pub(crate) mod fit;
 pub(crate) mod gc;
 pub(crate) mod import;
 pub(crate) mod in_flight;
+pub(crate) mod lost_jobs;
 pub(crate) mod migrations;
 pub(crate) mod moved;
 pub(crate) mod pins;

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use weir_coordination::checkpoint::{Contents, Marked};
+use weir_coordination::checkpoint::{Contents, Marked, Trigger};
 use weir_coordination::leader::Unprepared;
 use weir_coordination::metadata::{JobRecord, RecoveryPoint, SnapshotEntry};
 use weir_proto::convert::graph::encode_graph;
 use weir_service::failpoint;
 use weir_state::manifest::{
-    AbortMarker, AbortOutcome, MANIFEST, Manifest, abort_manifest, delete_snapshot_with, encoded_bytes,
+    AbortMarker, AbortOutcome, JobContext, MANIFEST, Manifest, abort_manifest, delete_snapshot_with, encoded_bytes,
     publish_manifest, read_manifest,
 };
 use weir_state::store::{Kind, SHARED_DIRECTORY, SnapshotStore, upload_target};
@@ -85,6 +85,12 @@ pub(crate) fn manifest(cluster: ClusterId, job: &JobRecord, entry: &SnapshotEntr
             .filter_map(|operator| Some((operator.uid.clone()?, operator.name.clone())))
             .collect(),
         plan: super::migrations::stored_plan(&job.graph),
+        job_context: Some(JobContext {
+            owner: job.owner.clone(),
+            namespace: job.namespace.clone(),
+            restored_from: job.restore.as_ref().and_then(|restore| Some(restore.taken.as_ref()?.job.clone())),
+            is_final: matches!(entry.trigger, Trigger::Stop(_)),
+        }),
         operators: contents.operators,
     }
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use weir_connector_control::{OutputCommitter, of};
-use weir_coordination::metadata::{JobRecord, UpdateState};
+use weir_coordination::metadata::{JobRecord, Output, UpdateState};
 use weir_store_client::StoreClient;
 use weir_types::graph::{JobGraph, OperatorSpec};
-use weir_types::ids::OperatorUid;
+use weir_types::ids::{Attempt, JobId, OperatorUid};
 use weir_types::output::{CommittedSink, OutputTarget, Settlement};
 use weir_types::transaction::{IGNORE_LOST_OUTPUT, PreparedTransaction, SinkTransaction};
 use weir_types::{Code, Error, Result};
@@ -112,6 +112,20 @@ pub(crate) async fn commit_restored(
         }
     }
     combine(results)
+}
+
+/// Aborts the transactions that an imported job left open in the sinks of its successor, and fences its subtasks. The
+/// transactions of the restored snapshot must be committed first.
+///
+/// # Errors
+/// As for [`resolve_output`].
+pub(crate) async fn abort_imported(store: &StoreClient, successor: &JobRecord, imported: JobId) -> Result<()> {
+    // The number of the job's last attempt is lost with its cluster.
+    let attempt = Attempt(u32::MAX - 1);
+    let record = JobRecord { id: imported, attempt, output: Output::default(), update: None, ..successor.clone() };
+    resolve_output(store, &record, &Settlement { commit: None, below: Some(attempt.next().into()) }).await?;
+    remove_markers(store, record, false).await;
+    Ok(())
 }
 
 /// Adds the remedies to an error that prevents the commit of a restored snapshot's output.
@@ -229,8 +243,8 @@ pub(crate) async fn put_markers(store: &StoreClient, record: &JobRecord) -> Resu
 pub(crate) async fn remove_markers(store: &StoreClient, record: JobRecord, is_abandoned: bool) {
     for sink in record.committed_sinks() {
         if let Some(connector) = of(store, sink.table.kind).output {
-            // The sink of a version that was abandoned after its switch can still have open transactions.
-            if record.update_state() == Some(UpdateState::Switching) {
+            // A version that was abandoned after its switch, or replaced in a restart loop, can have open transactions.
+            if matches!(record.update_state(), Some(UpdateState::Saving | UpdateState::Switching)) {
                 let abort = Settlement { commit: None, below: Some(record.attempt.next().into()) };
                 if let Err(error) = connector.resolve_output(&record, &sink, &abort, &[]).await {
                     tracing::warn!(job = %record.id, %error, "could not abort the output of an abandoned update");
@@ -250,7 +264,7 @@ mod tests {
     use weir_coordination::metadata::{Command, NewJob, State};
     use weir_sql::{PlanContext, plan};
     use weir_stream_store::{StoreConfig, server};
-    use weir_types::ids::{Attempt, BarrierId, JobId, StoreId};
+    use weir_types::ids::{BarrierId, StoreId};
     use weir_types::output::CommitMark;
     use weir_types::store::StreamOptions;
     use weir_types::time::Millis;

@@ -58,6 +58,7 @@ pub fn encode_command(now: Millis, command: &Command) -> Vec<u8> {
         Command::ResumeJob { predecessor, job } => {
             Wire::ResumeJob(pb::ResumeJob { predecessor: predecessor.to_string(), job: Some(job.as_ref().into()) })
         }
+        Command::ImportJob(job) => Wire::ImportJob(job.as_ref().into()),
         Command::StartAttempt(start) => Wire::StartAttempt(start.into()),
         Command::ChangeJob { job, change, failure } => Wire::ChangeJob(pb::ChangeJob {
             job: job.to_string(),
@@ -171,6 +172,7 @@ pub fn decode_command(bytes: &[u8]) -> Result<(Millis, Command)> {
             predecessor: JobId::new(predecessor)?,
             job: Box::new(required("job", job)?.try_into()?),
         },
+        Wire::ImportJob(job) => Command::ImportJob(Box::new(job.try_into()?)),
         Wire::StartAttempt(start) => Command::StartAttempt(start.try_into()?),
         Wire::ChangeJob(pb::ChangeJob { job, change, failure, cause }) => {
             let change = change_from_pb(change)?;

@@ -11,6 +11,7 @@ use weir_types::time::Millis;
 use weir_types::{Error, Result};
 
 use super::declared::Named;
+use super::job_history::{history_to_json, versions_from_pb};
 use super::metadata::{Answer, VERSION, check_version, decode, nonempty, optional, sources_to_pb};
 use super::metadata_output::{output_from_pb, output_to_pb};
 use super::metadata_quota::{quota_defaults, quotas_from_pb, quotas_to_pb, shared_from_pb, shared_to_pb};
@@ -153,6 +154,8 @@ impl From<&JobRecord> for pb::Job {
             output,
             update,
             allow_duplicates,
+            versions,
+            import,
         } = job;
         Self {
             new_job: Some(pb::NewJob {
@@ -188,6 +191,9 @@ impl From<&JobRecord> for pb::Job {
             parallelism_wanted: parallelism_wanted.get(),
             output: output_to_pb(output.clone()),
             update: update.as_ref().map(Into::into),
+            version_history: history_to_json(&versions.history),
+            previous_plan: versions.previous.as_deref().map(Into::into),
+            imported: import.as_ref().map(Into::into),
         }
     }
 }
@@ -218,6 +224,9 @@ impl TryFrom<pb::Job> for JobRecord {
             parallelism_wanted,
             output,
             update,
+            version_history,
+            previous_plan,
+            imported,
         } = job;
         let NewJob {
             request: _,
@@ -267,6 +276,8 @@ impl TryFrom<pb::Job> for JobRecord {
             output: output_from_pb(output)?,
             update: update.map(TryInto::try_into).transpose()?,
             allow_duplicates,
+            versions: versions_from_pb(version_history.as_deref(), previous_plan)?,
+            import: imported.map(TryInto::try_into).transpose()?,
         })
     }
 }

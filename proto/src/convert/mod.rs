@@ -18,6 +18,7 @@ pub mod grants;
 pub mod graph;
 pub mod group;
 mod input;
+mod job_history;
 pub mod metadata;
 mod metadata_output;
 mod metadata_quota;

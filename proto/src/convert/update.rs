@@ -127,6 +127,7 @@ pub(super) fn change_to_pb(job: &JobId, number: u32, change: &UpdateChange) -> p
         UpdateChange::Saved(snapshot) => Change::Saved(snapshot.to_string()),
         UpdateChange::Advance(snapshot) => Change::Advance(snapshot.to_string()),
         UpdateChange::Fail(error) => Change::Fail(error.into()),
+        UpdateChange::Force => Change::Force(true),
         UpdateChange::Cancel => Change::Cancel(true),
     };
     pb::ChangeUpdate { job: job.to_string(), number, change: Some(change) }
@@ -138,6 +139,7 @@ pub(super) fn change_from_pb(command: pb::ChangeUpdate) -> Result<Command> {
         Change::Saved(snapshot) => UpdateChange::Saved(SnapshotId::new(snapshot)?),
         Change::Advance(snapshot) => UpdateChange::Advance(SnapshotId::new(snapshot)?),
         Change::Fail(error) => UpdateChange::Fail(error.into()),
+        Change::Force(_) => UpdateChange::Force,
         Change::Cancel(_) => UpdateChange::Cancel,
     };
     Ok(Command::ChangeUpdate { job: JobId::new(job)?, number, change })

@@ -2,7 +2,7 @@
 
 use weir_types::quota::QuotaDimension;
 
-use weir_coordination::metadata::{ArtifactChange, ArtifactKey};
+use weir_coordination::metadata::{ArtifactChange, ArtifactKey, ImportedJob, JobImport};
 
 use super::*;
 
@@ -143,6 +143,13 @@ fn command() -> impl Strategy<Value = Command> {
         (1u32..3, 1u32..4).prop_map(|(job, attempt)| start(job, attempt)),
         (1u32..3).prop_map(|number| match new_job(number + 1, None, None) {
             Command::CreateJob(new) => Command::ResumeJob { predecessor: job(number), job: new },
+            other => other,
+        }),
+        (2u32..4, prop::option::of("[a-z]{4}")).prop_map(|(number, doubt)| match new_job(number, None, None) {
+            Command::CreateJob(new) => {
+                let import = JobImport { cluster: ClusterId::new("lost").unwrap(), doubt };
+                Command::ImportJob(Box::new(ImportedJob::new(*new, import, true, Vec::new())))
+            }
             other => other,
         }),
         (1u32..3, changes).prop_map(|(job, to)| change(job, to)),

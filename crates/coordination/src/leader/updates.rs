@@ -8,6 +8,7 @@ use weir_types::control::SubtaskStatus;
 use weir_types::deployment::SubtaskState;
 use weir_types::graph::OperatorSpec;
 use weir_types::ids::{Attempt, JobId, RequestId, SnapshotId};
+use weir_types::job::JobState;
 use weir_types::snapshot::SnapshotKind;
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
@@ -16,7 +17,7 @@ use super::event::{Effect, Then};
 use super::turn::Turn;
 use super::{Awaited, Core};
 use crate::checkpoint::{Contents, Trigger};
-use crate::metadata::{Command, JobRecord, UpdateChange, UpdateState};
+use crate::metadata::{Command, JobRecord, State, UpdateChange, UpdateState};
 use crate::scheduler::{self, JobPlan};
 use crate::update::{TimeIndex, has_equal_event_times, is_caught_up};
 
@@ -91,6 +92,19 @@ impl UpdateDriver {
         now.since(*self.first_missed_at.get_or_insert(now)) > patience_ms
     }
 
+    /// Returns the transition for a job that keeps failing before its update has paused it.
+    fn leave_restart_loop(&self, state: &State, job: &JobRecord) -> Option<UpdateChange> {
+        let plan = job.update.as_ref().filter(|update| update.state == UpdateState::Saving)?.plan.as_ref()?;
+        let has_given_up = job.failures.total.saturating_sub(self.known.failures.total) >= JOB_FAILURES_MAX;
+        if !(has_given_up || (job.state == JobState::Restarting && state.fails_repeatedly(job))) {
+            return None;
+        }
+        match state.forced_switch_barrier(job, plan) {
+            Ok(_) => (!state.has_unfinished_snapshot(job)).then_some(UpdateChange::Force),
+            Err(obstacle) => has_given_up.then(|| UpdateChange::Fail(restart_loop(&job.id, obstacle))),
+        }
+    }
+
     fn back_off(&mut self, now: Millis) {
         let longest = self.known.graph.options.checkpoint_interval_ms.unwrap_or(PAUSE_MS_MAX);
         self.not_before = Some(now.plus(self.pause_ms));
@@ -99,10 +113,11 @@ impl UpdateDriver {
 }
 
 /// Returns the error of an update whose job fails before it can be saved.
-fn restart_loop(job: &JobId) -> Error {
+fn restart_loop(job: &JobId, obstacle: &str) -> Error {
     let message =
         format!("job {job} keeps restarting, so it cannot be updated; suspend it and resume it with the new script");
     Error::new(Code::FailedPrecondition, message)
+        .with_detail(format!("the update cannot start from the job's newest snapshot, because {obstacle}"))
         .with_hint(format!("Run `weir suspend {job}`, and then `weir resume {job} SCRIPT`."))
 }
 
@@ -168,15 +183,16 @@ impl Core {
         let Some((driver, record)) = self.updates.get_mut(job).zip(turn.job(job)) else { return };
         let Some(update) = &record.update else { return };
         driver.not_before.take_if(|at| *at <= turn.now.clock);
-        let job_failures = record.failures.total.saturating_sub(driver.known.failures.total);
-        if update.state == UpdateState::Saving && job_failures >= JOB_FAILURES_MAX {
-            driver.next = NextStep::Propose(UpdateChange::Fail(restart_loop(job)));
+        if !driver.is_proposing
+            && let Some(change) = driver.leave_restart_loop(turn.state, record)
+        {
+            driver.next = NextStep::Propose(change);
         }
-        let is_failing = matches!(driver.next, NextStep::Propose(UpdateChange::Fail(_)));
+        let is_urgent = matches!(driver.next, NextStep::Propose(UpdateChange::Fail(_) | UpdateChange::Force));
         let is_free =
             self.jobs.get(job).is_some_and(|live| live.coordinator.runs() && live.coordinator.in_flight().is_none());
         let is_ready = is_free && driver.not_before.is_none() && record.output.pending.is_none();
-        if driver.is_proposing || !(is_ready || is_failing) {
+        if driver.is_proposing || !(is_ready || is_urgent) {
             return;
         }
         let (kind, trigger) = match std::mem::take(&mut driver.next) {
@@ -185,7 +201,9 @@ impl Core {
                 let command = Command::ChangeUpdate { job: job.clone(), number: update.number, change };
                 return turn.commit(command, Then::UpdateChanged(job.clone()));
             }
-            _ if update.savepoint.is_none() => (SnapshotKind::Savepoint, Trigger::Update),
+            _ if update.state == UpdateState::Saving && update.savepoint.is_none() => {
+                (SnapshotKind::Savepoint, Trigger::Update)
+            }
             NextStep::Probe => (SnapshotKind::Checkpoint, Trigger::Update),
             NextStep::Pause => (SnapshotKind::Checkpoint, Trigger::UpdatePause),
         };

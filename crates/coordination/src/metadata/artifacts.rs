@@ -67,7 +67,8 @@ impl State {
         let mut used = BTreeSet::new();
         for job in self.jobs.values() {
             let planned = job.update.iter().flat_map(|update| &update.plan).flat_map(|plan| plan.new.graph.artifacts());
-            for artifact in job.graph.artifacts().into_iter().chain(planned) {
+            let previous = job.versions.previous.iter().flat_map(|previous| previous.graph.artifacts());
+            for artifact in job.graph.artifacts().into_iter().chain(planned).chain(previous) {
                 if !job.state.is_terminal() || self.snapshots_of(&job.id).iter().any(|entry| !entry.is_over()) {
                     used.insert(key(&job.namespace, &artifact.hash));
                 }

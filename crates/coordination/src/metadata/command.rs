@@ -15,8 +15,8 @@ use weir_types::transaction::SinkTransaction;
 use weir_types::{Error, Result};
 
 use super::{
-    AccessChange, ArtifactChange, ArtifactKey, Declare, Deleter, Import, NewUpdate, PassedOver, RestoreRecord,
-    SourceRecord, UpdateChange,
+    AccessChange, ArtifactChange, ArtifactKey, Declare, Deleter, Import, ImportedJob, NewUpdate, PassedOver,
+    RestoreRecord, SourceRecord, UpdateChange,
 };
 use crate::checkpoint::{Contents, Trigger};
 
@@ -71,6 +71,8 @@ pub enum Command {
         /// The new job.
         job: Box<NewJob>,
     },
+    /// Adds a job of a lost cluster as a suspended job, with its snapshots.
+    ImportJob(Box<ImportedJob>),
     /// Records the placement of an attempt before it is deployed.
     StartAttempt(StartAttempt),
     /// Changes a job's state.

@@ -133,10 +133,10 @@ impl State {
         }
     }
 
-    /// Returns the state of the output that a restored snapshot covers. `None` if this cluster does not know the snapshot's job.
+    /// Returns the state of the output that a restored snapshot covers. `None` if the snapshot's job did not run in this cluster.
     pub fn restored_commit_status(&self, restore: &RestoreRecord) -> Option<CommitStatus> {
         let taken = self.taken(restore)?;
-        let job = self.jobs.get(&taken.job)?;
+        let job = self.jobs.get(&taken.job).filter(|job| job.import.is_none())?;
         // A cluster that was restored from a backup of its log may know the job, but not this snapshot.
         (taken.barrier <= job.last_barrier).then(|| job.output.status(taken.barrier))
     }

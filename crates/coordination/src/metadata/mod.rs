@@ -27,6 +27,7 @@ mod finding;
 pub(crate) mod fixture;
 mod health;
 mod imports;
+mod job_imports;
 mod job_keys;
 mod job_quotas;
 mod output;
@@ -35,21 +36,22 @@ mod queue;
 mod record;
 mod recovery;
 mod requests;
+mod restart_loops;
 mod roots;
 mod shared_files;
 mod snapshots;
 mod suspension;
 mod updates;
 mod usage;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::deployment::SplitAssignment;
-use weir_types::ids::{Attempt, BarrierId, ClusterId, JobId, Parallelism, RequestId, SnapshotId};
+use weir_types::ids::{Attempt, ClusterId, JobId, Parallelism, RequestId, SnapshotId};
 use weir_types::input::{ReplicationSlotId, SlotOwnership};
 use weir_types::job::{JobChange, JobFailure, JobState};
-use weir_types::output::CommittedSink;
-use weir_types::quota::{QuotaLevel, check_namespace, or_default};
+use weir_types::quota::{QuotaLevel, check_namespace};
 use weir_types::restore::ClaimMode;
 use weir_types::snapshot::SnapshotState;
 use weir_types::time::Millis;
@@ -67,6 +69,7 @@ pub use deletion::{DeletedRecord, Deleter, Deletion};
 pub use failures::Failures;
 pub use health::{CheckpointHealth, CheckpointProblem};
 pub use imports::{Import, Origin};
+pub use job_imports::{ImportedJob, JobImport};
 pub use job_keys::RetiredJobKey;
 pub use job_quotas::slots_needed;
 pub use output::Output;
@@ -79,6 +82,7 @@ pub use shared_files::{Account, SharedFiles, SharedRecord};
 pub use suspension::Remedy;
 pub use updates::{JobUpdate, JobVersion, NewUpdate, UpdateChange, UpdatePlan, UpdateState, UpdateStep};
 pub use usage::Usage;
+pub use versions::{PreviousPlan, Versions};
 pub use weir_types::quota::Quotas;
 
 /// The current version of the rules by which commands are applied. It increases with each change of behaviour, so that
@@ -196,6 +200,7 @@ impl State {
             Command::ResumeJob { predecessor, job } => {
                 self.once(job.request.clone(), |state| state.resume(now, predecessor, *job))
             }
+            Command::ImportJob(job) => self.import_job(*job),
             Command::StartAttempt(start) => self.start_attempt(now, start),
             Command::ChangeJob { job, change: JobChange::Suspend, .. } => self.suspend(now, job),
             Command::ChangeJob { job, change, failure } => self.change_job(now, &job, change, failure),
@@ -211,7 +216,7 @@ impl State {
             Command::BeginUpdate(update) => {
                 self.once(Some(update.request.clone()), |state| state.begin_update(*update))
             }
-            Command::ChangeUpdate { job, number, change } => self.change_update(job, number, change),
+            Command::ChangeUpdate { job, number, change } => self.change_update(now, job, number, change),
             Command::AddSplits { job, attempt, splits } => self.add_splits(job, attempt, splits),
             Command::OutputSettled { job, settlement } => self.output_settled(now, &job, &settlement),
             Command::Reserve(reserve) => {
@@ -278,71 +283,25 @@ impl State {
         }
         self.check_repeats(&new)?;
         self.check_lost_output(&new)?;
-        let NewJob {
-            request: _,
-            id,
-            name,
-            sql,
-            owner,
-            namespace,
-            graph,
-            plan,
-            sources,
-            store,
-            restore,
-            allow_duplicates,
-        } = new;
-        let owner = or_default(owner);
-        let namespace = or_default(namespace);
-        access::check_owner_under(self.rules, &owner)?;
-        check_namespace(&namespace)?;
+        let mut record = JobRecord::new(now, new);
+        let JobRecord { id, name, owner, namespace, graph, restore, .. } = &record;
+        access::check_owner_under(self.rules, owner)?;
+        check_namespace(namespace)?;
         for artifact in graph.artifacts() {
-            self.check_artifact(&namespace, &artifact.hash)?;
+            self.check_artifact(namespace, &artifact.hash)?;
         }
-        self.check_job_quotas(&QuotaLevel::of(&namespace, &owner, &name), &graph)?;
-        if let Some(restore) = &restore {
+        self.check_job_quotas(&QuotaLevel::of(namespace, owner, name), graph)?;
+        if let Some(restore) = restore {
             self.check_restore(restore)?;
             if restore.claim == ClaimMode::Claim {
                 let claim = Claim { job: id.clone(), job_name: name.clone(), at: now };
-                self.claim(now, restore, claim, &owner, &namespace)?;
+                self.claim(now, restore, claim, owner, namespace)?;
             }
         }
         let applied = Applied { job: Some(id.clone()), ..Applied::default() };
         self.forget_ended_jobs();
-        let is_untouched = self.confirms_commits() && !CommittedSink::of(&graph).is_empty();
-        self.jobs.insert(
-            id.clone(),
-            JobRecord {
-                id,
-                name,
-                sql,
-                owner,
-                namespace,
-                parallelism_wanted: graph.options.parallelism,
-                graph,
-                plan,
-                sources,
-                store,
-                state: JobState::Created,
-                attempt: Attempt(0),
-                restarts: 0,
-                submitted_at: now,
-                started_at: None,
-                ended_at: None,
-                failures: Failures::default(),
-                restore,
-                placements: Vec::new(),
-                splits: Vec::new(),
-                last_barrier: BarrierId(0),
-                stopped_by: None,
-                predecessor: None,
-                took_snapshot: false,
-                update: None,
-                fallback: None,
-                output: Output { is_untouched, ..Output::default() },
-                allow_duplicates,
-            },
-        );
+        record.output.is_untouched = self.confirms_commits() && !record.committed_sinks().is_empty();
+        self.jobs.insert(record.id.clone(), record);
         Ok(applied)
     }
 

@@ -7,12 +7,13 @@ use weir_types::ids::{
     Attempt, BarrierId, ChainId, GroupName, JobId, Nonce, OperatorUid, Parallelism, SnapshotId, StoreId,
 };
 use weir_types::job::JobState;
+use weir_types::quota::or_default;
 use weir_types::restore::ClaimMode;
 use weir_types::snapshot::{Annotations, SnapshotKind, SnapshotState, SourcePositions, SplitPosition, Verification};
 use weir_types::stream::StreamName;
 use weir_types::time::Millis;
 
-use super::{Claim, Deletion, Failures, Fallback, JobUpdate, Origin, Output};
+use super::{Claim, Deletion, Failures, Fallback, JobImport, JobUpdate, NewJob, Origin, Output, Versions};
 use crate::checkpoint::{SubtaskShare, Trigger};
 
 /// A job.
@@ -75,9 +76,49 @@ pub struct JobRecord {
     pub update: Option<JobUpdate>,
     /// Whether the job may write committed output again.
     pub allow_duplicates: bool,
+    /// The earlier versions of the job's script.
+    pub versions: Versions,
+    /// The origin of a job that was imported from a lost cluster.
+    pub import: Option<JobImport>,
 }
 
 impl JobRecord {
+    /// Creates the record of a job that has just been accepted.
+    pub(super) fn new(now: Millis, job: NewJob) -> Self {
+        Self {
+            id: job.id,
+            name: job.name,
+            sql: job.sql,
+            owner: or_default(job.owner),
+            namespace: or_default(job.namespace),
+            parallelism_wanted: job.graph.options.parallelism,
+            graph: job.graph,
+            plan: job.plan,
+            sources: job.sources,
+            store: job.store,
+            state: JobState::Created,
+            attempt: Attempt(0),
+            restarts: 0,
+            submitted_at: now,
+            started_at: None,
+            ended_at: None,
+            failures: Failures::default(),
+            restore: job.restore,
+            placements: Vec::new(),
+            splits: Vec::new(),
+            last_barrier: BarrierId(0),
+            stopped_by: None,
+            predecessor: None,
+            took_snapshot: false,
+            update: None,
+            fallback: None,
+            output: Output::default(),
+            allow_duplicates: job.allow_duplicates,
+            versions: Versions::default(),
+            import: None,
+        }
+    }
+
     /// Sets the parallelism of the job graph, and updates that of its sources.
     pub fn set_parallelism(&mut self, parallelism: Parallelism) {
         self.graph.options.parallelism = parallelism;

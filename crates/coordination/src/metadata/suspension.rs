@@ -15,6 +15,7 @@ use weir_types::output::END_OF_INPUT;
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
+use super::job_imports::check_no_doubt;
 use super::{
     Applied, CommitStatus, JobRecord, NewJob, Recovery, RecoveryPoint, Reply, State, UpdateChange, cannot, no_job,
 };
@@ -52,9 +53,13 @@ impl State {
         self.check_resumable(job)?;
         match self.recovery(job) {
             Recovery::Nothing => Ok(None),
-            Recovery::From(point) => Ok(Some(point)),
+            Recovery::From(point) => check_no_doubt(job, &point.name()).map(|()| Some(point)),
             Recovery::Lost(error) => Err(error),
         }
+    }
+
+    pub(super) fn successor_of(&self, job: &JobId) -> Option<&JobRecord> {
+        self.jobs.values().find(|other| other.predecessor.as_ref() == Some(job))
     }
 
     fn check_resumable(&self, job: &JobRecord) -> Result<()> {
@@ -74,7 +79,7 @@ impl State {
         {
             return Err(rejected("it has processed all of its input").with_hint("`weir run` runs a script again."));
         }
-        if let Some(successor) = self.jobs.values().find(|other| other.predecessor.as_ref() == Some(id)) {
+        if let Some(successor) = self.successor_of(id) {
             return Err(rejected(&format!("job {} has already resumed it", successor.id))
                 .with_hint("Use the newest job with this name, or start another copy with `weir run -s`."));
         }
@@ -99,7 +104,7 @@ impl State {
         }
         if let Some(number) = record.update.as_ref().map(|update| update.number) {
             // The cancellation restores the old graph. It is rejected if the update has ended or can no longer be undone.
-            let _rejected = self.change_update(job.clone(), number, UpdateChange::Cancel);
+            let _rejected = self.change_update(now, job.clone(), number, UpdateChange::Cancel);
         }
         let record = self.jobs.get_mut(&job).ok_or_else(|| no_job(job.as_str()))?;
         // A job whose end was deferred has already closed its output.
@@ -113,7 +118,10 @@ impl State {
         self.check_resumable(self.job(&predecessor)?)?;
         let id = new.id.clone();
         let applied = self.create_job(now, new)?;
+        let versions =
+            self.jobs.get(&predecessor).zip(self.jobs.get(&id)).map(|(old, new)| old.versions_after_resume(new));
         if let Some(record) = self.jobs.get_mut(&id) {
+            record.versions = versions.unwrap_or_default();
             record.predecessor = Some(predecessor);
         }
         Ok(applied)

@@ -9,6 +9,7 @@
 //!
 //! - A job has one graph at a time, and only one version has sinks in it.
 //! - An update advances only at the job's newest barrier, which has paused the sources and whose output is committed.
+//!   A job that keeps restarting switches at the snapshot from which it would restart ([`super::restart_loops`]).
 //! - The entry that changes the graph also ends the attempt, so that no leader adopts subtasks of another graph.
 
 use std::sync::Arc;
@@ -22,7 +23,9 @@ use weir_types::time::Millis;
 use weir_types::update::{Reversal, UpdateHistory, UpdateRecipe};
 use weir_types::{Code, Error, Result};
 
-use super::{Applied, JobRecord, Reply, SnapshotEntry, SourceRecord, State, next_state, no_job};
+use super::{
+    Applied, JobRecord, PreviousPlan, Reply, SnapshotEntry, SourceRecord, State, Versions, next_state, no_job,
+};
 use crate::checkpoint::Trigger;
 
 /// The progress of an update.
@@ -149,6 +152,8 @@ pub enum UpdateChange {
     Saved(SnapshotId),
     /// The job restarts from this checkpoint with its next graph.
     Advance(SnapshotId),
+    /// The job keeps restarting, and switches at its newest snapshot.
+    Force,
     /// The old version runs on because of an error.
     Fail(Error),
     /// The old version runs on at a user's request.
@@ -212,6 +217,7 @@ impl JobRecord {
         if let Some(update) = self.update.as_mut().filter(|update| update.state == UpdateState::Switching) {
             update.state = UpdateState::Completed;
             update.version_barrier = update.handover_barrier.next();
+            confirm_version(&mut self.versions, update);
             update.plan = None;
         }
     }
@@ -225,6 +231,9 @@ impl JobRecord {
             let message = format!("job {} became {} during its update", self.id, self.state);
             update.failure =
                 Some(Error::new(Code::FailedPrecondition, message).with_hint("`weir job show` has the details."));
+            if update.state == UpdateState::Switching {
+                confirm_version(&mut self.versions, update);
+            }
             update.state = UpdateState::Failed;
             update.plan = None;
         }
@@ -257,7 +266,7 @@ impl JobRecord {
         self.update.as_ref()?.plan.as_ref()?.recipe.reversal.as_ref()
     }
 
-    fn advance_update(&mut self, plan: &UpdatePlan, update: &mut JobUpdate, paused_at: Option<Millis>) {
+    fn advance_update(&mut self, plan: &UpdatePlan, update: &mut JobUpdate, paused_at: Millis) {
         update.handover_barrier = self.last_barrier;
         if update.state == UpdateState::Saving
             && let Some(combined) = &plan.combined
@@ -265,12 +274,20 @@ impl JobRecord {
             update.state = UpdateState::Rebuilding;
             return self.restart_with(combined, update);
         }
+        self.switch(plan, update, paused_at);
+    }
+
+    fn switch(&mut self, plan: &UpdatePlan, update: &mut JobUpdate, at: Millis) {
+        if let Some(cause) = plan.recipe.cause {
+            let current = self.current_version();
+            self.versions.begin(current, cause, at);
+        }
         self.prepare_sinks(&plan.new.graph);
         self.sql.clone_from(&plan.sql);
         self.plan.clone_from(&plan.explain);
         update.history.output.clone_from(&plan.recipe.output);
         for partial in &mut update.history.output.partial {
-            partial.since = partial.since.or(paused_at);
+            partial.since = partial.since.or(Some(at));
         }
         update.state = UpdateState::Switching;
         self.restart_with(&plan.new, update);
@@ -283,14 +300,25 @@ impl JobRecord {
             self.plan = explain;
             update.history.output = output;
             update.history.abandoned_attempt = Some(self.attempt);
+            if plan.recipe.cause.is_some() {
+                self.versions.abandon();
+            }
         }
         // Once the savepoint exists, the sources may be paused, so the job restarts even if its graph is unchanged.
-        if update.savepoint.is_some() {
+        if update.savepoint.is_some() || update.state != UpdateState::Saving {
             self.restart_with(&plan.old, update);
         }
         update.state = if failure.is_some() { UpdateState::Failed } else { UpdateState::Cancelled };
         update.failure = failure;
         update.plan = None;
+    }
+}
+
+/// Keeps the old version of an update that has switched for good as the target of a rollback.
+fn confirm_version(versions: &mut Versions, update: &JobUpdate) {
+    if let Some(plan) = update.plan.as_ref().filter(|plan| plan.recipe.cause.is_some()) {
+        let explain = plan.recipe.reversal.as_ref().map(|reversal| reversal.explain.clone()).unwrap_or_default();
+        versions.confirm(Some(PreviousPlan { graph: plan.old.graph.clone(), explain }));
     }
 }
 
@@ -364,7 +392,17 @@ impl State {
         Ok(Applied { job: Some(job), ..Applied::default() })
     }
 
-    pub(super) fn change_update(&mut self, job: JobId, number: u32, change: UpdateChange) -> Reply {
+    /// Returns the barrier at which [`UpdateChange::Force`] would switch now.
+    fn forced_barrier(&self, job: &JobRecord) -> Option<BarrierId> {
+        let plan = job.update.as_ref().filter(|update| update.state == UpdateState::Saving)?.plan.as_ref()?;
+        if self.has_unfinished_snapshot(job) {
+            return None;
+        }
+        self.forced_switch_barrier(job, plan).ok()
+    }
+
+    pub(super) fn change_update(&mut self, now: Millis, job: JobId, number: u32, change: UpdateChange) -> Reply {
+        let forced_at = if change == UpdateChange::Force { self.forced_barrier(self.job(&job)?) } else { None };
         let record = self.jobs.get_mut(&job).ok_or_else(|| no_job(job.as_str()))?;
         let goes_back = matches!(change, UpdateChange::Fail(_) | UpdateChange::Cancel) && record.reversal().is_some();
         let current =
@@ -374,7 +412,7 @@ impl State {
                 Code::FailedPrecondition,
                 format!("update {number} of job {job} has already switched or ended"),
             )
-            .with_hint("To return to the old query, update the job with the old script."));
+            .with_hint("`weir update JOB --rollback` returns to the previous version."));
         };
         match change {
             UpdateChange::Saved(savepoint) => update.savepoint = Some(savepoint),
@@ -388,11 +426,15 @@ impl State {
                 if !is_paused || record.state != JobState::Running || record.output.pending.is_some() {
                     return Err(Error::fenced(format!("job {job} is no longer paused at checkpoint {checkpoint}")));
                 }
-                record.advance_update(
-                    &plan,
-                    &mut update,
-                    self.snapshots.get(&checkpoint).map(|entry| entry.triggered_at),
-                );
+                let paused_at = self.snapshots.get(&checkpoint).map_or(now, |entry| entry.triggered_at);
+                record.advance_update(&plan, &mut update, paused_at);
+            }
+            UpdateChange::Force => {
+                update.handover_barrier = forced_at
+                    .ok_or_else(|| Error::fenced(format!("job {job} can no longer switch at its snapshot")))?;
+                // The attempt may still be running, and must not complete a snapshot of the old graph.
+                update.history.abandoned_attempt = Some(record.attempt);
+                record.switch(&plan, &mut update, now);
             }
             UpdateChange::Fail(error) => record.abandon_update(&plan, &mut update, Some(error)),
             UpdateChange::Cancel => record.abandon_update(&plan, &mut update, None),

@@ -84,6 +84,7 @@ pub(crate) fn write(directory: &Path, id: &str, state: &State, subtasks: u32, re
         table_operators: Vec::new(),
         operator_names: Default::default(),
         plan: None,
+        job_context: None,
         operators,
     };
     publish_manifest(&store, &manifest).unwrap();

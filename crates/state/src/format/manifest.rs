@@ -77,8 +77,24 @@ pub struct Manifest {
     /// The encoded job graph in Base64, with secrets masked. Earlier releases did not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<String>,
+    /// The facts that are needed to import the job if its cluster is lost. Earlier releases did not record them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job_context: Option<JobContext>,
     /// Each subtask's part of each operator that has state, source positions or prepared output.
     pub operators: Vec<OperatorSnapshot>,
+}
+
+/// The metadata of a snapshot's job, as of the snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobContext {
+    /// The job's owner.
+    pub owner: String,
+    /// The job's namespace.
+    pub namespace: String,
+    /// The job from whose snapshot this job started.
+    pub restored_from: Option<JobId>,
+    /// Whether the job stops after the snapshot.
+    pub is_final: bool,
 }
 
 /// An operator whose uid is derived from the options of a table.

@@ -93,6 +93,10 @@ pub struct JobOptions {
     /// The user-defined functions that the job calls.
     #[serde(skip)]
     pub functions: JobFunctions,
+    /// The settings that were given beside the script, with their secrets masked. They are kept for display and for
+    /// planning the script again, and have no effect on the running job.
+    #[serde(skip)]
+    pub overrides: BTreeMap<String, String>,
     /// All other settings, which individual operators can interpret.
     pub other: BTreeMap<String, String>,
 }
@@ -163,6 +167,7 @@ impl Default for JobOptions {
             state_ttls: BTreeMap::new(),
             state_migrations: StateMigrations::new(),
             functions: JobFunctions::new(),
+            overrides: BTreeMap::new(),
             other: BTreeMap::new(),
         }
     }

@@ -5,6 +5,7 @@ mod databases;
 mod fallback;
 mod kills;
 mod local_copies;
+mod lost_metadata;
 mod reconnecting;
 mod regions;
 mod repairs;

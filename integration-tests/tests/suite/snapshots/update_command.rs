@@ -2,6 +2,7 @@
 
 mod partial;
 mod tables;
+mod versions;
 
 use std::time::{Duration, Instant};
 

@@ -9,7 +9,7 @@ use utoipa::{IntoParams, ToSchema};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Error, Result};
 use weir_views::diagnosis::JobDiagnosis;
-use weir_views::jobs::{Job, JobDetail, JobUpdate, Rescaling, SubmittedJob};
+use weir_views::jobs::{Job, JobDetail, JobImport, JobUpdate, JobVersion, Rescaling, SubmittedJob};
 use weir_views::snapshots::Snapshot;
 
 use super::{NameScope, comma_separated};
@@ -24,12 +24,21 @@ pub(super) fn register(routes: &mut Routes) {
     routes.add(Method::POST, "/restore-plans", "PlanRestore", "Show what a restore would do", plan_restore);
     routes.add(Method::GET, "/jobs/{job}", "DescribeJob", "Show a job", get_job);
     routes.add(Method::GET, "/jobs/{job}/diagnosis", "DescribeJob", "Show a job's rates and problems", get_diagnosis);
+    routes.add(
+        Method::GET,
+        "/jobs/{job}/versions",
+        "ListJobVersions",
+        "List a job's scripts, newest first",
+        list_versions,
+    );
+    routes.add(Method::POST, "/job-imports", "ImportJobs", "Import the jobs of a lost cluster", import_jobs);
     routes.add(Method::POST, "/jobs/{job}/cancel", "CancelJob", "Stop a job without a savepoint", cancel_job);
     routes.add(Method::POST, "/jobs/{job}/suspend", "SuspendJob", "End a job and retain its checkpoint", suspend_job);
     routes.add(Method::POST, "/jobs/{job}/resume", "ResumeJob", "Continue a job that has ended", resume_job);
     routes.add(Method::POST, "/jobs/{job}/stop", "StopJob", "Take a savepoint and stop the job", stop_job);
     routes.add(Method::POST, "/jobs/{job}/rescale", "RescaleJob", "Change a job's parallelism", rescale_job);
     routes.add(Method::POST, "/jobs/{job}/update", "UpdateJob", "Replace a running job's script", update_job);
+    routes.add(Method::POST, "/jobs/{job}/rollback", "UpdateJob", "Return to a job's previous version", roll_back_job);
     routes.add(Method::GET, "/jobs/{job}/update", "DescribeUpdate", "Show a job's latest update", get_update);
     routes.add(
         Method::DELETE,
@@ -165,6 +174,27 @@ async fn describe(call: &ApiCall, parameters: JobParameters) -> Result<pb::JobDe
     rpc!(call.describe_job(pb::JobRequest { job: call.path("job"), namespace, history_since_ms, ..Default::default() }))
 }
 
+async fn list_versions(call: ApiCall, scope: NameScope, _: Empty) -> Result<Page<JobVersion>> {
+    let request = pb::JobRequest { job: call.path("job"), namespace: scope.namespace, ..Default::default() };
+    Ok(rpc!(call.list_job_versions(request))?.versions.iter().map(JobVersion::from).collect::<Vec<_>>().into())
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct JobImportRequest {
+    /// The directories or buckets to search; by default, those of the cluster's checkpoints and savepoints.
+    #[serde(default)]
+    directories: Vec<String>,
+    /// List the jobs and change nothing.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+async fn import_jobs(call: ApiCall, _: Empty, body: JobImportRequest) -> Result<Json<JobImport>> {
+    let JobImportRequest { directories, dry_run } = body;
+    Ok(Json(JobImport::from(&rpc!(call.import_jobs(pb::ImportJobsRequest { directories, dry_run }))?)))
+}
+
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct CancelRequest {
@@ -288,7 +318,35 @@ async fn update_job(call: ApiCall, scope: NameScope, body: UpdateRequest) -> Res
         plan_only,
         from_now,
         keep_savepoint_ms,
-        owner: String::new(),
+        ..Default::default()
+    };
+    Ok(Json(JobUpdate::from(&rpc!(call.update_job(request))?)))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RollbackRequest {
+    /// Return the plan and change nothing.
+    #[serde(default)]
+    plan_only: bool,
+    /// Keep all compatible state, and apply the previous version to new rows only.
+    #[serde(default)]
+    from_now: bool,
+    /// The lifetime of the savepoint of the current version; one hour by default.
+    keep_savepoint_ms: Option<u64>,
+}
+
+async fn roll_back_job(call: ApiCall, scope: NameScope, body: RollbackRequest) -> Result<Json<JobUpdate>> {
+    let RollbackRequest { plan_only, from_now, keep_savepoint_ms } = body;
+    let request = pb::UpdateJobRequest {
+        request_id: call.request_id(),
+        job: call.path("job"),
+        namespace: scope.namespace,
+        rollback: true,
+        plan_only,
+        from_now,
+        keep_savepoint_ms,
+        ..Default::default()
     };
     Ok(Json(JobUpdate::from(&rpc!(call.update_job(request))?)))
 }

@@ -66,7 +66,8 @@ impl SnapshotIo {
     pub(super) async fn remove(self, entry: Box<SnapshotEntry>, record: Option<Box<JobRecord>>) -> Event {
         let removed = async {
             // A failed snapshot does not own its directory, which may belong to another snapshot.
-            if entry.failure.is_none() {
+            // The files of an imported job belong to its old cluster.
+            if entry.failure.is_none() && record.as_ref().is_none_or(|job| job.import.is_none()) {
                 self.roots.within(&entry.directory, storage::remove(&entry)).await?;
             }
             match &record {

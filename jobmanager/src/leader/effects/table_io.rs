@@ -10,7 +10,7 @@ use weir_coordination::metadata::{JobRecord, SnapshotEntry};
 use weir_store_client::StoreClient;
 use weir_types::Error;
 use weir_types::deployment::Placement;
-use weir_types::ids::{Attempt, OperatorUid, SnapshotId};
+use weir_types::ids::{Attempt, JobId, OperatorUid, SnapshotId};
 use weir_types::job::JobChange;
 use weir_types::output::Settlement;
 use weir_types::transaction::SinkTransaction;
@@ -47,11 +47,15 @@ impl TableIo {
         self,
         record: Box<JobRecord>,
         restored: Vec<SinkTransaction>,
+        imported_writer: Option<JobId>,
         placements: Vec<Placement>,
         prepared: Box<Prepared>,
     ) -> Event {
         let ready = async {
             output::commit_restored(&self.store, &record, &restored).await?;
+            if let Some(writer) = imported_writer {
+                output::abort_imported(&self.store, &record, writer).await?;
+            }
             output::resolve_output(&self.store, &record, &record.rollback()).await?;
             output::put_markers(&self.store, &record).await
         };

@@ -32,6 +32,8 @@ pub(super) struct Inventory {
 pub(super) struct References {
     /// All jobs, each with whether it has ended.
     pub(super) jobs: BTreeMap<JobId, bool>,
+    /// The imported jobs, whose files belong to another cluster.
+    pub(super) imported: BTreeSet<JobId>,
     /// The snapshots that are in progress, complete, or being removed.
     pub(super) kept: BTreeSet<SnapshotId>,
     /// The completed savepoints in `kept`. Pins retain their cuts, so they need no reader group checkpoint.
@@ -72,6 +74,7 @@ impl References {
         let restored = running.filter_map(|job| job.restore.as_ref()).map(|restore| &restore.directory);
         Self {
             jobs: state.jobs.values().map(|job| (job.id.clone(), job.state.is_terminal())).collect(),
+            imported: state.jobs.keys().filter(|job| state.is_imported(job)).cloned().collect(),
             kept: kept().map(|entry| entry.id.clone()).collect(),
             savepoints: savepoints.map(|entry| entry.id.clone()).collect(),
             directories: kept()
@@ -90,6 +93,13 @@ impl References {
     /// Returns whether the snapshot's name contains the id of one of this cluster's jobs.
     pub(super) fn is_ours(&self, snapshot: &str) -> bool {
         snapshot.split('-').nth(1).is_some_and(|of| self.jobs.keys().any(|job| short(job) == of))
+    }
+
+    /// Returns whether the name is that of a savepoint of an imported job. It may exist although it was not imported.
+    fn is_foreign_savepoint(&self, snapshot: &str) -> bool {
+        let mut parts = snapshot.split('-');
+        parts.next() == Some(SnapshotKind::Savepoint.prefix())
+            && parts.next().is_some_and(|of| self.imported.iter().any(|job| short(job) == of))
     }
 }
 
@@ -172,7 +182,8 @@ pub(super) fn garbage(found: &Inventory, known: &References) -> Vec<Garbage> {
         }));
     }
     for (stream, holder) in &found.pins {
-        let snapshot = SnapshotId::new(holder.as_str()).ok().filter(|_| known.is_ours(holder.as_str()));
+        let is_ours = known.is_ours(holder.as_str()) && !known.is_foreign_savepoint(holder.as_str());
+        let snapshot = SnapshotId::new(holder.as_str()).ok().filter(|_| is_ours);
         // Until its first snapshot, a job pins its start position under its own id.
         let of_ended = JobId::new(holder.as_str()).is_ok_and(|job| known.jobs.get(&job) == Some(&true));
         if of_ended || snapshot.is_some_and(|snapshot| !is_needed(&snapshot)) {
@@ -180,15 +191,17 @@ pub(super) fn garbage(found: &Inventory, known: &References) -> Vec<Garbage> {
         }
     }
     let unused = |snapshot: &SnapshotId, path| !is_needed(snapshot) && !known.directories.contains(path);
+    let mut own_jobs = known.jobs.clone();
+    own_jobs.retain(|job, _| !known.imported.contains(job));
     for (job, snapshot, path) in &found.checkpoints {
-        if known.jobs.contains_key(job) && known.is_ours(snapshot.as_str()) && unused(snapshot, path) {
+        if own_jobs.contains_key(job) && known.is_ours(snapshot.as_str()) && unused(snapshot, path) {
             garbage.push(Garbage::Checkpoint(snapshot.clone(), path.clone()));
         }
     }
     let failed: BTreeSet<Location> =
         known.failed_savepoints.iter().filter_map(|entry| entry.directory.parse().ok()).collect();
     for (snapshot, path) in &found.savepoints {
-        if unused(snapshot, path) && !failed.contains(path) {
+        if unused(snapshot, path) && !failed.contains(path) && !known.is_foreign_savepoint(snapshot.as_str()) {
             garbage.push(Garbage::Savepoint(snapshot.clone(), path.clone()));
         }
     }
@@ -197,7 +210,7 @@ pub(super) fn garbage(found: &Inventory, known: &References) -> Vec<Garbage> {
         .iter()
         .filter(|entry| Location::parse(&entry.directory).is_ok_and(|path| !known.directories.contains(&path)));
     garbage.extend(failed.cloned().map(|entry| Garbage::Failed(Box::new(entry))));
-    garbage.extend(strays(&found.jobs, &known.shared, &known.jobs));
+    garbage.extend(strays(&found.jobs, &known.shared, &own_jobs));
     garbage
 }
 
@@ -251,6 +264,7 @@ mod tests {
     fn known() -> References {
         References {
             jobs: BTreeMap::from([(job("aaaaaaaa1"), false), (job("bbbbbbbb1"), true)]),
+            imported: BTreeSet::new(),
             kept: ["chk-aaaaaaaa-3", "sp-aaaaaaaa-4", "sp-aaaaaaaa-5", "sp-bbbbbbbb-2"].map(snapshot).into(),
             savepoints: ["sp-aaaaaaaa-4", "sp-bbbbbbbb-2"].map(snapshot).into(),
             directories: [local("/savepoints/savepoint-aaaaaaaa-9")].into(),

@@ -31,6 +31,7 @@ impl From<&JobOptions> for pb::JobOptions {
             state_ttls,
             state_migrations,
             functions,
+            overrides,
             other,
         } = options;
         Self {
@@ -50,6 +51,7 @@ impl From<&JobOptions> for pb::JobOptions {
             source_idle_timeout_ms: *source_idle_timeout_ms,
             partition_lateness: *has_partition_lateness,
             reset_watermarks_ahead_ms: *reset_ahead_ms,
+            overrides: overrides.clone(),
             other: other.clone().into_iter().collect(),
             full_checkpoints: !checkpoints_incremental,
             state_ttl_ms: *state_ttl_ms,
@@ -80,6 +82,7 @@ impl TryFrom<pb::JobOptions> for JobOptions {
             source_idle_timeout_ms,
             partition_lateness,
             reset_watermarks_ahead_ms,
+            overrides,
             other,
             full_checkpoints,
             restart,
@@ -108,6 +111,7 @@ impl TryFrom<pb::JobOptions> for JobOptions {
                 has_partition_lateness: partition_lateness,
                 reset_ahead_ms: reset_watermarks_ahead_ms,
             },
+            overrides,
             other: other.into_iter().collect(),
             checkpoints_incremental: !full_checkpoints,
             state_ttl_ms,

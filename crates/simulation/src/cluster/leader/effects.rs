@@ -408,6 +408,7 @@ fn manifest(record: &JobRecord, entry: &SnapshotEntry, contents: Contents) -> Ma
         table_operators: Vec::new(),
         operator_names: Default::default(),
         plan: None,
+        job_context: None,
         operators: contents.operators,
     }
 }

@@ -50,6 +50,7 @@ fn manifest(files: Vec<StateFile>) -> Manifest {
         graph_hash: String::new(),
         query: None,
         plan: None,
+        job_context: None,
         table_rows: Default::default(),
         table_operators: Vec::new(),
         operator_names: Default::default(),

@@ -1,0 +1,51 @@
+//! Decides whether the update of a job that keeps restarting can switch without a savepoint and a paused checkpoint.
+//!
+//! Such a job returns to its newest snapshot after each failure. The new version can start from there just as well,
+//! unless it needs the old version to run beside it.
+
+use weir_types::ids::BarrierId;
+use weir_types::snapshot::SnapshotState;
+
+use super::{JobRecord, Recovery, State, UpdatePlan};
+
+/// The number of failures without a snapshot between them that make a restart loop.
+const LOOP_FAILURES: usize = 3;
+
+impl State {
+    /// Returns whether a job has failed repeatedly since its newest snapshot.
+    pub fn fails_repeatedly(&self, job: &JobRecord) -> bool {
+        let progressed_at = self.recovery_point(&job.id).and_then(|entry| entry.ended_at);
+        job.failures.times().into_iter().filter(|at| Some(*at) > progressed_at).count() >= LOOP_FAILURES
+    }
+
+    /// Returns whether a snapshot of a job is queued or in progress.
+    pub(crate) fn has_unfinished_snapshot(&self, job: &JobRecord) -> bool {
+        let mut states = self.snapshots_of(&job.id).into_iter().map(|entry| entry.state);
+        states.any(|state| matches!(state, SnapshotState::Queued | SnapshotState::InProgress))
+    }
+
+    /// Returns the barrier at which the new version can take over from a job that does not run.
+    ///
+    /// # Errors
+    /// The reason why it cannot.
+    pub fn forced_switch_barrier(&self, job: &JobRecord, plan: &UpdatePlan) -> Result<BarrierId, &'static str> {
+        if job.output.pending.is_some() || job.output.ending.is_some() {
+            return Err("its output is not committed");
+        }
+        let point = match self.recovery(job) {
+            // Without any state, there is nothing to rebuild or to correct.
+            Recovery::Nothing => return Ok(job.last_barrier),
+            Recovery::From(point) if point.own && point.passed_over.is_empty() => point,
+            Recovery::From(_) | Recovery::Lost(_) => return Err("it has no intact snapshot of its own"),
+        };
+        if plan.combined.is_some() {
+            return Err("the edit needs a rebuild, during which the old version must run; --from-now needs none");
+        }
+        // A correction compares state, and would miss the rows that were in flight.
+        if job.graph.options.unaligned_after_ms().is_some() {
+            return Err("its checkpoints are unaligned");
+        }
+        let entry = point.snapshot.and_then(|snapshot| self.snapshots.get(&snapshot));
+        entry.map(|entry| entry.barrier).ok_or("its snapshot is not in the catalogue")
+    }
+}

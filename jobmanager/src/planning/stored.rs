@@ -1,0 +1,60 @@
+//! The parts of a submission that a job stores for display, and the checks for submitting them again.
+//!
+//! Invariant: a stored script or setting contains no secret.
+
+use std::collections::BTreeMap;
+
+use weir_connector_kinds::secrets;
+use weir_proto::pb::client::v1 as pb;
+use weir_types::connector::MASK;
+use weir_types::graph::JobGraph;
+use weir_types::ids::Parallelism;
+use weir_types::migration::JOB_PARAMETERS;
+use weir_types::transaction::IGNORE_LOST_OUTPUT;
+use weir_types::{Error, Result};
+
+/// The settings that belong to a job, and not to one of its versions.
+const OF_THE_JOB: [&str; 3] = ["pipeline.name", "parallelism.default", "parallelism.min"];
+
+/// Prepends a session's temporary declarations to an interactive statement, so that the stored script describes the
+/// whole job, and masks the secrets.
+pub(super) fn shown_script(statement: String, session: Option<pb::Session>) -> String {
+    let declared = session.into_iter().flat_map(|session| session.temporary).map(|declared| declared.text);
+    declared.chain([statement]).map(|text| weir_sql::without_secrets(&text)).collect::<Vec<_>>().join("\n")
+}
+
+/// Returns the value of [`weir_types::graph::JobOptions::overrides`] for a submission. Consent to lose output is
+/// omitted, because it applies only to one restore.
+pub(super) fn shown_overrides(request: &pb::SubmitRequest) -> BTreeMap<String, String> {
+    let settings = request.session.iter().flat_map(|session| &session.settings).chain(&request.options);
+    let shown = |(key, value): (&String, &String)| {
+        (key.clone(), if key == JOB_PARAMETERS { MASK } else { secrets::shown(key, value) }.to_owned())
+    };
+    settings.filter(|(key, _)| !OF_THE_JOB.contains(&key.as_str()) && *key != IGNORE_LOST_OUTPUT).map(shown).collect()
+}
+
+/// Rejects a job that was planned from a stored script or stored settings whose secrets are still masked.
+pub(super) fn check_unmasked(request: &pb::SubmitRequest, graph: &JobGraph) -> Result<()> {
+    let tables = graph.operators.iter().filter_map(|operator| operator.spec.table());
+    let mut options = tables.flat_map(|(_, table)| &table.options).chain(&graph.options.other).chain(&request.options);
+    match options.find(|(_, value)| *value == MASK) {
+        None => Ok(()),
+        Some((key, _)) => Err(Error::invalid(format!("the value of '{key}' is masked")).with_hint(
+            "Weir stores scripts without their secrets. Print the script with `weir job script JOB`, fill in the \
+             secrets, and pass it to this command.",
+        )),
+    }
+}
+
+/// Returns a stored graph as it is deployed again. `state_migrations` referred to the state that it started from.
+pub(crate) fn redeployed(graph: &JobGraph, parallelism: Parallelism) -> Result<JobGraph> {
+    let mut graph = graph.clone().at_parallelism(parallelism)?;
+    graph.options.state_migrations.clear();
+    Ok(graph)
+}
+
+/// Removes the consent to drop output or watermarks, which applies only to the snapshot for which it was given.
+pub(crate) fn withdraw_consent(graph: &mut JobGraph) {
+    graph.options.other.remove(IGNORE_LOST_OUTPUT);
+    graph.options.event_time.reset_ahead_ms = None;
+}
