@@ -58,6 +58,16 @@ def test_records_flow_through_a_job_and_its_savepoint():
     assert client.suspend(job).state == "SUSPENDED"
     job = client.resume(job)
     assert client.wait(job, until="running").parallelism == 2
+    edited = script.replace("SELECT id FROM", "SELECT -id FROM")
+    assert client.update(job, edited, plan_only=True).state == "PLANNED"
+    client.update(job, edited)
+    client.wait_for_update(job)
+    client.rollback(job)
+    assert client.wait_for_update(job).number == 2
+    versions = [(version.cause, version.sql) for version in client.versions(job)]
+    assert versions == [("rollback", script), ("update", edited), ("submission", script)]
+    with pytest.warns(UserWarning, match="no snapshot of another cluster"):
+        assert admin.import_jobs(dry_run=True) == []
     client.cancel(job)
     with raises("CANCELLED"):
         client.wait(job)

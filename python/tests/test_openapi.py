@@ -29,6 +29,7 @@ FIXED_MEMBERS = {
     "session": None,
     "restore_from": None,
     "directory": None,
+    "directories": [],
     # Null is invalid here, so no JobManager is ever dialled.
     "address": None,
     # These keep the requests cheap, and the cluster usable for the later ones.

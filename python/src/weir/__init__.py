@@ -2,7 +2,7 @@
 
 from ._client import Client
 from ._errors import WeirError
-from ._models import Job, NewRecord, Record, Snapshot
+from ._models import Job, JobUpdate, JobVersion, NewRecord, Record, Snapshot
 from ._results import Result
 
-__all__ = ["Client", "Job", "NewRecord", "Record", "Result", "Snapshot", "WeirError"]
+__all__ = ["Client", "Job", "JobUpdate", "JobVersion", "NewRecord", "Record", "Result", "Snapshot", "WeirError"]

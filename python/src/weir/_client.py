@@ -12,7 +12,7 @@ from typing import Literal
 from urllib.parse import quote
 
 from ._errors import WeirError
-from ._models import Job, JsonObject, NewRecord, Record, Snapshot
+from ._models import Job, JobUpdate, JobVersion, JsonObject, NewRecord, Record, Snapshot
 from ._results import Result, report_warnings
 from ._transport import Events, Transport, read_events, read_object
 
@@ -158,6 +158,59 @@ class Client:
         submitted = self._control(job, "resume", body, idempotency_key)
         report_warnings(submitted)
         return self.job(submitted["id"])
+
+    def versions(self, job: Job | str) -> list[JobVersion]:
+        """Lists the current script of a job and its most recent earlier ones, newest first."""
+        versions = self.request("GET", f"jobs/{_segment(job)}/versions", None, self._scope)["items"]
+        return [JobVersion.from_json(version) for version in versions]
+
+    def update(
+        self,
+        job: Job | str,
+        sql: str,
+        *,
+        options: Mapping[str, str] | None = None,
+        plan_only: bool = False,
+        from_now: bool = False,
+        idempotency_key: str | None = None,
+    ) -> JobUpdate:
+        """Starts to replace the script of a running job, or only plans that. `wait_for_update` awaits the outcome."""
+        body = {"sql": sql, "options": dict(options or {}), "plan_only": plan_only, "from_now": from_now}
+        update = self._control(job, "update", body, idempotency_key)
+        report_warnings(update)
+        return JobUpdate.from_json(update)
+
+    def rollback(
+        self, job: Job | str, *, plan_only: bool = False, from_now: bool = False, idempotency_key: str | None = None
+    ) -> JobUpdate:
+        """Like `update`, but returns the job to its previous version."""
+        update = self._control(job, "rollback", {"plan_only": plan_only, "from_now": from_now}, idempotency_key)
+        report_warnings(update)
+        return JobUpdate.from_json(update)
+
+    def wait_for_update(self, job: Job | str, *, timeout: float | None = None) -> JobUpdate:
+        """Waits until the latest update of a job has completed.
+
+        Raises the update's error if it fails, `CANCELLED` if it is cancelled, and `TIMEOUT` after `timeout` seconds.
+        """
+        started = time.monotonic()
+        while True:
+            update = JobUpdate.from_json(self.request("GET", f"jobs/{_segment(job)}/update", None, self._scope))
+            if update.state == "COMPLETED":
+                return update
+            if update.raw["failure"]:
+                raise WeirError.from_json(update.raw["failure"])
+            if update.state == "CANCELLED":
+                raise WeirError("CANCELLED", f"update {update.number} of job {update.job_id} was cancelled")
+            if timeout is not None and time.monotonic() - started >= timeout:
+                raise WeirError("TIMEOUT", f"update {update.number} of job {update.job_id} is still {update.state}")
+            time.sleep(_POLL_SECONDS)
+
+    def import_jobs(self, *directories: str, dry_run: bool = False) -> list[JsonObject]:
+        """Imports the jobs of a lost cluster as suspended jobs, and describes each job that was found."""
+        imported = self.request("POST", "job-imports", {"directories": directories, "dry_run": dry_run})
+        report_warnings(imported)
+        return list(imported["jobs"])
 
     def rescale(self, job: Job | str, parallelism: int, *, idempotency_key: str | None = None) -> None:
         """Changes a job's parallelism, starting with its next attempt."""

@@ -45,6 +45,27 @@ class Job(_Resource):
 
 
 @dataclass(frozen=True)
+class JobVersion(_Resource):
+    """A script of a job and the settings that override it, with their secrets masked."""
+
+    number: int
+    cause: str
+    since_ms: int
+    sql: str
+    options: dict[str, str]
+
+
+@dataclass(frozen=True)
+class JobUpdate(_Resource):
+    """The plan or the progress of an update. Each step has the members `operator`, `action` and `detail`."""
+
+    job_id: str
+    number: int
+    state: str
+    steps: list[dict[str, str]]
+
+
+@dataclass(frozen=True)
 class Snapshot(_Resource):
     """A checkpoint or savepoint at the time of a request."""
 
