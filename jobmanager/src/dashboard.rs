@@ -47,6 +47,7 @@ const ASSETS: &[Asset] = assets![
     "pages/job/graph-layout.js",
     "pages/job/graph.js",
     "pages/job/page.js",
+    "pages/job/script.js",
     "pages/login.js",
     "pages/overview.js",
     "pages/quotas.js",

@@ -5,7 +5,7 @@
 /** @import {Parameters} from "../core/route.js" */
 
 import { encodePath } from "../core/route.js";
-import { request } from "./client.js";
+import { request, requestEvents } from "./client.js";
 import { poll } from "./polling.js";
 
 const FAST_MS = 2000;
@@ -13,6 +13,7 @@ const NORMAL_MS = 5000;
 const SLOW_MS = 30_000;
 const ONCE = Infinity;
 const HISTORY_SAMPLES_MAX = 120;
+const PREVIEW_RECORDS = 20;
 
 /**
  * @template T
@@ -38,6 +39,10 @@ export const members = () => get(NORMAL_MS, ["members"]);
 export const jobs = (filter) => get(NORMAL_MS, ["jobs"], filter);
 /** @type {(id: string) => Resource<Api.JobDetail>} */
 export const jobOnce = (id) => get(ONCE, ["jobs", id]);
+/** @type {(id: string) => Resource<Api.List<Api.JobVersion>>} */
+export const jobVersions = (id) => get(NORMAL_MS, ["jobs", id, "versions"]);
+/** @type {(id: string) => Resource<Api.JobUpdate>} */
+export const jobUpdate = (id) => get(FAST_MS, ["jobs", id, "update"]);
 /** @type {(filter: Parameters) => Resource<Api.List<Api.Snapshot>>} */
 export const snapshots = (filter) => get(NORMAL_MS, ["snapshots"], filter);
 /** @type {(id: string) => Resource<Api.Snapshot>} */
@@ -64,6 +69,25 @@ export const groups = (filter) => get(NORMAL_MS, ["groups"], filter);
 export function tables(filter, version) {
   const url = encodePath(["tables"], filter);
   return poll(`${url} ${version}`, ONCE, (signal) => request(url, { signal }));
+}
+
+/**
+ * Reads the newest committed records of a stream, again whenever `version` changes.
+ * @param {string} name
+ * @param {number} partitions
+ * @param {string} version
+ * @returns {Resource<Api.StreamRecord[]>}
+ */
+export function newestRecords(name, partitions, version) {
+  const range = { tail: Math.ceil(PREVIEW_RECORDS / partitions), limit: 2 * PREVIEW_RECORDS };
+  const url = encodePath(["streams", ...name.split("/"), "records"], range);
+  return poll(`${url} ${version}`, ONCE, async (signal) => {
+    const records = [];
+    for await (const event of requestEvents(url, { signal })) {
+      if (event.type === "records") records.push(...event.records);
+    }
+    return records;
+  });
 }
 
 /**

@@ -40,7 +40,10 @@
  *   error: ErrorInfo?, restart_after_ms: number?}} Failure
  * @typedef {{job: Job, chains: Chain[], snapshots: Snapshot[], plan: string, failures: Failure[],
  *   failures_total: number, diagnosis: Diagnosis?,
- *   fallback: {to: string, passed_over: {snapshot: string, reason: string}[]}?}} JobDetail
+ *   fallback: {to: string, passed_over: {snapshot: string, reason: string}[]}?, remedy: string?}} JobDetail
+ * @typedef {{number: number, cause: string, since_ms: number, sql: string, options: Record<string, string>}} JobVersion
+ * @typedef {{number: number, state: string, steps: {operator: string, action: string, detail: string}[],
+ *   records_read: number, records_total: number, failure: ErrorInfo?, warnings: string[]}} JobUpdate
  */
 
 /**
@@ -75,6 +78,7 @@
  * @typedef {{partition: number, head: number, end: number, stable_end: number, bytes: number,
  *   fault: string?}} Partition
  * @typedef {{name: string, partitions?: Partition[], fault?: ErrorInfo}} Stream
+ * @typedef {{partition: number, offset: number, key: string?, value: string}} StreamRecord
  * @typedef {{holder: string, held_records: number, held_bytes: number}} Pin
  * @typedef {{name: string, stream: string, mode: {job?: string}, lag: number?,
  *   partition_lag: Record<string, number>}} Group
@@ -88,7 +92,7 @@
  * @typedef {{session: {database: string}?, text: string, warnings: string[], truncated: boolean}} Completion
  * @typedef {({type: "job"} & StatementJob) | ({type: "done"} & Completion) | {type: "heartbeat"}
  *   | {type: "schema", columns: ResultColumn[]} | {type: "rows", rows: unknown[][], changes: string[]?}
- *   | {type: "error", error: ErrorInfo}} ResultEvent
+ *   | {type: "records", records: StreamRecord[]} | {type: "error", error: ErrorInfo}} ResultEvent
  */
 
 export {};

@@ -4,7 +4,7 @@
 
 import * as api from "../api/resources.js";
 import { card, command, empty, link, pageHeader, stack } from "../components/layout.js";
-import { bar, loaded, withCode } from "../components/status.js";
+import { badge, bar, loaded, withCode } from "../components/status.js";
 import { pager, pageRange } from "../components/table.js";
 import { h } from "../core/dom.js";
 import { bytes, count, duration, label } from "../core/format.js";
@@ -60,7 +60,7 @@ export function quotaBars({ dimensions }, names = Object.keys(dimensions)) {
     return h(
       "div.field",
       {},
-      h("div.row.spread", {}, label(name), h("span", {}, usage)),
+      h("div.row.spread", {}, label(name), share >= 1 && badge("bad", "Exhausted"), h("span", {}, usage)),
       bar(`${label(name)}: ${usage}`, [[usageTone(share), share]]),
     );
   });

@@ -1,6 +1,6 @@
 /** @file The streams of the stream store, and the lag of their reader groups. */
 
-/** @import {Group, Partition, Pin, Stream} from "../api/types.js" */
+/** @import {Group, Partition, Pin, Stream, StreamRecord} from "../api/types.js" */
 
 import * as api from "../api/resources.js";
 import { card, command, link, pageHeader, stack } from "../components/layout.js";
@@ -8,8 +8,10 @@ import { bar, loaded, withCode } from "../components/status.js";
 import { pager, pageRange, table } from "../components/table.js";
 import { h } from "../core/dom.js";
 import { bytes, count, MISSING, weir } from "../core/format.js";
+import { parameter, setParameters } from "../core/route.js";
 
 const LAGGING_PARTITIONS_MAX = 4;
+const VALUE_CHARACTERS_MAX = 500;
 
 export function streamsPage() {
   const streams = api.streams(pageRange());
@@ -31,6 +33,7 @@ export function streamPage(name) {
   return stack(
     pageHeader(name),
     card("Partitions", null, loaded(api.stream(name), partitionTable)),
+    previewCard(name),
     groupCard(name),
     card(
       "Pins",
@@ -76,6 +79,37 @@ function partitionTable({ partitions = [] }) {
     ["Size", (row) => bytes(row.bytes), "number"],
     ["Relative size", (row) => bar(bytes(row.bytes), [["accent", row.bytes / largest]]), "fill"],
   ]);
+}
+
+/**
+ * Records are read only on request, because that needs another role than the rest of the page.
+ * @param {string} name
+ */
+function previewCard(name) {
+  const partitions = api.stream(name).data?.partitions?.length;
+  const version = parameter("preview");
+  const onclick = () => setParameters({ preview: String(Number(version) + 1) });
+  return card(
+    "Newest records",
+    h("button", { onclick }, version ? "Refresh" : "Show records"),
+    version && partitions ? loaded(api.newestRecords(name, partitions, version), recordTable) : null,
+  );
+}
+
+/** @param {StreamRecord[]} records */
+function recordTable(records) {
+  const shown = (/** @type {string} */ text) =>
+    h("code", {}, text.length > VALUE_CHARACTERS_MAX ? `${text.slice(0, VALUE_CHARACTERS_MAX)}…` : text);
+  return table(
+    records.toSorted((a, b) => a.partition - b.partition || b.offset - a.offset),
+    [
+      ["Partition", (record) => record.partition, "number"],
+      ["Offset", (record) => count(record.offset), "number"],
+      ["Key", (record) => (record.key === null ? MISSING : shown(record.key))],
+      ["Value", (record) => shown(record.value), "prose"],
+    ],
+    { ifEmpty: "The end of the stream has no committed records." },
+  );
 }
 
 /** @param {string} [stream] */

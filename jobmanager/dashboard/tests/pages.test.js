@@ -119,6 +119,16 @@ async function jobShowsItsGraphAndCharts() {
   await page.getByRole("img", { name: "Rows over time" }).waitFor();
   await region("Job graph").getByRole("button", { name: "Source(words)" }).press("Enter");
   await seeRow("Subtasks", "tm-1");
+  const graphFits = (fits) =>
+    page.waitForFunction((expected) => {
+      const width = (selector) => document.querySelector(selector).getBoundingClientRect().width;
+      return width(".graph") <= width(".canvas") === expected;
+    }, fits);
+  await graphFits(true);
+  await button("Zoom in").press("Enter");
+  await graphFits(false);
+  await button("Fit").press("Enter");
+  await graphFits(true);
 }
 
 async function retriedActionIsPerformedOnce() {
@@ -140,6 +150,7 @@ async function rejectedSavepointIsExplained() {
   await see("has reached its limit of savepoints", region("Explanation"));
   await open("quotas");
   await page.getByRole("img", { name: "Savepoints: 1 of 1" }).waitFor();
+  await see("Exhausted");
   await api("DELETE", "quotas/namespace:default");
 }
 
@@ -152,6 +163,8 @@ async function streamsShowTheLagOfGroups() {
   await seeRow("Reader groups", new RegExp(`${job.id.slice(0, 8)}1partition 0: 1$`));
   await open("streams/default%2Fwords");
   await seeRow("Partitions", /^0040/);
+  await button("Show records").press("Enter");
+  await seeRow("Newest records", MARKUP);
 }
 
 async function snapshotsCanBeExaminedAndDeleted() {
@@ -184,6 +197,29 @@ async function failuresShowTheirCause() {
   const { id } = await api("POST", "jobs", { sql, name: "broken" });
   await open(`jobs/${id}/failures`);
   await see(MARKUP, region("1 failure with this cause"));
+}
+
+async function failedJobIsRepairedUpdatedAndRolledBack() {
+  const edit = async (from, to) => {
+    const editor = page.getByRole("textbox", { name: "SQL" });
+    await editor.fill((await editor.inputValue()).replace(from, to));
+    await button("Discard edits").waitFor();
+  };
+  await page.getByRole("link", { name: "Script" }).press("Enter");
+  await edit("CAST(", "TRY_CAST(");
+  await act("Resume with this script", "job.sql", "The job is resumed");
+  const [{ id }] = (await api("GET", "jobs?search=broken")).items;
+  await open(`jobs/${id}/script`);
+  await seeRow("Versions", /^2.*Resume/);
+  await edit("FROM words", "FROM words WHERE word <> 'b'");
+  await act("Plan update", `weir update ${id} job.sql --plan`, "The update would be accepted");
+  await act("Update job", `weir update ${id} job.sql -d`, "Update 1 has started");
+  await see("Completed", region("Update 1"));
+  await act("Roll back", `weir update ${id} --rollback -d`, "Update 2 has started");
+  await see("Completed", region("Update 2"));
+  await seeRow("Versions", /^4.*Rollback/);
+  await act("Suspend job", `weir suspend ${id}`, "The job is suspended");
+  await act("Plan resume", "weir run --plan -s", "The restore would be accepted");
 }
 
 async function refreshKeepsFocusSelectionAndScrollPosition() {
@@ -241,6 +277,7 @@ try {
     streamsShowTheLagOfGroups,
     snapshotsCanBeExaminedAndDeleted,
     failuresShowTheirCause,
+    failedJobIsRepairedUpdatedAndRolledBack,
     refreshKeepsFocusSelectionAndScrollPosition,
     outageShowsOneNoticeAndKeepsTheData,
     actionsRequireTheirRole,

@@ -8,12 +8,12 @@ import { actionButton } from "../../components/action.js";
 import { link } from "../../components/layout.js";
 import { errorNotice, notice } from "../../components/status.js";
 import { bytes, weir } from "../../core/format.js";
+import { resume } from "./script.js";
 
 /** @param {Job} job */
 export function jobActions(job) {
-  return job.ended_at_ms
-    ? []
-    : [savepoint, checkpoint, rescale, stop, cancel].map((action) => actionButton(action(job)));
+  if (job.ended_at_ms) return job.state === "FINISHED" ? [] : [actionButton(resume(job))];
+  return [savepoint, checkpoint, rescale, stop, suspend, cancel].map((action) => actionButton(action(job)));
 }
 
 /**
@@ -91,6 +91,22 @@ function stop(job) {
     fields: [{ name: "drain", title: "Drain: fire all open windows first", type: "checkbox" }],
     command: ({ drain }) => weir("stop", job.id, drain && "--drain"),
     run: ({ drain }, key) => takeSnapshot(`jobs/${job.id}/stop`, { drain: Boolean(drain) }, key),
+  };
+}
+
+/**
+ * @param {Job} job
+ * @returns {Action}
+ */
+function suspend(job) {
+  return {
+    title: "Suspend job",
+    description: `Ends ${job.name} immediately, and retains its latest checkpoint, from which it can be resumed.`,
+    command: () => weir("suspend", job.id),
+    run: async (_, key) => {
+      await request(`jobs/${job.id}/suspend`, { method: "POST", key });
+      return notice("good", "The job is suspended.");
+    },
   };
 }
 

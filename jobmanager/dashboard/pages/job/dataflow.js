@@ -11,7 +11,7 @@ import { pager, pageRange, table } from "../../components/table.js";
 import { h } from "../../core/dom.js";
 import { bytes, compact, count, duration, MISSING, percent, rate, timestamp } from "../../core/format.js";
 import { parameter, setParameters } from "../../core/route.js";
-import { jobGraph } from "./graph.js";
+import { jobGraph, zoomControls } from "./graph.js";
 
 /** @type {ChartSpec[]} */
 const CHARTS = [
@@ -62,7 +62,7 @@ export function dataflowTab({ diagnosis, chains }) {
     ? h("button.quiet", { onclick: () => setParameters({ operator: null }) }, "Show the whole job")
     : h("small", {}, "Select an operator to see its history and subtasks.");
   return stack(
-    card("Job graph", tools, jobGraph(diagnosis, selected)),
+    card("Job graph", [tools, ...zoomControls()], jobGraph(diagnosis, selected)),
     selected && h("h2.prose", {}, selected.name),
     h(
       "div.charts",

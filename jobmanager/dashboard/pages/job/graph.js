@@ -6,7 +6,7 @@
 import { badge, bar } from "../../components/status.js";
 import { h } from "../../core/dom.js";
 import { label, percent, plural, rate } from "../../core/format.js";
-import { setParameters } from "../../core/route.js";
+import { parameter, setParameters } from "../../core/route.js";
 import { layOut } from "./graph-layout.js";
 
 const BOX_WIDTH = 290;
@@ -16,6 +16,25 @@ const OPERATOR_HEIGHT = 54;
 const MARGIN = 22;
 /** The share of time from which backpressure is highlighted. */
 const NOTABLE_BACKPRESSURE = 0.1;
+const ZOOM_STEPS = [0.25, 0.35, 0.5, 0.7, 1, 1.4];
+
+/** The buttons that zoom the graph. The scale is kept in the URL, and without one the graph fits its card. */
+export function zoomControls() {
+  const zoom = (/** @type {number} */ direction) => () => {
+    const graph = document.querySelector(".graph");
+    const scale = graph instanceof HTMLElement ? graph.getBoundingClientRect().width / graph.offsetWidth : 1;
+    const next =
+      direction > 0
+        ? ZOOM_STEPS.find((step) => step > scale + 0.01)
+        : ZOOM_STEPS.findLast((step) => step < scale - 0.01);
+    if (next) setParameters({ zoom: String(next) });
+  };
+  return [
+    h("button.quiet", { "aria-label": "Zoom out", onclick: zoom(-1) }, "−"),
+    h("button.quiet", { "aria-label": "Zoom in", onclick: zoom(1) }, "+"),
+    h("button.quiet", { disabled: !parameter("zoom"), onclick: () => setParameters({ zoom: null }) }, "Fit"),
+  ];
+}
 
 /**
  * @param {Diagnosis} diagnosis
@@ -47,8 +66,10 @@ export function jobGraph({ operators, edges, findings }, selected) {
     return h("div.chain", { style: `left: ${x}px; top: ${y}px; width: ${BOX_WIDTH}px` }, chainHeader(members[0]), rows);
   });
   const width = columns * (BOX_WIDTH + COLUMN_GAP) - COLUMN_GAP;
-  const style = `width: ${width + 2 * MARGIN}px; height: ${height + 2 * MARGIN}px`;
-  return h("div.canvas.scroll", {}, h("div.graph", { style }, h("svg", { "aria-hidden": "true" }, arrows), chainBoxes));
+  const zoom = ZOOM_STEPS.find((step) => String(step) === parameter("zoom"));
+  const style = `--width: ${width + 2 * MARGIN}px; --height: ${height + 2 * MARGIN}px; ${zoom ? `--scale: ${zoom}` : ""}`;
+  const graph = h("div.graph", {}, h("svg", { "aria-hidden": "true" }, arrows), chainBoxes);
+  return h("div.canvas.scroll", {}, h("div.graph-frame", { style }, graph));
 }
 
 /** @param {Box} box */

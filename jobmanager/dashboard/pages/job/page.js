@@ -13,6 +13,7 @@ import { snapshotTable } from "../snapshot/catalogue.js";
 import { phaseTimeline } from "../snapshot/phases.js";
 import { jobActions } from "./actions.js";
 import { dataflowTab } from "./dataflow.js";
+import { scriptTab } from "./script.js";
 
 /** @param {string} id */
 export function jobPage(id, tabName = "dataflow") {
@@ -20,6 +21,7 @@ export function jobPage(id, tabName = "dataflow") {
     const { job } = detail;
     const views = [
       { name: "dataflow", title: "Dataflow", view: dataflowTab },
+      { name: "script", title: "Script", view: scriptTab },
       { name: "checkpoints", title: "Checkpoints", view: checkpointsTab },
       { name: "failures", title: `Failures (${count(detail.failures_total)})`, view: failuresTab },
       { name: "plan", title: "Plan", view: planTab },
@@ -32,7 +34,13 @@ export function jobPage(id, tabName = "dataflow") {
     ];
     return stack(
       pageHeader(job.name, { status: stateBadge(job.state), subtitle, actions: jobActions(job) }),
-      h("section.stack", { "aria-label": "Diagnosis" }, findings(detail), failedSavepoint(detail)),
+      h(
+        "section.stack",
+        { "aria-label": "Diagnosis" },
+        findings(detail),
+        failedSavepoint(detail),
+        detail.remedy && notice("accent", "Next step", detail.remedy),
+      ),
       summary(detail),
       tabs(
         "Job",
@@ -47,7 +55,12 @@ export function jobPage(id, tabName = "dataflow") {
 /** @param {JobDetail} detail */
 function findings({ job, diagnosis }) {
   if (job.state === "FAILED" && job.failure) return errorNotice(job.failure);
-  if (job.ended_at_ms) return notice("neutral", `The job ended at ${timestamp(job.ended_at_ms)}.`);
+  if (job.ended_at_ms)
+    return notice(
+      "neutral",
+      `The job ended at ${timestamp(job.ended_at_ms)}.`,
+      ...job.waiting_for.map((wait) => `The JobManager still waits for ${wait}.`),
+    );
   if (diagnosis?.findings.length) return diagnosis.findings.map(findingNotice);
   if (job.state !== "RUNNING") return notice("neutral", `The job is ${job.state.toLowerCase()}.`, ...job.waiting_for);
   return diagnosis?.history.length
