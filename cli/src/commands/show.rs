@@ -48,12 +48,26 @@ fn standing(job: &pb::JobSummary) -> String {
         let status = health.status().as_str_name().to_lowercase();
         text += &format!(", unhealthy: checkpoints {status} ({}), {}", cause.code, last_good_checkpoint(health));
     }
-    // These findings mean that results are incomplete. The others are transient, or are covered above.
-    match job.activity.as_ref().and_then(|activity| activity.finding.as_ref()).map(|finding| finding.kind.as_str()) {
-        Some("MALFORMED_RECORDS") => text + ", malformed records",
-        Some("LATE_ROWS") => text + ", late rows",
-        _ => text,
-    }
+    let Some(activity) = &job.activity else { return text };
+    // These findings mean that results may be incomplete. The others are transient, or are covered by the counts.
+    text += match activity.finding.as_ref().map(|finding| finding.kind.as_str()) {
+        Some("MALFORMED_RECORDS") => ", malformed records",
+        Some("CONNECTOR_WARNING") => ", warnings",
+        _ => "",
+    };
+    let totals = activity.totals.unwrap_or_default();
+    text + &counts_text(&[(totals.late_rows, "late")]) + &bad_rows_text(&totals)
+}
+
+/// Lists the counts of skipped, nulled and diverted rows that are not zero, each after a comma.
+fn bad_rows_text(totals: &pb::RowTotals) -> String {
+    let letters = if totals.dead_letters == 1 { "dead letter" } else { "dead letters" };
+    counts_text(&[(totals.skipped_rows, "skipped"), (totals.nulled_rows, "nulled"), (totals.dead_letters, letters)])
+}
+
+fn counts_text(counts: &[(u64, &str)]) -> String {
+    let shown = counts.iter().filter(|(rows, _)| *rows > 0);
+    shown.map(|(rows, what)| format!(", {} {what}", count(*rows))).collect::<Vec<_>>().concat()
 }
 
 fn last_good_checkpoint(health: &pb::CheckpointHealth) -> String {
@@ -218,10 +232,11 @@ pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
     // Servers of earlier releases report only the counters of the current attempt.
     let totals = job.diagnosis.as_ref().and_then(|diagnosis| diagnosis.totals).unwrap_or_default();
     text += &format!(
-        "\nRead {} rows, wrote {}, late {}.\n\n",
+        "\nRead {} rows, wrote {}, late {}{}.\n\n",
         count(totals.rows_in.max(job.rows_in)),
         count(totals.rows_out.max(job.rows_out)),
-        count(totals.late_rows.max(job.late_rows))
+        count(totals.late_rows.max(job.late_rows)),
+        bad_rows_text(&totals)
     );
     text.extend(job.diagnosis.as_ref().map(operators_table));
     let rows = job.chains.iter().flat_map(|chain| {

@@ -76,11 +76,14 @@ impl Reader {
         let computed = table.calc.as_ref().map(|calc| Calc::from_spec(calc, &table.scan_schema, &spec.scanned));
         let kept = Calc::from_spec(&spec.calc, &spec.scanned, &spec.schema);
         let calcs = computed.into_iter().chain([kept]).collect::<Result<_>>()?;
+        // A lookup table is loaded repeatedly and by every subtask, so it cannot have dead letters.
+        let mut scan = table.clone();
+        scan.connector.options.remove(weir_types::dead_letters::ERROR_MODE);
         // A directory without files is a table without rows.
         let source = match splits.is_empty() {
             true => None,
             false => Some(Connectors.source(SourceContext {
-                spec: table.clone(),
+                spec: scan,
                 splits,
                 batch_size: BatchSize::fixed(BATCH_ROWS),
                 schedule: ReadSchedule::default(),

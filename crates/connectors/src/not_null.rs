@@ -16,9 +16,11 @@ use metrics::counter;
 use tracing::warn;
 use weir_dataflow::element::{Batch, RowOp, Watermark};
 use weir_dataflow::sink::{PendingRows, Prepared, Sink, SinkContext};
+use weir_dataflow::warnings::SourceWarnings;
 use weir_types::ids::BarrierId;
+use weir_types::load::BadRows;
 use weir_types::snapshot::Barrier;
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
 /// A sink wrapper that drops rows that violate a NOT NULL constraint.
 pub(crate) struct DropNullRows {
@@ -29,6 +31,7 @@ pub(crate) struct DropNullRows {
     upserted_by: Option<Vec<usize>>,
     schema: SchemaRef,
     dropped: u64,
+    warnings: SourceWarnings,
     sink: Box<dyn Sink>,
 }
 
@@ -54,7 +57,8 @@ impl DropNullRows {
         }
         let table = context.spec.table.clone();
         let schema = Arc::clone(&context.schema);
-        Ok(Box::new(Self { table, columns, upserted_by, schema, dropped: 0, sink: build(context)? }))
+        let warnings = context.warnings.clone();
+        Ok(Box::new(Self { table, columns, upserted_by, schema, dropped: 0, warnings, sink: build(context)? }))
     }
 
     /// Drops the rows that violate a constraint, or converts them to deletes. Returns `None` if no rows remain.
@@ -80,6 +84,9 @@ impl DropNullRows {
         }
         if dropped > 0 {
             self.dropped += dropped;
+            let loss = format!("rows with NULL in a NOT NULL column of table {} were dropped", self.table);
+            self.warnings.count(&loss, dropped, Error::new(Code::MalformedRecord, loss.clone()));
+            self.warnings.add_bad_rows(BadRows { skipped: dropped, ..BadRows::default() });
             counter!("weir_sink_rows_dropped_total", "table" => self.table.clone()).increment(dropped);
             warn!(table = %self.table, dropped, total = self.dropped, "dropped rows with NULL in a NOT NULL column");
         }
@@ -180,7 +187,15 @@ mod tests {
         let schema = nullable(upserted_by.is_some());
         let table = "t".to_owned();
         let sink = Box::new(Nowhere);
-        let mut complete = DropNullRows { table, columns: vec![1], upserted_by, schema, dropped: 0, sink };
+        let mut complete = DropNullRows {
+            table,
+            columns: vec![1],
+            upserted_by,
+            schema,
+            dropped: 0,
+            warnings: SourceWarnings::default(),
+            sink,
+        };
         let Some(batch) = complete.complete(&Batch { rows, ops: Some(ops) }).unwrap() else { return Vec::new() };
         let ids = batch.rows.column(0).as_any().downcast_ref::<Int64Array>().unwrap();
         (0..batch.len()).map(|row| (batch.ops.as_ref().map_or(0, |ops| ops[row]), ids.value(row))).collect()

@@ -8,6 +8,7 @@
 
 pub mod batch_size;
 pub mod clock;
+pub mod dead_letters;
 pub mod delivery;
 pub mod element;
 #[cfg(test)]

@@ -11,6 +11,7 @@ use weir_types::store::StoreAddress;
 use weir_types::{Error, Result};
 
 use crate::batch_size::BatchSize;
+use crate::dead_letters::DeadLetter;
 use crate::delivery::OutputNeeds;
 use crate::read_schedule::ReadSchedule;
 use crate::warnings::SourceWarnings;
@@ -113,6 +114,12 @@ pub trait Source {
     /// Returns an error that fails the job, for example for a malformed record or an offset that has been truncated.
     /// The source retries lost connections itself.
     async fn next(&mut self) -> Result<SourceEvent>;
+
+    /// Takes the malformed records among those that the last [`SourceEvent::Rows`] covers. A source collects them only
+    /// if its table has an [error mode](weir_types::dead_letters::ErrorMode) other than `fail`.
+    fn take_dead_letters(&mut self) -> Vec<DeadLetter> {
+        Vec::new()
+    }
 
     /// Returns the number of available records of a split that have not been read yet, or `None` if it is unknown.
     fn lag(&self, _split: usize) -> Option<u64> {

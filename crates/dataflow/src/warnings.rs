@@ -9,15 +9,19 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{info, warn};
 use weir_types::Error;
+use weir_types::load::BadRows;
 
 /// A warning that is raised repeatedly is logged at most once in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The number of warnings that one source keeps. A further warning evicts the one that was logged first.
 const WARNINGS_MAX: usize = 16;
 
-/// The current warnings of one source subtask. Clones share them.
+/// The current warnings of one source subtask, and its counts of bad rows. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct SourceWarnings(Arc<Mutex<BTreeMap<String, Warning>>>);
+pub struct SourceWarnings {
+    warnings: Arc<Mutex<BTreeMap<String, Warning>>>,
+    bad_rows: Arc<Mutex<BadRows>>,
+}
 
 #[derive(Clone, Debug)]
 struct Warning {
@@ -50,13 +54,31 @@ impl SourceWarnings {
         warnings.insert(key.to_owned(), Warning { problem, logged_at, records: 0 });
     }
 
-    /// Raises a warning about further records, and states their total in its detail.
+    /// Raises a warning about further records, and states their total in its detail. The detail of `problem`
+    /// describes an example.
     pub fn count(&self, key: &str, records: u64, problem: Error) {
         let total = self.lock().get(key).map_or(0, |earlier| earlier.records).saturating_add(records);
-        self.raise(key, problem.with_detail(format!("records affected in this subtask: {total}")));
+        let example = problem.detail.as_ref().map_or_else(String::new, |example| format!("; for example, {example}"));
+        self.raise(key, problem.with_detail(format!("records affected in this subtask: {total}{example}")));
         if let Some(warning) = self.lock().get_mut(key) {
             warning.records = total;
         }
+    }
+
+    /// Returns a handle for one operator, which shares the warnings but has its own counts.
+    pub(crate) fn with_own_counts(&self) -> Self {
+        Self { warnings: Arc::clone(&self.warnings), bad_rows: Arc::default() }
+    }
+
+    /// Counts further bad rows.
+    pub fn add_bad_rows(&self, more: BadRows) {
+        let mut counts = self.bad_rows.lock().unwrap_or_else(PoisonError::into_inner);
+        *counts = counts.plus(more);
+    }
+
+    /// Returns the counts of bad rows.
+    pub fn bad_rows(&self) -> BadRows {
+        *self.bad_rows.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds the warnings of another source, which has logged them already. They outlive that source.
@@ -83,7 +105,7 @@ impl SourceWarnings {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Warning>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.warnings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

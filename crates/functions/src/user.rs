@@ -30,6 +30,13 @@ pub trait FunctionWorker: Debug + Send + Sync {
     /// Calls a scalar or table function for each of `rows` rows. A table function returns one list of structs per row.
     fn evaluate(&self, function: usize, arguments: Vec<ArrayRef>, rows: usize) -> Reply<ArrayRef>;
 
+    /// Like [`FunctionWorker::evaluate`], but an exception of the function is the inner error, after which the worker
+    /// accepts further requests. The outer error means that the worker has failed.
+    fn try_evaluate(&self, function: usize, arguments: Vec<ArrayRef>, rows: usize) -> Reply<Result<ArrayRef>> {
+        let reply = self.evaluate(function, arguments, rows);
+        Box::pin(async move { reply.await.map(Ok) })
+    }
+
     /// Applies rows to the accumulators of an aggregate function, in order.
     fn accumulate(&self, function: usize, request: AccumulateRequest) -> Reply<AccumulateResponse>;
 }

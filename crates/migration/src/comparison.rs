@@ -112,7 +112,7 @@ fn sinks_of<'a>(definition: &Definition<'a>) -> Vec<&'a Operator> {
     let mut reached = BTreeSet::from([definition.operator.id]);
     let mut sinks = Vec::new();
     for operator in &graph.operators {
-        if graph.inputs(operator.id).any(|edge| reached.contains(&edge.from)) {
+        if graph.inputs(operator.id).any(|edge| edge.output != Output::DeadLetters && reached.contains(&edge.from)) {
             reached.insert(operator.id);
             sinks.extend(matches!(operator.spec, OperatorSpec::Sink(_)).then_some(operator));
         }

@@ -157,7 +157,11 @@ fn tree(
 }
 
 fn exchange(graph: &JobGraph, edge: &Edge) -> String {
-    let late = if edge.output == Output::Late { ", late rows" } else { "" };
+    let rows = match edge.output {
+        Output::Main => "",
+        Output::Late => ", late rows",
+        Output::DeadLetters => ", dead letters",
+    };
     let name = |key: &usize| match graph.edge_schema(edge).and_then(|schema| schema.fields().get(*key)) {
         Some(field) => field.name().clone(),
         None => format!("${key}"),
@@ -169,7 +173,7 @@ fn exchange(graph: &JobGraph, edge: &Edge) -> String {
         Exchange::Hash { keys } if keys.is_empty() => "all to one".to_owned(),
         Exchange::Hash { keys } => format!("hash({})", keys.iter().map(name).collect::<Vec<_>>().join(", ")),
     };
-    format!(" → {via}{late}")
+    format!(" → {via}{rows}")
 }
 
 fn line(operator: &Operator, input: Option<&SchemaRef>) -> String {

@@ -327,12 +327,18 @@ impl Descriptor {
                 move |option: &&OptionSpec| !formats[..place].iter().any(|other| other.option(option.key).is_some());
             format.options.iter().filter(is_new)
         });
-        self.options.iter().chain(of_formats).chain(self.source.then_some(&LATE_ROWS))
+        self.options.iter().chain(of_formats).chain(self.common_options())
+    }
+
+    /// Returns the options that the connector supports because it is a source.
+    fn common_options(&self) -> impl Iterator<Item = &'static OptionSpec> + use<> {
+        let of_sources = || std::iter::once(&LATE_ROWS).chain(&crate::dead_letters::OPTIONS);
+        self.source.then(of_sources).into_iter().flatten()
     }
 
     /// Returns the option that matches `key`.
     pub fn option(&self, key: &str) -> Option<&'static OptionSpec> {
-        let mut own = self.options.iter().chain(self.source.then_some(&LATE_ROWS));
+        let mut own = self.options.iter().chain(self.common_options());
         own.find(|option| option.is_named(key)).or_else(|| self.of_format(key).map(|(_, option)| option))
     }
 

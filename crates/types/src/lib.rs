@@ -11,6 +11,7 @@ pub mod changelog;
 pub mod connector;
 pub mod control;
 pub mod copy;
+pub mod dead_letters;
 pub mod debloat;
 pub mod declared;
 pub mod deployment;

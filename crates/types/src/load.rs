@@ -41,6 +41,8 @@ pub struct OperatorProgress {
     pub rows_out: u64,
     /// The number of late rows.
     pub late_rows: u64,
+    /// The number of rows that were not processed as they are.
+    pub bad_rows: BadRows,
     /// The time spent computing, excluding downstream operators. The head of a chain also accounts for reading input.
     pub busy_us: u64,
     /// The size of the in-memory state.
@@ -51,6 +53,39 @@ pub struct OperatorProgress {
     pub pending_rows: Option<u64>,
 }
 
+/// Counts of malformed records and failed rows, by what happened to them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BadRows {
+    /// The number that were dropped.
+    pub skipped: u64,
+    /// The number in which a value was replaced with NULL.
+    pub nulled: u64,
+    /// The number that were written to another table.
+    pub dead_letters: u64,
+}
+
+impl BadRows {
+    /// Returns the sums of both counts.
+    #[must_use]
+    pub fn plus(self, more: Self) -> Self {
+        self.combined(more, u64::saturating_add)
+    }
+
+    /// Returns the increase since an earlier reading.
+    #[must_use]
+    pub fn since(self, earlier: Self) -> Self {
+        self.combined(earlier, u64::saturating_sub)
+    }
+
+    fn combined(self, other: Self, combine: fn(u64, u64) -> u64) -> Self {
+        Self {
+            skipped: combine(self.skipped, other.skipped),
+            nulled: combine(self.nulled, other.nulled),
+            dead_letters: combine(self.dead_letters, other.dead_letters),
+        }
+    }
+}
+
 impl OperatorProgress {
     /// Returns the counters of an operator that has not done anything yet.
     pub fn new(id: OperatorId) -> Self {
@@ -59,6 +94,7 @@ impl OperatorProgress {
             rows_in: 0,
             rows_out: 0,
             late_rows: 0,
+            bad_rows: BadRows::default(),
             busy_us: 0,
             state_bytes: 0,
             disk_bytes: 0,

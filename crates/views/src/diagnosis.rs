@@ -53,6 +53,12 @@ views! {
         rows_in: u64 = totals.rows_in,
         rows_out: u64 = totals.rows_out,
         late_rows: u64 = totals.late_rows,
+        /// Malformed records and failed rows that were dropped.
+        skipped_rows: u64 = totals.skipped_rows,
+        /// Records in which a value was replaced with NULL.
+        nulled_rows: u64 = totals.nulled_rows,
+        /// Malformed records and failed rows that were written to another table.
+        dead_letters: u64 = totals.dead_letters,
     }
 
     /// A reason why a job is slow or has no output.
@@ -94,6 +100,8 @@ views! {
         exchange: String = edge.exchange.clone(),
         /// The edge carries late rows instead of results.
         late: bool = edge.late,
+        /// The edge carries dead letters instead of results.
+        dead_letters: bool = edge.dead_letters,
     }
 
     /// Earlier measurements, with a precision of seven digits.

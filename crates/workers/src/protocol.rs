@@ -28,6 +28,8 @@ pub(crate) enum Request<'a> {
     Open { id: usize, function: WireFunction<'a>, result: WireType, parameters: &'a BTreeMap<String, String> },
     /// Calls a scalar or table function for each row.
     Evaluate { id: usize, rows: usize },
+    /// Like `Evaluate`, but an exception of the function is answered with [`ResponseHeader::Rejected`].
+    TryEvaluate { id: usize, rows: usize },
     /// Applies rows to accumulators.
     Accumulate { id: usize, rows: usize, groups: usize, needs_values: bool },
 }
@@ -102,6 +104,8 @@ pub(crate) enum ResponseHeader {
     },
     /// The request has failed, and the worker exits. Only the detail may quote values.
     Error { message: String, detail: Option<String> },
+    /// The function has failed for a row of a [`Request::TryEvaluate`], and the worker continues.
+    Rejected { message: String, detail: Option<String> },
 }
 
 #[derive(Clone, Copy, Debug, Deserialize)]

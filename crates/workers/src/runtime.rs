@@ -90,14 +90,30 @@ impl OpenFunctions {
         columns: &[ArrayRef],
         decode: impl FnOnce(ColumnReader, &DataType) -> Result<T> + Send + 'static,
     ) -> Reply<T> {
+        let reply = self.try_call(id, request, columns, decode);
+        Box::pin(async move { reply.await? })
+    }
+
+    /// Like [`OpenFunctions::call`]. The inner error means that the worker has rejected only this request.
+    fn try_call<T: 'static>(
+        &self,
+        id: usize,
+        request: &Request<'_>,
+        columns: &[ArrayRef],
+        decode: impl FnOnce(ColumnReader, &DataType) -> Result<T> + Send + 'static,
+    ) -> Reply<Result<T>> {
         let function = self.0.get(id).ok_or_else(|| Error::internal(format!("a worker has no function {id}")));
         let sent = function.and_then(|OpenFunction { name, result, worker }| {
-            Ok((worker.send(name, request, columns)?, name.clone(), result.clone()))
+            Ok((worker.send_rejectable(name, request, columns)?, name.clone(), result.clone()))
         });
         Box::pin(async move {
             let (reply, name, result) = sent?;
-            let response = reply.await?;
-            decode(ColumnReader::new(response.body), &result).map_err(|error| of_function(&name, error))
+            match reply.await? {
+                Ok(response) => {
+                    decode(ColumnReader::new(response.body), &result).map(Ok).map_err(|error| of_function(&name, error))
+                }
+                Err(rejection) => Ok(Err(rejection)),
+            }
         })
     }
 }
@@ -105,6 +121,12 @@ impl OpenFunctions {
 impl FunctionWorker for OpenFunctions {
     fn evaluate(&self, id: usize, arguments: Vec<ArrayRef>, rows: usize) -> Reply<ArrayRef> {
         self.call(id, &Request::Evaluate { id, rows }, &arguments, move |mut reader, result| {
+            reader.column(result, rows)
+        })
+    }
+
+    fn try_evaluate(&self, id: usize, arguments: Vec<ArrayRef>, rows: usize) -> Reply<Result<ArrayRef>> {
+        self.try_call(id, &Request::TryEvaluate { id, rows }, &arguments, move |mut reader, result| {
             reader.column(result, rows)
         })
     }

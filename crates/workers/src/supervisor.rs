@@ -54,7 +54,7 @@ struct PendingRequest {
     function: String,
     /// Whether the request loads a function instead of calling it.
     is_start: bool,
-    reply: oneshot::Sender<Response>,
+    reply: oneshot::Sender<Result<Response>>,
 }
 
 impl WorkerHandle {
@@ -89,6 +89,17 @@ impl WorkerHandle {
 
     /// Queues a request, which proceeds whether or not its reply is polled.
     pub(crate) fn send(&self, function: &str, request: &Request<'_>, columns: &[ArrayRef]) -> Result<Reply<Response>> {
+        let reply = self.send_rejectable(function, request, columns)?;
+        Ok(Box::pin(async move { reply.await? }))
+    }
+
+    /// Like [`WorkerHandle::send`]. The inner error of the reply means that the worker has rejected only this request.
+    pub(crate) fn send_rejectable(
+        &self,
+        function: &str,
+        request: &Request<'_>,
+        columns: &[ArrayRef],
+    ) -> Result<Reply<Result<Response>>> {
         let frame = request.encode(columns).map_err(|error| of_function(function, error))?;
         let (reply, response) = oneshot::channel();
         let is_start = matches!(request, Request::Resolve { .. } | Request::Open { .. });
@@ -194,20 +205,23 @@ impl Supervisor {
                 Err(error) => return error,
             };
             self.progress_at.set(Instant::now());
-            match &response.header {
-                ResponseHeader::Progress => {}
+            let reported = |message: &str, detail: Option<&str>| Error {
+                detail: detail.map(|detail| shortened(&detail.replace(directory, ""))),
+                ..Error::invalid(format!("{message:.MESSAGE_CHARACTERS_MAX$}"))
+            };
+            let outcome = match &response.header {
+                ResponseHeader::Progress => continue,
                 ResponseHeader::Error { message, detail } => {
-                    let detail = detail.as_ref().map(|detail| shortened(&detail.replace(directory, "")));
-                    self.fail(Error { detail, ..Error::invalid(format!("{message:.MESSAGE_CHARACTERS_MAX$}")) });
+                    self.fail(reported(message, detail.as_deref()));
                     return pending().await;
                 }
-                ResponseHeader::Done | ResponseHeader::Signature { .. } => {
-                    let Some(request) = self.unanswered.borrow_mut().pop_front() else {
-                        return malformed("there was no request");
-                    };
-                    let _abandoned = request.reply.send(response);
-                }
-            }
+                ResponseHeader::Rejected { message, detail } => Err(reported(message, detail.as_deref())),
+                ResponseHeader::Done | ResponseHeader::Signature { .. } => Ok(response),
+            };
+            let Some(request) = self.unanswered.borrow_mut().pop_front() else {
+                return malformed("there was no request");
+            };
+            let _abandoned = request.reply.send(outcome.map_err(|error| of_function(&request.function, error)));
         }
     }
 

@@ -26,7 +26,7 @@
  * @typedef {{kind: string, severity: string, message: string, advice: string, operator: number?}} Finding
  * @typedef {{id: number, chain: number, name: string, parallelism: number, measurements: Measurements?,
  *   totals: Totals?, history: Sample[]}} Operator
- * @typedef {{from: number, to: number, exchange: string, late: boolean}} Edge
+ * @typedef {{from: number, to: number, exchange: string, late: boolean, dead_letters: boolean}} Edge
  * @typedef {{measurements: Measurements?, totals: Totals?, findings: Finding[], operators: Operator[], edges: Edge[],
  *   history: Sample[]}} Diagnosis
  * @typedef {{id: string, name: string, state: string, parallelism: number, submitted_at_ms: number,

@@ -84,9 +84,11 @@ fn plan_hash(graph: &JobGraph) -> String {
     graph_hash(&without_options(graph))
 }
 
-/// Returns a graph without the job's name, its options and the options of its tables.
+/// Returns a graph without the job's name, its options and the options of its tables. Dead letters are never stored
+/// in flight, so their operators are removed too.
 fn without_options(graph: &JobGraph) -> JobGraph {
     let mut plan = JobGraph { name: String::new(), options: JobOptions::default(), ..graph.clone() };
+    plan.remove_dead_letter_operators();
     for operator in &mut plan.operators {
         match &mut operator.spec {
             OperatorSpec::Source(source) => source.connector.options.clear(),

@@ -2,6 +2,7 @@
 
 use weir_coordination::diagnosis::{Diagnosis, Finding, Measurements, RowTotals, Sample};
 use weir_types::graph::{Edge, Exchange, Output};
+use weir_types::load::BadRows;
 
 use crate::pb::client::v1 as pb;
 
@@ -47,8 +48,9 @@ impl From<Measurements> for pb::Measurements {
 }
 
 impl From<RowTotals> for pb::RowTotals {
-    fn from(RowTotals { rows_in, rows_out, late_rows }: RowTotals) -> Self {
-        Self { rows_in, rows_out, late_rows }
+    fn from(RowTotals { rows_in, rows_out, late_rows, bad_rows }: RowTotals) -> Self {
+        let BadRows { skipped: skipped_rows, nulled: nulled_rows, dead_letters } = bad_rows;
+        Self { rows_in, rows_out, late_rows, skipped_rows, nulled_rows, dead_letters }
     }
 }
 
@@ -95,6 +97,7 @@ impl From<&Edge> for pb::OperatorEdge {
             input: edge.input as u32,
             exchange: exchange.to_owned(),
             late: edge.output == Output::Late,
+            dead_letters: edge.output == Output::DeadLetters,
         }
     }
 }

@@ -206,6 +206,7 @@ impl From<&Edge> for pb::Edge {
         let output = match output {
             Output::Main => pb::edge::Output::Main,
             Output::Late => pb::edge::Output::Late,
+            Output::DeadLetters => pb::edge::Output::DeadLetters,
         };
         let exchange = match exchange {
             Exchange::Chained => pb::edge::Exchange::Chained(pb::Unit {}),
@@ -225,6 +226,7 @@ impl TryFrom<pb::Edge> for Edge {
         let output = match pb::edge::Output::try_from(output) {
             Ok(pb::edge::Output::Main) => Output::Main,
             Ok(pb::edge::Output::Late) => Output::Late,
+            Ok(pb::edge::Output::DeadLetters) => Output::DeadLetters,
             Ok(pb::edge::Output::Unspecified) | Err(_) => return Err(unknown("output")),
         };
         let exchange = match required(exchange, "exchange")? {

@@ -28,6 +28,7 @@ use weir_connector_control::filesystem::version;
 use weir_connector_kinds::filesystem as kind;
 use weir_connector_kinds::formats::JSON_MULTI_LINE;
 use weir_dataflow::batch_size::BatchSize;
+use weir_dataflow::dead_letters::DeadLetter;
 use weir_dataflow::source::{REPLAY_OPTION, Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_storage::{FileReader, Location};
@@ -42,7 +43,7 @@ use super::texts::Texts;
 use super::{Reading, binary, folders, in_file};
 use crate::format::layout::Layout;
 use crate::format::parquet::pruning::RowGroupFilter;
-use crate::format::rows::{DecodeWarning, Decoded, Decoder};
+use crate::format::rows::{BadRecords, DecodeWarning, Decoded, Decoder};
 use crate::format::{self, parquet};
 use crate::thread;
 
@@ -89,6 +90,7 @@ pub(super) struct FilesystemSource {
     news: VecDeque<SourceEvent>,
     skipped: u64,
     warnings: SourceWarnings,
+    dead_letters: Vec<DeadLetter>,
 }
 
 struct SplitFile {
@@ -210,6 +212,7 @@ impl FilesystemSource {
             sampling: VecDeque::new(),
             skipped: 0,
             warnings: SourceWarnings::default(),
+            dead_letters: Vec::new(),
         })
     }
 
@@ -347,7 +350,8 @@ impl FilesystemSource {
             let total = self.skipped;
             warn!(table = %self.table, file = %path, skipped, total, "malformed records skipped");
         }
-        let Decoded { rows, ops, .. } = decoded;
+        let Decoded { rows, ops, bad_records, .. } = decoded;
+        self.dead_letters = bad_records.letters.into_iter().map(|(_, letter)| letter).collect();
         let rows = self.assemble(file, &rows)?;
         self.files[split].position = next_offset;
         Ok(SourceEvent::Rows { split, rows, ops, next_offset, event_time_max_ms: None })
@@ -367,6 +371,10 @@ impl FilesystemSource {
 impl Source for FilesystemSource {
     fn warnings(&self) -> Option<&SourceWarnings> {
         Some(&self.warnings)
+    }
+
+    fn take_dead_letters(&mut self) -> Vec<DeadLetter> {
+        std::mem::take(&mut self.dead_letters)
     }
 
     async fn next(&mut self) -> Result<SourceEvent> {
@@ -499,7 +507,18 @@ fn read_parquet(
             let passed = reader.position_before(decoded.num_rows() - start) - position;
             position += passed;
             let warnings = std::mem::take(&mut warnings);
-            if !take(Decoded { rows, ops: None, records: None, skipped: 0, misfits: 0, warnings }, passed as usize) {
+            if !take(
+                Decoded {
+                    rows,
+                    ops: None,
+                    records: None,
+                    skipped: 0,
+                    misfits: 0,
+                    warnings,
+                    bad_records: BadRecords::default(),
+                },
+                passed as usize,
+            ) {
                 return Ok(());
             }
         }

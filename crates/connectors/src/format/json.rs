@@ -58,6 +58,7 @@ pub(crate) fn decoder(spec: &ConnectorSpec, schema: SchemaRef) -> Result<Decoder
     let objects = Objects { is_complete: spec.needs_all_fields()?, ..Objects::default() };
     let mut decoder = Decoder::new(spec, Some(IGNORE_ERRORS), schema, Box::new(objects))?;
     decoder.expect(numbers(spec));
+    decoder.watch_absent_columns();
     if spec.boolean(JSON_STRICT, false)? {
         let declared = spec.text(DECLARED_FIELDS).and_then(|fields| serde_json::from_str(fields).ok());
         decoder.make_strict(&declared.unwrap_or_default());

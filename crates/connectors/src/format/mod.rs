@@ -3,6 +3,7 @@
 //! A decoder appends the values of each record to [`Columns`]. The values of a malformed record are rolled back, so
 //! that it leaves no partial row.
 
+mod absent_columns;
 pub(crate) mod avro;
 mod binary;
 mod cells;

@@ -6,11 +6,15 @@ use arrow_schema::{ArrowError, Field, SchemaRef};
 use async_trait::async_trait;
 use metrics::counter;
 use weir_connector_kinds::formats::row_filter::RowFilter;
+use weir_dataflow::dead_letters::{self, DeadLetter};
 use weir_dataflow::element::RowOp;
 use weir_dataflow::warnings::SourceWarnings;
+use weir_types::dead_letters::ErrorMode;
 use weir_types::graph::ConnectorSpec;
+use weir_types::load::BadRows;
 use weir_types::{Code, Error, Result};
 
+use super::absent_columns::{Absence, AbsentColumns};
 use super::columns::ValueEncoding;
 use super::row_filter::{self, Verdict};
 use super::{Column, Columns, DecodeError};
@@ -54,6 +58,10 @@ pub(crate) struct Rows {
     begun: usize,
     /// The number of malformed rows skipped in the current record.
     lost: usize,
+    /// Whether malformed records become dead letters.
+    diverts: bool,
+    /// The malformed parts of the current record that become dead letters, with their bytes.
+    diverted: Vec<(DecodeError, Vec<u8>)>,
     pub(super) misfits: Misfits,
     /// Warnings about the current record. A format raises each of its warnings only once.
     pub(super) warnings: Vec<&'static str>,
@@ -89,13 +97,24 @@ impl Rows {
     }
 
     /// If parse errors are ignored, truncates the batch to `kept` rows and counts `rows` rows as skipped. Returns
-    /// whether parse errors are ignored.
+    /// whether it has done so. A record that can become a dead letter is not skipped in parts.
     pub(super) fn lose(&mut self, kept: usize, rows: usize) -> bool {
-        if self.misfits.become_null {
+        let skips = self.misfits.become_null && !self.diverts;
+        if skips {
             self.truncate(kept);
             self.lost += rows;
         }
-        self.misfits.become_null
+        skips
+    }
+
+    /// If malformed records become dead letters, truncates the batch to `kept` rows and diverts `bytes`, which are one
+    /// of several records in a block. Returns whether it has done so.
+    pub(super) fn divert(&mut self, kept: usize, flaw: &DecodeError, bytes: &[u8]) -> bool {
+        if self.diverts {
+            self.truncate(kept);
+            self.diverted.push((flaw.clone(), bytes.to_vec()));
+        }
+        self.diverts
     }
 
     /// Discards the rows of the current record, so that it can be decoded again.
@@ -171,6 +190,20 @@ pub(crate) struct Decoded {
     pub(crate) misfits: usize,
     /// Warnings that this decoder has not raised before.
     pub(crate) warnings: Vec<DecodeWarning>,
+    pub(crate) bad_records: BadRecords,
+}
+
+/// The records of a batch that could not be read as they are.
+#[derive(Default)]
+pub(crate) struct BadRecords {
+    /// The dead letters, each with the index of its record.
+    pub(crate) letters: Vec<(u32, DeadLetter)>,
+    /// The location and the error of the first record that was skipped.
+    first_skipped: Option<String>,
+    /// The location of the first record in which a value was replaced with NULL.
+    first_misfit: Option<String>,
+    /// The changes to the set of columns that no record has had.
+    absent_columns: Vec<Absence>,
 }
 
 /// A warning about input that was read, but may have been meant differently.
@@ -188,23 +221,26 @@ impl Decoded {
             let warning = Error::new(Code::MalformedRecord, format!("table {table}: {message}"));
             warnings.raise(message, warning.with_detail(location.clone()));
         }
-        let warn_of_loss = |loss: &str, metric: &str, records: usize| {
+        let BadRecords { first_skipped, first_misfit, absent_columns, .. } = &self.bad_records;
+        absent_columns.iter().for_each(|absence| absence.report(table, warnings));
+        if self.skipped + self.misfits > 0 {
+            warnings.add_bad_rows(BadRows {
+                skipped: self.skipped as u64,
+                nulled: self.misfits as u64,
+                dead_letters: 0,
+            });
+        }
+        let warn_of_loss = |loss: &str, example: Option<&String>, records: usize| {
             let warning = Error::new(Code::MalformedRecord, format!("table {table}: {loss}"));
-            let hint = format!(
-                "The metric {metric} counts them. To see the cause, run the job without 'ignore-parse-errors'."
-            );
-            warnings.count(loss, records as u64, warning.with_hint(hint));
+            let hint = format!("{} Then remove 'ignore-parse-errors'.", dead_letters::suggestion());
+            warnings.count(loss, records as u64, Error { detail: example.cloned(), ..warning }.with_hint(hint));
         };
         if self.misfits > 0 {
-            warn_of_loss(
-                "values that do not fit their columns were read as NULL",
-                "weir_source_records_amended_total",
-                self.misfits,
-            );
+            warn_of_loss("values that do not fit their columns were read as NULL", first_misfit.as_ref(), self.misfits);
             counter!("weir_source_records_amended_total", "table" => table.to_owned()).increment(self.misfits as u64);
         }
         if self.skipped > 0 {
-            warn_of_loss("malformed records were skipped", "weir_source_records_skipped_total", self.skipped);
+            warn_of_loss("malformed records were skipped", first_skipped.as_ref(), self.skipped);
             counter!("weir_source_records_skipped_total", "table" => table.to_owned()).increment(self.skipped as u64);
         }
     }
@@ -219,6 +255,7 @@ struct Tally {
     skipped: usize,
     misfits: usize,
     warnings: Vec<DecodeWarning>,
+    bad_records: BadRecords,
 }
 
 impl Tally {
@@ -244,6 +281,8 @@ pub(crate) struct Decoder {
     /// The name of the option that skips malformed records, if the format has one. `ignores` is its value.
     ignore_option: Option<String>,
     ignores: bool,
+    /// Set if the format matches columns by name and tolerates missing ones.
+    absent_columns: Option<AbsentColumns>,
 }
 
 impl Decoder {
@@ -297,11 +336,27 @@ impl Decoder {
             ops: Vec::new(),
             begun: 0,
             lost: 0,
+            diverts: spec.error_mode() != ErrorMode::Fail,
+            diverted: Vec::new(),
             misfits,
             warnings: Vec::new(),
             raised: Vec::new(),
         };
-        Ok(Self { schema, is_envelope, format, rows, tally: Tally::default(), ignore_option, ignores })
+        Ok(Self {
+            schema,
+            is_envelope,
+            format,
+            rows,
+            tally: Tally::default(),
+            ignore_option,
+            ignores,
+            absent_columns: None,
+        })
+    }
+
+    /// Makes [`Decoder::decode`] warn about columns that no JSON object has.
+    pub(super) fn watch_absent_columns(&mut self) {
+        self.absent_columns = Some(AbsentColumns::new(&self.schema));
     }
 
     /// Sets the value encoding that all columns expect.
@@ -329,7 +384,11 @@ impl Decoder {
     /// `MALFORMED_RECORD` with the location of the first malformed record, unless such records are skipped.
     pub(crate) fn decode(&mut self, records: &[&[u8]], place: impl Fn(usize) -> String) -> Result<Decoded> {
         self.append(records.iter().copied(), place)?;
-        self.finish()
+        let mut decoded = self.finish()?;
+        if let Some(absent) = &mut self.absent_columns {
+            decoded.bad_records.absent_columns = absent.observe(records, &decoded.rows);
+        }
+        Ok(decoded)
     }
 
     /// Decodes records into the current batch, which [`Decoder::finish`] returns.
@@ -367,16 +426,24 @@ impl Decoder {
             (self.rows.begun, self.rows.lost, self.rows.misfits.found) = (before, 0, false);
             self.rows.misfits.found_placeholder = false;
             match read(self.format.as_mut(), record, &mut self.rows) {
-                Ok(()) => {
-                    self.tally.misfits += usize::from(self.rows.misfits.found);
-                    self.tally.skipped += self.rows.lost;
+                Ok(()) if !self.rows.misfits.found && self.rows.lost == 0 && self.rows.diverted.is_empty() => {}
+                Ok(()) => self.count_partly_read(&place(index)),
+                Err(flaw) if self.rows.diverts && !flaw.0.is_of_table => {
+                    self.rows.truncate(before);
+                    self.rows.diverted.clear();
+                    self.add_dead_letter(&flaw, record.as_ref(), &place(index));
                 }
                 Err(flaw) if self.ignores && !flaw.0.is_of_table => {
                     self.rows.truncate(before);
                     self.tally.skipped += 1;
+                    if self.tally.bad_records.first_skipped.is_none() {
+                        let error = self.malformed(&flaw, record.as_ref(), &place(index));
+                        self.tally.bad_records.first_skipped = Some(dead_letters::describe(&error));
+                    }
                 }
                 Err(flaw) => {
                     self.rows.truncate(0);
+                    self.rows.diverted.clear();
                     self.tally = Tally::default();
                     return Err(self.malformed(&flaw, record.as_ref(), &place(index)));
                 }
@@ -392,6 +459,32 @@ impl Decoder {
         Ok(())
     }
 
+    /// Counts the current record, of which a value or a part could not be read.
+    #[cold]
+    fn count_partly_read(&mut self, place: &str) {
+        if self.rows.misfits.found {
+            self.tally.misfits += 1;
+            self.tally.bad_records.first_misfit.get_or_insert_with(|| format!("in {place}"));
+        }
+        if self.rows.lost > 0 {
+            self.tally.skipped += self.rows.lost;
+            self.tally.bad_records.first_skipped.get_or_insert_with(|| format!("in {place}"));
+        }
+        for (flaw, bytes) in std::mem::take(&mut self.rows.diverted) {
+            self.add_dead_letter(&flaw, &bytes, place);
+        }
+    }
+
+    #[cold]
+    fn add_dead_letter(&mut self, flaw: &DecodeError, bytes: &[u8], place: &str) {
+        let error =
+            Error::new(Code::MalformedRecord, format!("{place} could not be decoded")).with_detail(flaw.to_string());
+        self.tally
+            .bad_records
+            .letters
+            .push((self.tally.records, DeadLetter::of_record(error, bytes, place.to_owned())));
+    }
+
     /// Returns the rows of the appended records and starts a new batch.
     ///
     /// # Errors
@@ -403,7 +496,7 @@ impl Decoder {
             RecordBatch::try_new_with_options(std::sync::Arc::clone(&self.schema), columns, &options)
         });
         let ops = std::mem::take(&mut self.rows.ops);
-        let Tally { origins, skipped, misfits, warnings, .. } = std::mem::take(&mut self.tally);
+        let Tally { origins, skipped, misfits, warnings, bad_records, .. } = std::mem::take(&mut self.tally);
         let all_inserts = ops.iter().all(|op| *op == RowOp::Insert as u8);
         Ok(Decoded {
             rows: rows.map_err(|error| {
@@ -414,6 +507,7 @@ impl Decoder {
             skipped,
             misfits,
             warnings,
+            bad_records,
         })
     }
 
@@ -435,6 +529,9 @@ impl Decoder {
             ),
             _ => "Correct the table's columns.".to_owned(),
         });
+        // An error with its own hint has a better remedy.
+        let has_remedy = flaw.0.is_of_table || flaw.0.hint.is_some();
+        let hint = if has_remedy { hint } else { format!("{hint} {}", dead_letters::suggestion()) };
         Error::new(Code::MalformedRecord, format!("{place} could not be decoded"))
             .with_detail(format!("{flaw}; the record is {}", self.excerpt(record.get(flaw.0.from..).unwrap_or(record))))
             .with_hint(hint)

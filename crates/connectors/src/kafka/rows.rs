@@ -4,6 +4,7 @@
 //! value) yields no row, unless the table treats it as a delete of its key. A record without a key is skipped if the
 //! table requires one.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions, UInt32Array, new_null_array};
@@ -13,10 +14,13 @@ use arrow_schema::{ArrowError, Field, Schema, SchemaRef};
 use metrics::counter;
 use tokio::runtime::Handle;
 use weir_connector_kinds::kafka::{KEY_FORMAT, KEY_PREFIX, is_without_key, key_columns, of_format};
+use weir_dataflow::dead_letters::{DeadLetter, LogRecord};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_kafka_client::{Batch, Record};
 use weir_types::connector::DELETED_COLUMN;
+use weir_types::dead_letters::ERROR_MODE;
 use weir_types::graph::SourceSpec;
+use weir_types::load::BadRows;
 use weir_types::{Code, Error, Result};
 
 use super::metadata;
@@ -35,6 +39,24 @@ impl Item<'_> {
     fn place(&self) -> String {
         let from = &self.batch.partition;
         format!("the record at offset {} of partition {} of topic {}", self.record.offset, from.partition, from.topic)
+    }
+
+    /// Completes the dead letter of the record's key or value.
+    fn dead_letter(&self, letter: DeadLetter) -> DeadLetter {
+        let Self { record, batch } = self;
+        // As in the metadata column, the last value of a name wins.
+        let headers: BTreeMap<_, _> = record.headers.into_iter().collect();
+        let headers = headers.into_iter().map(|(name, value)| (name.to_owned(), value.map(<[u8]>::to_vec)));
+        let log_record = LogRecord {
+            topic: batch.partition.topic.to_string(),
+            partition: Some(batch.partition.partition),
+            offset: record.offset,
+            timestamp_ms: Some(record.timestamp),
+            timestamp_type: Some(batch.timestamp_type().as_str()),
+            headers: headers.collect(),
+            key: record.key.map(<[u8]>::to_vec),
+        };
+        DeadLetter { bytes: record.value.map(<[u8]>::to_vec), log_record: Some(log_record), ..letter }
     }
 }
 
@@ -59,6 +81,8 @@ pub(super) struct Rows {
     keys: Option<Decoder>,
     /// Whether a tombstone deletes the row of its key.
     has_deletes: bool,
+    /// The dead letters of the current batch, by the index of their record.
+    dead_letters: BTreeMap<u32, DeadLetter>,
 }
 
 /// The index of a column in the decoded value and in the decoded key. The delete marker has neither.
@@ -98,7 +122,9 @@ impl Rows {
         }
         let needs_keys = has_deletes || columns.iter().any(|column| column.in_value.is_none());
         let key_schema = Arc::new(Schema::new(of_keys.into_iter().flatten().collect::<Vec<_>>()));
-        let keys = || format::decoder(&of_format(connector, true), key_schema, io);
+        let mut of_key_format = of_format(connector, true);
+        of_key_format.options.extend(connector.text(ERROR_MODE).map(|mode| (ERROR_MODE.to_owned(), mode.to_owned())));
+        let keys = || format::decoder(&of_key_format, key_schema, io);
         Ok(Self {
             table: spec.table.clone(),
             warnings: SourceWarnings::default(),
@@ -107,7 +133,13 @@ impl Rows {
             layout,
             columns,
             has_deletes,
+            dead_letters: BTreeMap::new(),
         })
+    }
+
+    /// Takes the dead letters of the records that were decoded last.
+    pub(super) fn take_dead_letters(&mut self) -> Vec<DeadLetter> {
+        std::mem::take(&mut self.dead_letters).into_values().collect()
     }
 
     /// Decodes records into rows. Cancel-safe.
@@ -118,9 +150,13 @@ impl Rows {
         let live: Option<Vec<u32>> = (values.len() < items.len()).then(|| all.clone().filter(is_live).collect());
         let live = live.as_deref();
         self.values.prepare(&values).await?;
-        let item = |index: usize| &items[live.map_or(index, |live| live[index] as usize)];
+        let record_of = |index: u32| live.map_or(index, |live| live[index as usize]);
+        let item = |index: usize| &items[record_of(index as u32) as usize];
         let decoded = self.values.decode(&values, |index| item(index).place())?;
         decoded.count_losses(&self.table, &self.warnings);
+        let letters = decoded.bad_records.letters.into_iter();
+        self.dead_letters =
+            letters.map(|(index, letter)| (record_of(index), item(index as usize).dead_letter(letter))).collect();
         // The record index of each row, or `None` if there is exactly one row per record.
         let mut from = match (live, decoded.records) {
             (None, records) => records,
@@ -135,17 +171,21 @@ impl Rows {
         }
         let mut ops = decoded.ops;
         let mut skipped = decoded.skipped;
+        if !self.dead_letters.is_empty() {
+            // The value of a record with a malformed key has yielded rows.
+            let record = |row: usize| from.as_ref().map_or(row as u32, |from| from[row]);
+            let kept = (0..rows.num_rows()).map(|row| !self.dead_letters.contains_key(&record(row)));
+            let kept = BooleanArray::from(kept.collect::<Vec<_>>());
+            retain(&kept, &mut rows, &mut from, &mut ops)?;
+        }
         if let Some(kept) = self.with_keys(&rows) {
             let lost = kept.false_count();
             skipped += lost;
             let loss = "records without a value for a NOT NULL key column were skipped";
             self.warnings.raise(loss, Error::new(Code::MalformedRecord, format!("table {}: {loss}", self.table)));
             counter!("weir_source_records_skipped_total", "table" => self.table.clone()).increment(lost as u64);
-            rows = filter_record_batch(&rows, &kept).map_err(|error| unfit(&error))?;
-            let records = from.unwrap_or_else(|| (0..kept.len() as u32).collect());
-            let left: Vec<usize> = (0..kept.len()).filter(|row| kept.value(*row)).collect();
-            from = Some(left.iter().map(|row| records[*row]).collect());
-            ops = ops.map(|ops| left.iter().map(|row| ops[*row]).collect());
+            self.warnings.add_bad_rows(BadRows { skipped: lost as u64, ..BadRows::default() });
+            retain(&kept, &mut rows, &mut from, &mut ops)?;
         }
         let from = from.as_deref();
         let rows = self.layout.assemble(&rows, |key, data_type| metadata::column(key, data_type, items, from))?;
@@ -201,11 +241,17 @@ impl Rows {
     /// Decodes the keys of the given records, one row per record.
     async fn keys(&mut self, items: &[Item<'_>], of: impl Iterator<Item = u32>) -> Result<RecordBatch> {
         let Some(decoder) = &mut self.keys else { return Err(Error::internal("the source has no key decoder")) };
-        let of: Vec<&Item<'_>> = of.map(|index| &items[index as usize]).collect();
+        let indexes: Vec<u32> = of.collect();
+        let of: Vec<&Item<'_>> = indexes.iter().map(|index| &items[*index as usize]).collect();
         let keys: Vec<&[u8]> = of.iter().filter_map(|item| item.record.key).collect();
-        let with_keys: Vec<&Item<'_>> = of.iter().copied().filter(|item| item.record.key.is_some()).collect();
+        let with_keys: Vec<u32> =
+            indexes.into_iter().filter(|index| items[*index as usize].record.key.is_some()).collect();
+        let item = |key: usize| &items[with_keys[key] as usize];
         decoder.prepare(&keys).await?;
-        let mut decoded = decoder.decode(&keys, |index| format!("the key of {}", with_keys[index].place()))?;
+        let mut decoded = decoder.decode(&keys, |index| format!("the key of {}", item(index).place()))?;
+        for (key, letter) in std::mem::take(&mut decoded.bad_records.letters) {
+            self.dead_letters.insert(with_keys[key as usize], item(key as usize).dead_letter(letter));
+        }
         // A malformed key does not skip its record here. Its columns are read as NULL.
         decoded.misfits += std::mem::take(&mut decoded.skipped);
         decoded.count_losses(&self.table, &self.warnings);
@@ -227,6 +273,20 @@ impl Rows {
         RecordBatch::try_new_with_options(nullable(&self.layout.physical), columns, &options)
             .map_err(|error| unfit(&error))
     }
+}
+
+/// Removes the rows that `kept` does not select, with their record indexes and change kinds.
+fn retain(
+    kept: &BooleanArray,
+    rows: &mut RecordBatch,
+    from: &mut Option<Vec<u32>>,
+    ops: &mut Option<ScalarBuffer<u8>>,
+) -> Result<()> {
+    *rows = filter_record_batch(rows, kept).map_err(|error| unfit(&error))?;
+    let left: Vec<usize> = (0..kept.len()).filter(|row| kept.value(*row)).collect();
+    *from = Some(left.iter().map(|row| from.as_ref().map_or(*row as u32, |records| records[*row])).collect());
+    *ops = ops.take().map(|ops| left.iter().map(|row| ops[*row]).collect());
+    Ok(())
 }
 
 /// Makes all fields nullable. NOT NULL constraints are checked later, when the row has all of its columns.

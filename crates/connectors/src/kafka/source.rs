@@ -14,6 +14,7 @@ use tracing::warn;
 use weir_connector_kinds::kafka as kind;
 use weir_connector_kinds::kafka::positions::parse_split;
 use weir_dataflow::batch_size::BatchSize;
+use weir_dataflow::dead_letters::DeadLetter;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_kafka_client::{Batch, Position, TopicPartition};
@@ -304,6 +305,10 @@ impl Source for KafkaSource {
 
     fn is_absent(&self, split: usize) -> bool {
         self.splits.get(split).is_some_and(|split| split.is_absent)
+    }
+
+    fn take_dead_letters(&mut self) -> Vec<DeadLetter> {
+        self.rows.take_dead_letters()
     }
 
     fn warnings(&self) -> Option<&SourceWarnings> {

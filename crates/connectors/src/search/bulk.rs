@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use weir_dataflow::sink::{PendingRows, SinkContext};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_types::ids::BarrierId;
+use weir_types::load::BadRows;
 use weir_types::output::END_OF_INPUT;
 use weir_types::{Code, Error, Result};
 
@@ -121,6 +122,7 @@ impl BulkOutput {
                 Some(error) if error.code != Code::MalformedRecord => return Err(error),
                 Some(error) if self.drops_invalid => {
                     self.dropped += 1;
+                    self.warnings.add_bad_rows(BadRows { skipped: 1, ..BadRows::default() });
                     let warning =
                         Error::new(error.code, format!("invalid documents of table {} were dropped", self.table))
                             .with_detail(format!("{} in this subtask, most recently: {error}", self.dropped));

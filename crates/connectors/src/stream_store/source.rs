@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 use weir_connector_kinds::stream_store::stream;
 use weir_dataflow::batch_size::BatchSize;
+use weir_dataflow::dead_letters::{DeadLetter, LogRecord};
 use weir_dataflow::read_schedule::ReadSchedule;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
@@ -45,6 +46,7 @@ const QUEUED_BYTES_MAX: usize = 4 << 20;
 pub(super) struct StreamSource {
     table: String,
     warnings: SourceWarnings,
+    dead_letters: Vec<DeadLetter>,
     stream: StreamName,
     layout: Layout,
     decoder: Decoder,
@@ -188,6 +190,7 @@ impl StreamSource {
             queued_bytes: 0,
             turn: 0,
             skipped: 0,
+            dead_letters: Vec::new(),
         })
     }
 
@@ -288,6 +291,19 @@ impl StreamSource {
                     let total = self.skipped;
                     warn!(table = %self.table, partition = %id, skipped, total, "malformed records skipped");
                 }
+                let letters = decoded.bad_records.letters.into_iter().map(|(index, letter)| {
+                    let Record { key, value, event_time_ms } = records[index as usize];
+                    let log_record = LogRecord {
+                        topic: stream.to_string(),
+                        partition: i32::try_from(id.0).ok(),
+                        offset: (first + u64::from(index)).cast_signed(),
+                        timestamp_ms: event_time_ms,
+                        key: key.map(<[u8]>::to_vec),
+                        ..LogRecord::default()
+                    };
+                    DeadLetter { bytes: Some(value.to_vec()), log_record: Some(log_record), ..letter }
+                });
+                self.dead_letters = letters.collect();
                 let from = decoded.records.as_deref();
                 let rows = self.layout.assemble(&decoded.rows, |key, _| metadata(key, id, first, &records, from))?;
                 (values.len(), (rows, decoded.ops))
@@ -314,6 +330,10 @@ impl StreamSource {
 impl Source for StreamSource {
     fn warnings(&self) -> Option<&SourceWarnings> {
         Some(&self.warnings)
+    }
+
+    fn take_dead_letters(&mut self) -> Vec<DeadLetter> {
+        std::mem::take(&mut self.dead_letters)
     }
 
     fn lag(&self, split: usize) -> Option<u64> {

@@ -43,6 +43,12 @@ pub enum FindingKind {
     SilentPartition,
     /// A source has skipped records, or has read values as NULL or in a way that may be unintended.
     MalformedRecords,
+    /// An operator has written records or rows to the table for dead letters.
+    DeadLetters,
+    /// An operator has dropped rows that it could not evaluate or write.
+    SkippedRows,
+    /// A connector has a warning that no other finding covers, such as changes that a database may not have logged.
+    ConnectorWarning,
     /// A sink does not accept rows fast enough.
     SlowSink,
     /// An operator waits for the disk or for a lookup table.
@@ -65,11 +71,16 @@ pub enum FindingKind {
     NoOutput,
     /// A source has nothing to read.
     NoInput,
+    /// An operator has excluded a small share of its rows because they were late.
+    FewLateRows,
 }
 
 impl Finding {
     pub(super) fn new(kind: FindingKind, message: String, advice: &'static str) -> Self {
-        let is_normal = matches!(kind, FindingKind::AwaitingWatermark | FindingKind::NoOutput | FindingKind::NoInput);
+        let is_normal = matches!(
+            kind,
+            FindingKind::AwaitingWatermark | FindingKind::NoOutput | FindingKind::NoInput | FindingKind::FewLateRows
+        );
         let severity = if is_normal { Severity::Info } else { Severity::Warning };
         Self { kind, severity, message, advice, operator: None, subtask: None }
     }
@@ -99,6 +110,9 @@ impl FindingKind {
             Self::FutureWatermark => "FUTURE_WATERMARK",
             Self::SilentPartition => "SILENT_PARTITION",
             Self::MalformedRecords => "MALFORMED_RECORDS",
+            Self::DeadLetters => "DEAD_LETTERS",
+            Self::SkippedRows => "SKIPPED_ROWS",
+            Self::ConnectorWarning => "CONNECTOR_WARNING",
             Self::SlowSink => "SLOW_SINK",
             Self::SlowState => "SLOW_STATE",
             Self::Skew => "SKEW",
@@ -110,8 +124,14 @@ impl FindingKind {
             Self::AwaitingWatermark => "AWAITING_WATERMARK",
             Self::NoOutput => "NO_OUTPUT",
             Self::NoInput => "NO_INPUT",
+            Self::FewLateRows => "FEW_LATE_ROWS",
         }
     }
+}
+
+/// Formats a count with its noun.
+pub(super) fn plural(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Formats a fraction as a percentage.

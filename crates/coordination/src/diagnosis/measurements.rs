@@ -1,5 +1,6 @@
 //! Combines the rates of subtasks into the measurements of operators and jobs.
 
+use weir_types::load::BadRows;
 use weir_types::time::Millis;
 
 use super::{OperatorDiagnosis, OperatorKind, OperatorNode, SubtaskReport};
@@ -41,6 +42,8 @@ pub struct RowTotals {
     pub rows_out: u64,
     /// The number of late rows.
     pub late_rows: u64,
+    /// The number of malformed records and failed rows.
+    pub bad_rows: BadRows,
 }
 
 impl Measurements {
@@ -131,6 +134,7 @@ impl RowTotals {
                 rows_in: if node.kind == OperatorKind::Source { totals.rows_in } else { 0 },
                 rows_out: if node.kind == OperatorKind::Sink { totals.rows_out } else { 0 },
                 late_rows: totals.late_rows,
+                bad_rows: totals.bad_rows,
             });
         }
         all
@@ -140,5 +144,6 @@ impl RowTotals {
         self.rows_in = self.rows_in.saturating_add(more.rows_in);
         self.rows_out = self.rows_out.saturating_add(more.rows_out);
         self.late_rows = self.late_rows.saturating_add(more.late_rows);
+        self.bad_rows = self.bad_rows.plus(more.bad_rows);
     }
 }

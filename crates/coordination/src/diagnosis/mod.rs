@@ -3,6 +3,7 @@
 //! A [`JobTracker`] receives every heartbeat, [`diagnose`] evaluates it, and a [`History`] keeps earlier results. No
 //! decision about a job depends on its diagnosis. Findings never contain record data, so every viewer may read them.
 
+mod bad_rows;
 mod finding;
 mod history;
 mod measurements;
@@ -110,6 +111,7 @@ pub fn diagnose(
     let slot = speed::busiest_slot(&evidence, status.placements);
     let measurements = Measurements::of_job(&evidence.operators, slot.busy, status.now);
     let mut findings = status_findings(status);
+    findings.extend(bad_rows::findings(&evidence));
     let is_measured = evidence.subtasks.len() == status.placements.len()
         && evidence.subtasks.values().all(|subtask| subtask.rates.is_representative);
     if status.running.is_some() && is_measured {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use weir_types::Code;
 use weir_types::event_time::IMPLAUSIBLE_LEAD_MS;
 use weir_types::ids::OperatorId;
 use weir_types::time::Millis;
 
-use super::finding::{duration, percent};
+use super::bad_rows::has_bad_input;
+use super::finding::{duration, percent, plural};
 use super::speed::BLOCKED;
 use super::{Evidence, Finding, FindingKind, OperatorDiagnosis, OperatorKind, lead_ms};
 
@@ -33,7 +33,7 @@ pub(super) fn findings(evidence: &Evidence<'_>, now: Millis) -> Vec<Finding> {
             finding = finding.or_else(|| no_output(operator)).or_else(|| no_input(evidence, operator));
         }
         findings.extend(finding);
-        findings.extend(malformed_records(evidence, operator));
+        findings.extend(few_late_rows(operator));
     }
     findings
 }
@@ -109,21 +109,6 @@ fn silent_partition(evidence: &Evidence<'_>, source: &OperatorDiagnosis) -> Opti
     Some(Finding::new(FindingKind::SilentPartition, message, advice).at(source.node.id, Some(index)))
 }
 
-fn malformed_records(evidence: &Evidence<'_>, OperatorDiagnosis { node, .. }: &OperatorDiagnosis) -> Option<Finding> {
-    if node.kind != OperatorKind::Source {
-        return None;
-    }
-    let warnings = evidence.subtasks_of(node.chain).flat_map(|subtask| &subtask.progress.warnings);
-    let malformed = warnings.filter(|warning| warning.code == Code::MalformedRecord);
-    let messages: BTreeSet<String> = malformed.map(|warning| warning.clone().without_record_data().message).collect();
-    if messages.is_empty() {
-        return None;
-    }
-    let message = format!("{} has malformed input ({}).", node.name, Vec::from_iter(messages).join("; "));
-    let advice = "Compare the table's format and columns with its records. The subtask's warning has the details.";
-    Some(Finding::new(FindingKind::MalformedRecords, message, advice).at(node.id, None))
-}
-
 fn late_rows(OperatorDiagnosis { node, measurements, totals }: &OperatorDiagnosis) -> Option<Finding> {
     // Input that arrives in bursts, such as files, has no current rate most of the time.
     let (late, all) = if measurements.rows_in_per_second > 0.0 {
@@ -138,6 +123,16 @@ fn late_rows(OperatorDiagnosis { node, measurements, totals }: &OperatorDiagnosi
     let message = format!("{share} of the rows reach {} after the watermark has passed them.", node.name);
     let advice = "Increase the delay in `WATERMARK FOR`, and check the input for timestamps in the future.";
     Some(Finding::new(FindingKind::LateRows, message, advice).at(node.id, None))
+}
+
+fn few_late_rows(operator: &OperatorDiagnosis) -> Option<Finding> {
+    let OperatorDiagnosis { node, totals, .. } = operator;
+    if totals.late_rows == 0 || late_rows(operator).is_some() {
+        return None;
+    }
+    let message = format!("{} has received {}.", node.name, plural(totals.late_rows, "late row"));
+    let advice = "To include such rows, increase the delay in `WATERMARK FOR`.";
+    Some(Finding::new(FindingKind::FewLateRows, message, advice).at(node.id, None))
 }
 
 fn no_output(OperatorDiagnosis { node, measurements, totals }: &OperatorDiagnosis) -> Option<Finding> {
@@ -177,7 +172,7 @@ fn no_input(evidence: &Evidence<'_>, source: &OperatorDiagnosis) -> Option<Findi
     let has_input = measurements.rows_in_per_second > 0.0 || measurements.lag.is_some_and(|lag| lag > 0);
     if node.kind != OperatorKind::Source
         || has_input
-        || (totals.rows_in == 0 && malformed_records(evidence, source).is_some())
+        || (totals.rows_in == 0 && has_bad_input(evidence, source))
         || evidence.subtasks_of(node.chain).any(|subtask| subtask.rates.busy >= BLOCKED)
     {
         return None;

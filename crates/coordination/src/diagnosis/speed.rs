@@ -62,8 +62,12 @@ fn bottleneck(evidence: &Evidence<'_>, slot: &SlotLoad, job: &Measurements) -> O
     let name = &node.name;
     let share = own.rows_in_per_second / measurements.rows_in_per_second.max(f64::MIN_POSITIVE);
     if share * f64::from(node.parallelism) >= SKEWED {
+        let key = match node.partition_key.as_slice() {
+            [] => String::new(),
+            columns => format!(" in the key ({})", columns.join(", ")),
+        };
         let message = format!(
-            "{name} is the bottleneck because of skew: subtask {index} of {} receives {} of its rows.",
+            "{name} is the bottleneck because of skew{key}: subtask {index} of {} receives {} of its rows.",
             node.parallelism,
             percent(share)
         );

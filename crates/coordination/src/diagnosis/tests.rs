@@ -3,7 +3,7 @@
 use weir_types::Error;
 use weir_types::control::SplitProgress;
 use weir_types::ids::{JobId, SubtaskId, TaskManagerId};
-use weir_types::load::{OperatorProgress, SubtaskLoad};
+use weir_types::load::{BadRows, OperatorProgress, SubtaskLoad};
 
 use super::*;
 
@@ -75,6 +75,7 @@ impl TestJob {
         }
         let kinds = [OperatorKind::Source, OperatorKind::Calc, OperatorKind::WindowAggregate, OperatorKind::Sink];
         let nodes = (0_u32..).zip(kinds).map(|(id, kind)| OperatorNode {
+            partition_key: if kind == OperatorKind::WindowAggregate { vec!["page".to_owned()] } else { Vec::new() },
             id: OperatorId(id),
             chain: ChainId(id / 2 * 2),
             name: kind.as_str().to_owned(),
@@ -141,7 +142,9 @@ fn subtasks_that_share_a_slot_saturate_it_together() {
     load(&mut reports[2]).operators[0].rows_in = 900;
     assert_eq!(
         messages(&reports),
-        ["WindowAggregate is the bottleneck because of skew: subtask 0 of 2 receives 90% of its rows."]
+        [
+            "WindowAggregate is the bottleneck because of skew in the key (page): subtask 0 of 2 receives 90% of its rows."
+        ]
     );
 }
 
@@ -210,6 +213,23 @@ fn the_operator_at_which_rows_end_is_named() {
     );
     load(&mut reports[2]).operators[0].late_rows = 4;
     assert_eq!(messages(&reports), ["40% of the rows reach WindowAggregate after the watermark has passed them."]);
+}
+
+#[test]
+fn bad_rows_and_warnings_are_findings_from_the_first_report() {
+    let mut reports = reports(1, 10);
+    load(&mut reports[0]).operators[0].bad_rows = BadRows { skipped: 9, nulled: 1, dead_letters: 2 };
+    load(&mut reports[0]).operators[1].bad_rows.skipped = 1;
+    reports[0].warnings.push(weir_types::Error::invalid("the log may lack changes").with_detail("a value"));
+    assert_eq!(
+        messages(&reports),
+        [
+            "Source has malformed input. It has skipped 9 records. It has read values of 1 record as NULL.",
+            "Source (operator 0) has written 2 dead letters.",
+            "Calc (operator 1) has skipped 1 row.",
+            "The chain of Source warns: the log may lack changes.",
+        ]
+    );
 }
 
 #[test]

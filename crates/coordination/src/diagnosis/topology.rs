@@ -1,6 +1,6 @@
 //! Reduces a job graph to the properties that a diagnosis needs.
 
-use weir_types::graph::{JobGraph, Operator, OperatorSpec, Output};
+use weir_types::graph::{Edge, Exchange, JobGraph, Operator, OperatorSpec, Output};
 use weir_types::ids::{ChainId, OperatorId};
 
 /// An operator and its position in the job.
@@ -20,8 +20,10 @@ pub struct OperatorNode {
     pub can_scale: bool,
     /// Whether the operator waits for the watermark to emit results or to evict state.
     pub uses_event_time: bool,
-    /// The operators whose results it receives. Inputs of late rows are omitted.
+    /// The operators whose results it receives. Inputs of late rows and of dead letters are omitted.
     pub inputs: Vec<OperatorId>,
+    /// The names of the columns by which the input of the operator's chain is partitioned.
+    pub partition_key: Vec<String>,
 }
 
 /// The kind of an operator, without its parameters.
@@ -51,6 +53,8 @@ impl OperatorNode {
         let mut nodes = Vec::with_capacity(graph.operators.len());
         for chain in graph.chains() {
             let can_scale = graph.parallelism_max(&chain.operators).is_none_or(|max| max > chain.parallelism);
+            let head_inputs = inputs.get(&OperatorId(chain.id.0));
+            let partition_key = head_inputs.and_then(|edges| key_names(graph, edges.first()?)).unwrap_or_default();
             for Operator { id, name, spec, .. } in chain.operators.iter().filter_map(|id| graph.operator(*id)) {
                 let edges = inputs.get(id).into_iter().flatten().filter(|edge| edge.output == Output::Main);
                 nodes.push(Self {
@@ -62,12 +66,19 @@ impl OperatorNode {
                     can_scale,
                     uses_event_time: spec.uses_event_time(),
                     inputs: edges.map(|edge| edge.from).collect(),
+                    partition_key: partition_key.clone(),
                 });
             }
         }
         nodes.sort_by_key(|node| node.id);
         nodes
     }
+}
+
+fn key_names(graph: &JobGraph, edge: &Edge) -> Option<Vec<String>> {
+    let Exchange::Hash { keys } = &edge.exchange else { return None };
+    let fields = graph.edge_schema(edge)?.fields();
+    keys.iter().map(|key| Some(fields.get(*key)?.name().clone())).collect()
 }
 
 impl OperatorKind {

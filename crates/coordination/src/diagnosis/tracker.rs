@@ -85,8 +85,8 @@ impl JobTracker {
         if window.end.load.started_in != load.started_in {
             *window = RateWindow::new(load);
         }
-        for OperatorProgress { id, rows_in, rows_out, late_rows, .. } in increases(&window.end.load, load) {
-            self.totals.entry(id).or_default().add(RowTotals { rows_in, rows_out, late_rows });
+        for OperatorProgress { id, rows_in, rows_out, late_rows, bad_rows, .. } in increases(&window.end.load, load) {
+            self.totals.entry(id).or_default().add(RowTotals { rows_in, rows_out, late_rows, bad_rows });
         }
         window.end = CounterReading { load: load.clone(), rows_out: progress.rows_out, lag: progress.lag };
         if load.elapsed_us.saturating_sub(window.next_start.load.elapsed_us) >= WINDOW_US {
@@ -146,6 +146,7 @@ fn increases(earlier: &SubtaskLoad, later: &SubtaskLoad) -> impl Iterator<Item =
             rows_in: now.rows_in.saturating_sub(before.rows_in),
             rows_out: now.rows_out.saturating_sub(before.rows_out),
             late_rows: now.late_rows.saturating_sub(before.late_rows),
+            bad_rows: now.bad_rows.since(before.bad_rows),
             busy_us: now.busy_us.saturating_sub(before.busy_us),
             ..*now
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use weir_types::graph::{JobGraph, Operator, OperatorSpec};
+use weir_types::graph::{JobGraph, Operator, OperatorSpec, Output};
 use weir_types::ids::OperatorId;
 use weir_types::migration::{OperatorComparison, StateVerdict};
 use weir_types::restore::{ColumnChange, OperatorPlan, OperatorStart};
@@ -19,7 +19,8 @@ pub(super) fn of_job(held: &SnapshotContents, graph: &JobGraph, plans: &[Operato
     let mut resumed: BTreeSet<OperatorId> = BTreeSet::new();
     for operator in &graph.operators {
         let plan = plans.iter().find(|plan| operator.uid.as_ref() == Some(&plan.uid));
-        let has_resumed_input = graph.edges.iter().any(|edge| edge.to == operator.id && resumed.contains(&edge.from));
+        let has_resumed_input =
+            graph.inputs(operator.id).any(|edge| edge.output != Output::DeadLetters && resumed.contains(&edge.from));
         if has_resumed_input || plan.is_some_and(|plan| plan.start == OperatorStart::Restored) {
             resumed.insert(operator.id);
         }

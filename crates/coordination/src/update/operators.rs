@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use weir_types::graph::{AggregateFunction, JobGraph, JoinKind, Operator, OperatorSpec, OverMode, ScalarExpr};
+use weir_types::graph::{AggregateFunction, JobGraph, JoinKind, Operator, OperatorSpec, Output, OverMode, ScalarExpr};
 use weir_types::ids::OperatorId;
 
 /// Returns an operator's uid, or an empty string if it has none.
@@ -112,12 +112,12 @@ pub(super) fn upstream(graph: &JobGraph, start: OperatorId, stops: impl Fn(&Oper
     found
 }
 
-/// Returns the operators downstream of `start`, in the order of the graph.
+/// Returns the operators that receive the results of `start`, in the order of the graph.
 pub(super) fn downstream(graph: &JobGraph, start: OperatorId) -> Vec<&Operator> {
     let mut reached = BTreeSet::from([start]);
     let mut found = Vec::new();
     for operator in &graph.operators {
-        if graph.inputs(operator.id).any(|edge| reached.contains(&edge.from)) {
+        if graph.inputs(operator.id).any(|edge| edge.output != Output::DeadLetters && reached.contains(&edge.from)) {
             reached.insert(operator.id);
             found.push(operator);
         }

@@ -17,9 +17,11 @@ pub(super) struct Sink<'a> {
 }
 
 impl<'a> Sink<'a> {
+    /// Returns the sinks of results. Dead letters record what has happened, so they are neither filled nor corrected.
     pub(super) fn all(graph: &'a JobGraph) -> impl Iterator<Item = Self> {
-        graph.operators.iter().filter_map(|operator| match &operator.spec {
-            OperatorSpec::Sink(spec) => Some(Self { operator, spec }),
+        let of_dead_letters = graph.dead_letter_operators();
+        graph.operators.iter().filter_map(move |operator| match &operator.spec {
+            OperatorSpec::Sink(spec) if !of_dead_letters.contains(&operator.id) => Some(Self { operator, spec }),
             _ => None,
         })
     }

@@ -44,11 +44,15 @@ pub(super) fn describe(
         action: action.to_owned(),
         detail,
     };
+    let of_dead_letters = input.graph.dead_letter_operators();
     let mut steps = Vec::new();
     for operator in &input.graph.operators {
         let Some(compared) = input.comparison.operator(uid(operator)) else { continue };
         let effect = match (&operator.spec, &compared.state) {
             (OperatorSpec::Source(_), _) => source_effect(input, operator, combined, recipe),
+            (OperatorSpec::Sink(_), _) if of_dead_letters.contains(&operator.id) && compared.from.is_none() => {
+                ("continued", "receives the dead letters that occur after the switch".to_owned())
+            }
             (OperatorSpec::Sink(_), _) if is_recomputed(next, sinks, operator) => {
                 sink_effect(operator, SinkEffect::Corrected)
             }

@@ -43,6 +43,11 @@ pub(crate) trait AsyncFunction {
     /// Starts the request for a batch.
     fn start(&mut self, batch: Batch) -> Result<PendingBatches>;
 
+    /// Takes the dead letters of the requests that have completed. A function that has any must not be stored at a barrier.
+    fn take_dead_letters(&mut self) -> Result<Option<Batch>> {
+        Ok(None)
+    }
+
     /// Returns the memory that the function holds between requests.
     fn memory_bytes(&self) -> u64 {
         0
@@ -208,6 +213,9 @@ impl Operator for AsyncOperator {
 
     fn resume(&mut self, out: &mut dyn Collector) -> Result<Progress> {
         if let (Some(results), Some(first)) = (&mut self.results, self.queue.front()) {
+            if let Some(letters) = self.function.take_dead_letters()? {
+                out.emit(Output::DeadLetters, letters)?;
+            }
             if let Some(batch) = results.next() {
                 out.set_passed(first.passed);
                 out.emit(Output::Main, batch?)?;

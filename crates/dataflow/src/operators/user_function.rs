@@ -75,6 +75,23 @@ impl UserFunction {
         Ok(Box::pin(async move { checked(&name, &reply.await?, rows, &result) }))
     }
 
+    /// See [`FunctionWorker::try_evaluate`]. The reply has the type `result`.
+    pub(crate) fn try_evaluate(
+        &self,
+        arguments: &[ArrayRef],
+        rows: usize,
+        result: DataType,
+    ) -> Result<Reply<Result<ArrayRef>>> {
+        let reply = self.worker.try_evaluate(self.index, self.as_declared(arguments)?, rows);
+        let name = Arc::clone(&self.name);
+        Ok(Box::pin(async move {
+            match reply.await? {
+                Ok(values) => checked(&name, &values, rows, &result).map(Ok),
+                Err(exception) => Ok(Err(exception)),
+            }
+        }))
+    }
+
     /// See [`FunctionWorker::accumulate`].
     pub(crate) fn accumulate(&self, mut request: AccumulateRequest) -> Result<Reply<AccumulateResponse>> {
         let groups = request.accumulators.len();

@@ -395,7 +395,7 @@ impl Collector for Emitter<'_, '_> {
         if output == Output::Main {
             self.flow.call.rows_out += batch.len() as u64;
         }
-        let passed = self.passed.behind(self.delay_ms);
+        let passed = if output == Output::DeadLetters { Watermark::MIN } else { self.passed.behind(self.delay_ms) };
         for (from, link) in self.links.iter_mut() {
             if *from != output {
                 continue;
@@ -403,7 +403,9 @@ impl Collector for Emitter<'_, '_> {
             let result = match link {
                 Link::Node(node) => node.process(Arrival { input: 0, batch: batch.clone(), passed }, self.flow),
                 Link::Edge(edge) => {
-                    self.flow.rows_out += batch.len() as u64;
+                    if output != Output::DeadLetters {
+                        self.flow.rows_out += batch.len() as u64;
+                    }
                     self.flow.outputs.emit(*edge, batch.clone(), passed, self.flow.now)
                 }
             };

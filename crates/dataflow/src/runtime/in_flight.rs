@@ -131,7 +131,10 @@ impl InputEdges {
             let head = plan.chain.operators.first().and_then(|head| changelogs.get(head));
             head.is_some_and(|changelog| changelog.is_inserts())
         };
-        self.edges.values().all(|edge| in_flight::can_store(&edge.schema))
+        // A restore may add or remove the sink of dead letters, so none are stored.
+        let of_dead_letters = plan.graph.dead_letter_operators();
+        !plan.chain.operators.iter().any(|operator| of_dead_letters.contains(operator))
+            && self.edges.values().all(|edge| in_flight::can_store(&edge.schema))
             && (self.edges.values().all(|edge| edge.keys.is_some()) || is_append_only())
     }
 

@@ -269,6 +269,10 @@ impl SourceReader {
             ReaderEvent::Pause => self.flush(work),
             ReaderEvent::Event(SourceEvent::Rows { split, rows, ops, next_offset, event_time_max_ms }) => {
                 self.rows_read += rows.num_rows() as u64;
+                if let Some(errors) = &mut self.rules.errors {
+                    errors.record(rows.num_rows(), self.source.take_dead_letters())?;
+                    work.extend(errors.take_letters()?.map(Work::DeadLetters));
+                }
                 let batch = Batch { rows, ops };
                 self.rules.sizer.record(batch.len(), batch.bytes(), Some(self.total_load), now);
                 self.read = Some(Read { split, rest: Rest::new(batch), next_offset, event_time_max_ms });
@@ -319,8 +323,12 @@ impl SourceReader {
     /// Computes the table's columns for as many rows as fit in memory.
     fn compute(&mut self, now: Instant, work: &mut VecDeque<Work>) -> Result<()> {
         let Some(mut read) = self.read.take() else { return Ok(()) };
-        let batch = match &self.rules.calc {
-            Some(calc) if !read.rest.is_empty() => calc.apply_next(&mut read.rest)?,
+        let batch = match &mut self.rules.calc {
+            Some(calc) if !read.rest.is_empty() => {
+                let batch = calc.apply_next_handled(&mut read.rest)?;
+                work.extend(calc.take_dead_letters()?.map(Work::DeadLetters));
+                batch
+            }
             _ => Some(read.rest.take()).filter(|batch| !batch.is_empty()),
         };
         if read.rest.is_empty() {
@@ -409,6 +417,8 @@ impl SourceReader {
     fn start_of(&self, sample: RecordBatch) -> Result<i64> {
         let mut rest = Rest::new(Batch::inserts(sample));
         let batch = match &self.rules.calc {
+            // The row is handled when its split is read.
+            Some(calc) if self.rules.errors.is_some() => calc.apply_next(&mut rest).unwrap_or(None),
             Some(calc) => calc.apply_next(&mut rest)?,
             None => Some(rest.take()),
         };

@@ -2,6 +2,7 @@
 
 mod correlate;
 mod database;
+pub(crate) mod dead_letters;
 mod pattern;
 pub(crate) mod phases;
 mod placed;
@@ -220,6 +221,7 @@ fn input_schema(nodes: &[Node], schemas: &BTreeMap<usize, SchemaRef>, node: &Nod
     let from = match input.output {
         Output::Main => input.from,
         Output::Late => nodes[input.from].inputs.first().ok_or_else(missing)?.from,
+        Output::DeadLetters => return Ok(Arc::clone(weir_types::dead_letters::schema())),
     };
     schemas.get(&from).cloned().ok_or_else(missing)
 }

@@ -16,11 +16,13 @@ mod volatile;
 use sqlparser::tokenizer::Location;
 use weir_connector_kinds::{jdbc, search};
 use weir_types::changelog::Takes;
+use weir_types::dead_letters::ErrorMode;
 use weir_types::graph::{JobOptions, JoinKind, Output, OverMode, OverSpec, RankSpec, RowChanges, TimeBounds};
 use weir_types::{Error, Result};
 
 use super::node::{EachKind, EachNode, Input, JoinNode, Node, NodeKind, SinkNode};
 use crate::error::{invalid, unsupported};
+use crate::relations::simplify::can_fail;
 use crate::relations::{Table, columns_of};
 use keys::StandsFor;
 use volatile::VolatileColumns;
@@ -216,7 +218,7 @@ fn merged(inputs: &[Input], produced: &[Produced], number: usize) -> Produced {
     let several: Vec<&Input> = inputs.iter().filter(|input| input.number == number).collect();
     match several.as_slice() {
         // Late rows are the unchanged input of a window, which is append-only.
-        [] | [Input { output: Output::Late, .. }] => Produced::default(),
+        [] | [Input { output: Output::Late | Output::DeadLetters, .. }] => Produced::default(),
         [Input { from, output: Output::Main, .. }] => produced[*from].clone(),
         several => {
             let inputs = || several.iter().map(|input| &produced[input.from]);
@@ -498,8 +500,21 @@ fn name(nodes: &[Node], index: usize) -> String {
     }
 }
 
+/// Returns for each node whether its rows derive from a table whose failed rows do not fail the job.
+fn skips_failed_rows(nodes: &[Node]) -> Vec<bool> {
+    let mut skips: Vec<bool> = Vec::with_capacity(nodes.len());
+    for node in nodes {
+        skips.push(match &node.kind {
+            NodeKind::Source(table) => table.connector.error_mode() != ErrorMode::Fail,
+            _ => node.inputs.iter().any(|input| skips[input.from]),
+        });
+    }
+    skips
+}
+
 /// Returns for each node whether a downstream consumer needs update-before rows.
 fn needed_before(nodes: &[Node], produced: &[Produced]) -> Vec<bool> {
+    let skips_failed_rows = skips_failed_rows(nodes);
     let mut needed = vec![false; nodes.len()];
     for (index, node) in nodes.iter().enumerate().rev() {
         for Input { from, output, number } in &node.inputs {
@@ -508,6 +523,13 @@ fn needed_before(nodes: &[Node], produced: &[Produced]) -> Vec<bool> {
                 continue;
             }
             needed[*from] |= match &node.kind {
+                // If the new row of an update is skipped, its old row must still be retracted.
+                NodeKind::Call(_) if skips_failed_rows[index] => true,
+                NodeKind::Calc { predicate, exprs }
+                    if skips_failed_rows[index] && predicate.iter().chain(exprs).any(can_fail) =>
+                {
+                    true
+                }
                 // An updated row that no longer passes the filter must be retracted, unless the filter reads only the
                 // upsert key.
                 NodeKind::Calc { predicate: Some(predicate), .. } => {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use weir_types::Result;
+use weir_types::connector::LATE_ROWS_TABLE;
 use weir_types::graph::Output;
 
 use super::lowering::Lowering;
@@ -31,18 +32,23 @@ impl Lowering<'_> {
     /// Returns the late-rows table that a source specifies, if any.
     pub(super) fn late_table_of(&self, source: &Table) -> Result<Option<Arc<Table>>> {
         let Some(name) = &source.late_rows_table else { return Ok(None) };
-        let named = format!("late-rows.table {name} of table {}", source.name);
+        self.side_table(source, LATE_ROWS_TABLE, name, "Declare it with CREATE TABLE, with the columns to keep.")
+            .map(Some)
+    }
+
+    /// Returns the writable table that an option of a source names. `hint` applies if the table does not exist.
+    pub(super) fn side_table(&self, source: &Table, option: &str, name: &str, hint: &str) -> Result<Arc<Table>> {
+        let named = format!("{option} {name} of table {}", source.name);
         // Look up an unqualified name in the source's database first.
         let own = source.name.rsplit_once('.').map(|(database, _)| format!("{database}.{name}"));
         let beside = own.and_then(|own| self.catalog.entries.get(&own));
         match beside.or_else(|| self.catalog.entries.get(name)) {
             Some(Entry::Table(table, _)) if table.kind().descriptor().sink => {
                 table.check_usable()?;
-                Ok(Some(Arc::clone(table)))
+                Ok(Arc::clone(table))
             }
             Some(_) => Err(invalid(source.location, format!("{named} cannot be written"))),
-            None => Err(invalid(source.location, format!("{named} does not exist"))
-                .with_hint("Declare it with CREATE TABLE, with the columns to keep.")),
+            None => Err(invalid(source.location, format!("{named} does not exist")).with_hint(hint)),
         }
     }
 

@@ -5,6 +5,7 @@ mod calls;
 pub(crate) mod changelog;
 mod copies;
 mod correlate;
+mod dead_letters;
 mod group;
 mod join;
 mod late;
@@ -36,6 +37,7 @@ use crate::relations::{Column, Kind, Rel, Table, column};
 use crate::settings::FunctionSettings;
 use lowering::Piece;
 
+pub(crate) use dead_letters::DeadLetterSink;
 pub(crate) use lowering::Lowering;
 pub(crate) use node::{EachKind, EachNode, GroupNode, Input, JoinNode, Node, NodeKind, SinkNode, WindowNode};
 pub(crate) use pattern::{ConditionNode, PatternNode, VariableNode};

@@ -81,6 +81,11 @@ impl Uids {
         self.of_table(if late { "late-sink" } else { "sink" }, table)
     }
 
+    /// Assigns the uid of the sink for dead letters.
+    pub(crate) fn of_dead_letter_sink(&mut self, table: &Table) -> OperatorUid {
+        self.of_table("dead-letter-sink", table)
+    }
+
     /// Assigns the uid of the operator that materializes rows by primary key before a sink.
     pub(crate) fn of_newest(&mut self, table: &Table) -> OperatorUid {
         self.of_table("newest", table)

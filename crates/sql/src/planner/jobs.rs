@@ -127,6 +127,7 @@ impl Planner<'_> {
         for (write, rel) in writes.iter().zip(&rels) {
             lowering.insert(&write.table, rel, write.at)?;
         }
+        let dead_letter_sinks = lowering.dead_letter_sinks()?;
         let reasons = lowering.reasons();
         let tables: Vec<&str> = writes.iter().map(|write| write.table.name.as_str()).collect();
         let name = settings.name.clone().or_else(|| self.context.job_name.clone());
@@ -157,7 +158,8 @@ impl Planner<'_> {
         };
         let (volatile_columns, identity_columns) = nodes.iter().find_map(of_client).unwrap_or_default();
         changelog::assign_state_ttls(&mut nodes, &options);
-        let tables = nodes.iter().filter_map(TableUse::of_node).collect();
+        let targets = dead_letter_sinks.iter().map(|sink| TableUse::of(&sink.table));
+        let tables = nodes.iter().filter_map(TableUse::of_node).chain(targets).collect();
         let mut graph = graph::build(nodes, name, options)?;
         functions::check_retractions(&graph)?;
         if is_batch {
@@ -165,7 +167,8 @@ impl Planner<'_> {
         }
         // By default, use one phase at parallelism 1, where pre-aggregation would only add work.
         let two_phases = settings.two_phases.unwrap_or(graph.options.has_parallel_plan());
-        let graph = if two_phases { graph::phases::in_two_phases(&graph)? } else { graph };
+        let mut graph = if two_phases { graph::phases::in_two_phases(&graph)? } else { graph };
+        dead_letter_sinks.iter().try_for_each(|sink| graph::dead_letters::append(&mut graph, sink))?;
         for warning in warnings::of_connectors(&graph) {
             self.catalog.remark(warning);
         }

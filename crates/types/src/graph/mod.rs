@@ -13,6 +13,7 @@ mod calc;
 mod call;
 mod chain;
 mod each;
+mod error_handling;
 mod join;
 mod options;
 mod over;
@@ -138,6 +139,9 @@ pub enum Output {
     Main,
     /// Late input rows, unchanged and with the operator's input schema.
     Late,
+    /// The rows that the operator could not decode or evaluate, with the [schema](crate::dead_letters::schema) of dead
+    /// letters.
+    DeadLetters,
 }
 
 /// A flow of data between two operators.
@@ -225,6 +229,7 @@ impl JobGraph {
         match edge.output {
             Output::Main => self.operator(edge.from).map(|operator| &operator.schema),
             Output::Late => self.input_schema(edge.from, 0),
+            Output::DeadLetters => Some(crate::dead_letters::schema()),
         }
     }
 

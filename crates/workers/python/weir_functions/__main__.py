@@ -21,6 +21,15 @@ def serve(channel: Channel, cleanup: ExitStack) -> None:
     for header, buffers in channel.requests():
         if header["request"] == "evaluate":
             channel.send({"response": "done"}, calls[header["id"]].evaluate(buffers, header["rows"]))
+        elif header["request"] == "try_evaluate":
+            try:
+                results = calls[header["id"]].evaluate(buffers, header["rows"])
+            except MemoryError:
+                raise
+            except Exception as error:  # noqa: BLE001 - the server looks for the row that caused it
+                channel.send({**describe(error), "response": "rejected"})
+            else:
+                channel.send({"response": "done"}, results)
         elif header["request"] == "accumulate":
             results = calls[header["id"]].accumulate(buffers, header["rows"], header["groups"], header["needs_values"])
             channel.send({"response": "done"}, results)

@@ -56,8 +56,10 @@ class Channel:
     def collect(self, calls: Iterable[Any], count: int) -> list[Any]:
         """Returns the results of `count` calls. Another thread watches the list grow, which costs the calls nothing."""
         results = self._results
-        results.extend(calls)
-        self._results = []
+        try:
+            results.extend(calls)
+        finally:
+            self._results = []
         if len(results) != count:
             raise RuntimeError("the function raised StopIteration")
         return results

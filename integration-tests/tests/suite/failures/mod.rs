@@ -2,6 +2,7 @@
 
 mod chaos;
 mod databases;
+mod dead_letters;
 mod fallback;
 mod kills;
 mod local_copies;

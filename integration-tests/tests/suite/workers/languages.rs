@@ -25,6 +25,26 @@ fn java_functions_give_the_results_of_flink() {
 }
 
 #[test]
+fn a_java_table_function_continues_after_an_exception_if_errors_are_ignored() {
+    if flink_lib().is_none() {
+        return;
+    }
+    let cluster = Cluster::start(1, 1);
+    let source = "public class Shares extends org.apache.flink.table.functions.TableFunction<Integer> {
+        public void eval(Integer n) { collect(n); collect(12 / n); }
+    }";
+    build_jar(Path::new(&cluster.path("")), &[("Shares.java", source)]).expect("a jar");
+    let script = format!(
+        "CREATE TEMPORARY FUNCTION shares AS 'Shares' USING JAR 'functions.jar';
+         CREATE TEMPORARY TABLE t (n INT)
+         WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'csv', 'error-handling.mode' = 'ignore');
+         SELECT s FROM t, LATERAL TABLE(shares(n)) AS r(s)",
+        cluster.write("numbers.csv", "2\n0\n3\n")
+    );
+    assert_eq!(query(&cluster, &script), "s\n2\n6\n3\n4\n");
+}
+
+#[test]
 fn python_functions_take_and_return_every_type() {
     let Some(python) = pandas_python() else { return };
     let cluster = Cluster::start(1, 1);

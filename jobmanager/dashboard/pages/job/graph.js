@@ -129,7 +129,7 @@ function operatorRow({ id, name, measurements }, findings, isSelected) {
  * @param {Operator} sender
  * @param {{x: number, y: number}[]} points One point in each column.
  */
-function arrow({ exchange, late }, sender, points) {
+function arrow({ exchange, late, dead_letters }, sender, points) {
   const [start, ...rest] = points;
   const curves = rest.map(({ x, y }, index) => {
     const middle = x - COLUMN_GAP / 2;
@@ -141,6 +141,6 @@ function arrow({ exchange, late }, sender, points) {
     "g",
     { class: isBackpressured(sender) ? "amber" : "accent" },
     h("path", { d: `M${start.x + BOX_WIDTH} ${start.y}${curves.join("")}m-6 -5l6 5l-6 5` }),
-    h("text", { x, y: y + 4 }, late ? "late rows" : exchange.toLowerCase()),
+    h("text", { x, y: y + 4 }, late ? "late rows" : dead_letters ? "dead letters" : exchange.toLowerCase()),
   );
 }

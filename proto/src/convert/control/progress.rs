@@ -2,7 +2,7 @@
 
 use weir_types::control::{SpillProgress, SplitProgress, SubtaskProgress};
 use weir_types::ids::{Attempt, OperatorId};
-use weir_types::load::{OperatorProgress, SubtaskLoad};
+use weir_types::load::{BadRows, OperatorProgress, SubtaskLoad};
 use weir_types::{Error, Result};
 
 use crate::convert::required;
@@ -125,16 +125,60 @@ impl From<pb::SubtaskLoad> for SubtaskLoad {
 
 impl From<OperatorProgress> for pb::OperatorProgress {
     fn from(progress: OperatorProgress) -> Self {
-        let OperatorProgress { id, rows_in, rows_out, late_rows, busy_us, state_bytes, disk_bytes, pending_rows } =
-            progress;
-        Self { id: id.0, rows_in, rows_out, late_rows, busy_us, state_bytes, disk_bytes, pending_rows }
+        let OperatorProgress {
+            id,
+            rows_in,
+            rows_out,
+            late_rows,
+            bad_rows,
+            busy_us,
+            state_bytes,
+            disk_bytes,
+            pending_rows,
+        } = progress;
+        let BadRows { skipped: skipped_rows, nulled: nulled_rows, dead_letters } = bad_rows;
+        Self {
+            id: id.0,
+            rows_in,
+            rows_out,
+            late_rows,
+            skipped_rows,
+            nulled_rows,
+            dead_letters,
+            busy_us,
+            state_bytes,
+            disk_bytes,
+            pending_rows,
+        }
     }
 }
 
 impl From<pb::OperatorProgress> for OperatorProgress {
     fn from(progress: pb::OperatorProgress) -> Self {
-        let pb::OperatorProgress { id, rows_in, rows_out, late_rows, busy_us, state_bytes, disk_bytes, pending_rows } =
-            progress;
-        Self { id: OperatorId(id), rows_in, rows_out, late_rows, busy_us, state_bytes, disk_bytes, pending_rows }
+        let pb::OperatorProgress {
+            id,
+            rows_in,
+            rows_out,
+            late_rows,
+            skipped_rows,
+            nulled_rows,
+            dead_letters,
+            busy_us,
+            state_bytes,
+            disk_bytes,
+            pending_rows,
+        } = progress;
+        let bad_rows = BadRows { skipped: skipped_rows, nulled: nulled_rows, dead_letters };
+        Self {
+            id: OperatorId(id),
+            rows_in,
+            rows_out,
+            late_rows,
+            bad_rows,
+            busy_us,
+            state_bytes,
+            disk_bytes,
+            pending_rows,
+        }
     }
 }

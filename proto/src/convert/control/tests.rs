@@ -84,6 +84,7 @@ fn task_manager_messages_round_trip() {
                     rows_in: 8,
                     rows_out: 9,
                     late_rows: 10,
+                    bad_rows: weir_types::load::BadRows { skipped: 21, nulled: 22, dead_letters: 23 },
                     busy_us: 11,
                     state_bytes: 12,
                     disk_bytes: 13,

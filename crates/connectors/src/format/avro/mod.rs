@@ -148,8 +148,9 @@ impl Read for Blocks {
             // the rest of the block is lost.
             input.rest = record;
             let is_intact = input.value(plan.schema(), plan.schema().root).is_ok_and(|bytes| !bytes.is_empty());
+            let bytes = if is_intact { &record[..record.len() - input.rest.len()] } else { record };
             let lost = if is_intact { 1 } else { usize::try_from(count - number).unwrap_or(usize::MAX) };
-            if flaw.0.is_of_table || !rows.lose(at, lost) {
+            if flaw.0.is_of_table || !(rows.divert(at, &flaw, bytes) || rows.lose(at, lost)) {
                 return Err(flaw.at(1 + part.len() - record.len()));
             }
             if !is_intact {

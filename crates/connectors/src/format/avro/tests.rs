@@ -190,6 +190,9 @@ fn of_a_damaged_block_the_records_before_are_kept() {
     let schema = Arc::new(Columns::new(vec![Field::new("s", DataType::Utf8, true)]));
     let decoded = read_file(&file, Arc::clone(&schema), &[IGNORES]).unwrap();
     assert_eq!((decoded.rows.num_rows(), decoded.skipped), (2, 2));
+    let logged = read_file(&file, Arc::clone(&schema), &[("error-handling.mode", "log")]).unwrap();
+    let letters: Vec<_> = logged.bad_records.letters.into_iter().map(|(_, letter)| letter.bytes.unwrap()).collect();
+    assert_eq!((logged.rows.num_rows(), letters), (2, vec![vec![99, 2, b'd']]));
     assert!(read_file(&file, schema, &[]).is_err());
 }
 

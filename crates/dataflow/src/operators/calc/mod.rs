@@ -4,10 +4,11 @@
 //! Neither a plain column reference nor a filter that keeps every row copies data. Each row keeps its row op.
 //!
 //! The operator evaluates as many rows at once as fit in memory, including intermediate results. If an evaluation
-//! fails, it retries with fewer rows. It reports an error only if a single row fails.
+//! fails, it retries with fewer rows. If a single row fails, it reports the error or passes the row to its handler.
 
 mod common_subexpressions;
 mod eager_case;
+mod failures;
 mod unsettled;
 
 use std::collections::BTreeMap;
@@ -31,6 +32,7 @@ use weir_types::graph::{CalcSpec, Output, ScalarExpr};
 use weir_types::{Code, Error, Result};
 
 use crate::clock::Clock;
+use crate::dead_letters::ErrorHandler;
 use crate::element::{Batch, Watermark, array_bytes};
 use crate::operator::{Collector, Frozen, Operator, Progress, Settled};
 use crate::operators::portion::WIDE_BYTES;
@@ -78,7 +80,7 @@ impl Expr {
         // A library may panic when a length overflows.
         let evaluate = || weir_functions::bounded(WIDE_BYTES, || self.physical.evaluate(rows));
         match catch_unwind(AssertUnwindSafe(evaluate)) {
-            Ok(result) => result.map_err(|error| self.failed(&error)),
+            Ok(result) => result.map_err(|error| self.with_input(self.failed(&error), rows)),
             Err(_) => Err(self.refused("Evaluation was aborted, possibly because values are too large.")),
         }
     }
@@ -167,6 +169,8 @@ pub struct Calc {
     rest: Option<Rest>,
     /// The rows whose evaluation errors are deferred. Only for updating input.
     unsettled: Option<Unsettled>,
+    /// The handler of failed rows, unless they fail the job.
+    errors: Option<ErrorHandler>,
     /// The operator's current watermark.
     watermark: Watermark,
 }
@@ -254,6 +258,7 @@ impl Calc {
             schema,
             rest: None,
             unsettled: None,
+            errors: None,
             watermark: Watermark::MIN,
         })
     }
@@ -262,6 +267,10 @@ impl Calc {
     /// With `key`, it is replaced by the next row with the same key.
     #[must_use]
     pub fn over_changes(self, input: &SchemaRef, key: Option<Vec<usize>>, clock: Clock) -> Self {
+        // A handler treats a row and its retraction alike, so no error needs to be deferred.
+        if self.errors.is_some() {
+            return self;
+        }
         Self { unsettled: Unsettled::new(input, key, clock), ..self }
     }
 
@@ -291,12 +300,12 @@ impl Calc {
         matches!(self.projection, Projection::Computed { .. })
     }
 
-    /// Like [`Calc::apply_next`], but for updating input, skips a failing row and defers its error, because the row may
+    /// Like [`Calc::apply_next_handled`], but for updating input, skips a failing row and defers its error, because the row may
     /// be transient.
     fn apply_next_stable(&mut self, rest: &mut Rest) -> Result<Option<Batch>> {
         let mut unsettled = self.unsettled.take();
         let before = unsettled.as_ref().filter(|unsettled| !unsettled.is_empty()).map(|_| rest.batch.clone());
-        let mut result = self.apply_next(rest);
+        let mut result = self.apply_next_handled(rest);
         if let Some(unsettled) = &mut unsettled {
             result = match result {
                 Ok(batch) => {
@@ -518,6 +527,9 @@ impl Operator for Calc {
         let watermark = self.watermark.max(out.passed());
         if let Some(batch) = weir_functions::at_watermark(watermark.0, || self.apply_next_stable(&mut rest))? {
             out.emit(Output::Main, batch)?;
+        }
+        if let Some(letters) = self.take_dead_letters()? {
+            out.emit(Output::DeadLetters, letters)?;
         }
         self.rest = Some(rest).filter(|rest| !rest.is_empty());
         Ok(if self.rest.is_some() { Progress::More } else { Progress::Done })

@@ -6,10 +6,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 use weir_types::control::SpillProgress;
 use weir_types::ids::OperatorId;
-use weir_types::load::OperatorProgress;
+use weir_types::load::{BadRows, OperatorProgress};
 
 use super::{Link, Node, OperatorChain, Stage, Visited};
 use crate::runtime::load::{LoadMeter, micros};
+use crate::warnings::SourceWarnings;
 
 /// Metrics summed over the operators of a chain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,6 +30,8 @@ pub(super) struct NodeCounters {
     pub(super) rows_in: u64,
     rows_out: u64,
     busy: Duration,
+    /// The handles through which the operator and its connector count bad rows.
+    bad_rows: Vec<SourceWarnings>,
 }
 
 /// The counters of the innermost operator call. Calls nest, because an operator calls the next one when it emits rows.
@@ -67,6 +70,11 @@ impl Node {
         self.counters.operator = Some(operator);
     }
 
+    /// Includes the bad rows that `handle` counts in the node's counters.
+    pub(crate) fn report_bad_rows_of(&mut self, handle: SourceWarnings) {
+        self.counters.bad_rows.push(handle);
+    }
+
     fn watch_sinks(&self, meter: &LoadMeter) {
         if let (Stage::Sink(sink), Some(id)) = (&self.stage, self.counters.operator)
             && let Some(pending) = sink.pending_rows()
@@ -81,9 +89,10 @@ impl Node {
     }
 
     fn collect_counters(&self, all: &mut Vec<OperatorProgress>) {
-        if let NodeCounters { operator: Some(id), rows_in, rows_out, busy } = self.counters {
+        if let NodeCounters { operator: Some(id), rows_in, rows_out, busy, ref bad_rows } = self.counters {
             let mut progress =
                 OperatorProgress { rows_in, rows_out, busy_us: micros(busy), ..OperatorProgress::new(id) };
+            progress.bad_rows = bad_rows.iter().map(SourceWarnings::bad_rows).fold(BadRows::default(), BadRows::plus);
             if let Stage::Operator(operator) = &self.stage {
                 progress.pending_rows = operator.pending_rows();
                 progress.late_rows = operator.late_rows();

@@ -1,11 +1,11 @@
-//! Delivers rows that enter a chain at one of its operators instead of at its head.
+//! Delivers rows that do not enter a chain as the input of its head.
 
 use tokio::time::Instant;
 use weir_types::Result;
 use weir_types::graph::Output;
 
 use super::{Arrival, Emitter, Flow, Link, Node, OperatorChain};
-use crate::element::Watermark;
+use crate::element::{Batch, Watermark};
 use crate::operator::{Collector, Progress};
 use crate::runtime::handover::Injection;
 
@@ -27,6 +27,13 @@ impl Node {
 }
 
 impl OperatorChain {
+    /// Sends the dead letters of the source at the head of the chain to their exchange.
+    pub(crate) fn emit_dead_letters(&mut self, letters: Batch, now: Instant) -> Result<Progress> {
+        self.step(now, |root, flow| {
+            Emitter::in_time(&mut root.links, flow).emit(Output::DeadLetters, letters).map(|()| Progress::Done)
+        })
+    }
+
     /// Like [`OperatorChain::process`], for the rows of a handover.
     pub(crate) fn inject(&mut self, injection: &Injection, now: Instant) -> Result<Progress> {
         self.step(now, |root, flow| root.inject(injection, flow).map(|()| Progress::Done))

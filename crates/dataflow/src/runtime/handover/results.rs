@@ -22,6 +22,7 @@ use weir_types::{Error, Result};
 use super::difference::{UpdateForm, difference};
 use super::failed;
 use crate::clock::Clock;
+use crate::dead_letters::ErrorHandler;
 use crate::element::{Batch, RowOp};
 use crate::operator::{Collector, Operator, Progress};
 use crate::operators::calc::Calc;
@@ -32,6 +33,7 @@ use crate::runtime::migration::StateConverter;
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::spill::StoredState;
 use crate::runtime::subtask::keyed_maker;
+use crate::warnings::SourceWarnings;
 
 type PendingRead = JoinHandle<Result<Option<(RestoredRows, StateReader)>>>;
 
@@ -84,9 +86,13 @@ impl ResultScan {
         }
         let mut steps = Vec::new();
         for id in &path.steps {
-            let graph::Operator { spec, schema, name, .. } = operator(graph, *id)?;
+            let stateless @ graph::Operator { spec, schema, name, .. } = operator(graph, *id)?;
             let step: Box<dyn Operator> = match spec {
-                OperatorSpec::Calc(calc) => Box::new(Calc::from_spec(calc, input_schema(graph, *id, 0)?, schema)?),
+                OperatorSpec::Calc(calc) => {
+                    let errors = ErrorHandler::of(graph, stateless, &SourceWarnings::default());
+                    let calc = Calc::from_spec(calc, input_schema(graph, *id, 0)?, schema)?;
+                    Box::new(calc.handling_errors(errors.map(ErrorHandler::only_skipping)))
+                }
                 OperatorSpec::Unnest(unnest) => {
                     Box::new(Unnest::new(unnest.clone(), Arc::clone(schema), BatchLimits::default().rows))
                 }

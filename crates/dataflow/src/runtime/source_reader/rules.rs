@@ -10,6 +10,7 @@ use weir_types::graph::{Operator, OperatorSpec, SourceSpec};
 
 use super::peers::PeerLink;
 use crate::batch_size::BatchSizer;
+use crate::dead_letters::ErrorHandler;
 use crate::operators::calc::Calc;
 use crate::operators::watermark::WatermarkGenerator;
 use crate::runtime::exchange::BatchLimits;
@@ -20,6 +21,8 @@ use crate::runtime::plan::SubtaskPlan;
 pub struct ReaderRules {
     /// Computed columns and projection.
     pub(super) calc: Option<Calc>,
+    /// The handler of malformed records, unless they fail the job.
+    pub(super) errors: Option<ErrorHandler>,
     /// The watermark generator, which reads the output columns of `calc`.
     pub(super) watermark: Option<WatermarkGenerator>,
     pub(super) idle_timeout: Option<Duration>,
@@ -70,6 +73,7 @@ impl ReaderRules {
         let idle_timeout_ms = options.source_idle_timeout_ms;
         Ok(Self {
             calc: calc.transpose()?,
+            errors: None,
             watermark: spec.watermark.as_ref().map(generator).transpose()?,
             idle_timeout: (idle_timeout_ms > 0).then(|| Duration::from_millis(idle_timeout_ms)),
             lateness: Lateness::of(plan, &peers),
@@ -78,6 +82,11 @@ impl ReaderRules {
             limits,
             sizer,
         })
+    }
+
+    /// Sets the handler of malformed records, and of rows for which a computed column fails.
+    pub(crate) fn handling_errors(self, errors: Option<ErrorHandler>) -> Self {
+        Self { calc: self.calc.map(|calc| calc.handling_errors(errors.clone())), errors, ..self }
     }
 }
 

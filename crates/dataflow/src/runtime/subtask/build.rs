@@ -15,7 +15,7 @@ use weir_state::{Horizon, LocalCopies, read_state};
 use weir_types::changelog::Changelog;
 use weir_types::debloat::DebloatTarget;
 use weir_types::deployment::ChannelId;
-use weir_types::graph::{Exchange, Operator, OperatorSpec, SourceSpec};
+use weir_types::graph::{Exchange, Operator, OperatorSpec, Output, SourceSpec};
 use weir_types::ids::{OperatorId, OperatorUid};
 use weir_types::snapshot::IN_FLIGHT_UID;
 use weir_types::{Error, Result};
@@ -26,6 +26,7 @@ use super::{Input, Phase, Subtask, SubtaskContext, keyed};
 use crate::ConnectorFactory;
 use crate::batch_size::BatchSizer;
 use crate::clock::Clock;
+use crate::dead_letters::ErrorHandler;
 use crate::delivery::{OutputNeeds, Retractions};
 use crate::element::Watermark;
 use crate::operators::calc::Calc;
@@ -84,10 +85,10 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         outputs: Outputs::new(limits).with_borders(Borders::of(&plan.graph)),
     };
     let head = builder.head()?;
-    let root = builder.node(head).await?;
+    let mut root = builder.node(head).await?;
     let input_edges = InputEdges::of(&plan)?;
     let input = match &head.spec {
-        OperatorSpec::Source(spec) => Input::Source(Box::new(builder.reader(head, spec, limits)?)),
+        OperatorSpec::Source(spec) => Input::Source(Box::new(builder.reader(head, spec, limits, &mut root)?)),
         _ => {
             let receivers = in_order("input", &plan.inputs, inputs)?;
             let edge = |channel: &ChannelId| plan.graph.edges.get(channel.edge as usize);
@@ -179,8 +180,11 @@ impl<'a> Builder<'a> {
             let mut node = match make.map_err(|error| named(&operator.name, error))? {
                 Some(make) => self.keyed_node(operator, make).await?,
                 None => {
-                    let stage = self.stage(operator).await.map_err(|error| named(&operator.name, error))?;
-                    Node::new(&operator.name, operator.uid.clone(), stage, self.memory)
+                    let warnings = self.lookup_warnings.with_own_counts();
+                    let stage = self.stage(operator, &warnings).await.map_err(|error| named(&operator.name, error))?;
+                    let mut node = Node::new(&operator.name, operator.uid.clone(), stage, self.memory);
+                    node.report_bad_rows_of(warnings);
+                    node
                 }
             };
             node.report_as(operator.id);
@@ -213,12 +217,13 @@ impl<'a> Builder<'a> {
     }
 
     /// Builds the stage of an operator without keyed state.
-    async fn stage(&self, operator: &Operator) -> Result<Stage> {
+    async fn stage(&self, operator: &Operator, warnings: &SourceWarnings) -> Result<Stage> {
+        let errors = || ErrorHandler::of(&self.plan.graph, operator, warnings);
         let input = || keyed::input_schema(&self.plan.graph, operator, 0);
         Ok(match &operator.spec {
             OperatorSpec::Source(_) => Stage::Head,
             OperatorSpec::Calc(spec) => {
-                let calc = Calc::from_spec(spec, input()?, &operator.schema)?;
+                let calc = Calc::from_spec(spec, input()?, &operator.schema)?.handling_errors(errors());
                 Stage::Operator(Box::new(self.over_changes(operator, calc, input()?)))
             }
             OperatorSpec::LocalAggregate(spec) => {
@@ -236,7 +241,7 @@ impl<'a> Builder<'a> {
                     io: self.io.clone(),
                     store_address: self.plan.store_address.clone(),
                     name: format!("{}-{}-{}", self.plan.id.job, operator.id, self.plan.id.index),
-                    warnings: self.lookup_warnings.clone(),
+                    warnings: warnings.clone(),
                 };
                 let output = Arc::clone(&operator.schema);
                 let rows = BatchLimits::default().rows;
@@ -247,7 +252,7 @@ impl<'a> Builder<'a> {
                 Stage::Operator(Box::new(LookupJoin::new(spec.as_ref().clone(), output, changes, rows).await?))
             }
             OperatorSpec::Call(spec) => {
-                Stage::Operator(call::build(&self.plan.graph, operator, spec, &self.functions)?)
+                Stage::Operator(call::build(&self.plan.graph, operator, spec, &self.functions, errors())?)
             }
             OperatorSpec::Unnest(spec) => {
                 let output = Arc::clone(&operator.schema);
@@ -266,7 +271,7 @@ impl<'a> Builder<'a> {
                 attempt: self.plan.id.attempt.0,
                 retractions: Retractions::of(&self.plan.graph, operator.id, spec),
                 replaces_all: self.plan.replaces_all,
-                warnings: self.lookup_warnings.clone(),
+                warnings: warnings.clone(),
                 has_marker: self.plan.markers,
                 has_checkpoints: self.plan.graph.options.checkpoint_interval_ms.is_some(),
                 debloat: match self.plan.graph.options.unaligned_after_ms() {
@@ -280,7 +285,7 @@ impl<'a> Builder<'a> {
     /// Configures a calc for the way in which its input retracts or replaces rows.
     fn over_changes(&self, operator: &Operator, calc: Calc, input: &SchemaRef) -> Calc {
         let graph = &self.plan.graph;
-        let inputs: Vec<_> = graph.inputs(operator.id).collect();
+        let inputs: Vec<_> = graph.inputs(operator.id).filter(|edge| edge.output == Output::Main).collect();
         let changes = inputs.iter().map(|edge| graph.changelog(edge.from)).fold(Changelog::INSERTS, Changelog::or);
         if changes.is_inserts() {
             return calc;
@@ -420,7 +425,13 @@ impl<'a> Builder<'a> {
         reading.await.unwrap_or_else(|error| Err(cut_short(&error)))
     }
 
-    fn reader(&self, operator: &Operator, spec: &SourceSpec, limits: BatchLimits) -> Result<SourceReader> {
+    fn reader(
+        &self,
+        operator: &Operator,
+        spec: &SourceSpec,
+        limits: BatchLimits,
+        node: &mut Node,
+    ) -> Result<SourceReader> {
         let plan = self.plan;
         let sizer = BatchSizer::new(self.debloat, limits.rows, plan.outputs.len());
         let mut context = SourceContext {
@@ -436,6 +447,9 @@ impl<'a> Builder<'a> {
         let pairing = Pairing::new(plan, &uid(operator)?, &mut context);
         let source = self.factory.source(context)?;
         let rules = ReaderRules::new(plan, operator, spec, source.awaits_splits(), limits, sizer)?;
+        let warnings = self.lookup_warnings.with_own_counts();
+        let rules = rules.handling_errors(ErrorHandler::of(&plan.graph, operator, &warnings));
+        source.warnings().cloned().into_iter().chain([warnings]).for_each(|handle| node.report_bad_rows_of(handle));
         Ok(SourceReader::new(source, plan.splits.clone(), rules, Instant::now()).paired(pairing))
     }
 }

@@ -197,6 +197,8 @@ pub enum Work {
     Watermark(Watermark),
     /// Fire the due processing-time timers.
     Clock,
+    /// Emit the dead letters of the source.
+    DeadLetters(Batch),
     /// Deliver rows of a handover.
     Inject(Injection),
     /// Mark the outputs as idle.

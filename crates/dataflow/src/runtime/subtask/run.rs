@@ -308,6 +308,11 @@ impl Subtask {
                     self.work.push_front(Work::More);
                 }
             }
+            Work::DeadLetters(letters) => {
+                if self.chain.emit_dead_letters(letters, now)? == Progress::More {
+                    self.work.push_front(Work::More);
+                }
+            }
             Work::More => {
                 if self.chain.resume(now)? == Progress::More {
                     self.work.push_front(Work::More);

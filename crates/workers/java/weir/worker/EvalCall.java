@@ -28,6 +28,8 @@ final class EvalCall extends Call implements Collector<Object> {
         IntFunction<?>[] columns = readArguments(request);
         Object[] arguments = new Object[columns.length];
         Object[] results = new Object[header.get("rows").asInt()];
+        // A call that has thrown an exception may have emitted rows.
+        collected.clear();
         for (int row = 0; row < results.length; row++) {
             fillArguments(columns, row, arguments);
             Object result = method.invoke(arguments);

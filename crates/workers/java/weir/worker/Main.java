@@ -48,6 +48,19 @@ public final class Main {
                     open(header);
                     channel.send(Map.of("response", "done"));
                 }
+                case "try_evaluate" -> {
+                    try {
+                        calls.get(header.get("id").asInt()).apply(header, new ColumnReader(request.body()), results);
+                    } catch (Exception error) {
+                        // The writer may hold a part of the column.
+                        results = new ColumnWriter();
+                        Map<String, Object> response = new HashMap<>(describe(error));
+                        response.put("response", "rejected");
+                        channel.send(response);
+                        continue;
+                    }
+                    channel.sendResults(results.finish());
+                }
                 default -> {
                     calls.get(header.get("id").asInt()).apply(header, new ColumnReader(request.body()), results);
                     channel.sendResults(results.finish());

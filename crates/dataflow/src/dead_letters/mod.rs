@@ -1,0 +1,212 @@
+//! Handles the records and rows that fail in a table with `'error-handling.mode'`.
+//!
+//! An operator emits a dead letter in place of the row's result, and so before the next barrier. Dead letters therefore
+//! need no state, and have the delivery guarantee of their sink. A retraction fails like the row that it retracts, so
+//! that neither reaches the next operator.
+
+mod columns;
+#[cfg(test)]
+mod tests;
+
+use weir_types::dead_letters::{ERROR_MODE, ERROR_PERCENT_MAX, ERROR_TARGET};
+use weir_types::graph::{JobGraph, Operator, Output};
+use weir_types::load::BadRows;
+use weir_types::{Code, Error, Result};
+
+use crate::clock::Clock;
+use crate::element::{Batch, RowOp};
+use crate::warnings::SourceWarnings;
+pub(crate) use columns::as_json;
+
+/// The least number of rows over which the error rate is measured, so that a few bad rows never exceed the limit.
+const WINDOW_ROWS: u64 = 1_000;
+
+/// A record or a row that could not be processed.
+#[derive(Clone, Debug)]
+pub struct DeadLetter {
+    /// The step that has failed.
+    pub step: FailedStep,
+    /// The error with which the job would have failed.
+    pub error: Error,
+    /// The bytes of the record, or the row as JSON. A tombstone has none.
+    pub bytes: Option<Vec<u8>>,
+    /// The location of a record, in words.
+    pub position: Option<String>,
+    /// The properties of a record of a log.
+    pub log_record: Option<LogRecord>,
+}
+
+/// The step in which a record or a row has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailedStep {
+    /// A record could not be decoded.
+    Decoding,
+    /// An expression has failed for a row of this kind.
+    Expression(RowOp),
+    /// A user-defined function has failed for a row of this kind.
+    Function(RowOp),
+}
+
+/// The properties of a record of a topic or a stream, other than its value.
+#[derive(Clone, Debug, Default)]
+pub struct LogRecord {
+    /// The topic or stream.
+    pub topic: String,
+    /// The number of the partition.
+    pub partition: Option<i32>,
+    /// The offset in the partition.
+    pub offset: i64,
+    /// The record's time in milliseconds since the epoch.
+    pub timestamp_ms: Option<i64>,
+    /// The meaning of that time.
+    pub timestamp_type: Option<&'static str>,
+    /// The headers, whose names are distinct.
+    pub headers: Vec<(String, Option<Vec<u8>>)>,
+    /// The key.
+    pub key: Option<Vec<u8>>,
+}
+
+impl DeadLetter {
+    /// Creates the dead letter of a record that could not be decoded.
+    pub fn of_record(error: Error, bytes: &[u8], position: String) -> Self {
+        Self {
+            step: FailedStep::Decoding,
+            error,
+            bytes: Some(bytes.to_vec()),
+            position: Some(position),
+            log_record: None,
+        }
+    }
+
+    /// Creates the dead letter of the first row of `batch`.
+    pub(crate) fn of_row(step: fn(RowOp) -> FailedStep, error: Error, batch: &Batch) -> Self {
+        let op = batch.ops.as_ref().and_then(|ops| ops.first());
+        let mut changes = [RowOp::UpdateBefore, RowOp::UpdateAfter, RowOp::Delete].into_iter();
+        let op = changes.find(|change| op == Some(&(*change as u8))).unwrap_or(RowOp::Insert);
+        let bytes = as_json(&batch.rows.slice(0, 1)).map(String::into_bytes);
+        Self { step: step(op), error, bytes, position: None, log_record: None }
+    }
+}
+
+/// Returns the sentence of a hint that suggests dead letters.
+pub fn suggestion() -> String {
+    format!(
+        "To continue and keep such input in another table, give the source table the options '{ERROR_MODE}' = 'log' and \
+         '{ERROR_TARGET}'."
+    )
+}
+
+/// Counts the failed rows of one operator in one subtask, enforces their limit, and collects their dead letters.
+#[derive(Clone, Debug)]
+pub(crate) struct ErrorHandler {
+    origin: Origin,
+    percent_max: u64,
+    /// Whether a sink receives the dead letters. Queries and the rebuild of an update have none.
+    has_sink: bool,
+    warnings: SourceWarnings,
+    window_rows: u64,
+    window_errors: u64,
+    letters: Vec<DeadLetter>,
+}
+
+/// The names that all dead letters of an operator share.
+#[derive(Clone, Debug)]
+struct Origin {
+    job: String,
+    operator: String,
+    table: String,
+}
+
+impl ErrorHandler {
+    /// Returns the handler of an operator, or `None` if a failed row fails the job.
+    pub(crate) fn of(graph: &JobGraph, operator: &Operator, warnings: &SourceWarnings) -> Option<Self> {
+        let (_, scan) = graph.error_handling_of_each().remove(&operator.id)?;
+        Some(Self {
+            origin: Origin { job: graph.name.clone(), operator: operator.name.clone(), table: scan.table.clone() },
+            percent_max: scan.connector.error_percent_max(),
+            has_sink: graph.outputs(operator.id).any(|edge| edge.output == Output::DeadLetters),
+            warnings: warnings.clone(),
+            window_rows: 0,
+            window_errors: 0,
+            letters: Vec::new(),
+        })
+    }
+
+    /// Makes the handler skip failed rows without a limit, for rows that are evaluated once more.
+    pub(crate) fn only_skipping(self) -> Self {
+        Self { has_sink: false, percent_max: 100, ..self }
+    }
+
+    /// Records that `good_rows` rows have succeeded, and that those of `letters` have failed.
+    ///
+    /// # Errors
+    /// If the share of failed rows exceeds the table's limit.
+    pub(crate) fn record(&mut self, good_rows: usize, letters: Vec<DeadLetter>) -> Result<()> {
+        let failed = letters.len() as u64;
+        self.window_errors += failed;
+        self.window_rows += failed + good_rows as u64;
+        if let Some(first) = letters.first() {
+            if self.window_errors * 100 > self.percent_max.saturating_mul(self.window_rows.max(WINDOW_ROWS)) {
+                return Err(self.limit_exceeded(&first.error));
+            }
+            if self.has_sink {
+                self.warnings.add_bad_rows(BadRows { dead_letters: failed, ..BadRows::default() });
+                self.letters.extend(letters);
+            } else {
+                self.warn_of_skipped(first, failed);
+            }
+        }
+        if self.window_rows >= WINDOW_ROWS {
+            (self.window_rows, self.window_errors) = (0, 0);
+        }
+        Ok(())
+    }
+
+    /// Takes the dead letters that the operator must emit, if there are any.
+    ///
+    /// # Errors
+    /// `INTERNAL` if they do not fit into a batch.
+    pub(crate) fn take_letters(&mut self) -> Result<Option<Batch>> {
+        if self.letters.is_empty() {
+            return Ok(None);
+        }
+        let rows = columns::of(&std::mem::take(&mut self.letters), &self.origin, Clock::Machine.now_ms());
+        let failed = |error: arrow_schema::ArrowError| {
+            Error::internal("could not build a batch of dead letters").with_detail(error.to_string())
+        };
+        Ok(Some(Batch::inserts(rows.map_err(failed)?)))
+    }
+
+    fn warn_of_skipped(&self, example: &DeadLetter, rows: u64) {
+        let what = match example.step {
+            FailedStep::Decoding => "malformed records",
+            FailedStep::Expression(_) => "rows on which an expression failed",
+            FailedStep::Function(_) => "rows on which a function failed",
+        };
+        let message = format!("table {}: {what} were skipped", self.origin.table);
+        let warning = Error::new(Code::MalformedRecord, message.clone()).with_detail(describe(&example.error));
+        self.warnings.count(&message, rows, warning);
+        self.warnings.add_bad_rows(BadRows { skipped: rows, ..BadRows::default() });
+    }
+
+    fn limit_exceeded(&self, example: &Error) -> Error {
+        let Self { origin, percent_max, window_errors, window_rows, .. } = self;
+        Error::new(example.code, format!("more than {percent_max}% of the rows of table {} have failed", origin.table))
+            .with_detail(format!(
+                "{window_errors} of the last {window_rows} failed, for example: {}",
+                describe(example)
+            ))
+            .with_hint(format!(
+                "The table or the query probably does not fit the input. Correct it, or raise the table's option \
+                 '{ERROR_PERCENT_MAX}'; '100' removes the limit."
+            ))
+    }
+}
+
+/// Formats the message and the detail of an error.
+pub fn describe(error: &Error) -> String {
+    match &error.detail {
+        Some(detail) => format!("{}: {detail}", error.message),
+        None => error.message.clone(),
+    }
+}

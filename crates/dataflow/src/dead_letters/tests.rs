@@ -1,0 +1,48 @@
+//! Tests of the limit on the error rate, and of the counts.
+
+use super::*;
+
+fn handler(percent_max: u64, has_sink: bool) -> ErrorHandler {
+    ErrorHandler {
+        origin: Origin { job: "job".to_owned(), operator: "Calc".to_owned(), table: "t".to_owned() },
+        percent_max,
+        has_sink,
+        warnings: SourceWarnings::default(),
+        window_rows: 0,
+        window_errors: 0,
+        letters: Vec::new(),
+    }
+}
+
+fn letters(count: usize) -> Vec<DeadLetter> {
+    vec![DeadLetter::of_record(Error::new(Code::MalformedRecord, "bad"), b"{", "line 1".to_owned()); count]
+}
+
+#[test]
+fn the_limit_applies_to_recent_rows_and_ignores_a_few_bad_ones() {
+    let mut limited = handler(10, true);
+    limited.record(0, letters(100)).unwrap();
+    limited.record(900, Vec::new()).unwrap();
+    limited.record(7_200, letters(800)).unwrap();
+    limited.record(1_000_000, Vec::new()).unwrap();
+    let error = limited.record(0, letters(101)).unwrap_err();
+    assert_eq!(error.code, Code::MalformedRecord);
+    assert_eq!(error.message, "more than 10% of the rows of table t have failed");
+    assert!(handler(0, true).record(1_000_000, letters(1)).is_err());
+    handler(100, true).record(0, letters(5_000)).unwrap();
+}
+
+#[test]
+fn a_failed_row_is_either_a_dead_letter_or_skipped_with_a_warning() {
+    let mut logging = handler(50, true);
+    logging.record(1, letters(2)).unwrap();
+    assert_eq!(logging.take_letters().unwrap().unwrap().len(), 2);
+    assert!(logging.take_letters().unwrap().is_none());
+    assert_eq!(logging.warnings.bad_rows(), BadRows { dead_letters: 2, ..BadRows::default() });
+
+    let mut skipping = handler(50, false);
+    skipping.record(1, letters(2)).unwrap();
+    assert!(skipping.take_letters().unwrap().is_none());
+    assert_eq!(skipping.warnings.bad_rows(), BadRows { skipped: 2, ..BadRows::default() });
+    assert_eq!(skipping.warnings.current()[0].message, "table t: malformed records were skipped");
+}

@@ -1,0 +1,246 @@
+//! Tests that good rows and dead letters each arrive exactly once, through repairs, updates and kills.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use weir_integration_tests::cluster::Cluster;
+use weir_integration_tests::jobs::{job_in_state, job_until};
+use weir_integration_tests::kafka::Topics;
+use weir_kafka_client::{NewRecord, Producer};
+use weir_proto::pb::client::v1::JobState;
+use weir_testkit::functions::has_python;
+
+use crate::support::{covering, has_read, read, runs_after, submit};
+
+const LOG: &str = ", 'error-handling.mode' = 'log', 'error-handling.log.target' = 'errors'";
+
+/// The tables for the results and the dead letters.
+const SINKS: &str = "
+    SET 'execution.checkpointing.interval' = '1 h';
+    CREATE TEMPORARY TABLE errors (error_reason STRING, source_position STRING, source_text STRING, row_kind STRING)
+    WITH ('connector' = 'stream-store', 'stream' = 'test/errors', 'sink.delivery-guarantee' = 'exactly-once');
+    CREATE TEMPORARY TABLE totals (k STRING, total INT, PRIMARY KEY (k) NOT ENFORCED) WITH (
+        'connector' = 'stream-store', 'stream' = 'test/out', 'changelog.mode' = 'upsert',
+        'sink.delivery-guarantee' = 'exactly-once');";
+
+const SUM: &str = "SELECT k, SUM(CAST(v AS INT)) FROM readings GROUP BY k";
+
+fn script(options: &str, query: &str) -> String {
+    format!(
+        "{SINKS} CREATE TEMPORARY TABLE readings (k STRING, v STRING)
+         WITH ('connector' = 'stream-store', 'stream' = 'test/in'{options});
+         INSERT INTO totals {query};"
+    )
+}
+
+fn reading(k: &str, v: &str) -> String {
+    json!({"k": k, "v": v}).to_string()
+}
+
+fn append(cluster: &Cluster, records: &[&str]) {
+    let file = cluster.write("records.txt", &records.join("\n"));
+    cluster.weir_json(&["stream", "append", "test/in", &file, "--raw", "--create", "1"]);
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or("-")
+}
+
+/// Returns the reason, row kind and text of each dead letter, sorted.
+fn letters(cluster: &Cluster) -> Vec<String> {
+    let line = |row: &Value| ["error_reason", "row_kind", "source_text"].map(|column| text(&row[column])).join(" ");
+    let mut letters: Vec<String> = read(cluster, "test/errors").iter().map(line).collect();
+    letters.sort();
+    letters
+}
+
+/// Returns the rows of the upsert table, as a query sees them.
+fn totals(cluster: &Cluster) -> String {
+    let query = "SET 'execution.runtime-mode' = 'batch';
+        CREATE TEMPORARY TABLE t (k STRING, total INT, PRIMARY KEY (k) NOT ENFORCED) WITH ('connector' = 'stream-store',
+            'stream' = 'test/out', 'changelog.mode' = 'upsert', 'scan.bounded.mode' = 'latest');
+        SELECT * FROM t ORDER BY k";
+    let ran = cluster.weir(&["sql", "--format", "csv", "-e", query]);
+    assert_eq!(ran.code, 0, "{}", ran.stderr);
+    Vec::from_iter(ran.stdout.lines().skip(1)).join(" ")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_job_resumes_with_dead_letters_and_repeats_none_after_a_kill() {
+    let mut cluster = Cluster::start(1, 2);
+    append(&cluster, &[&reading("a", "1")]);
+    let first = submit(&cluster, &script("", SUM), &["--name", "sums", "-p", "2"]);
+    covering(&cluster, &first, 1).await;
+    append(&cluster, &["{oops", &reading("a", "10")]);
+    job_in_state(&cluster, &first, JobState::Failed).await;
+    let shown = cluster.weir(&["job", "show", &first]).stdout;
+    assert!(shown.contains("'error-handling.mode' = 'log'"), "{shown}");
+
+    let resumed = cluster.weir_json(&["resume", "sums", &cluster.write("log.sql", &script(LOG, SUM))]);
+    let job = text(&resumed["id"]);
+    covering(&cluster, job, 3).await;
+    append(&cluster, &["[", &reading("a", "n/a"), &reading("a", "100")]);
+    job_until(&cluster, job, "three dead letters", |detail| {
+        // Lists show the latest periodic sample.
+        let sample = detail.summary.as_ref().and_then(|summary| summary.activity.as_ref()?.totals);
+        sample.is_some_and(|totals| totals.dead_letters == 3)
+    })
+    .await;
+    let listed = cluster.weir(&["list"]).stdout;
+    assert!(listed.contains(", 3 dead letters"), "{listed}");
+    let shown = cluster.weir_json(&["job", "show", job]);
+    assert_eq!(
+        shown["diagnosis"]["findings"][0]["message"],
+        "Source(readings) (operator 0) has written 2 dead letters."
+    );
+
+    cluster.kill("tm-1");
+    cluster.restart("tm-1");
+    runs_after(&cluster, job, 1).await;
+    covering(&cluster, job, 6).await;
+    cluster.weir_json(&["stop", job]);
+
+    let written: Vec<Value> = read(&cluster, "test/out").iter().map(|row| row["total"].clone()).collect();
+    assert_eq!(written, [1, 11, 111]);
+    let expected = [r#"EXPRESSION_FAILED +I {"k":"a","v":"n/a"}"#, "MALFORMED_RECORD - [", "MALFORMED_RECORD - {oops"];
+    assert_eq!(letters(&cluster), expected);
+    assert_eq!(read(&cluster, "test/errors")[0]["source_position"], "the record at offset 1 of partition 0 of test/in");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn updates_add_dead_letters_and_a_failed_update_of_a_row_deletes_its_result() {
+    let cluster = Cluster::start(1, 1);
+    let shares = |aggregate: &str| {
+        format!("SELECT k, 120 / total FROM (SELECT k, {aggregate}(CAST(v AS INT)) AS total FROM readings GROUP BY k)")
+    };
+    let update = |job: &str, aggregate: &str| {
+        cluster.weir_json(&["update", job, &cluster.write("new.sql", &script(LOG, &shares(aggregate)))]);
+    };
+    append(&cluster, &[&reading("a", "2"), &reading("b", "3")]);
+    let job = submit(&cluster, &script("", &shares("SUM")), &[]);
+    covering(&cluster, &job, 2).await;
+    update(&job, "SUM");
+    append(&cluster, &[&reading("a", "-2"), &reading("b", "-3"), "{oops"]);
+    covering(&cluster, &job, 5).await;
+    append(&cluster, &[&reading("b", "4")]);
+    covering(&cluster, &job, 6).await;
+    let savepoint = cluster.weir_json(&["stop", &job]);
+    assert_eq!(totals(&cluster), "b,30");
+    let expected = [
+        r#"EXPRESSION_FAILED +U {"k":"a","total":0}"#,
+        r#"EXPRESSION_FAILED +U {"k":"b","total":0}"#,
+        r#"EXPRESSION_FAILED -U {"k":"b","total":0}"#,
+        "MALFORMED_RECORD - {oops",
+    ];
+    assert_eq!(letters(&cluster), expected);
+
+    // A rebuild reads the malformed record again, but does not repeat its dead letter.
+    let job = submit(&cluster, &script(LOG, &shares("SUM")), &["-s", text(&savepoint["id"])]);
+    covering(&cluster, &job, 6).await;
+    update(&job, "MAX");
+    cluster.weir_json(&["stop", &job]);
+    assert_eq!(totals(&cluster), "a,60 b,30");
+    assert_eq!(letters(&cluster), expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_and_its_retraction_fail_alike_in_a_function() {
+    if !has_python() {
+        return;
+    }
+    let cluster = Cluster::start(1, 1);
+    let module = cluster.write("shares.py", "def share(n: int) -> int:\n    return 120 // n\n");
+    let query = "SELECT 'all', CAST(SUM(share(total)) AS INT)
+        FROM (SELECT k, SUM(CAST(v AS INT)) AS total FROM readings GROUP BY k)";
+    let declaration =
+        format!("SET 'python.files' = '{module}'; CREATE TEMPORARY FUNCTION share AS 'shares.share' LANGUAGE PYTHON;");
+    append(&cluster, &[&reading("a", "2"), &reading("b", "0"), &reading("c", "3"), &reading("d", "4")]);
+    let job = submit(&cluster, &(declaration + &script(LOG, query)), &[]);
+    covering(&cluster, &job, 4).await;
+    append(&cluster, &[&reading("b", "120"), &reading("c", "-3")]);
+    covering(&cluster, &job, 6).await;
+    cluster.weir_json(&["stop", &job]);
+
+    assert_eq!(totals(&cluster), "all,91");
+    let reasons: Vec<String> = letters(&cluster).iter().map(|letter| letter[..18].to_owned()).collect();
+    assert_eq!(reasons, ["FUNCTION_FAILED +I", "FUNCTION_FAILED +U", "FUNCTION_FAILED -U"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kafka_record_with_a_malformed_key_or_value_is_a_dead_letter() {
+    let Some(topics) = Topics::start(&[("in", 1), ("out", 1), ("errors", 1)]).await else { return };
+    let mut cluster = Cluster::start(1, 1);
+    let mut producer = Producer::open(&topics.client).await.expect("a producer");
+    let records =
+        [(r#"{"k":1}"#, Some(r#"{"v":1}"#)), ("{", Some(r#"{"v":2}"#)), ("{}", None), (r#"{"k":4}"#, Some("["))];
+    for (key, value) in records.into_iter().chain([(r#"{"k":5}"#, Some(r#"{"v":5}"#))]) {
+        let value = value.map(str::as_bytes);
+        let record = NewRecord { topic: "in", key: Some(key.as_bytes()), value, ..NewRecord::default() };
+        producer.send(&record).await.expect("a record");
+    }
+    producer.flush().await.expect("all records");
+    let kafka = format!("{}, 'format' = 'json'", topics.connector());
+    let once = "'sink.delivery-guarantee' = 'exactly-once', 'sink.transactional-id-prefix'";
+    let script = format!(
+        "SET 'execution.checkpointing.interval' = '10 min';
+         CREATE TABLE ins (k INT, v INT) WITH ({kafka}, 'topic' = 'in', 'scan.startup.mode' = 'earliest-offset',
+            'key.format' = 'json', 'key.fields' = 'k', 'value.fields-include' = 'EXCEPT_KEY'{LOG});
+         CREATE TABLE errors (error_timestamp TIMESTAMP_LTZ(3) NOT NULL, error_code INT NOT NULL,
+            error_details MAP<STRING NOT NULL, STRING> NOT NULL, affected_name STRING,
+            source_record ROW<topic STRING, `partition` INT, `offset` BIGINT, `timestamp` TIMESTAMP_LTZ(3),
+                timestamp_type STRING, headers MAP<STRING NOT NULL, VARBINARY>, `key` VARBINARY, `value` VARBINARY>)
+         WITH ({kafka}, 'topic' = 'errors', {once} = 'errors');
+         CREATE TABLE outs WITH ({kafka}, 'topic' = 'out', {once} = 'out') AS SELECT k, v FROM ins;"
+    );
+    let job = submit(&cluster, &script, &[]);
+    has_read(&cluster, &job, 2).await;
+    cluster.kill("tm-1");
+    cluster.restart("tm-1");
+    runs_after(&cluster, &job, 1).await;
+    covering(&cluster, &job, 5).await;
+    cluster.weir_json(&["stop", &job]);
+
+    assert_eq!(topics.read("out").await, [json!({"k": 1, "v": 1}), json!({"k": 5, "v": 5})]);
+    let fields = |row: &Value| json!(["topic", "offset", "key", "value"].map(|field| &row["source_record"][field]));
+    let letters: Vec<Value> = topics.read("errors").await.iter().map(fields).collect();
+    assert_eq!(letters, [json!(["in", 1, "ew==", "eyJ2IjoyfQ=="]), json!(["in", 3, "eyJrIjo0fQ==", "Ww=="])]);
+}
+
+#[test]
+fn files_have_dead_letters_up_to_a_limit_and_mistakes_are_explained() {
+    let cluster = Cluster::start(1, 1);
+    let run = |lines: &str, options: &str, statement: &str| {
+        let script = format!(
+            "{SINKS} CREATE TEMPORARY TABLE lines (k STRING, n INT, total AS 12 / n)
+             WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'csv'{options}); {statement}",
+            cluster.write("lines.csv", lines)
+        );
+        cluster.weir(&["sql", "--format", "csv", "-e", &script])
+    };
+    let copy = "INSERT INTO totals SELECT k, total FROM lines";
+    let lines = "a,1\nb,x\nc,0\nd,4\n";
+    let ran = run(lines, LOG, &format!("SET 'table.dml-sync' = 'true'; {copy}"));
+    assert_eq!(ran.code, 0, "{}", ran.stderr);
+    assert_eq!(totals(&cluster), "a,12 d,3");
+    let expected = [r#"EXPRESSION_FAILED +I {"k":"c","n":0}"#, "MALFORMED_RECORD - b,x"];
+    assert_eq!(letters(&cluster), expected);
+
+    let query = "SELECT k, total FROM lines";
+    for options in [LOG, ", 'error-handling.mode' = 'ignore'"] {
+        let ran = run(lines, options, query);
+        assert_eq!(ran.stdout, "k,total\na,12\nd,3\n", "{}", ran.stderr);
+        assert!(ran.stderr.contains("malformed records were skipped"), "{}", ran.stderr);
+    }
+    assert_eq!(letters(&cluster), expected, "a query writes no dead letters");
+
+    let mistakes = BTreeMap::from([
+        (r#"division by zero; the input is {"n":0}"#, run("c,0\n", "", query)),
+        ("more than 50% of the rows of table lines have failed", run(&"b,x\n".repeat(501), LOG, query)),
+        ("error_log of table lines does not exist", run(lines, ", 'error-handling.mode' = 'log'", copy)),
+        ("A row that a sink rejects always fails", run(lines, LOG, "INSERT INTO lines VALUES ('a', 1)")),
+        ("dead letters have no column k for table totals", run(lines, &LOG.replace("errors", "totals"), copy)),
+    ]);
+    for (message, ran) in mistakes {
+        assert!(ran.code != 0 && ran.stderr.contains(message), "{message}: {}", ran.stderr);
+    }
+}
