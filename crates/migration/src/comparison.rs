@@ -355,7 +355,8 @@ impl<'a> Comparer<'a> {
             rows.time_difference = Some(format!("the rules for late rows of table {table} have changed"));
         }
         // A shorter timeout permits every run that a longer one permits, because idleness depends on timing.
-        let [from, to] = [self.old, graph].map(|graph| graph.options.source_idle_timeout_ms);
+        let from = weir_types::event_time::idle_timeout_ms(self.old, old.id);
+        let to = weir_types::event_time::idle_timeout_ms(graph, operator.id);
         if from > 0 && (to == 0 || to > from) {
             rows.time_difference = Some("the idle timeout was raised or removed".to_owned());
         }

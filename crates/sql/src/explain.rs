@@ -38,7 +38,6 @@ pub(crate) fn result_table(columns: &[Column], location: Location) -> Table {
         primary_key: Vec::new(),
         connector: weir_connector_kinds::results(None),
         late_rows_table: None,
-        idle_timeout_ms: None,
         watermark_limits: Default::default(),
         time_zone: "UTC".to_owned(),
         unusable: None,

@@ -450,6 +450,7 @@ impl Settings {
         let fits = if let Some((_, takes, apply)) = texts().find(|(known, ..)| *known == key) {
             Some((apply(self, value.trim()), takes))
         } else if let Some((_, takes, apply)) = spans().find(|(known, ..)| *known == key) {
+            let value = if crate::tables::flink_options::disables_idleness(key, value) { "0" } else { value };
             let ms = units::option_duration_ms(value).map_err(|why| refused(key, value, why))?;
             Some((apply(self, ms), takes))
         } else {

@@ -5,9 +5,12 @@
 
 use std::collections::BTreeSet;
 
+use arrow_schema::{DataType, Schema};
+use chrono::{DateTime, Utc};
+use chrono_tz::Tz;
 use serde::{Deserialize, Serialize};
 
-use crate::graph::{JobGraph, Operator, OperatorSpec, OverMode, WatermarkSpec};
+use crate::graph::{JobGraph, JobOptions, Operator, OperatorSpec, OverMode, WatermarkSpec};
 use crate::ids::{OperatorId, SubtaskId, Term};
 use crate::update::ShadowRole;
 
@@ -43,12 +46,50 @@ pub struct WatermarkLimits {
     pub max_drift_ms: Option<u64>,
     /// `scan.watermark.alignment.update-interval` in ms.
     pub update_interval_ms: Option<u64>,
+    /// `scan.watermark.idle-timeout` in ms, if it differs from the job's timeout. Zero means never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub idle_timeout_ms: Option<u64>,
 }
 
 impl WatermarkLimits {
     /// Returns whether no option is set.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
+    }
+}
+
+impl WatermarkSpec {
+    /// Returns the time in ms after which the source's silent splits become idle, or zero for never.
+    pub fn idle_timeout_ms(&self, options: &JobOptions) -> u64 {
+        self.limits.idle_timeout_ms.unwrap_or(options.source_idle_timeout_ms)
+    }
+}
+
+/// The clock with which a source's event times are compared. Timestamps without a time zone show local time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EventClock(Tz);
+
+impl EventClock {
+    /// The clock for timestamps that denote instants.
+    pub const UTC: Self = Self(Tz::UTC);
+
+    /// Returns the clock for the event-time column of `schema`.
+    pub fn new(watermark: &WatermarkSpec, schema: &Schema, local_time_zone: &str) -> Self {
+        match schema.fields().get(watermark.column).map(|field| field.data_type()) {
+            Some(DataType::Timestamp(_, None)) => local_time_zone.parse().map_or(Self::UTC, Self),
+            _ => Self::UTC,
+        }
+    }
+
+    /// Returns the clock of an operator, if it is a source with a watermark.
+    pub fn of(graph: &JobGraph, source: &Operator) -> Option<Self> {
+        Some(Self::new(watermark(source)?, &source.schema, &graph.options.local_time_zone))
+    }
+
+    /// Returns the event time that a row has if it is created at the Unix time `now_ms`.
+    pub fn time_ms(self, now_ms: i64) -> i64 {
+        let local = DateTime::<Utc>::from_timestamp_millis(now_ms).map(|now| now.with_timezone(&self.0).naive_local());
+        local.map_or(now_ms, |local| local.and_utc().timestamp_millis())
     }
 }
 
@@ -108,6 +149,11 @@ impl SourcePeers {
     }
 }
 
+/// Returns the idle timeout of a source in ms, or zero if it never becomes idle.
+pub fn idle_timeout_ms(graph: &JobGraph, source: OperatorId) -> u64 {
+    graph.operator(source).and_then(watermark).map_or(0, |watermark| watermark.idle_timeout_ms(&graph.options))
+}
+
 fn watermark(operator: &Operator) -> Option<&WatermarkSpec> {
     if let OperatorSpec::Source(source) = &operator.spec { source.watermark.as_ref() } else { None }
 }
@@ -158,6 +204,10 @@ pub struct SourceTime {
     pub splits: u64,
     /// Whether it has a split that never ends, such as a partition.
     pub has_endless_split: bool,
+    /// If the subtask is idle, the age in ms of the oldest confirmation that one of its splits is empty.
+    pub idle_age_ms: Option<u64>,
+    /// Whether its watermark waits for newer confirmations from idle splits.
+    pub awaits_confirmation: bool,
 }
 
 /// The event time of the subtasks that one source subtask depends on.
@@ -171,6 +221,8 @@ pub struct PeerTime {
     pub may_idle: bool,
     /// Whether one of the sources whose watermarks are merged has more than one split.
     pub has_several_splits: bool,
+    /// The age in ms of the oldest confirmation by which a subtask of those sources is idle.
+    pub idle_age_ms: Option<u64>,
 }
 
 /// The message with which a source subtask reports its event time.

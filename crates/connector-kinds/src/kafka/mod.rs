@@ -340,7 +340,8 @@ pub fn properties(table: &ConnectorSpec) -> BTreeMap<String, String> {
 /// # Errors
 /// `INVALID_ARGUMENT` for invalid options.
 pub fn discovery_interval(table: &ConnectorSpec) -> Result<Option<Duration>> {
-    let interval = table.duration_ms(DISCOVERY, 5 * 60 * 1000)?;
+    // Flink waits for 5 minutes, in which the watermark passes the rows of a new partition.
+    let interval = table.duration_ms(DISCOVERY, 10_000)?;
     let is_bounded = positions::end(table).map_err(|refusal| *refusal.error)?.is_some();
     Ok((interval > 0 && !is_bounded).then(|| Duration::from_millis(interval)))
 }

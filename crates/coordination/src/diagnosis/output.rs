@@ -68,8 +68,9 @@ fn future_watermark(evidence: &Evidence<'_>, source: &OperatorDiagnosis, now: Mi
     let reports = evidence.subtasks_of(source.node.chain).map(|subtask| subtask.progress);
     let splits = reports.flat_map(|report| report.splits.iter().map(move |split| (report.subtask.index, split)));
     let (index, split) = splits.max_by_key(|(_, split)| split.watermark_ms)?;
-    let lead_ms = lead_ms(split.watermark_ms, now)?;
-    // A smaller lead is normal for timestamps in a local time zone.
+    let local_ms = source.node.clock.time_ms(i64::try_from(now.0).ok()?);
+    let lead_ms = lead_ms(split.watermark_ms, Millis(u64::try_from(local_ms).ok()?))?;
+    // A smaller lead is normal for local timestamps if the job does not declare their time zone.
     let drops_rows = evidence.operators.iter().any(|operator| late_rows(operator).is_some());
     if lead_ms < IMPLAUSIBLE_LEAD_MS.unsigned_abs() && !drops_rows {
         return None;

@@ -83,6 +83,7 @@ impl TestJob {
             parallelism: 2,
             can_scale: true,
             uses_event_time: id == 2,
+            clock: weir_types::event_time::EventClock::UTC,
             inputs: id.checked_sub(1).map(OperatorId).into_iter().collect(),
         });
         let status = JobStatus {

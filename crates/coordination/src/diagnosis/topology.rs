@@ -1,5 +1,6 @@
 //! Reduces a job graph to the properties that a diagnosis needs.
 
+use weir_types::event_time::EventClock;
 use weir_types::graph::{Edge, Exchange, JobGraph, Operator, OperatorSpec, Output};
 use weir_types::ids::{ChainId, OperatorId};
 
@@ -20,6 +21,8 @@ pub struct OperatorNode {
     pub can_scale: bool,
     /// Whether the operator waits for the watermark to emit results or to evict state.
     pub uses_event_time: bool,
+    /// The clock with which the watermarks of a source are compared.
+    pub clock: EventClock,
     /// The operators whose results it receives. Inputs of late rows and of dead letters are omitted.
     pub inputs: Vec<OperatorId>,
     /// The names of the columns by which the input of the operator's chain is partitioned.
@@ -55,7 +58,9 @@ impl OperatorNode {
             let can_scale = graph.parallelism_max(&chain.operators).is_none_or(|max| max > chain.parallelism);
             let head_inputs = inputs.get(&OperatorId(chain.id.0));
             let partition_key = head_inputs.and_then(|edges| key_names(graph, edges.first()?)).unwrap_or_default();
-            for Operator { id, name, spec, .. } in chain.operators.iter().filter_map(|id| graph.operator(*id)) {
+            for operator @ Operator { id, name, spec, .. } in
+                chain.operators.iter().filter_map(|id| graph.operator(*id))
+            {
                 let edges = inputs.get(id).into_iter().flatten().filter(|edge| edge.output == Output::Main);
                 nodes.push(Self {
                     id: *id,
@@ -65,6 +70,7 @@ impl OperatorNode {
                     parallelism: chain.parallelism.get(),
                     can_scale,
                     uses_event_time: spec.uses_event_time(),
+                    clock: EventClock::of(graph, operator).unwrap_or(EventClock::UTC),
                     inputs: edges.map(|edge| edge.from).collect(),
                     partition_key: partition_key.clone(),
                 });

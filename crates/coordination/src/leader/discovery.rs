@@ -53,6 +53,8 @@ struct Table {
     checking_since: Option<Millis>,
     /// The start of the last check, if it found no new splits.
     found_nothing_at: Option<Millis>,
+    /// The start of the last check that found no new splits, whatever later checks have found.
+    last_empty_at: Millis,
     backoff: Backoff,
     /// A message for users that explains why new splits of the table are not being read.
     unread: Option<String>,
@@ -109,6 +111,20 @@ impl Discovery {
         if is_overdue { None } else { table.found_nothing_at }
     }
 
+    /// Returns the start of the last check that found no new splits, or `None` if the source never gets any.
+    pub(super) fn last_empty_at(&self, source: &OperatorUid) -> Option<Millis> {
+        Some(self.tables.get(source)?.last_empty_at)
+    }
+
+    /// Shortens the current wait of a source that has had no new splits to `interval_ms`.
+    pub(super) fn check_within(&mut self, source: &OperatorUid, interval_ms: u64, now: Millis) {
+        if let Some(table) = self.tables.get_mut(source).filter(|table| table.checking_since.is_none())
+            && let Some(checked_at) = table.found_nothing_at
+        {
+            table.at = table.at.min(checked_at.plus(interval_ms).max(now));
+        }
+    }
+
     /// Returns whether new splits are being committed. Preparing an attempt must wait for them.
     pub(super) fn is_committing(&self) -> bool {
         self.stage == Stage::Committing
@@ -162,6 +178,7 @@ impl Core {
                 at,
                 checking_since: None,
                 found_nothing_at: None,
+                last_empty_at: now,
                 backoff: Backoff::default(),
                 unread: None,
             }
@@ -241,6 +258,7 @@ impl Core {
                     let (new, left) = new_splits(source, found);
                     if new.is_empty() && left == 0 {
                         table.found_nothing_at = checked_at;
+                        table.last_empty_at = checked_at.unwrap_or(table.last_empty_at);
                     }
                     splits.extend(new);
                     if left > 0 && table.unread.is_none() {

@@ -11,7 +11,9 @@
 use std::collections::BTreeMap;
 
 use weir_types::control::ToTaskManager;
-use weir_types::event_time::{Alignment, PeerTime, SourcePeers, SourceReport, SourceTime, SourceUpdate};
+use weir_types::event_time::{
+    Alignment, PeerTime, SourcePeers, SourceReport, SourceTime, SourceUpdate, idle_timeout_ms,
+};
 use weir_types::ids::{Attempt, OperatorId, SubtaskId, TaskManagerId};
 use weir_types::time::Millis;
 
@@ -22,6 +24,8 @@ use crate::metadata::JobRecord;
 
 /// Alignment ignores a subtask whose last report is older than this.
 const REPORT_LIFETIME_MS: u64 = 10_000;
+/// The shortest interval at which an idle table is checked for new splits on behalf of another table.
+const CHECK_INTERVAL_MIN_MS: u64 = 1_000;
 
 /// The latest reports of the source subtasks of one attempt.
 #[derive(Debug, Default)]
@@ -45,7 +49,7 @@ impl Core {
         let SourceReport { subtask, time } = report;
         let Some(record) = turn.job(&subtask.job).filter(|record| record.attempt == subtask.attempt) else { return };
         let Some(live) = self.jobs.get_mut(&subtask.job) else { return };
-        if let Some(peers) = live.source_times.answer(record, &live.discovery, &subtask, time, turn.now.clock) {
+        if let Some(peers) = live.source_times.answer(record, &mut live.discovery, &subtask, time, turn.now.clock) {
             let update = SourceUpdate { term: turn.term, subtask, peers };
             self.sessions.send(turn, from, ToTaskManager::SourceUpdate(update));
         }
@@ -65,7 +69,7 @@ impl SourceTimes {
     fn answer(
         &mut self,
         job: &JobRecord,
-        discovery: &Discovery,
+        discovery: &mut Discovery,
         subtask: &SubtaskId,
         time: SourceTime,
         now: Millis,
@@ -81,7 +85,7 @@ impl SourceTimes {
         let mut answer = PeerTime::default();
         if time.unfinished_ms.is_none() {
             let assigned = job.splits.iter().filter(|split| split.uid == *uid).count() as u64;
-            let timeout_ms = job.graph.options.source_idle_timeout_ms;
+            let timeout_ms = idle_timeout_ms(&job.graph, source.id);
             answer.table_ms = table.watermark_ms(assigned);
             // A split that never ends holds back the watermark on behalf of the whole table.
             answer.may_idle = table.times().any(|time| time.has_endless_split)
@@ -92,8 +96,25 @@ impl SourceTimes {
             self.tables.get(id)?.slowest_ms(peers.alignment, (*id == source.id).then_some(index), now)
         };
         answer.slowest_ms = peers.aligned_with.iter().filter_map(slowest).min();
-        let mut merged = job.sources.iter().filter(|other| peers.merged_with.contains(&OperatorId(other.chain.0)));
-        answer.has_several_splits = merged.any(|other| other.splits.len() > 1);
+        for other in job.sources.iter().filter(|other| peers.merged_with.contains(&OperatorId(other.chain.0))) {
+            let id = OperatorId(other.chain.0);
+            let table = self.tables.get(&id)?;
+            answer.has_several_splits |= other.splits.len() > 1;
+            answer.idle_age_ms = answer.idle_age_ms.max(table.idle_age_ms(now));
+            // The idleness of a table without unfinished splits is confirmed by the search for new ones.
+            let timeout_ms = idle_timeout_ms(&job.graph, id);
+            if let Some(checked_at) = discovery.last_empty_at(&other.uid)
+                && timeout_ms > 0
+                && table.is_idle_without_splits()
+            {
+                answer.idle_age_ms = answer.idle_age_ms.max(Some(now.since(checked_at)));
+                if time.awaits_confirmation {
+                    // A backlog fills the state quickly while the watermark waits.
+                    let wait_ms = if time.backlog_ms.is_some() { 0 } else { timeout_ms };
+                    discovery.check_within(&other.uid, wait_ms.max(CHECK_INTERVAL_MIN_MS), now);
+                }
+            }
+        }
         Some(answer)
     }
 }
@@ -139,6 +160,16 @@ impl TableReports {
             && found_nothing_at.is_some_and(|at| at.since(self.active_at) >= timeout_ms)
     }
 
+    fn is_idle_without_splits(&self) -> bool {
+        self.times().all(|time| time.emitted_ms.is_none() && time.unfinished_ms.is_none())
+    }
+
+    /// Returns the age of the oldest confirmation by which a subtask is idle.
+    fn idle_age_ms(&self, now: Millis) -> Option<u64> {
+        let recent = self.subtasks.iter().filter(|(_, at)| now.since(*at) < REPORT_LIFETIME_MS);
+        recent.filter_map(|(time, at)| Some(time.idle_age_ms?.saturating_add(now.since(*at)))).max()
+    }
+
     fn slowest_ms(&self, alignment: Alignment, except: Option<usize>, now: Millis) -> Option<i64> {
         let others = self.subtasks.iter().enumerate().filter(|(index, _)| Some(*index) != except);
         let recent = others.map(|(_, report)| report).filter(|(_, at)| now.since(*at) < REPORT_LIFETIME_MS);
@@ -179,6 +210,16 @@ mod tests {
         assert_eq!(searches.map(|at| table.is_idle(1, 100, at)), [false, false, true]);
         assert!(!table.is_idle(1, 0, Some(Millis(150))), "the job has no idle timeout");
         assert!(!table.is_idle(2, 100, Some(Millis(150))), "a split is on its way");
+    }
+
+    #[test]
+    fn the_confirmation_of_an_idle_subtask_ages_until_its_reports_stop() {
+        let mut table = TableReports::new(2, Millis(0));
+        assert_eq!(table.idle_age_ms(Millis(5)), None);
+        table.record(0, SourceTime { idle_age_ms: Some(30), ..SourceTime::default() }, Millis(0));
+        table.record(1, SourceTime { idle_age_ms: Some(10), ..SourceTime::default() }, Millis(50));
+        let ages = [60, REPORT_LIFETIME_MS, REPORT_LIFETIME_MS + 50].map(|now| table.idle_age_ms(Millis(now)));
+        assert_eq!(ages, [Some(90), Some(REPORT_LIFETIME_MS - 40), None]);
     }
 
     #[test]

@@ -10,9 +10,8 @@ use arrow::datatypes::{
     TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType,
 };
 use arrow_schema::{DataType, SchemaRef, TimeUnit};
-use chrono::{DateTime, Utc};
-use chrono_tz::Tz;
 use weir_functions::codec::decode_logical;
+use weir_types::event_time::EventClock;
 use weir_types::graph::{CalcSpec, WatermarkSpec};
 use weir_types::{Error, Result};
 
@@ -29,8 +28,7 @@ pub struct WatermarkGenerator {
     column: usize,
     rule: Rule,
     max_ahead_ms: Option<u64>,
-    /// The time zone in which event times are compared with the clock.
-    time_zone: Tz,
+    clock: EventClock,
 }
 
 #[derive(Debug)]
@@ -62,24 +60,25 @@ impl WatermarkGenerator {
             Some(delay_ms) => Self::with_delay(spec.column, delay_ms).rule,
             None => Rule::Expression(Expr::decode(&spec.expr, schema)?),
         };
-        let time_zone = match schema.fields().get(spec.column).map(|field| field.data_type()) {
-            Some(DataType::Timestamp(_, None)) => time_zone.parse().unwrap_or(Tz::UTC),
-            _ => Tz::UTC,
-        };
-        Ok(Self { column: spec.column, rule, max_ahead_ms: spec.limits.max_ahead_ms, time_zone })
+        let clock = EventClock::new(spec, schema, time_zone);
+        Ok(Self { column: spec.column, rule, max_ahead_ms: spec.limits.max_ahead_ms, clock })
     }
 
     /// Creates a generator whose watermark lags the greatest event time by a constant delay.
     pub fn with_delay(column: usize, delay_ms: i64) -> Self {
         let delay_ms = if delay_ms == 0 { 1 } else { delay_ms };
-        Self { column, rule: Rule::Delay(delay_ms), max_ahead_ms: None, time_zone: Tz::UTC }
+        Self { column, rule: Rule::Delay(delay_ms), max_ahead_ms: None, clock: EventClock::UTC }
     }
 
     /// Returns the latest event time that may advance the watermark.
     fn limit_ms(&self, now_ms: i64) -> Option<i64> {
         let ahead_ms = self.max_ahead_ms?;
-        let local = DateTime::<Utc>::from_timestamp_millis(now_ms)?.with_timezone(&self.time_zone).naive_local();
-        Some(local.and_utc().timestamp_millis().saturating_add_unsigned(ahead_ms))
+        Some(self.clock.time_ms(now_ms).saturating_add_unsigned(ahead_ms))
+    }
+
+    /// Returns the distance from a watermark to the time of the row that caused it, or zero if that is not constant.
+    pub(crate) fn delay_ms(&self) -> i64 {
+        if let Rule::Delay(delay_ms) = self.rule { delay_ms } else { 0 }
     }
 
     /// Returns the watermark for the greatest event time that a connector saw, including in rows that it filtered out.
@@ -126,10 +125,26 @@ impl RowTimes {
         Some(self.delayed(Some(*recent.select_nth_unstable(middle).1)))
     }
 
-    /// Returns the greatest watermark up to `limit_ms`, of the rows and of `since_ms`.
-    pub(crate) fn corrected_ms(&self, since_ms: i64, limit_ms: i64) -> Option<i64> {
-        let watermarks = (0..self.times.len()).map(|row| self.watermark_of(row)).chain([since_ms]);
-        watermarks.filter(|ms| (i64::MIN + 1..=limit_ms).contains(ms)).max()
+    /// Returns the greatest watermark up to `limit_ms`.
+    pub(crate) fn greatest_until(&self, limit_ms: i64) -> Option<i64> {
+        (0..self.times.len())
+            .map(|row| self.watermark_of(row))
+            .filter(|ms| (i64::MIN + 1..=limit_ms).contains(ms))
+            .max()
+    }
+
+    /// Returns the number of rows whose watermark exceeds `limit_ms`.
+    pub(crate) fn rows_beyond(&self, limit_ms: i64) -> usize {
+        (0..self.times.len()).filter(|row| self.watermark_of(*row) > limit_ms).count()
+    }
+
+    /// Keeps the rows whose watermark exceeds `limit_ms` from advancing it, if a row within that limit follows them.
+    pub(crate) fn ignore_outliers(&mut self, limit_ms: i64) {
+        let is_within = |row: usize| (i64::MIN + 1..=limit_ms).contains(&self.watermark_of(row));
+        if let Some(last) = (0..self.times.len()).rfind(|row| is_within(*row)) {
+            let rows = self.candidates.iter().enumerate();
+            self.candidates = rows.map(|(row, candidate)| candidate.filter(|_| row > last || is_within(row))).collect();
+        }
     }
 
     /// Returns whether the watermark, which was `since_ms` before the batch, had passed one of the last rows.

@@ -14,6 +14,7 @@
 mod alignment;
 mod event_time;
 mod following;
+mod idle_guard;
 mod idleness;
 mod peers;
 mod rules;
@@ -41,6 +42,7 @@ use alignment::Aligner;
 use event_time::TimeSummary;
 pub(crate) use following::Pairing;
 pub use following::SourceMarks;
+use idle_guard::IdleGuard;
 use rules::Lateness;
 pub use rules::ReaderRules;
 use split::{Split, Supply, plausible_until_ms};
@@ -78,6 +80,12 @@ pub struct SourceReader {
     checked_at: Instant,
     /// The number of rows that were too far ahead of the clock to advance the watermark.
     future_rows: u64,
+    /// The number of rows whose implausible timestamps were ignored.
+    outliers: u64,
+    /// Set if splits that feed the same operator can become idle.
+    idle_guard: Option<IdleGuard>,
+    /// The watermark that would be emitted without `idle_guard`.
+    unguarded: Watermark,
 }
 
 /// A batch from one split, with the offset that follows it.
@@ -106,7 +114,12 @@ impl SourceReader {
         if source.awaits_splits() && source.has_finite_splits() {
             rules.lateness.on_several_splits();
         }
+        let restored_ms = splits.iter().map(SplitPosition::event_time_ms).max().unwrap_or(i64::MIN);
+        let guarded = rules.watermark.as_ref().filter(|_| rules.idle_timeout.is_some() || rules.may_have_idle_peers);
         Self {
+            idle_guard: guarded.map(|generator| IdleGuard::new(restored_ms, generator.delay_ms())),
+            unguarded: Watermark::MIN,
+            outliers: 0,
             is_open: source.awaits_splits(),
             is_exhausted: false,
             held: Vec::new(),
@@ -359,7 +372,12 @@ impl SourceReader {
         let now_ms = Clock::Machine.now_ms();
         let reported_ms = event_time_max_ms.and_then(|time_ms| generator.watermark_at(time_ms, now_ms));
         if let Some(batch) = batch {
-            let times = generator.read(&batch.rows, now_ms)?;
+            let mut times = generator.read(&batch.rows, now_ms)?;
+            // With lateness per partition, results must not depend on the clock or on batch boundaries.
+            if !matches!(self.rules.lateness, Lateness::Partition(_)) {
+                let outliers = self.splits[split].filter_outliers(&mut times, self.watermark.0, now);
+                self.warn_of_outliers(split, outliers);
+            }
             self.on_timed_rows(split, batch, &times, now, work);
         }
         self.splits[split].raise_watermark(reported_ms.unwrap_or(i64::MIN));
@@ -374,12 +392,7 @@ impl SourceReader {
         match self.rules.lateness {
             _ if !self.source.is_in_write_order(split) => {}
             Lateness::SingleSplit(borders) | Lateness::Partition(borders) => pieces = times.divide(borders, since_ms),
-            Lateness::Operator if watermark_ms > plausible_until_ms() => {
-                is_suspect = true;
-                let Split { corrected_ms, position, .. } = &mut self.splits[split];
-                *corrected_ms =
-                    times.corrected_ms(corrected_ms.unwrap_or(position.event_time_ms()), plausible_until_ms());
-            }
+            Lateness::Operator if watermark_ms > plausible_until_ms() => is_suspect = true,
             // Changes of old rows are no sign of a wrong watermark.
             Lateness::Operator => is_suspect = batch.ops.is_none() && times.ends_late(since_ms),
         }
@@ -410,6 +423,19 @@ impl SourceReader {
             .with_hint("Check the producer's clock, and 'table.local-time-zone' if the timestamps have no time zone.");
         if let Some(warnings) = self.source.warnings() {
             warnings.raise("max-ahead", warning);
+        }
+    }
+
+    fn warn_of_outliers(&mut self, split: usize, rows: usize) {
+        self.outliers += rows as u64;
+        if let Some(warnings) = self.source.warnings().filter(|_| rows > 0) {
+            let warning = Error::invalid("rows with timestamps far ahead of the clock have not advanced the watermark")
+                .with_detail(format!(
+                    "{} so far, most recently in {}",
+                    self.outliers, self.splits[split].position.split
+                ))
+                .with_hint("Check the producer's clock. To ignore every such row, set 'scan.watermark.max-ahead'.");
+            warnings.raise("outliers", warning);
         }
     }
 

@@ -17,7 +17,7 @@ use crate::optimize::Optimizer;
 use crate::query::with_rows_for_empty_inputs;
 use crate::relations::Rel;
 use crate::settings::Settings;
-use crate::tables::flink_options::common_idle_timeout_ms;
+use crate::tables::flink_options::{assign_idle_timeouts, longest_idle_timeout_ms};
 use crate::{explain, graph};
 
 /// The approximate memory of the JSON object that describes one column in a plan.
@@ -142,7 +142,7 @@ impl Planner<'_> {
         options.functions = self.catalog.functions.of_job(nodes.iter().flat_map(functions::called_by));
         let read =
             nodes.iter().filter_map(|node| if let NodeKind::Source(table) = &node.kind { Some(table) } else { None });
-        options.source_idle_timeout_ms = common_idle_timeout_ms(read, options.source_idle_timeout_ms)?;
+        options.source_idle_timeout_ms = longest_idle_timeout_ms(read, options.source_idle_timeout_ms);
         if is_batch {
             batch::check_tables(&nodes)?;
             batch::adjust_options(&mut options, settings, writes);
@@ -161,6 +161,7 @@ impl Planner<'_> {
         let targets = dead_letter_sinks.iter().map(|sink| TableUse::of(&sink.table));
         let tables = nodes.iter().filter_map(TableUse::of_node).chain(targets).collect();
         let mut graph = graph::build(nodes, name, options)?;
+        assign_idle_timeouts(&mut graph, settings.options.source_idle_timeout_ms);
         functions::check_retractions(&graph)?;
         if is_batch {
             batch::remove_watermarks(&mut graph);

@@ -28,7 +28,6 @@ impl Catalog {
                 primary_key: Vec::new(),
                 connector: weir_connector_kinds::single_row(),
                 late_rows_table: None,
-                idle_timeout_ms: None,
                 watermark_limits: Default::default(),
                 time_zone: "UTC".to_owned(),
                 unusable: None,

@@ -51,8 +51,6 @@ pub(crate) struct Table {
     /// See [`crate::TableUse::option_sources`].
     pub(crate) option_sources: BTreeMap<String, String>,
     pub(crate) late_rows_table: Option<String>,
-    /// The idle timeout of the table's partitions, if the table sets its own.
-    pub(crate) idle_timeout_ms: Option<u64>,
     pub(crate) watermark_limits: WatermarkLimits,
     /// The session time zone at the table's declaration, used to convert metadata instants to TIMESTAMP.
     pub(crate) time_zone: String,

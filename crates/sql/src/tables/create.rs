@@ -63,7 +63,6 @@ fn with_connector(
         primary_key: Vec::new(),
         connector,
         late_rows_table,
-        idle_timeout_ms: flink_options::idle_timeout_ms(&definition.options)?,
         watermark_limits: flink_options::watermark_limits(&definition.options, Default::default())?,
         time_zone: time_zone.to_owned(),
         unusable: None,
@@ -138,9 +137,8 @@ pub(crate) fn with_options(table: &Table, given: &[(TableOption, Secret)], at: L
     }
     let connector = connector(&[options.as_slice(), given].concat(), at)?;
     let late_rows_table = connector.options.get(LATE_ROWS_TABLE).cloned();
-    let idle_timeout_ms = flink_options::idle_timeout_ms(given)?.or(table.idle_timeout_ms);
     let watermark_limits = flink_options::watermark_limits(given, table.watermark_limits.clone())?;
-    let mut table = Table { connector, late_rows_table, idle_timeout_ms, watermark_limits, ..table.clone() };
+    let mut table = Table { connector, late_rows_table, watermark_limits, ..table.clone() };
     record_sources(&mut table, given);
     check_upserts(&table, at)?;
     declared::check_hint(&mut table, at)?;

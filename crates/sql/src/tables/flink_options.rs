@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use weir_types::access::Secret;
 use weir_types::event_time::WatermarkLimits;
+use weir_types::graph::{JobGraph, OperatorSpec, SourceSpec};
 use weir_types::options::refused;
 use weir_types::{Result, units};
 
-use crate::error::{placed, refuse_if, unsupported};
+use crate::error::{placed, refuse_if};
 use crate::relations::Table;
 use crate::syntax::TableOption;
 
@@ -60,11 +61,6 @@ pub(super) fn is_known(key: &str) -> bool {
     [IDLE_TIMEOUT, MAX_AHEAD, ALIGNMENT_GROUP, MAX_DRIFT, UPDATE_INTERVAL].contains(&key) || is_ignored(key)
 }
 
-/// Returns the idle timeout that the options set, if any.
-pub(super) fn idle_timeout_ms(options: &[(TableOption, Secret)]) -> Result<Option<u64>> {
-    duration_ms(options, IDLE_TIMEOUT)
-}
-
 /// Returns the watermark limits that the options set, with `defaults` for the others.
 pub(super) fn watermark_limits(
     options: &[(TableOption, Secret)],
@@ -76,28 +72,38 @@ pub(super) fn watermark_limits(
         alignment_group: group.map(|(_, name)| name.reveal().to_owned()).or(defaults.alignment_group),
         max_drift_ms: duration_ms(options, MAX_DRIFT)?.or(defaults.max_drift_ms),
         update_interval_ms: duration_ms(options, UPDATE_INTERVAL)?.or(defaults.update_interval_ms),
+        idle_timeout_ms: duration_ms(options, IDLE_TIMEOUT)?.or(defaults.idle_timeout_ms),
     })
 }
 
 fn duration_ms(options: &[(TableOption, Secret)], key: &str) -> Result<Option<u64>> {
     let Some((option, value)) = options.iter().find(|(option, _)| option.key == key) else { return Ok(None) };
     let value = value.reveal();
+    if disables_idleness(key, value) {
+        return Ok(Some(0));
+    }
     let refuse = |why| placed(option.value_location, refused(key, value, why));
     units::option_duration_ms(value).map(Some).map_err(refuse)
 }
 
-/// Returns the job's idle timeout, on which all tables with a watermark must agree. `set_ms` is the default for a
-/// table.
-pub(crate) fn common_idle_timeout_ms<'t>(tables: impl Iterator<Item = &'t Arc<Table>>, set_ms: u64) -> Result<u64> {
-    let mut timed = tables.filter(|table| table.watermark.is_some());
-    let timeout_ms = |table: &Table| table.idle_timeout_ms.unwrap_or(set_ms);
-    let Some(first) = timed.next() else { return Ok(set_ms) };
-    match timed.find(|other| timeout_ms(other) != timeout_ms(first)) {
-        None => Ok(timeout_ms(first)),
-        Some(other) => Err(unsupported(
-            other.location,
-            format!("using different values of '{IDLE_TIMEOUT}' for tables {} and {}", other.name, first.name),
-            "Use the same value for both, or SET 'table.exec.source.idle-timeout' for all tables.",
-        )),
+/// Returns the job's idle timeout, which is the longest of its tables' timeouts. `set_ms` is the default for a table.
+pub(crate) fn longest_idle_timeout_ms<'t>(tables: impl Iterator<Item = &'t Arc<Table>>, set_ms: u64) -> u64 {
+    let timed = tables.filter(|table| table.watermark.is_some());
+    timed.map(|table| table.watermark_limits.idle_timeout_ms.unwrap_or(set_ms)).max().unwrap_or(set_ms)
+}
+
+/// Gives a source its own idle timeout only if that differs from the job's. `set_ms` is the default for a table.
+pub(crate) fn assign_idle_timeouts(graph: &mut JobGraph, set_ms: u64) {
+    for operator in &mut graph.operators {
+        if let OperatorSpec::Source(SourceSpec { watermark: Some(watermark), .. }) = &mut operator.spec {
+            let own_ms = watermark.limits.idle_timeout_ms.unwrap_or(set_ms);
+            watermark.limits.idle_timeout_ms = (own_ms != graph.options.source_idle_timeout_ms).then_some(own_ms);
+        }
     }
+}
+
+/// Returns whether an option is an idle timeout with a negative value, with which Flink disables idleness.
+pub(crate) fn disables_idleness(key: &str, value: &str) -> bool {
+    [IDLE_TIMEOUT, "table.exec.source.idle-timeout"].contains(&key)
+        && value.trim().strip_prefix('-').is_some_and(|duration| units::option_duration_ms(duration).is_ok())
 }

@@ -473,18 +473,17 @@ fn windows_of_processing_time_begin_by_the_clocks_of_the_zone() {
 }
 
 #[test]
-fn tables_must_agree_on_the_idle_timeout() {
-    let timeout_ms = |query: &str| {
+fn each_table_has_its_own_idle_timeout() {
+    let timeouts_ms = |query: &str| {
         let script = format!("{TABLES}CREATE TABLE u WITH ('scan.watermark.idle-timeout' = '5 s') LIKE t; {query};");
-        plan(&script, &PlanContext::default())
-            .map(|planned| planned.graph.expect("a job").options.source_idle_timeout_ms)
+        let graph = plan(&script, &PlanContext::default()).expect("a plan").graph.expect("a job");
+        let sources = graph.operators.iter().filter(|operator| operator.name.starts_with("Source"));
+        sources.map(|source| weir_types::event_time::idle_timeout_ms(&graph, source.id)).collect::<Vec<_>>()
     };
-    assert_eq!([timeout_ms("SELECT k FROM t"), timeout_ms("SELECT k FROM u")], [Ok(0), Ok(5000)]);
-    let both = "SELECT k FROM t UNION ALL SELECT k FROM u";
-    assert_eq!(timeout_ms(&format!("SET 'table.exec.source.idle-timeout' = '5 s'; {both}")), Ok(5000));
-    let refused = timeout_ms(both).expect_err("two timeouts").message;
-    assert!(
-        refused.ends_with("different values of 'scan.watermark.idle-timeout' for tables u and t is not supported"),
-        "{refused}"
-    );
+    assert_eq!([timeouts_ms("SELECT ts FROM t"), timeouts_ms("SELECT ts FROM u")], [[0], [5000]]);
+    let both = "SELECT ts FROM t UNION ALL SELECT ts FROM u";
+    assert_eq!(timeouts_ms(both), [0, 5000]);
+    for (default, expected) in [("5 s", [5000, 5000]), ("9 s", [9000, 5000]), ("-1 ms", [0, 5000])] {
+        assert_eq!(timeouts_ms(&format!("SET 'table.exec.source.idle-timeout' = '{default}'; {both}")), expected);
+    }
 }

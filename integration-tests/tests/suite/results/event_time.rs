@@ -126,6 +126,43 @@ async fn a_stream_is_not_idle_while_its_store_hangs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_busy_table_does_not_pass_a_file_that_is_waiting_in_an_idle_directory() {
+    let cluster = Cluster::start(1, 1);
+    let quiet =
+        directory(&cluster, "b") + ", 'source.monitor-interval' = '2 s', 'scan.watermark.idle-timeout' = '1 ms'";
+    append(&cluster, 0, 1, [0]);
+    let job = submit(&cluster, &union(STREAM, &quiet), &[]);
+    reaches(&cluster, &job, 0).await;
+    for hour in 1..3 {
+        put(&cluster, &format!("b/{hour}.json"), [hour * HOUR - 1]);
+        append(&cluster, 0, 1, [hour * HOUR]);
+        reaches(&cluster, &job, hour * HOUR).await;
+    }
+    drain(&cluster, &job).await;
+    assert_eq!(counts(&cluster, "test/out"), [(0, 2), (HOUR, 2), (2 * HOUR, 1)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reset_keeps_correct_watermarks_that_are_in_local_time() {
+    let cluster = Cluster::start(1, 1);
+    let now = std::time::UNIX_EPOCH.elapsed().expect("a clock after 1970").as_secs() as i64;
+    let script = format!(
+        "SET 'table.local-time-zone' = 'Asia/Tokyo'; SET 'execution.state-recovery.reset-watermarks-ahead' = '1 h';
+         CREATE TABLE a (s BIGINT, ts AS CAST(TO_TIMESTAMP_LTZ(s, 0) AS TIMESTAMP(3)), WATERMARK FOR ts AS ts) WITH ({STREAM});
+         CREATE TABLE pairs WITH ({OUT}) AS SELECT s, COUNT(*) OVER (ORDER BY ts ROWS 1 PRECEDING) AS n FROM a;"
+    );
+    append(&cluster, 0, 1, [now, now + 1]);
+    let job = submit(&cluster, &script, &[]);
+    has_read(&cluster, &job, 2).await;
+    let savepoint = cluster.weir_json(&["stop", &job]);
+    append(&cluster, 0, 1, [now + 2]);
+    let job = submit(&cluster, &script, &["-s", savepoint["id"].as_str().expect("an id")]);
+    has_read(&cluster, &job, 1).await;
+    drain(&cluster, &job).await;
+    assert_eq!(counts(&cluster, "test/out"), [(now, 1), (now + 1, 2), (now + 2, 2)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn rows_after_a_wrong_timestamp_are_counted_before_and_after_a_crash() {
     let mut cluster = Cluster::start(2, 1);
     append(&cluster, 0, 2, [0, YEAR_2200, 1]);
@@ -160,6 +197,7 @@ async fn the_advice_for_a_future_watermark_repairs_the_job_and_keeps_its_other_s
         findings.any(|finding| finding.kind == "FUTURE_WATERMARK" && finding.message.contains("p-0"))
     })
     .await;
+    reaches(&cluster, &job, YEAR_2200).await;
     let savepoint = cluster.weir_json(&["stop", &job]);
     append(&cluster, 0, 1, [HOUR, YEAR_2200, HOUR + 1]);
     let repaired = script(&format!("{STREAM}, 'scan.watermark.max-ahead' = '1 h'"));

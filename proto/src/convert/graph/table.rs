@@ -59,7 +59,8 @@ impl From<&SourceSpec> for pb::Source {
 
 impl From<&WatermarkSpec> for pb::Watermark {
     fn from(WatermarkSpec { column: index, expr, constant_delay_ms, limits }: &WatermarkSpec) -> Self {
-        let WatermarkLimits { max_ahead_ms, alignment_group, max_drift_ms, update_interval_ms } = limits.clone();
+        let WatermarkLimits { max_ahead_ms, alignment_group, max_drift_ms, update_interval_ms, idle_timeout_ms } =
+            limits.clone();
         Self {
             column: column(*index),
             expr: Some(expr.into()),
@@ -68,6 +69,7 @@ impl From<&WatermarkSpec> for pb::Watermark {
             alignment_group,
             max_drift_ms,
             update_interval_ms,
+            idle_timeout_ms,
         }
     }
 }
@@ -88,11 +90,18 @@ impl TryFrom<pb::Source> for SourceSpec {
                 alignment_group,
                 max_drift_ms,
                 update_interval_ms,
+                idle_timeout_ms,
             }) => Some(WatermarkSpec {
                 column: column as usize,
                 expr: required(expr, "watermark expression")?.into(),
                 constant_delay_ms,
-                limits: WatermarkLimits { max_ahead_ms, alignment_group, max_drift_ms, update_interval_ms },
+                limits: WatermarkLimits {
+                    max_ahead_ms,
+                    alignment_group,
+                    max_drift_ms,
+                    update_interval_ms,
+                    idle_timeout_ms,
+                },
             }),
         };
         Ok(Self {

@@ -64,6 +64,7 @@ fn source() -> OperatorSpec {
                 alignment_group: Some("g".to_owned()),
                 max_drift_ms: Some(2),
                 update_interval_ms: Some(3),
+                idle_timeout_ms: Some(0),
             },
         }),
     })

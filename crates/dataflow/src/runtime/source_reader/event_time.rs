@@ -16,6 +16,7 @@ use weir_types::event_time::{Alignment, PeerTime, SourceTime};
 
 use super::SourceReader;
 use super::alignment::BACKLOG_RECORDS_MIN;
+use super::idle_guard::WRITE_SKEW;
 use super::idleness::CHECK_INTERVAL;
 use super::split::{Split, plausible_until_ms};
 use crate::element::Watermark;
@@ -32,6 +33,10 @@ pub(super) struct TimeSummary {
     finished_ms: Option<i64>,
     /// The time and the index of the split with the oldest backlog.
     oldest: Option<(i64, usize)>,
+    /// The greatest watermark of all splits.
+    greatest_ms: Option<i64>,
+    /// The oldest confirmation of the idle splits.
+    confirmed_at: Option<Instant>,
     unfinished: usize,
     paused: usize,
 }
@@ -39,6 +44,8 @@ pub(super) struct TimeSummary {
 impl TimeSummary {
     fn add(&mut self, index: usize, split: &Split) {
         let watermark_ms = split.watermark_ms();
+        self.greatest_ms = self.greatest_ms.max(Some(watermark_ms));
+        self.confirmed_at = least(self.confirmed_at, split.idle_confirmed_at());
         if split.position.finished {
             self.finished_ms = self.finished_ms.max(Some(watermark_ms));
             return;
@@ -78,22 +85,46 @@ impl SourceReader {
             self.summary.add(index, split);
         }
         let TimeSummary { awaited_ms, idle_ms, finished_ms, .. } = self.summary;
-        match (awaited_ms, idle_ms, &self.rules.peers) {
-            (Some(minimum_ms), ..) => self.emit_watermark(minimum_ms, work),
-            (None, Some(greatest_ms), _) => self.emit_idle(greatest_ms, work),
-            (None, None, _) if !self.is_open => {}
-            (None, None, None) => self.emit_watermark(finished_ms.unwrap_or(i64::MIN), work),
-            (None, None, Some(peers)) => match peers.answer(now) {
+        let (watermark_ms, is_idle) = match (awaited_ms, idle_ms, &self.rules.peers) {
+            (Some(minimum_ms), ..) => (Some(minimum_ms), false),
+            (None, Some(greatest_ms), _) => (Some(greatest_ms), true),
+            (None, None, _) if !self.is_open => return self.align(now),
+            (None, None, None) => (finished_ms, false),
+            (None, None, Some(peers)) => {
+                let PeerTime { table_ms, may_idle, .. } = peers.answer(now);
                 // The idleness of a directory depends on listings, which only the JobManager makes.
-                PeerTime { table_ms, may_idle: true, .. }
-                    if peers.is_current(now) || !self.source.has_finite_splits() =>
-                {
-                    self.emit_idle(table_ms.unwrap_or(i64::MIN), work)
-                }
-                PeerTime { table_ms, .. } => self.emit_watermark(table_ms.unwrap_or(i64::MIN), work),
-            },
+                (table_ms, may_idle && (peers.is_current(now) || !self.source.has_finite_splits()))
+            }
+        };
+        // A subtask that stays idle emits nothing, so it has nothing to wait for.
+        if !(is_idle && self.idle) {
+            self.unguarded = Watermark(watermark_ms.unwrap_or(i64::MIN));
+            let watermark_ms = self.guarded_ms(now);
+            self.emit_watermark(watermark_ms, work);
+            if is_idle && self.unguarded <= self.watermark {
+                self.flush(work);
+                self.idle = true;
+                work.push_back(Work::Idle);
+            }
         }
         self.align(now);
+    }
+
+    /// Returns the part of the unguarded watermark that cannot pass unread records of an idle split.
+    fn guarded_ms(&mut self, now: Instant) -> i64 {
+        let Some(guard) = &mut self.idle_guard else { return self.unguarded.0 };
+        guard.record(self.summary.greatest_ms.unwrap_or(i64::MIN).max(self.unguarded.0), now);
+        let own = self.summary.confirmed_at.map(|at| at.checked_sub(WRITE_SKEW).unwrap_or(at));
+        let peers = self.rules.peers.as_ref().filter(|_| self.rules.may_have_idle_peers);
+        guard.confirm(least(own, peers.and_then(|peers| peers.confirmed_until(now))));
+        self.unguarded.0.min(guard.limit_ms())
+    }
+
+    /// Emits the watermark that waits for the confirmations of idle splits.
+    pub(super) fn release_watermark(&mut self, work: &mut VecDeque<Work>) {
+        if self.unguarded > self.watermark {
+            self.emit_watermark(self.unguarded.0, work);
+        }
     }
 
     fn emit_watermark(&mut self, watermark_ms: i64, work: &mut VecDeque<Work>) {
@@ -102,15 +133,6 @@ impl SourceReader {
         self.watermark = self.watermark.max(Watermark(watermark_ms));
         if self.waiting.is_empty() {
             self.flush(work);
-        }
-    }
-
-    fn emit_idle(&mut self, watermark_ms: i64, work: &mut VecDeque<Work>) {
-        if !self.idle {
-            self.emit_watermark(watermark_ms, work);
-            self.flush(work);
-            self.idle = true;
-            work.push_back(Work::Idle);
         }
     }
 
@@ -162,7 +184,8 @@ impl SourceReader {
         let TimeSummary { awaited_ms, idle_ms, finished_ms, oldest, unfinished, .. } = self.summary;
         let backlog_ms = if self.aligner.is_stalled() { None } else { oldest.map(|(time_ms, _)| time_ms) };
         SourceTime {
-            emitted_ms: match self.watermark {
+            // Alignment ignores the guard, which would otherwise limit the speed of a backfill.
+            emitted_ms: match self.watermark.max(self.unguarded) {
                 _ if self.idle || self.ended => None,
                 // As in Flink, a partition that has never had a row does not pause its group.
                 Watermark::MIN => backlog_ms,
@@ -173,6 +196,12 @@ impl SourceReader {
             finished_ms,
             splits: (self.splits.len() + self.held.len()) as u64,
             has_endless_split: unfinished > 0 && !self.source.has_finite_splits(),
+            idle_age_ms: self
+                .summary
+                .confirmed_at
+                .filter(|_| self.idle)
+                .map(|at| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX)),
+            awaits_confirmation: self.rules.may_have_idle_peers && self.unguarded > self.watermark,
         }
     }
 
@@ -214,13 +243,15 @@ impl SourceReader {
             let due = unfinished.filter_map(|split| split.timer.due_at(timeout));
             due.map(|at| if at <= self.checked_at { self.checked_at + CHECK_INTERVAL } else { at }).min()
         });
-        least(due_at, self.aligner.deadline())
+        let jump_at = self.splits.iter().filter_map(Split::deadline).min();
+        least(least(due_at, jump_at), self.aligner.deadline())
     }
 
     /// Updates the idleness of the splits whose timeout has passed, and detects a stalled backlog.
     pub fn on_timer(&mut self, now: Instant, work: &mut VecDeque<Work>) {
         self.checked_at = now;
         self.aligner.on_timer(now);
+        self.splits.iter_mut().for_each(|split| split.on_timer(now));
         if let Some(timeout) = self.rules.idle_timeout
             && self.rules.watermark.is_some()
         {

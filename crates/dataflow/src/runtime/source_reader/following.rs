@@ -67,6 +67,8 @@ pub(crate) struct Pairing {
     reads_whole_splits: bool,
     /// Whether the source is a shadow, which keeps the job from finishing before the switch.
     pub(super) is_shadow: bool,
+    /// Whether the job has a shadow.
+    is_rebuilding: bool,
 }
 
 struct Follower {
@@ -87,10 +89,11 @@ impl Pairing {
             OperatorSpec::Source(spec) => Some((operator.uid.as_deref()?, spec)),
             _ => None,
         });
+        let is_rebuilding = sources.clone().any(|(uid, _)| ShadowRole::parse(uid).is_some());
         let replay = context.spec.connector.kind.descriptor().replay;
         if replay == Replay::CurrentRows {
             // The connector keeps its readers in step.
-            return Self { is_shadow: ShadowRole::parse(uid).is_some(), ..Self::default() };
+            return Self { is_shadow: ShadowRole::parse(uid).is_some(), is_rebuilding, ..Self::default() };
         }
         let sources: BTreeMap<&str, &SourceSpec> = sources.collect();
         let is_followed =
@@ -117,6 +120,7 @@ impl Pairing {
             follower,
             reads_whole_splits: replay == Replay::WholeSplits,
             is_shadow: original.is_some(),
+            is_rebuilding,
         }
     }
 
@@ -148,6 +152,7 @@ impl SourceReader {
         if pairing.follower.is_some() {
             // A split that waits for the next round is not idle.
             self.rules.idle_timeout = None;
+            self.idle_guard = None;
         }
         self.pairing = pairing;
         self.publish_mark(BarrierId(0));
@@ -181,6 +186,10 @@ impl SourceReader {
 
     /// Queues a barrier. At one that pauses the job, a follower adopts the event time that idle splits gave the old source.
     pub(crate) fn queue_barrier(&mut self, barrier: Barrier, work: &mut VecDeque<Work>) {
+        if self.pairing.is_rebuilding && barrier.stop == StopMode::Suspend {
+            // Both versions must have the same event time at the switch.
+            self.release_watermark(work);
+        }
         self.publish_mark(barrier.id);
         let mut is_idle = false;
         if let Some(Follower { target: Some(target), has_same_watermarks: true, .. }) = self.pairing.follower.as_deref()

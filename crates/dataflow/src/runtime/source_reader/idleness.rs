@@ -34,6 +34,11 @@ impl IdleTimer {
         self.is_idle
     }
 
+    /// Returns the start of the latest request that found the split empty.
+    pub(super) fn confirmed_at(&self) -> Option<Instant> {
+        self.confirmation.map(|(at, _)| at)
+    }
+
     /// Returns the time since which the split has been silent, or `None` while the timer is stopped.
     pub(super) fn silent_since(&self) -> Option<Instant> {
         self.stopped_at.is_none().then_some(self.active_at)
@@ -68,7 +73,7 @@ impl IdleTimer {
 
     /// Applies the result of [`Source::confirm_empty`](crate::source::Source::confirm_empty) to a timer that is due.
     pub(super) fn check(&mut self, confirmed_at: Option<Instant>, due_at: Instant, now: Instant) {
-        if confirmed_at > self.confirmation.map(|(at, _)| at) {
+        if confirmed_at > self.confirmed_at() {
             self.confirmation = confirmed_at.map(|at| (at, now + CONFIRMATION_LIFETIME));
         }
         self.is_idle = self.confirmation.is_some_and(|(at, expires_at)| at >= due_at && now < expires_at);

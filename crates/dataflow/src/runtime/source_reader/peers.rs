@@ -9,11 +9,14 @@ use tokio::time::Instant;
 use weir_types::event_time::{Alignment, PeerTime, SourceTime};
 
 use super::alignment::TOLERATED_DRIFT_MS;
+use super::idle_guard::WRITE_SKEW;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(4);
 /// The minimum interval grows with the number of subtasks, to limit the load of the JobManager.
 const INTERVAL_PER_SUBTASK: Duration = Duration::from_micros(500);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(250);
+/// The interval of a subtask whose watermark waits for the confirmations of idle peers.
+const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(50);
 const INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// A job keeps running without a JobManager, so an answer pauses splits for at most this long.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(5);
@@ -30,6 +33,8 @@ pub(super) struct PeerLink {
     answered_at: Instant,
     /// When the report or the answer last changed.
     changed_at: Instant,
+    /// The time up to which no idle peer is known to have missed records.
+    confirmed_until: Instant,
 }
 
 impl PeerLink {
@@ -49,6 +54,7 @@ impl PeerLink {
             answer: PeerTime { slowest_ms: (subtasks > 1).then_some(i64::MIN), ..PeerTime::default() },
             answered_at: now,
             changed_at: now,
+            confirmed_until: now,
         }
     }
 
@@ -61,10 +67,21 @@ impl PeerLink {
     }
 
     pub(super) fn on_answer(&mut self, answer: PeerTime, now: Instant) {
+        // The JobManager has answered at some time after the report was sent.
+        let asked_at = self.sent.map_or(now, |(_, at)| at);
+        let age = answer.idle_age_ms.map_or(Duration::ZERO, |ms| Duration::from_millis(ms).saturating_add(WRITE_SKEW));
+        self.confirmed_until = asked_at.checked_sub(age).unwrap_or(self.confirmed_until);
+        // An age differs in every message, so it does not count as a change.
+        let answer = PeerTime { idle_age_ms: None, ..answer };
         if std::mem::replace(&mut self.answer, answer) != answer {
             self.changed_at = now;
         }
         self.answered_at = now;
+    }
+
+    /// Returns the time up to which no idle peer has missed records. Without a JobManager, event time does not wait.
+    pub(super) fn confirmed_until(&self, now: Instant) -> Option<Instant> {
+        self.is_current(now).then_some(self.confirmed_until)
     }
 
     /// Revokes the permission to become idle, because the table has new splits.
@@ -79,13 +96,18 @@ impl PeerLink {
             self.interval_min
         } else if is_waiting {
             (sent_at.saturating_duration_since(self.changed_at) / 4).clamp(self.interval_min, POLL_INTERVAL_MAX)
+        } else if time.idle_age_ms.is_some() {
+            POLL_INTERVAL_MAX
         } else {
             self.interval_max
         };
-        *sent_at + interval.min(self.interval_max)
+        let longest =
+            if time.awaits_confirmation { CONFIRMATION_INTERVAL.max(self.interval_min) } else { INTERVAL_MAX };
+        *sent_at + interval.min(longest).min(self.interval_max)
     }
 
     pub(super) fn on_sent(&mut self, time: SourceTime, now: Instant) {
+        let time = SourceTime { idle_age_ms: None, ..time };
         if self.sent.replace((time, now)).is_none_or(|(sent, _)| sent != time) {
             self.changed_at = now;
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_types::Result;
-use weir_types::event_time::{Alignment, SourcePeers};
+use weir_types::event_time::{Alignment, SourcePeers, idle_timeout_ms};
 use weir_types::graph::{Operator, OperatorSpec, SourceSpec};
 
 use super::peers::PeerLink;
@@ -26,6 +26,8 @@ pub struct ReaderRules {
     /// The watermark generator, which reads the output columns of `calc`.
     pub(super) watermark: Option<WatermarkGenerator>,
     pub(super) idle_timeout: Option<Duration>,
+    /// Whether other subtasks that feed the same operator can become idle.
+    pub(super) may_have_idle_peers: bool,
     pub(super) lateness: Lateness,
     pub(super) alignment: Alignment,
     /// Set if the subtask's event time depends on other subtasks or on the discovery of splits.
@@ -70,12 +72,14 @@ impl ReaderRules {
             }
             _ => None,
         };
-        let idle_timeout_ms = options.source_idle_timeout_ms;
+        let has_timeout = peers.merged_with.iter().any(|id| idle_timeout_ms(&plan.graph, *id) > 0);
+        let timeout_ms = idle_timeout_ms(&plan.graph, source.id);
         Ok(Self {
             calc: calc.transpose()?,
             errors: None,
             watermark: spec.watermark.as_ref().map(generator).transpose()?,
-            idle_timeout: (idle_timeout_ms > 0).then(|| Duration::from_millis(idle_timeout_ms)),
+            idle_timeout: (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms)),
+            may_have_idle_peers: has_timeout && has_peers && link.is_some(),
             lateness: Lateness::of(plan, &peers),
             alignment: peers.alignment,
             peers: link,

@@ -1,6 +1,7 @@
 //! The position and the event time of one split.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_types::event_time::IMPLAUSIBLE_LEAD_MS;
@@ -8,7 +9,13 @@ use weir_types::snapshot::SplitPosition;
 
 use super::idleness::IdleTimer;
 use crate::clock::Clock;
+use crate::operators::watermark::RowTimes;
 use crate::runtime::split_metrics::SplitMetrics;
+
+/// An implausible timestamp advances the watermark if no plausible one follows it within this time.
+const JUMP_DELAY: Duration = Duration::from_secs(5);
+/// This many implausible timestamps in sequence advance the watermark without that delay.
+const JUMP_ROWS: usize = 100;
 
 /// Returns the time after which a timestamp must be wrong.
 pub(super) fn plausible_until_ms() -> i64 {
@@ -28,6 +35,17 @@ pub(super) enum Supply {
     Deleted,
 }
 
+/// A move of a split's watermark to an implausible time. It is either a fault or a row that is meant to close all
+/// windows, and only the following rows show which.
+struct Jump {
+    /// The watermark of the other rows.
+    from_ms: i64,
+    /// The number of rows with an implausible timestamp.
+    rows: usize,
+    /// When the jump takes effect, unless it already has.
+    due_at: Option<Instant>,
+}
+
 /// A split that a subtask reads.
 pub(super) struct Split {
     pub(super) position: SplitPosition,
@@ -45,8 +63,7 @@ pub(super) struct Split {
     recent_ms: i64,
     /// Whether the watermark may stem from a wrong timestamp.
     is_suspect: bool,
-    /// The watermark of the other rows, if the split has had an implausible timestamp.
-    pub(super) corrected_ms: Option<i64>,
+    jump: Option<Jump>,
 }
 
 impl Split {
@@ -62,13 +79,14 @@ impl Split {
             is_paused: false,
             start_ms: i64::MIN,
             recent_ms: i64::MIN,
-            corrected_ms: None,
+            jump: None,
         }
     }
 
     /// Returns whether the split holds back the watermark.
     pub(super) fn is_awaited(&self) -> bool {
-        !self.position.finished && (self.lag > Some(0) || !self.timer.is_idle()) && self.supply != Supply::Deleted
+        let is_active = self.lag > Some(0) || !self.timer.is_idle() || self.deadline().is_some();
+        !self.position.finished && is_active && self.supply != Supply::Deleted
     }
 
     /// Returns whether at least this many records may be ready to be read.
@@ -92,8 +110,10 @@ impl Split {
     pub(super) fn watermark_ms(&self) -> i64 {
         if !self.is_in_write_order {
             i64::MIN
+        } else if let Some(Jump { from_ms, due_at: Some(_), .. }) = self.jump {
+            from_ms
         } else if self.is_suspect && self.has_backlog(1) {
-            self.recent_ms.min(self.corrected_ms.unwrap_or(i64::MAX))
+            self.recent_ms
         } else {
             self.position.event_time_ms().max(self.start_ms)
         }
@@ -111,7 +131,53 @@ impl Split {
     /// Finishes the split. Its watermark applies to the splits that are discovered later, so a wrong one is discarded.
     pub(super) fn finish(&mut self) {
         self.position.finished = true;
-        self.position.watermark_ms = self.corrected_ms.unwrap_or(self.position.watermark_ms);
+        if let Some(jump) = self.jump.take().filter(|jump| jump.from_ms > i64::MIN) {
+            self.position.watermark_ms = jump.from_ms;
+        }
+    }
+
+    /// Keeps implausible timestamps from advancing the watermark if plausible ones follow them, and returns their number.
+    /// `emitted_ms` is the subtask's watermark, which cannot be retracted.
+    pub(super) fn filter_outliers(&mut self, times: &mut RowTimes, emitted_ms: i64, now: Instant) -> usize {
+        let limit_ms = plausible_until_ms();
+        let is_settled = self.position.watermark_ms > limit_ms && (self.jump.is_none() || emitted_ms > limit_ms);
+        if is_settled || (self.jump.is_none() && times.watermark_ms() <= limit_ms) {
+            return 0;
+        }
+        let mut outliers = times.rows_beyond(limit_ms);
+        let plausible_ms = times.greatest_until(limit_ms);
+        if let Some(jump) = self.jump.take_if(|_| plausible_ms.is_some()) {
+            self.position.watermark_ms = jump.from_ms;
+            outliers += jump.rows;
+        }
+        times.ignore_outliers(limit_ms);
+        let rows = times.rows_beyond(limit_ms);
+        if rows > 0 {
+            let from_ms = self.position.event_time_ms().max(plausible_ms.unwrap_or(i64::MIN));
+            let jump = self.jump.get_or_insert(Jump { from_ms, rows: 0, due_at: Some(now + JUMP_DELAY) });
+            jump.rows += rows;
+            jump.due_at = jump.due_at.filter(|_| jump.rows < JUMP_ROWS);
+        }
+        outliers - rows
+    }
+
+    /// Returns when [`Split::on_timer`] must next be called.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.jump.as_ref()?.due_at
+    }
+
+    /// Lets a jump take effect once it is due. While records are waiting, it is delayed again.
+    pub(super) fn on_timer(&mut self, now: Instant) {
+        let is_waiting = self.lag > Some(0) || self.supply == Supply::Backlog;
+        if let Some(jump) = self.jump.as_mut().filter(|jump| jump.due_at.is_some_and(|at| at <= now)) {
+            jump.due_at = is_waiting.then(|| now + JUMP_DELAY);
+        }
+    }
+
+    /// Returns when the split was last confirmed to be empty, if it is idle for that reason.
+    pub(super) fn idle_confirmed_at(&self) -> Option<Instant> {
+        let is_idle = !self.position.finished && !self.is_awaited() && self.supply != Supply::Deleted;
+        self.timer.confirmed_at().filter(|_| is_idle)
     }
 
     pub(super) fn on_sample(&mut self, start_ms: i64) {

@@ -1,5 +1,8 @@
 //! Tests of the head of a source chain: positions, event time per split, idleness, coalescing.
 
+use std::cell::Cell;
+use std::rc::Rc;
+
 use async_trait::async_trait;
 use weir_types::ids::{Attempt, ChainId, JobId, SubtaskId, SubtaskIndex};
 use weir_types::snapshot::OffsetContext;
@@ -121,6 +124,7 @@ impl Scenario {
             lateness: Lateness::Partition(Borders::ALL),
             alignment: Alignment::Off,
             peers: None,
+            may_have_idle_peers: false,
             watermark: Some(WatermarkGenerator::with_delay(1, 10)),
             idle_timeout: idle_timeout_ms.map(Duration::from_millis),
             limits: BatchLimits { rows: 8, ..BatchLimits::default() },
@@ -417,17 +421,42 @@ fn a_subtask_without_splits_follows_its_table_and_is_idle_only_with_permission()
 }
 
 #[test]
-fn a_wrong_timestamp_neither_makes_rows_late_nor_releases_the_backlog_after_it() {
-    // One timestamp is in the past, and one is in the future.
-    for wrong in [9_000, i64::MAX / 2] {
-        let mut reader = Scenario::new(vec![at_start("a"), at_start("b")], None);
-        reader.reader.rules.lateness = Lateness::Operator;
-        reader.found(backlog(0, false), 0);
-        reader.rows(1, &[500], 0);
-        assert_eq!(reader.rows(0, &[100, wrong, 110], 0)[1..], ["watermark 100"]);
-        assert_eq!(reader.rows(0, &[200], 0), ["rows [200]", "watermark 190"]);
-        assert_eq!(reader.found(backlog(0, true), 0), ["watermark 490"]);
+fn a_wrong_timestamp_in_the_past_does_not_release_the_backlog_after_it() {
+    let mut reader = Scenario::new(vec![at_start("a"), at_start("b")], None);
+    reader.reader.rules.lateness = Lateness::Operator;
+    reader.found(backlog(0, false), 0);
+    reader.rows(1, &[500], 0);
+    assert_eq!(reader.rows(0, &[100, 9_000, 110], 0)[1..], ["watermark 100"]);
+    assert_eq!(reader.rows(0, &[200], 0), ["rows [200]", "watermark 190"]);
+    assert_eq!(reader.found(backlog(0, true), 0), ["watermark 490"]);
+}
+
+const FUTURE: i64 = i64::MAX / 2;
+
+#[test]
+fn an_implausible_timestamp_advances_the_watermark_only_if_no_plausible_one_follows() {
+    for lateness in [Lateness::Operator, Lateness::SingleSplit(Borders::ALL)] {
+        let mut reader = Scenario::new(vec![at_start("a")], None);
+        reader.reader.rules.lateness = lateness;
+        assert_eq!(reader.rows(0, &[100, FUTURE, 110], 0), [&format!("rows [100, {FUTURE}, 110]"), "watermark 100"]);
+        assert_eq!(reader.rows(0, &[120, FUTURE], 0)[1..], ["watermark 110"]);
+        assert_eq!(reader.rows(0, &[130], 4_000), ["rows [130]", "watermark 120"]);
+        assert_eq!((reader.reader.positions()[0].watermark_ms, reader.reader.outliers), (120, 2));
+        assert_eq!(reader.rows(0, &[FUTURE], 4_000)[1..], NOTHING);
+        assert_eq!(reader.reader.deadline(), Some(reader.at(9_000)));
+        reader.found(backlog(0, false), 4_000);
+        assert_eq!(reader.timer(9_000), NOTHING, "the waiting records may be correct");
+        reader.found(backlog(0, true), 9_000);
+        assert_eq!(reader.timer(14_000), [format!("watermark {}", FUTURE - 10)]);
     }
+}
+
+#[test]
+fn a_table_whose_times_are_all_in_the_future_does_not_wait() {
+    let mut reader = Scenario::new(vec![at_start("a")], None);
+    reader.reader.rules.lateness = Lateness::Operator;
+    let times: Vec<i64> = (FUTURE..=FUTURE + 110).collect();
+    assert_eq!(reader.rows(0, &times, 0).last(), Some(&format!("watermark {}", FUTURE + 100)));
 }
 
 #[test]
@@ -435,10 +464,59 @@ fn a_wrong_timestamp_within_a_finished_split_does_not_affect_later_splits() {
     let mut reader = Scenario::open(vec![at_start("a")]);
     reader.reader.rules.lateness = Lateness::Operator;
     reader.found(backlog(0, false), 0);
-    reader.rows(0, &[100, i64::MAX / 2, 110, 120, 130], 0);
-    assert_eq!(reader.rows(0, &[i64::MAX / 2], 0)[1..], ["watermark 120"]);
+    assert_eq!(reader.rows(0, &[100, FUTURE, 110, 120, 130], 0)[1..], ["watermark 120"]);
+    assert_eq!(reader.rows(0, &[FUTURE], 0)[1..], NOTHING);
     assert_eq!(reader.found(ReaderEvent::Event(SourceEvent::SplitFinished { split: 0 }), 0), NOTHING);
     assert_eq!(reader.reader.positions()[0].watermark_ms, 120);
+}
+
+/// A source whose splits were last confirmed to be empty at a time that the test sets.
+struct Confirming(Rc<Cell<Option<Instant>>>);
+
+#[async_trait(?Send)]
+impl Source for Confirming {
+    async fn next(&mut self) -> Result<SourceEvent> {
+        std::future::pending().await
+    }
+
+    fn confirm_empty(&mut self, _split: usize) -> Option<Instant> {
+        self.0.get()
+    }
+}
+
+#[test]
+fn new_rows_pass_an_idle_split_only_after_a_newer_confirmation() {
+    let confirmed = Rc::new(Cell::new(None));
+    let mut reader = Scenario::of(Confirming(confirmed.clone()), vec![at_start("a"), at_start("b")], Some(1_000));
+    reader.rows(0, &[100], 0);
+    confirmed.set(Some(reader.at(1_000)));
+    assert_eq!(reader.timer(1_000), ["watermark 90", "idle"]);
+    assert_eq!(reader.rows(0, &[500], 1_100), ["rows [500]", "watermark 99"]);
+    confirmed.set(Some(reader.at(1_200)));
+    assert_eq!(reader.timer(1_250), NOTHING, "the producer may still be writing to the other split");
+    confirmed.set(Some(reader.at(1_400)));
+    assert_eq!(reader.timer(1_500), ["watermark 490"]);
+}
+
+#[test]
+fn new_rows_pass_an_idle_peer_only_after_a_newer_confirmation() {
+    let mut reader = Scenario::new(vec![at_start("a")], Some(60_000));
+    reader.reader.rules.peers = Some(PeerLink::new(Alignment::Off, 2, None, reader.start));
+    reader.reader.rules.may_have_idle_peers = true;
+    let exchange = |reader: &mut Scenario, at_ms, idle_age_ms| {
+        let now = reader.at(at_ms);
+        assert!(reader.reader.take_report(now).expect("a due report").awaits_confirmation);
+        reader.reader.on_peer_time(PeerTime { idle_age_ms, ..PeerTime::default() }, now, &mut reader.work);
+        reader.seen()
+    };
+    assert_eq!(reader.rows(0, &[100], 0), ["rows [100]"]);
+    assert_eq!(exchange(&mut reader, 50, None), ["watermark 90"]);
+    assert_eq!(reader.rows(0, &[105], 60), ["rows [105]", "watermark 95"], "the delay covers the new row");
+    assert_eq!(reader.rows(0, &[500], 100), ["rows [500]", "watermark 99"]);
+    assert_eq!(exchange(&mut reader, 1_000, Some(950)), NOTHING);
+    assert_eq!(exchange(&mut reader, 1_050, Some(100)), ["watermark 490"]);
+    assert_eq!(reader.rows(0, &[900], 1_100), ["rows [900]", "watermark 499"]);
+    assert_eq!(reader.timer(7_000), ["watermark 890"], "the JobManager has stopped answering");
 }
 
 #[test]
