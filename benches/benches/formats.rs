@@ -84,6 +84,7 @@ async fn write(connector: ConnectorSpec, directory: &Path, rows: RecordBatch) ->
         attempt: 1,
         replaces_all: true,
         has_marker: false,
+        rejections: None,
         warnings: Default::default(),
         has_checkpoints: true,
         retractions: Default::default(),

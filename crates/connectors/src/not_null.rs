@@ -120,6 +120,10 @@ impl Sink for DropNullRows {
         self.sink.pending_rows()
     }
 
+    fn flush(&mut self) -> Result<()> {
+        self.sink.flush()
+    }
+
     fn poll_broken(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
         self.sink.poll_broken(cx)
     }

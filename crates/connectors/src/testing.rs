@@ -140,6 +140,7 @@ impl Table {
             attempt,
             replaces_all,
             has_marker: self.has_marker,
+            rejections: None,
             warnings: Default::default(),
             has_checkpoints: true,
             retractions: Default::default(),

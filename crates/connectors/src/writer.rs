@@ -40,6 +40,11 @@ pub(crate) trait Output: Send + 'static {
     /// Writes one encoded batch.
     async fn write(&mut self, piece: Self::Piece) -> Result<()>;
 
+    /// Sends the buffered rows that the destination can reject.
+    async fn flush(&mut self) -> Result<()> {
+        Ok(())
+    }
+
     /// Makes everything written so far durable. An exactly-once output returns the handle of the transaction that it has prepared.
     async fn prepare(&mut self, at: BarrierId) -> Result<Option<String>>;
 
@@ -117,6 +122,7 @@ impl<O: BlockingOutput> Output for Blocking<O> {
 
 enum Command<P> {
     Write { piece: P, bytes: usize },
+    Flush,
     Prepare(BarrierId, oneshot::Sender<Result<Option<Vec<u8>>>>),
     Committed(BarrierId),
 }
@@ -125,6 +131,7 @@ enum Command<P> {
 struct Shared {
     started: AtomicBool,
     queued_bytes: AtomicUsize,
+    queued_flushes: AtomicUsize,
     debloater: Mutex<Debloater>,
     room: Notify,
     /// Set once, before the command channel closes.
@@ -165,6 +172,15 @@ impl<P: Send + 'static> Writer<P> {
         self.commands.send(Command::Write { piece, bytes }).map_err(|_| failure(&self.shared))
     }
 
+    /// Queues a flush, for which [`Writer::ready`] waits.
+    ///
+    /// # Errors
+    /// The output's error, if it has failed.
+    pub(crate) fn flush(&self) -> Result<()> {
+        self.shared.queued_flushes.fetch_add(1, Ordering::AcqRel);
+        self.commands.send(Command::Flush).map_err(|_| failure(&self.shared))
+    }
+
     /// Waits until the output has started and the queue is within its limit. Cancel-safe.
     ///
     /// # Errors
@@ -174,7 +190,8 @@ impl<P: Send + 'static> Writer<P> {
             self.check()?;
             let started = self.shared.started.load(Ordering::Acquire);
             let limit = self.shared.debloater.lock().limit(QUEUED_BYTES_MIN, QUEUED_BYTES_MAX);
-            if started && self.shared.queued_bytes.load(Ordering::Acquire) <= limit {
+            let is_flushed = self.shared.queued_flushes.load(Ordering::Acquire) == 0;
+            if started && is_flushed && self.shared.queued_bytes.load(Ordering::Acquire) <= limit {
                 return Ok(());
             }
             // `Notify` stores a permit, so a notification between the check and the wait is not lost.
@@ -255,6 +272,11 @@ async fn drive<P>(
                 }
                 shared.debloater.lock().record(bytes, None, Instant::now().into_std());
                 shared.queued_bytes.fetch_sub(bytes, Ordering::AcqRel);
+                shared.room.notify_one();
+            }
+            Command::Flush => {
+                output.flush().await?;
+                shared.queued_flushes.fetch_sub(1, Ordering::AcqRel);
                 shared.room.notify_one();
             }
             Command::Prepare(at, done) => {

@@ -15,6 +15,7 @@ use weir_types::snapshot::Barrier;
 use weir_types::store::StoreAddress;
 use weir_types::{Error, Result};
 
+use crate::dead_letters::Rejections;
 use crate::delivery::Retractions;
 use crate::element::{Batch, Watermark};
 use crate::warnings::SourceWarnings;
@@ -54,6 +55,8 @@ pub struct SinkContext {
     pub debloat: DebloatTarget,
     /// The warnings that `weir job show` displays. The chain shares them, so a key must include the table's name.
     pub warnings: SourceWarnings,
+    /// The receiver of the rows that the destination rejects, unless they fail the job.
+    pub rejections: Option<Rejections>,
 }
 
 /// Counts the rows that a sink has accepted and its destination has not acknowledged. Clones share the count.
@@ -119,6 +122,15 @@ pub trait Sink {
     /// # Errors
     /// Returns an error if the sink has failed.
     async fn ready(&mut self) -> Result<()>;
+
+    /// Starts writing all buffered rows. [`Sink::ready`] then waits until the sink has reported each of them to
+    /// [`SinkContext::rejections`]. Only a sink with that handle is flushed, before each barrier.
+    ///
+    /// # Errors
+    /// Returns an error if the sink has failed.
+    fn flush(&mut self) -> Result<()> {
+        Ok(())
+    }
 
     /// Returns an error as soon as the sink has failed, even if it has nothing to write. The subtask polls this while
     /// it waits for input. A sink implements it if its receiver can disconnect.

@@ -330,10 +330,9 @@ impl Descriptor {
         self.options.iter().chain(of_formats).chain(self.common_options())
     }
 
-    /// Returns the options that the connector supports because it is a source.
+    /// Returns the options that the connector supports because it is a source or a sink.
     fn common_options(&self) -> impl Iterator<Item = &'static OptionSpec> + use<> {
-        let of_sources = || std::iter::once(&LATE_ROWS).chain(&crate::dead_letters::OPTIONS);
-        self.source.then(of_sources).into_iter().flatten()
+        self.source.then_some(&LATE_ROWS).into_iter().chain(&crate::dead_letters::OPTIONS)
     }
 
     /// Returns the option that matches `key`.

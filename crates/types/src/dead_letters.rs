@@ -1,7 +1,7 @@
 //! The table options that keep a job running on bad rows, and the columns of a dead letter.
 //!
-//! The options of a table apply to its records, and to every expression and function that is evaluated on rows derived
-//! from them; see [`crate::graph::JobGraph::error_handling_of_each`].
+//! The options of a source apply to its records, and to every expression and function that is evaluated on rows derived
+//! from them. Those of a sink apply to the rows that it rejects. See [`crate::graph::JobGraph::error_handling_of_each`].
 
 use std::sync::{Arc, LazyLock};
 
@@ -20,13 +20,13 @@ pub const ERROR_PERCENT_MAX: &str = "error-handling.max-percent";
 const DEFAULT_TARGET: &str = "error_log";
 const DEFAULT_PERCENT_MAX: u64 = 50;
 
-/// The options that every source supports.
+/// The options that every source and sink supports.
 pub(crate) static OPTIONS: [OptionSpec; 3] = [
     OptionSpec::optional(
         ERROR_MODE,
         OptionKind::Choice(&["fail", "ignore", "log"]),
-        "whether a malformed record, or a row on which an expression or a function fails, fails the job, is skipped, \
-         or is written to another table; default 'fail'",
+        "whether a record or row that cannot be decoded, evaluated or written fails the job, is skipped, or is written \
+         to another table; default 'fail'",
     )
     .affects(OptionEffect::Operation),
     OptionSpec::optional(ERROR_TARGET, OptionKind::Table, "the table that receives dead letters; default 'error_log'")
@@ -39,7 +39,7 @@ pub(crate) static OPTIONS: [OptionSpec; 3] = [
     .affects(OptionEffect::Operation),
 ];
 
-/// What happens to a row that cannot be decoded or evaluated.
+/// What happens to a row that cannot be decoded, evaluated or written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorMode {
     /// The job fails.

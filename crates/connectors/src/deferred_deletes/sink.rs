@@ -64,6 +64,11 @@ impl Sink for DeferringSink {
         self.sink.poll_broken(cx)
     }
 
+    fn flush(&mut self) -> Result<()> {
+        self.release()?;
+        self.sink.flush()
+    }
+
     fn pending_rows(&self) -> Option<PendingRows> {
         self.sink.pending_rows()
     }

@@ -8,6 +8,7 @@ use weir_dataflow::element::Batch;
 use weir_dataflow::sink::SinkContext;
 use weir_types::{Code, Error, Result};
 
+use super::bisection::Bisection;
 use super::changes::Method;
 use super::link::{Link, Transaction};
 use crate::deferred_deletes::DeferredDeletes;
@@ -32,14 +33,23 @@ impl DirectWriter {
         if let Some(deferred) = &mut self.deferred {
             batch = deferred.absorb(&batch)?;
         }
-        let mut result = self.try_methods(link, &batch).await;
+        let mut bisection = Bisection::new(batch);
+        while let Some(part) = bisection.next_part() {
+            let result = self.write_part(link, &part).await;
+            bisection.on_result(&self.context, link, &part, result).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_part(&mut self, link: &mut Link, batch: &Batch) -> Result<()> {
+        let mut result = self.try_methods(link, batch).await;
         // A row that awaits its deletion may hold the value.
         if is_conflict(&result) && self.deferred.as_ref().is_some_and(|deferred| !deferred.is_empty()) {
             self.write_deferred(link).await?;
-            result = self.try_methods(link, &batch).await;
+            result = self.try_methods(link, batch).await;
         }
         match result {
-            Err(conflict) if conflict.code == Code::AlreadyExists => self.resolve(link, &batch, conflict).await,
+            Err(conflict) if conflict.code == Code::AlreadyExists => self.resolve(link, batch, conflict).await,
             result => result,
         }
     }
@@ -47,7 +57,11 @@ impl DirectWriter {
     pub(super) async fn write_deferred(&mut self, link: &mut Link) -> Result<()> {
         let Some(deferred) = &mut self.deferred else { return Ok(()) };
         for deletes in deferred.release()? {
-            self.try_methods(link, &deletes).await?;
+            let mut bisection = Bisection::new(deletes);
+            while let Some(part) = bisection.next_part() {
+                let result = self.try_methods(link, &part).await;
+                bisection.on_result(&self.context, link, &part, result).await?;
+            }
         }
         Ok(())
     }

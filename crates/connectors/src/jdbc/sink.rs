@@ -18,6 +18,7 @@ use weir_types::output::END_OF_INPUT;
 use weir_types::snapshot::Barrier;
 use weir_types::{Code, Error, Result};
 
+use super::bisection::Bisection;
 use super::changes::{ChangeSet, Order};
 use super::direct::DirectWriter;
 use super::internal;
@@ -71,6 +72,10 @@ impl Sink for JdbcSink {
         Some(self.pending.clone())
     }
 
+    fn flush(&mut self) -> Result<()> {
+        self.writer.flush()
+    }
+
     fn poll_broken(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
         self.writer.poll_broken(cx)
     }
@@ -115,7 +120,7 @@ struct Buffer {
 }
 
 impl TableOutput {
-    async fn flush(&mut self) -> Result<()> {
+    async fn write_buffer(&mut self) -> Result<()> {
         let batches = std::mem::take(&mut self.buffer).batches;
         if batches.is_empty() {
             return Ok(());
@@ -126,13 +131,25 @@ impl TableOutput {
             Destination::Unknown => return Err(internal("the output has not started")),
             Destination::Direct(writer) => writer.write(&mut self.link, batch).await?,
             Destination::Staging(target, range) => {
-                let statements = ChangeSet::new(target, &batch, Order::Arrival)?.staging_statements(range);
-                self.link.run(&mut Transaction::new(statements)).await?;
+                let mut bisection = Bisection::new(batch);
+                while let Some(part) = bisection.next_part() {
+                    let result = stage(&mut self.link, target, range, &part).await;
+                    bisection.on_result(&self.context, &mut self.link, &part, result).await?;
+                }
             }
         }
         self.pending.remove(rows);
         Ok(())
     }
+}
+
+/// Writes a batch to the staging table, and extends `range` if that succeeds.
+async fn stage(link: &mut Link, target: &Target, range: &mut StagedRange, batch: &Batch) -> Result<()> {
+    let mut extended = range.clone();
+    let statements = ChangeSet::new(target, batch, Order::Arrival)?.staging_statements(&mut extended);
+    link.run(&mut Transaction::new(statements)).await?;
+    *range = extended;
+    Ok(())
 }
 
 #[async_trait]
@@ -166,7 +183,7 @@ impl Output for TableOutput {
         buffer.bytes += batch.bytes();
         buffer.batches.push(batch);
         if buffer.rows >= BUFFERED_ROWS_MAX || buffer.bytes >= BUFFERED_BYTES_MAX {
-            return self.flush().await;
+            return self.write_buffer().await;
         }
         if (1..=buffer.rows).contains(&self.flush_rows) {
             // Batches that are already queued arrive before this deadline is handled, and share the transaction.
@@ -177,16 +194,23 @@ impl Output for TableOutput {
         Ok(())
     }
 
+    async fn flush(&mut self) -> Result<()> {
+        self.write_buffer().await?;
+        match &mut self.destination {
+            Destination::Direct(writer) => writer.write_deferred(&mut self.link).await,
+            Destination::Staging(..) | Destination::Unknown => Ok(()),
+        }
+    }
+
     async fn prepare(&mut self, _at: BarrierId) -> Result<Option<String>> {
         self.flush().await?;
         match &mut self.destination {
-            Destination::Direct(writer) => writer.write_deferred(&mut self.link).await.map(|()| None),
             Destination::Staging(_, range) if range.after < range.last => {
                 let handle = serde_json::to_string(range).map_err(internal)?;
                 range.after = range.last;
                 Ok(Some(handle))
             }
-            Destination::Staging(..) | Destination::Unknown => Ok(None),
+            Destination::Direct(_) | Destination::Staging(..) | Destination::Unknown => Ok(None),
         }
     }
 
@@ -196,7 +220,7 @@ impl Output for TableOutput {
     }
 
     async fn on_due(&mut self) -> Result<()> {
-        self.flush().await?;
+        self.write_buffer().await?;
         if let Destination::Direct(writer) = &mut self.destination
             && writer.due().is_some_and(|due| due <= Instant::now())
         {

@@ -21,6 +21,7 @@ use weir_connector_kinds::kafka::transactions::family;
 use weir_connector_kinds::kafka::{
     KEY_FORMAT, KEY_PREFIX, PARTITIONER, guarantee, is_flushed, is_without_key, key_columns, of_format,
 };
+use weir_dataflow::dead_letters::{DeadLetter, Rejections};
 use weir_dataflow::element::Batch;
 use weir_dataflow::sink::{Prepared, Sink, SinkContext};
 use weir_kafka_client::{Client, NewRecord, Producer, partition_of};
@@ -114,6 +115,7 @@ impl KafkaSink {
             }),
             debloat: context.debloat,
             producer: None,
+            rejections: context.rejections.clone(),
         };
         let placed_by = if written.says_changes() && keys.is_empty() { spec.primary_key.clone() } else { Vec::new() };
         Ok(Self {
@@ -248,6 +250,10 @@ impl Sink for KafkaSink {
         self.writer.ready().await
     }
 
+    fn flush(&mut self) -> Result<()> {
+        self.writer.flush()
+    }
+
     fn poll_broken(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
         self.writer.poll_broken(cx)
     }
@@ -277,6 +283,7 @@ struct Sender {
     buffer: Option<UpsertBuffer>,
     debloat: DebloatTarget,
     producer: Option<Producer>,
+    rejections: Option<Rejections>,
 }
 
 /// Selects the topic and partition of each record.
@@ -331,6 +338,7 @@ impl Sender {
             Some(headers) => (0..headers.len()).map(|row| headers_of(headers, row)).collect(),
             None => Vec::new(),
         };
+        let mut letters = Vec::new();
         let mut run = Vec::with_capacity(piece.values.iter().len().min(RUN_RECORDS));
         for (row, value) in piece.values.iter().enumerate() {
             let topic = self.to.topic(piece, row, &mut known)?;
@@ -344,6 +352,12 @@ impl Sender {
                 value: (!is_deleted).then_some(value),
                 headers: headers.get(row).map(Vec::as_slice).unwrap_or_default(),
             };
+            if self.rejections.is_some()
+                && let Err(error) = producer.check_size(&record)
+            {
+                letters.push(DeadLetter::of_rejected_record(error, value, is_deleted));
+                continue;
+            }
             let Some(buffer) = &mut self.buffer else {
                 run.push(record);
                 if run.len() == RUN_RECORDS {
@@ -355,6 +369,9 @@ impl Sender {
             if buffer.push(&record) {
                 buffer.flush(producer).await?;
             }
+        }
+        if let Some(rejections) = &self.rejections {
+            rejections.record(piece.values.iter().len() - letters.len(), letters)?;
         }
         send(producer, &run).await
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::time::{Instant, sleep};
+use weir_dataflow::dead_letters::{DeadLetter, Rejections, with_sink_suggestion};
 use weir_dataflow::sink::{PendingRows, SinkContext};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_types::ids::BarrierId;
@@ -37,6 +38,7 @@ pub(super) struct BulkOutput {
     first_delay: Duration,
     is_delay_constant: bool,
     warnings: SourceWarnings,
+    rejections: Option<Rejections>,
     pending: PendingRows,
     buffer: Vec<Action>,
     buffered_bytes: usize,
@@ -68,6 +70,7 @@ impl BulkOutput {
             first_delay: Duration::from_millis(table.duration_ms("sink.bulk-flush.backoff.delay", 50)?.max(1)),
             is_delay_constant: strategy == Some("constant"),
             warnings: context.warnings.clone(),
+            rejections: context.rejections.clone(),
             pending,
             buffer: Vec::new(),
             buffered_bytes: 0,
@@ -76,7 +79,7 @@ impl BulkOutput {
         })
     }
 
-    async fn flush(&mut self) -> Result<()> {
+    async fn send_all(&mut self) -> Result<()> {
         let warning_key = format!("retry {}", self.table);
         let mut delay = self.first_delay;
         let mut retries = 0;
@@ -108,6 +111,7 @@ impl BulkOutput {
         let sent = self.buffer.len();
         let mut retried_documents = HashSet::<Vec<u8>>::new();
         let mut outcome = Ok(());
+        let mut letters = Vec::new();
         for (action, error) in std::mem::take(&mut self.buffer).into_iter().zip(errors) {
             match error {
                 None if action.address().is_some_and(|address| retried_documents.contains(address)) => {
@@ -120,6 +124,9 @@ impl BulkOutput {
                     outcome = Err(error);
                 }
                 Some(error) if error.code != Code::MalformedRecord => return Err(error),
+                Some(error) if self.rejections.is_some() => {
+                    letters.push(DeadLetter::of_rejected_record(error, &action.lines, action.is_delete));
+                }
                 Some(error) if self.drops_invalid => {
                     self.dropped += 1;
                     self.warnings.add_bad_rows(BadRows { skipped: 1, ..BadRows::default() });
@@ -128,10 +135,16 @@ impl BulkOutput {
                             .with_detail(format!("{} in this subtask, most recently: {error}", self.dropped));
                     self.warnings.raise(&format!("dropped {}", self.table), warning);
                 }
-                Some(error) => return Err(error.with_hint("To drop such documents, set 'failure-handler' = 'ignore'.")),
+                Some(error) => {
+                    let error = error.with_hint("To drop such documents, set 'failure-handler' = 'ignore'.");
+                    return Err(with_sink_suggestion(error));
+                }
             }
         }
         self.pending.remove(sent - self.buffer.len());
+        if let Some(rejections) = &self.rejections {
+            rejections.record(sent - self.buffer.len() - letters.len(), letters)?;
+        }
         outcome
     }
 }
@@ -152,15 +165,19 @@ impl Output for BulkOutput {
             self.buffered_bytes += action.lines.len();
             self.buffer.push(action);
             if self.buffer.len() >= self.actions_max || self.buffered_bytes >= self.bytes_max {
-                self.flush().await?;
+                self.send_all().await?;
             }
         }
         Ok(())
     }
 
+    async fn flush(&mut self) -> Result<()> {
+        self.send_all().await
+    }
+
     async fn prepare(&mut self, at: BarrierId) -> Result<Option<String>> {
         if self.flushes_at_barriers || at == END_OF_INPUT {
-            self.flush().await?;
+            self.send_all().await?;
         }
         Ok(None)
     }
@@ -170,6 +187,6 @@ impl Output for BulkOutput {
     }
 
     async fn on_due(&mut self) -> Result<()> {
-        self.flush().await
+        self.send_all().await
     }
 }

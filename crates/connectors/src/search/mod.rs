@@ -14,6 +14,7 @@ use std::task::{Context, Poll};
 use async_trait::async_trait;
 use serde_json::Value;
 use weir_connector_kinds::search::ELASTICSEARCH_6;
+use weir_dataflow::dead_letters::{DeadLetter, Rejections};
 use weir_dataflow::element::{Batch, RowOp};
 use weir_dataflow::sink::{PendingRows, Prepared, Sink, SinkContext};
 use weir_types::output::END_OF_INPUT;
@@ -53,6 +54,7 @@ impl Runtime for Search {
             encoder: format::encoder(table, &context.schema, &context.io)?,
             writer: Writer::new(&context.io, context.debloat, BulkOutput::new(context, pending.clone())?),
             pending,
+            rejections: context.rejections.clone(),
         }))
     }
 }
@@ -82,6 +84,7 @@ struct SearchSink {
     encoder: Box<dyn Encode>,
     writer: Writer<Vec<Action>>,
     pending: PendingRows,
+    rejections: Option<Rejections>,
 }
 
 impl SearchSink {
@@ -116,17 +119,20 @@ impl Sink for SearchSink {
         self.encoder.encode(&batch.rows, &mut documents)?;
         let indexes = self.index.render(&batch.rows)?;
         let ids = self.id.as_ref().map(|id| id.render(&batch.rows)).transpose()?.unwrap_or_default();
-        if let Some(id) = ids.iter().find(|id| id.is_empty() || id.len() > ID_BYTES_MAX) {
-            let message = format!("a document id of table {} has {} bytes", self.table, id.len());
-            return Err(Error::new(Code::MalformedRecord, message).with_hint(format!(
-                "An id has 1 to {ID_BYTES_MAX} bytes. Filter such rows, or use a hash as the key."
-            )));
-        }
         let is = |row: usize, op: RowOp| batch.ops.as_ref().and_then(|ops| ops.get(row)) == Some(&(op as u8));
         let mut actions = Vec::with_capacity(batch.len());
         for (row, document) in documents.iter().enumerate() {
             let is_update = is(row, RowOp::UpdateBefore) && is(row + 1, RowOp::UpdateAfter);
             if is_update && ids.get(row) == ids.get(row + 1) && indexes[row] == indexes[row + 1] {
+                continue;
+            }
+            if let Some(id) = ids.get(row).filter(|id| id.is_empty() || id.len() > ID_BYTES_MAX) {
+                let message = format!("a document id of table {} has {} bytes", self.table, id.len());
+                let error = Error::new(Code::MalformedRecord, message).with_hint(format!(
+                    "An id has 1 to {ID_BYTES_MAX} bytes. Filter such rows, or use a hash as the key."
+                ));
+                let Some(rejections) = &self.rejections else { return Err(error) };
+                rejections.record(0, vec![DeadLetter::of_rejected_row(error, batch, row)])?;
                 continue;
             }
             let is_delete = is(row, RowOp::UpdateBefore) || is(row, RowOp::Delete);
@@ -146,6 +152,10 @@ impl Sink for SearchSink {
 
     fn pending_rows(&self) -> Option<PendingRows> {
         Some(self.pending.clone())
+    }
+
+    fn flush(&mut self) -> Result<()> {
+        self.writer.flush()
     }
 
     fn poll_broken(&mut self, cx: &mut Context<'_>) -> Poll<Error> {

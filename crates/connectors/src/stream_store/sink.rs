@@ -22,6 +22,7 @@ use async_trait::async_trait;
 use tracing::info;
 use weir_connector_kinds::stream_store::producers::{producer, producer_family};
 use weir_connector_kinds::stream_store::{is_exactly_once, stream};
+use weir_dataflow::dead_letters::{DeadLetter, Rejections};
 use weir_dataflow::element::Batch;
 use weir_dataflow::sink::{Prepared, Sink, SinkContext};
 use weir_store_client::arrow_block::{encode_batch, encode_schema};
@@ -120,6 +121,7 @@ impl StreamSink {
             debloat: context.debloat,
             open: None,
             turn: context.subtask,
+            rejections: context.rejections.clone(),
         };
         Ok(Self {
             table: spec.table.clone(),
@@ -190,6 +192,10 @@ impl Sink for StreamSink {
         self.writer.ready().await
     }
 
+    fn flush(&mut self) -> Result<()> {
+        self.writer.flush()
+    }
+
     fn poll_broken(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
         self.writer.poll_broken(cx)
     }
@@ -223,6 +229,7 @@ struct Appender {
     open: Option<Opened>,
     /// The round-robin counter that selects the partition for Arrow rows without a key.
     turn: u32,
+    rejections: Option<Rejections>,
 }
 
 /// The state of an `Appender` whose producer is open.
@@ -281,16 +288,22 @@ impl Appender {
     async fn append(&mut self, producer: &mut Producer, piece: Piece) -> Result<()> {
         let Piece { rows, keys, times, deletes } = piece;
         let times = times.as_ref().map(|times| times.as_primitive::<TimestampMillisecondType>());
-        match rows {
+        let mut letters = self.rejections.is_some().then(Vec::new);
+        let count = match rows {
             Rows::Records(records) => {
                 for (row, value) in records.iter().enumerate() {
                     let key = keys.as_ref().and_then(|keys| keys[row].as_deref());
                     let time = times.filter(|times| times.is_valid(row)).map(|times| times.value(row));
                     let is_deleted = deletes.as_ref().is_some_and(|deletes| deletes.value(row));
                     let value = if is_deleted { &[] } else { value };
-                    producer.send(key, value, time).await?;
+                    match (producer.send(key, value, time).await, &mut letters) {
+                        (Err(error), Some(letters)) if error.code == Code::InvalidArgument => {
+                            letters.push(DeadLetter::of_rejected_record(error, value, is_deleted));
+                        }
+                        (sent, _) => sent?,
+                    }
                 }
-                Ok(())
+                records.iter().len()
             }
             Rows::Arrow(rows) => {
                 let time = |rows: &[u32]| {
@@ -313,20 +326,24 @@ impl Appender {
                 for (partition, share) in shares.into_iter().enumerate().filter(|(_, share)| !share.is_empty()) {
                     let max_time = time(&share);
                     let taken = arrow::compute::take_record_batch(&rows, &UInt32Array::from(share)).map_err(failed)?;
-                    send_rows(producer, PartitionId(partition as u32), &taken, max_time).await?;
+                    send_rows(producer, PartitionId(partition as u32), &taken, max_time, letters.as_mut()).await?;
                 }
-                Ok(())
+                rows.num_rows()
             }
-        }
+        };
+        let reported = self.rejections.as_ref().zip(letters);
+        reported.map_or(Ok(()), |(rejections, letters)| rejections.record(count - letters.len(), letters))
     }
 }
 
-/// Sends rows as one block, or as several if they are too large for one.
+/// Sends rows as one block, or as several if they are too large for one. A row that fits no block is an error, unless
+/// `letters` can take it.
 async fn send_rows(
     producer: &mut Producer,
     partition: PartitionId,
     rows: &RecordBatch,
     max_time: Option<i64>,
+    mut letters: Option<&mut Vec<DeadLetter>>,
 ) -> Result<()> {
     let mut waiting = vec![rows.clone()];
     while let Some(rows) = waiting.pop() {
@@ -337,7 +354,10 @@ async fn send_rows(
                 waiting.push(rows.slice(half, rows.num_rows() - half));
                 waiting.push(rows.slice(0, half));
             }
-            Err(error) => return Err(error),
+            Err(error) => match letters.as_mut().filter(|_| error.code == Code::InvalidArgument) {
+                Some(letters) => letters.push(DeadLetter::of_rejected_row(error, &Batch::inserts(rows), 0)),
+                None => return Err(error),
+            },
         }
     }
     Ok(())

@@ -49,11 +49,12 @@ fn reason(step: FailedStep) -> (i32, &'static str) {
         FailedStep::Decoding => (1, "MALFORMED_RECORD"),
         FailedStep::Expression(_) => (2, "EXPRESSION_FAILED"),
         FailedStep::Function(_) => (3, "FUNCTION_FAILED"),
+        FailedStep::Writing(_) => (4, "SINK_REJECTED"),
     }
 }
 
 fn row_kind(step: FailedStep) -> Option<&'static str> {
-    let (FailedStep::Expression(op) | FailedStep::Function(op)) = step else { return None };
+    let (FailedStep::Expression(op) | FailedStep::Function(op) | FailedStep::Writing(op)) = step else { return None };
     Some(match op {
         RowOp::Insert => "+I",
         RowOp::UpdateBefore => "-U",

@@ -5,6 +5,7 @@
 //! that neither reaches the next operator.
 
 mod columns;
+mod rejections;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +18,7 @@ use crate::clock::Clock;
 use crate::element::{Batch, RowOp};
 use crate::warnings::SourceWarnings;
 pub(crate) use columns::as_json;
+pub use rejections::Rejections;
 
 /// The least number of rows over which the error rate is measured, so that a few bad rows never exceed the limit.
 const WINDOW_ROWS: u64 = 1_000;
@@ -45,6 +47,8 @@ pub enum FailedStep {
     Expression(RowOp),
     /// A user-defined function has failed for a row of this kind.
     Function(RowOp),
+    /// A sink's destination has rejected a row of this kind.
+    Writing(RowOp),
 }
 
 /// The properties of a record of a topic or a stream, other than its value.
@@ -78,6 +82,17 @@ impl DeadLetter {
         }
     }
 
+    /// Creates the dead letter of a row that a sink's destination has rejected.
+    pub fn of_rejected_row(error: Error, batch: &Batch, row: usize) -> Self {
+        Self::of_row(FailedStep::Writing, error, &batch.slice(row, 1))
+    }
+
+    /// Creates the dead letter of an encoded row that a sink's destination has rejected.
+    pub fn of_rejected_record(error: Error, bytes: &[u8], is_delete: bool) -> Self {
+        let step = FailedStep::Writing(if is_delete { RowOp::Delete } else { RowOp::Insert });
+        Self { step, error, bytes: Some(bytes.to_vec()), position: None, log_record: None }
+    }
+
     /// Creates the dead letter of the first row of `batch`.
     pub(crate) fn of_row(step: fn(RowOp) -> FailedStep, error: Error, batch: &Batch) -> Self {
         let op = batch.ops.as_ref().and_then(|ops| ops.first());
@@ -94,6 +109,16 @@ pub fn suggestion() -> String {
         "To continue and keep such input in another table, give the source table the options '{ERROR_MODE}' = 'log' and \
          '{ERROR_TARGET}'."
     )
+}
+
+/// Adds the suggestion of dead letters to the hint of an error with which a sink has rejected a row.
+pub fn with_sink_suggestion(error: Error) -> Error {
+    let suggestion = format!(
+        "To continue and keep rejected rows in another table, give this table the options '{ERROR_MODE}' = 'log' and \
+         '{ERROR_TARGET}'."
+    );
+    let hint = error.hint.iter().chain([&suggestion]).map(String::as_str).collect::<Vec<_>>().join(" ");
+    error.with_hint(hint)
 }
 
 /// Counts the failed rows of one operator in one subtask, enforces their limit, and collects their dead letters.
@@ -120,10 +145,10 @@ struct Origin {
 impl ErrorHandler {
     /// Returns the handler of an operator, or `None` if a failed row fails the job.
     pub(crate) fn of(graph: &JobGraph, operator: &Operator, warnings: &SourceWarnings) -> Option<Self> {
-        let (_, scan) = graph.error_handling_of_each().remove(&operator.id)?;
+        let table = graph.error_handling_of_each().remove(&operator.id)?;
         Some(Self {
-            origin: Origin { job: graph.name.clone(), operator: operator.name.clone(), table: scan.table.clone() },
-            percent_max: scan.connector.error_percent_max(),
+            origin: Origin { job: graph.name.clone(), operator: operator.name.clone(), table: table.name.to_owned() },
+            percent_max: table.connector.error_percent_max(),
             has_sink: graph.outputs(operator.id).any(|edge| edge.output == Output::DeadLetters),
             warnings: warnings.clone(),
             window_rows: 0,
@@ -182,6 +207,7 @@ impl ErrorHandler {
             FailedStep::Decoding => "malformed records",
             FailedStep::Expression(_) => "rows on which an expression failed",
             FailedStep::Function(_) => "rows on which a function failed",
+            FailedStep::Writing(_) => "rejected rows",
         };
         let message = format!("table {}: {what} were skipped", self.origin.table);
         let warning = Error::new(Code::MalformedRecord, message.clone()).with_detail(describe(&example.error));

@@ -14,6 +14,7 @@
 mod asynchronous;
 mod counters;
 mod injection;
+mod rejections;
 mod snapshot;
 
 use std::collections::VecDeque;
@@ -75,6 +76,7 @@ pub struct Node {
     snapshots: Arc<SnapshotAccount>,
     counters: NodeCounters,
     async_state: asynchronous::AsyncState,
+    rejecting: Option<rejections::RejectingSink>,
 }
 
 impl Node {
@@ -95,6 +97,7 @@ impl Node {
             snapshots,
             counters: NodeCounters::default(),
             async_state: asynchronous::AsyncState::default(),
+            rejecting: None,
         }
     }
 
@@ -215,9 +218,17 @@ impl Node {
             (Stage::Sink(sink), Task::Rows(Arrival { batch, .. })) => {
                 out.flow.rows_out += batch.len() as u64;
                 out.flow.call.rows_out += batch.len() as u64;
+                self.rejecting.iter_mut().for_each(|rejecting| rejecting.needs_flush = true);
                 sink.write(&batch).map(|()| Progress::Done)
             }
-            (Stage::Head | Stage::Sink(_), Task::More) => Ok(Progress::Done),
+            (Stage::Head | Stage::Sink(_), Task::More) => {
+                let letters =
+                    self.rejecting.as_ref().map(|rejecting| rejecting.rejections.take_letters()).transpose()?;
+                letters
+                    .flatten()
+                    .map_or(Ok(()), |letters| out.emit(Output::DeadLetters, letters))
+                    .map(|()| Progress::Done)
+            }
         };
         let failed_below = out.failed_below;
         let progress = result.map_err(|error| if failed_below { error } else { named(&self.name, error) })?;
@@ -529,19 +540,6 @@ impl OperatorChain {
         let meter = Arc::clone(&self.meter);
         let mut sinks = pin!(self.sinks_ready());
         poll_fn(|cx| meter.wait_if_pending(Activity::SinkWait, sinks.as_mut().poll(cx))).await
-    }
-
-    /// Waits until a sink fails in the background, even if no rows are written, and returns its error. Cancel safe.
-    pub async fn broken(&mut self) -> Error {
-        poll_fn(|cx| {
-            for (name, sink) in self.sinks().unwrap_or_default() {
-                if let Poll::Ready(error) = sink.poll_broken(cx) {
-                    return Poll::Ready(named(name, error));
-                }
-            }
-            Poll::Pending
-        })
-        .await
     }
 
     /// Waits until all sinks have started and have capacity. Cancel safe.

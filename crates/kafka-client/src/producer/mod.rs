@@ -154,6 +154,19 @@ impl Producer {
         Ok(self.topic(topic, false).await?.lanes.len() as i32)
     }
 
+    /// Checks that a record can be sent.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if the record exceeds `max.request.size`.
+    pub fn check_size(&self, record: &NewRecord<'_>) -> Result<()> {
+        let size = record.size();
+        if size > self.client.config().produce.batch_bytes_max {
+            return Err(Error::invalid(format!("a record of {size} bytes is too large for topic '{}'", record.topic))
+                .with_hint("Raise max.request.size, and max.message.bytes of the topic."));
+        }
+        Ok(())
+    }
+
     /// Queues a record, waiting while the buffer is full. If the call is cancelled, the record is not queued.
     ///
     /// # Errors
@@ -162,12 +175,9 @@ impl Producer {
     /// - The error of an earlier record, such as `FENCED`, or `TIMEOUT` after `delivery.timeout.ms`. The producer then
     ///   rejects further records.
     pub async fn send(&mut self, record: &NewRecord<'_>) -> Result<()> {
+        self.check_size(record)?;
         let size = record.size();
         let settings = self.client.config().produce;
-        if size > settings.batch_bytes_max {
-            return Err(Error::invalid(format!("a record of {size} bytes is too large for topic '{}'", record.topic))
-                .with_hint("Raise max.request.size, and max.message.bytes of the topic."));
-        }
         let lane = self.lane(record, size, &settings).await?;
         if self.open.is_none() && !self.shared.has_identity() {
             self.identify().await?;

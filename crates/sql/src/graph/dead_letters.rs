@@ -11,7 +11,7 @@ use super::schema::schema_of;
 use super::spec::{calc_spec, sink_spec};
 use crate::lower::DeadLetterSink;
 
-/// Appends a sink, and connects it to every operator that can fail on the rows of its scans.
+/// Appends a sink, and connects it to every operator that can fail on the rows of its tables.
 pub(crate) fn append(graph: &mut JobGraph, sink: &DeadLetterSink) -> Result<()> {
     let calc = OperatorId(graph.operators.len() as u32);
     let writer = OperatorId(calc.0 + 1);
@@ -45,9 +45,11 @@ pub(crate) fn append(graph: &mut JobGraph, sink: &DeadLetterSink) -> Result<()> 
 }
 
 fn senders(graph: &JobGraph, sink: &DeadLetterSink) -> impl Iterator<Item = OperatorId> {
-    graph.error_handling_of_each().into_iter().filter_map(move |(id, (scan, _))| {
-        let can_fail =
-            matches!(graph.operator(id)?.spec, OperatorSpec::Source(_) | OperatorSpec::Calc(_) | OperatorSpec::Call(_));
-        (can_fail && sink.scans.contains(graph.operator(scan)?.uid.as_ref()?)).then_some(id)
+    graph.error_handling_of_each().into_iter().filter_map(move |(id, table)| {
+        let can_fail = matches!(
+            graph.operator(id)?.spec,
+            OperatorSpec::Source(_) | OperatorSpec::Calc(_) | OperatorSpec::Call(_) | OperatorSpec::Sink(_)
+        );
+        (can_fail && sink.tables.contains(graph.operator(table.operator)?.uid.as_ref()?)).then_some(id)
     })
 }

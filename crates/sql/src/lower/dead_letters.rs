@@ -22,8 +22,8 @@ const EXAMPLE_COLUMNS: &str = "error_message STRING, source_position STRING, sou
 pub(crate) struct DeadLetterSink {
     pub(crate) table: Arc<Table>,
     pub(crate) uid: OperatorUid,
-    /// The uids of the scans whose dead letters it receives.
-    pub(crate) scans: Vec<OperatorUid>,
+    /// The uids of the sources and sinks whose dead letters it receives.
+    pub(crate) tables: Vec<OperatorUid>,
     /// The written columns.
     pub(crate) columns: Vec<Column>,
     /// The value of each, over the columns of a dead letter.
@@ -31,10 +31,10 @@ pub(crate) struct DeadLetterSink {
 }
 
 impl Lowering<'_> {
-    /// Returns the sinks for the dead letters of all scans. A query for a client has none, because it writes no table.
+    /// Returns the sinks for the dead letters of all tables. A query for a client has none, because it writes no table.
     ///
     /// # Errors
-    /// If a target cannot receive dead letters, or if a table that is written has an error mode.
+    /// If a target cannot receive dead letters.
     pub(crate) fn dead_letter_sinks(&mut self) -> Result<Vec<DeadLetterSink>> {
         let mut targets = Vec::new();
         let mut is_query = false;
@@ -42,7 +42,7 @@ impl Lowering<'_> {
             match &node.kind {
                 NodeKind::Source(table) => targets.extend(self.target_of(table)?.zip(node.uid.clone())),
                 NodeKind::Sink(sink) => {
-                    check_written(&sink.table)?;
+                    targets.extend(self.target_of(&sink.table)?.zip(node.uid.clone()));
                     is_query |= sink.is_client();
                 }
                 NodeKind::Correlate(EachNode { what: EachKind::Lookup { table, .. }, .. })
@@ -55,14 +55,14 @@ impl Lowering<'_> {
             }
         }
         let mut sinks: Vec<DeadLetterSink> = Vec::new();
-        for (table, scan) in targets {
+        for (table, sender) in targets {
             match sinks.iter_mut().find(|sink| sink.table.name == table.name) {
-                Some(sink) => sink.scans.push(scan),
+                Some(sink) => sink.tables.push(sender),
                 None => {
-                    check_written(&table)?;
+                    check_target(&table)?;
                     let (exprs, columns) = self.written_columns(&table)?.into_iter().unzip();
                     let uid = self.uids.of_dead_letter_sink(&table);
-                    sinks.push(DeadLetterSink { table, uid, scans: vec![scan], columns, exprs });
+                    sinks.push(DeadLetterSink { table, uid, tables: vec![sender], columns, exprs });
                 }
             }
         }
@@ -117,15 +117,11 @@ impl Lowering<'_> {
     }
 }
 
-/// Rejects an error mode on a table that is written, because it would suggest that rejected rows are handled.
-fn check_written(table: &Table) -> Result<()> {
-    if table.connector.error_mode() == ErrorMode::Fail {
+/// Rejects a target that would have dead letters of its own.
+fn check_target(table: &Table) -> Result<()> {
+    if table.connector.error_mode() != ErrorMode::Log {
         return Ok(());
     }
-    let hint = format!(
-        "A row that a sink rejects always fails the job. Set the option only where the table is read: FROM {} \
-         /*+ OPTIONS('{ERROR_MODE}' = 'log') */.",
-        table.name
-    );
-    Err(unsupported(table.location, format!("'{ERROR_MODE}' on table {}, which the job writes,", table.name), hint))
+    let what = format!("'{ERROR_MODE}' = 'log' on table {}, which receives dead letters,", table.name);
+    Err(unsupported(table.location, what, "To skip the dead letters that the table rejects, use 'ignore'."))
 }

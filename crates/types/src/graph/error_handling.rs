@@ -4,28 +4,44 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{JobGraph, OperatorSpec, Output, SourceSpec};
+use super::{ConnectorSpec, JobGraph, OperatorSpec, Output};
 use crate::dead_letters::ErrorMode;
 use crate::ids::OperatorId;
 
+/// The table whose options decide about an operator's failed rows.
+#[derive(Clone, Copy, Debug)]
+pub struct ErrorTable<'a> {
+    /// The source or sink of the table.
+    pub operator: OperatorId,
+    /// The table's name.
+    pub name: &'a str,
+    /// The table's options.
+    pub connector: &'a ConnectorSpec,
+}
+
+impl<'a> ErrorTable<'a> {
+    fn of(operator: OperatorId, name: &'a str, connector: &'a ConnectorSpec) -> Option<Self> {
+        (connector.error_mode() != ErrorMode::Fail).then_some(Self { operator, name, connector })
+    }
+}
+
 impl JobGraph {
-    /// Returns the scan whose options decide about an operator's failed rows, for each operator on which they do not
-    /// fail the job. If the rows derive from several such scans, the first input decides.
-    pub fn error_handling_of_each(&self) -> BTreeMap<OperatorId, (OperatorId, &SourceSpec)> {
+    /// Returns the deciding table of each operator on which a failed row does not fail the job. That of a sink is its
+    /// own table. If the rows of another operator derive from several such tables, the first input decides.
+    pub fn error_handling_of_each(&self) -> BTreeMap<OperatorId, ErrorTable<'_>> {
         let inputs = self.inputs_of_each();
         let mut all = BTreeMap::new();
         for operator in &self.operators {
-            let scan = match &operator.spec {
-                OperatorSpec::Source(scan) if scan.connector.error_mode() != ErrorMode::Fail => {
-                    Some((operator.id, scan))
-                }
+            let table = match &operator.spec {
+                OperatorSpec::Source(scan) => ErrorTable::of(operator.id, &scan.table, &scan.connector),
+                OperatorSpec::Sink(sink) => ErrorTable::of(operator.id, &sink.table, &sink.connector),
                 _ => {
                     let edges = inputs.get(&operator.id).into_iter().flatten();
                     let mut edges = edges.filter(|edge| edge.output != Output::DeadLetters);
                     edges.find_map(|edge| all.get(&edge.from).copied())
                 }
             };
-            all.extend(scan.map(|scan| (operator.id, scan)));
+            all.extend(table.map(|table| (operator.id, table)));
         }
         all
     }

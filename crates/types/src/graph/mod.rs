@@ -38,6 +38,7 @@ pub use calc::{CalcSpec, ScalarExpr};
 pub use call::{CallSpec, FunctionCall};
 pub use chain::Chain;
 pub use each::{LookupJoinSpec, UnnestSpec};
+pub use error_handling::ErrorTable;
 pub use join::{JoinInput, JoinKind, JoinSpec, TimeBounds};
 pub use options::{CHECKPOINTS_RETAINED_MAX, CheckpointRetention, JobOptions, TableRows, join_side};
 pub use over::{Frame, OverMode, OverSpec};

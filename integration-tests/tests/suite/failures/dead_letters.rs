@@ -206,6 +206,31 @@ async fn a_kafka_record_with_a_malformed_key_or_value_is_a_dead_letter() {
     assert_eq!(letters, [json!(["in", 1, "ew==", "eyJ2IjoyfQ=="]), json!(["in", 3, "eyJrIjo0fQ==", "Ww=="])]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_that_is_too_large_for_a_topic_or_a_stream_is_a_dead_letter() {
+    let Some(topics) = Topics::start(&[("out", 1)]).await else { return };
+    let cluster = Cluster::start(1, 1);
+    let script = format!(
+        "CREATE TABLE errors (error_reason STRING, affected_name STRING) WITH ('connector' = 'stream-store', 'stream' = 'test/errors');
+         CREATE TABLE topic (s STRING) WITH ({}, 'topic' = 'out', 'format' = 'json'{LOG});
+         CREATE TABLE stream (s STRING) WITH ('connector' = 'stream-store', 'stream' = 'test/out'{LOG});
+         CREATE VIEW sizes AS SELECT * FROM (VALUES (1), (9000000), (2)) AS sizes (n);
+         EXECUTE STATEMENT SET BEGIN
+         INSERT INTO topic SELECT REPEAT('x', n) FROM sizes; INSERT INTO stream SELECT REPEAT('x', n) FROM sizes; END;",
+        topics.connector()
+    );
+    job_in_state(&cluster, &submit(&cluster, &script, &[]), JobState::Finished).await;
+    let written = [json!({"s": "x"}), json!({"s": "xx"})];
+    assert_eq!(topics.read("out").await, written);
+    assert_eq!(read(&cluster, "test/out"), written);
+    let mut letters = read(&cluster, "test/errors");
+    letters.sort_by_key(ToString::to_string);
+    assert_eq!(
+        letters,
+        ["stream", "topic"].map(|name| json!({"error_reason": "SINK_REJECTED", "affected_name": name}))
+    );
+}
+
 #[test]
 fn files_have_dead_letters_up_to_a_limit_and_mistakes_are_explained() {
     let cluster = Cluster::start(1, 1);
@@ -237,7 +262,7 @@ fn files_have_dead_letters_up_to_a_limit_and_mistakes_are_explained() {
         (r#"division by zero; the input is {"n":0}"#, run("c,0\n", "", query)),
         ("more than 50% of the rows of table lines have failed", run(&"b,x\n".repeat(501), LOG, query)),
         ("error_log of table lines does not exist", run(lines, ", 'error-handling.mode' = 'log'", copy)),
-        ("A row that a sink rejects always fails", run(lines, LOG, "INSERT INTO lines VALUES ('a', 1)")),
+        ("on table lines, which receives dead letters", run(lines, &LOG.replace("errors", "lines"), copy)),
         ("dead letters have no column k for table totals", run(lines, &LOG.replace("errors", "totals"), copy)),
     ]);
     for (message, ran) in mistakes {

@@ -3,6 +3,7 @@
 mod access;
 mod reading;
 mod recovery;
+mod rejections;
 mod replication;
 mod updates;
 mod writing;

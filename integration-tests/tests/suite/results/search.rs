@@ -52,6 +52,16 @@ async fn ids_and_index_names_are_those_of_flink(cluster: &Cluster, search: &Sear
     );
     job_in_state(cluster, &submit(cluster, &script, &["-p", "1"]), JobState::Finished).await;
     assert_eq!(Vec::from_iter(documents(search, "log").as_object().expect("a map").values()), [&json!({"n": "1"}); 2]);
+
+    let script = format!(
+        "CREATE TEMPORARY TABLE error_log (source_text STRING) WITH ('connector' = 'stream-store', 'stream' = 'test/errors');
+         CREATE TEMPORARY TABLE log (n STRING) WITH ({connector}, 'index' = 'log', 'error-handling.mode' = 'log');
+         INSERT INTO log VALUES ('invalid'), ('1');"
+    );
+    job_in_state(cluster, &submit(cluster, &script, &["-p", "1"]), JobState::Finished).await;
+    assert_eq!(documents(search, "log").as_object().expect("a map").len(), 3);
+    let action = "{\"index\":{\"_index\":\"log\"}}\n{\"n\":\"invalid\"}\n";
+    assert_eq!(crate::support::read(cluster, "test/errors"), [json!({"source_text": action})]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

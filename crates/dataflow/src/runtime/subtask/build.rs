@@ -26,7 +26,7 @@ use super::{Input, Phase, Subtask, SubtaskContext, keyed};
 use crate::ConnectorFactory;
 use crate::batch_size::BatchSizer;
 use crate::clock::Clock;
-use crate::dead_letters::ErrorHandler;
+use crate::dead_letters::{ErrorHandler, Rejections};
 use crate::delivery::{OutputNeeds, Retractions};
 use crate::element::Watermark;
 use crate::operators::calc::Calc;
@@ -181,8 +181,13 @@ impl<'a> Builder<'a> {
                 Some(make) => self.keyed_node(operator, make).await?,
                 None => {
                     let warnings = self.lookup_warnings.with_own_counts();
-                    let stage = self.stage(operator, &warnings).await.map_err(|error| named(&operator.name, error))?;
+                    let is_sink = matches!(operator.spec, OperatorSpec::Sink(_));
+                    let errors = is_sink.then(|| ErrorHandler::of(&self.plan.graph, operator, &warnings));
+                    let rejections = errors.flatten().map(Rejections::new);
+                    let stage = self.stage(operator, &warnings, rejections.clone()).await;
+                    let stage = stage.map_err(|error| named(&operator.name, error))?;
                     let mut node = Node::new(&operator.name, operator.uid.clone(), stage, self.memory);
+                    rejections.into_iter().for_each(|rejections| node.emit_letters_of(rejections));
                     node.report_bad_rows_of(warnings);
                     node
                 }
@@ -217,7 +222,12 @@ impl<'a> Builder<'a> {
     }
 
     /// Builds the stage of an operator without keyed state.
-    async fn stage(&self, operator: &Operator, warnings: &SourceWarnings) -> Result<Stage> {
+    async fn stage(
+        &self,
+        operator: &Operator,
+        warnings: &SourceWarnings,
+        rejections: Option<Rejections>,
+    ) -> Result<Stage> {
         let errors = || ErrorHandler::of(&self.plan.graph, operator, warnings);
         let input = || keyed::input_schema(&self.plan.graph, operator, 0);
         Ok(match &operator.spec {
@@ -272,6 +282,7 @@ impl<'a> Builder<'a> {
                 retractions: Retractions::of(&self.plan.graph, operator.id, spec),
                 replaces_all: self.plan.replaces_all,
                 warnings: warnings.clone(),
+                rejections,
                 has_marker: self.plan.markers,
                 has_checkpoints: self.plan.graph.options.checkpoint_interval_ms.is_some(),
                 debloat: match self.plan.graph.options.unaligned_after_ms() {

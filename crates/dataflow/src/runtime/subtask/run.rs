@@ -39,6 +39,8 @@ enum Wake {
     Room,
     /// An asynchronous operator has results.
     Results,
+    /// A sink has rejected rows.
+    Rejections,
     Gate(GateEvent),
     Reader(ReaderEvent),
     /// The next initial rows, or `None` after the last ones.
@@ -123,6 +125,7 @@ impl Subtask {
                     }
                     self.work.push_back(Work::Results);
                 }
+                Wake::Rejections => self.work.push_front(Work::More),
                 Wake::Gate(event) => self.on_gate(event),
                 Wake::Reader(found) => {
                     if let Input::Source(reader) = &mut self.input {
@@ -211,7 +214,7 @@ impl Subtask {
                 return Ok(Wake::Results);
             }
             if room {
-                Err(self.chain.broken().await)
+                self.chain.rejected_rows().await.map(|()| Wake::Rejections)
             } else if has_work {
                 self.chain.room().await.map(|()| Wake::Room)
             } else {
@@ -297,6 +300,11 @@ impl Subtask {
         if self.drain_before(&work) == Progress::More {
             self.work.push_front(work);
             self.work.push_front(Work::Results);
+            return Ok(Turn::On);
+        }
+        if matches!(work, Work::Barrier(_) | Work::End) && self.chain.drain_sinks()? == Progress::More {
+            self.work.push_front(work);
+            self.work.push_front(Work::More);
             return Ok(Turn::On);
         }
         self.is_idle_deferred &= !matches!(work, Work::Rows { .. } | Work::Join(..) | Work::Watermark(_));

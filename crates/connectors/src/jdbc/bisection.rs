@@ -1,0 +1,68 @@
+//! Finds the rows of a batch that the database rejects, by writing ever smaller parts of it in their order.
+
+use weir_connector_control::jdbc::target::Target;
+use weir_dataflow::dead_letters::{self, DeadLetter};
+use weir_dataflow::element::{Batch, RowOp};
+use weir_dataflow::sink::SinkContext;
+use weir_types::{Code, Result};
+
+use super::link::{DescribeRequest, Link};
+
+/// The parts of a batch that remain to be written.
+pub(super) struct Bisection {
+    /// The parts, with the next one last.
+    parts: Vec<Batch>,
+    has_checked_target: bool,
+}
+
+impl Bisection {
+    pub(super) fn new(batch: Batch) -> Self {
+        Self { parts: vec![batch], has_checked_target: false }
+    }
+
+    /// Returns the part to write next. Each part is one transaction.
+    pub(super) fn next_part(&mut self) -> Option<Batch> {
+        self.parts.pop()
+    }
+
+    /// Handles the result of writing a part.
+    ///
+    /// # Errors
+    /// The part's error, unless its rows have caused it and the table has an error mode.
+    pub(super) async fn on_result(
+        &mut self,
+        context: &SinkContext,
+        link: &mut Link,
+        part: &Batch,
+        result: Result<()>,
+    ) -> Result<()> {
+        let (error, rejections) = match (result, &context.rejections) {
+            (Ok(()), None) => return Ok(()),
+            (Ok(()), Some(rejections)) => return rejections.record(part.len(), Vec::new()),
+            (Err(error), _) if error.code != Code::InvalidArgument => return Err(error),
+            (Err(error), None) => return Err(dead_letters::with_sink_suggestion(error)),
+            (Err(error), Some(rejections)) => (error, rejections),
+        };
+        if !std::mem::replace(&mut self.has_checked_target, true) {
+            // If the table has been altered and no longer fits, every row would be rejected.
+            let description = link.run(&mut DescribeRequest(&context.spec.connector)).await?;
+            Target::new(&description, &context.spec, &context.schema)?;
+        }
+        match middle(part) {
+            Some(middle) => {
+                self.parts.extend([part.slice(middle, part.len() - middle), part.slice(0, middle)]);
+                Ok(())
+            }
+            None => rejections.record(0, vec![DeadLetter::of_rejected_row(error, part, part.len().saturating_sub(1))]),
+        }
+    }
+}
+
+/// Returns where to divide a batch, or `None` if it is one change. An update is not divided, because its first half
+/// would delete the row.
+fn middle(batch: &Batch) -> Option<usize> {
+    let is = |row: usize, op: RowOp| batch.ops.as_ref().is_some_and(|ops| ops[row] == op as u8);
+    let starts_change = |row: &usize| !(is(row - 1, RowOp::UpdateBefore) && is(*row, RowOp::UpdateAfter));
+    let half = (batch.len() / 2).max(1);
+    (half..batch.len()).chain((1..half).rev()).find(starts_change)
+}

@@ -1,0 +1,66 @@
+//! Passes the rows that a sink's destination has rejected from the sink's I/O task to the task loop.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use weir_types::{Error, Result};
+
+use super::{DeadLetter, ErrorHandler};
+use crate::element::Batch;
+
+/// The handle through which a sink with an error mode reports the outcome of its rows. Clones share their state.
+#[derive(Clone, Debug)]
+pub struct Rejections(Arc<Mutex<State>>);
+
+#[derive(Debug)]
+struct State {
+    handler: ErrorHandler,
+    /// Set once the share of rejected rows has exceeded its limit.
+    failure: Option<Error>,
+    waker: Option<Waker>,
+}
+
+impl Rejections {
+    pub(crate) fn new(handler: ErrorHandler) -> Self {
+        Self(Arc::new(Mutex::new(State { handler, failure: None, waker: None })))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that the destination has accepted `accepted_rows` rows, and has rejected those of `letters`.
+    ///
+    /// # Errors
+    /// If the share of rejected rows exceeds the table's limit, or has exceeded it before.
+    pub fn record(&self, accepted_rows: usize, letters: Vec<DeadLetter>) -> Result<()> {
+        let mut state = self.lock();
+        if state.failure.is_none() {
+            state.failure = state.handler.record(accepted_rows, letters).err();
+        }
+        if !state.handler.letters.is_empty() {
+            state.waker.take().into_iter().for_each(Waker::wake);
+        }
+        state.failure.clone().map_or(Ok(()), Err)
+    }
+
+    /// Returns whether dead letters wait to be emitted.
+    pub(crate) fn has_letters(&self) -> bool {
+        !self.lock().handler.letters.is_empty()
+    }
+
+    /// Returns `Ready` when dead letters wait to be emitted.
+    pub(crate) fn poll_letters(&self, cx: &Context<'_>) -> Poll<()> {
+        let mut state = self.lock();
+        if state.handler.letters.is_empty() {
+            state.waker = Some(cx.waker().clone());
+            return Poll::Pending;
+        }
+        Poll::Ready(())
+    }
+
+    /// See [`ErrorHandler::take_letters`].
+    pub(crate) fn take_letters(&self) -> Result<Option<Batch>> {
+        self.lock().handler.take_letters()
+    }
+}

@@ -1,0 +1,76 @@
+//! Emits the dead letters of the rows that a chain's sinks have rejected.
+//!
+//! Invariant: a barrier follows the dead letters of all rows that precede it. A sink with an error mode is therefore
+//! flushed before the barrier, instead of while the snapshot is written.
+
+use std::future::poll_fn;
+use std::task::{Context, Poll};
+
+use weir_types::Result;
+
+use super::{Link, Node, OperatorChain, Stage, named};
+use crate::dead_letters::Rejections;
+use crate::operator::Progress;
+
+/// The chain's record of a sink with an error mode.
+pub(super) struct RejectingSink {
+    pub(super) rejections: Rejections,
+    /// Whether rows have been written since the last flush.
+    pub(super) needs_flush: bool,
+}
+
+impl Node {
+    /// Makes the node emit the dead letters that its sink reports to `rejections`.
+    pub(crate) fn emit_letters_of(&mut self, rejections: Rejections) {
+        self.rejecting = Some(RejectingSink { rejections, needs_flush: false });
+    }
+
+    fn children(&mut self) -> impl Iterator<Item = &mut Node> {
+        self.links.iter_mut().filter_map(|(_, link)| if let Link::Node(node) = link { Some(&mut **node) } else { None })
+    }
+
+    /// Returns whether this sink or a downstream one has been flushed, or has dead letters to emit.
+    fn drain_sinks(&mut self) -> Result<bool> {
+        let mut has_work = false;
+        if let (Stage::Sink(sink), Some(rejecting)) = (&mut self.stage, &mut self.rejecting) {
+            if std::mem::take(&mut rejecting.needs_flush) {
+                sink.flush().map_err(|error| named(&self.name, error))?;
+                has_work = true;
+            }
+            self.has_more |= rejecting.rejections.has_letters();
+            has_work |= self.has_more;
+        }
+        self.children().try_fold(has_work, |has_work, node| Ok(node.drain_sinks()? || has_work))
+    }
+
+    fn poll_sinks(&mut self, cx: &mut Context<'_>) -> Poll<Result<()>> {
+        if let Stage::Sink(sink) = &mut self.stage {
+            if let Poll::Ready(error) = sink.poll_broken(cx) {
+                return Poll::Ready(Err(named(&self.name, error)));
+            }
+            if self.rejecting.as_ref().is_some_and(|rejecting| rejecting.rejections.poll_letters(cx).is_ready()) {
+                self.has_more = true;
+                return Poll::Ready(Ok(()));
+            }
+        }
+        self.children().map(|node| node.poll_sinks(cx)).find(Poll::is_ready).unwrap_or(Poll::Pending)
+    }
+}
+
+impl OperatorChain {
+    /// Starts to wait for the dead letters of all rows that the sinks have received.
+    ///
+    /// After [`Progress::More`], the caller must wait for [`OperatorChain::room`], complete [`OperatorChain::resume`],
+    /// and call this method again.
+    pub(crate) fn drain_sinks(&mut self) -> Result<Progress> {
+        Ok(if self.root.drain_sinks()? { Progress::More } else { Progress::Done })
+    }
+
+    /// Waits until a sink has dead letters, after which the caller must call [`OperatorChain::resume`]. Cancel safe.
+    ///
+    /// # Errors
+    /// If a sink fails in the background, even if no rows are written.
+    pub(crate) async fn rejected_rows(&mut self) -> Result<()> {
+        poll_fn(|cx| self.root.poll_sinks(cx)).await
+    }
+}
