@@ -4,6 +4,7 @@
 //! Invariant: every problem that can be detected in advance is reported here, before the job starts.
 
 mod captured_tables;
+mod resumption;
 pub(crate) mod stored;
 pub(crate) mod updates;
 
@@ -21,6 +22,7 @@ use weir_sql::{FileSchemas, Joins, LEGACY_TYPES, PlanContext, PlanStep, Planned}
 use weir_store_client::StoreClient;
 use weir_types::graph::{JobGraph, TableRows};
 use weir_types::ids::{JobId, RequestId};
+use weir_types::migration::Tolerance;
 use weir_types::quota::or_default;
 use weir_types::restart::RestartStrategy;
 use weir_types::restore::{ClaimMode, RestorePlan};
@@ -47,9 +49,6 @@ const INFERRED_TABLES_MAX: usize = 64;
 const TITLE_CHARACTERS: usize = 40;
 /// How long a submission that uses streams waits for the store. This is long enough for a restart of the store.
 const STORE_PATIENCE: Duration = Duration::from_secs(5);
-/// The warning for a job that is resumed although it has never had a snapshot.
-const NO_SNAPSHOT: &str = "the job never completed a snapshot, so it starts with empty state, at the positions that the \
-     options of its tables select now";
 
 /// Plans scripts with bounded concurrency.
 #[derive(Clone)]
@@ -321,8 +320,9 @@ pub(crate) struct JobOrder {
 pub(crate) enum JobOrigin {
     /// The request's script.
     Script,
-    /// The request's script, which replaces that of an ended job.
-    ChangedJob(JobId),
+    /// The request's script, which replaces that of an ended job. Unless the tolerance is [`Tolerance::FromNow`], the
+    /// results must equal those of a run from the start.
+    ChangedJob(JobId, Tolerance),
     /// The stored plan of an ended job. Its stored script lacks secrets and command-line settings.
     UnchangedJob(JobId, Box<JobPlan>),
 }
@@ -331,7 +331,7 @@ impl JobOrigin {
     pub(crate) fn predecessor(&self) -> Option<&JobId> {
         match self {
             Self::Script => None,
-            Self::ChangedJob(job) | Self::UnchangedJob(job, _) => Some(job),
+            Self::ChangedJob(job, _) | Self::UnchangedJob(job, _) => Some(job),
         }
     }
 }
@@ -349,14 +349,16 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     let JobOrder { id: request_id, request, scope: reach, restoring, ref ended, origin } = order;
     let planner = &planner.for_caller(&reach);
     let Planner { store, node, .. } = planner;
-    let is_resumed = origin.predecessor().is_some();
+    let predecessor = origin.predecessor().cloned();
+    let is_resumed = predecessor.is_some();
+    let must_be_exact = matches!(origin, JobOrigin::ChangedJob(_, tolerance) if tolerance != Tolerance::FromNow);
     let (id, mut planned, mut restoring) = match origin {
         JobOrigin::UnchangedJob(_, mut plan) => {
             reach.confine(&mut plan.graph).await?;
             let restoring = open_inputs(store, &reach, &plan.graph, restoring).await?;
             (new_job_id()?, *plan, restoring)
         }
-        JobOrigin::Script | JobOrigin::ChangedJob(_) => {
+        JobOrigin::Script | JobOrigin::ChangedJob(..) => {
             let (id, mut planned, mut graph) = script(planner, &request, &reach).await?;
             if is_resumed {
                 stored::check_unmasked(&request, &graph)?;
@@ -376,7 +378,7 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     let mut graph = planned.graph;
     match &mut restoring {
         Some((_, held)) => planned.warnings.extend(planner.migrate(&request.owner, held, &mut graph).await?),
-        None if is_resumed => planned.warnings.push(NO_SNAPSHOT.to_owned()),
+        None if is_resumed => planned.warnings.push(resumption::NO_SNAPSHOT.to_owned()),
         None => {}
     }
     for warning in &planned.warnings {
@@ -392,6 +394,13 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     let slots = Box::pin(planner.slot_locks.reserve(node, store, &graph, &request.namespace, snapshot)).await?;
     let (mut sources, mut source_warnings) =
         sources::enumerate(store, &id, &graph, Names::TakeOver(ended), snapshot).await?;
+    match (&predecessor, snapshot) {
+        (None, _) => {}
+        (Some(_), Some(snapshot)) => planned.warnings.extend(resumption::drain_warning(&graph, snapshot)),
+        (Some(predecessor), None) => node.read(|Machine(state)| {
+            state.jobs.get(predecessor).into_iter().for_each(|old| resumption::repeat_start(old, &graph, &mut sources));
+        }),
+    }
     let mut restore = None;
     if let Some((restoring, held)) = restoring {
         let restoring = restore::identified(restoring, &held, node).await?;
@@ -399,6 +408,9 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
         planned.warnings.extend(restore::output_warnings(store, &restoring, &held, &graph, node).await);
         let restored = restore::planned(store, &restoring, held, &graph, sources).await?;
         restored.plan.check()?;
+        if must_be_exact {
+            resumption::check_exact(&restored.differences)?;
+        }
         for state in &restored.plan.dropped {
             let snapshot = &restored.plan.snapshot.id;
             let uid = &state.uid;

@@ -22,6 +22,9 @@ pub(crate) struct ResumeArgs {
     /// Discard state that matches no operator of the job
     #[arg(short = 'n', long)]
     pub allow_non_restored_state: bool,
+    /// Accept an edit that applies only to new rows
+    #[arg(long, requires = "script")]
+    pub from_now: bool,
     /// Idempotency key: repeating the command with the same key resumes the job only once
     #[arg(long, value_name = "ID")]
     pub request_id: Option<String>,

@@ -13,13 +13,14 @@ use crate::connect::JobManager;
 use crate::identity::{Identity, NamespaceArgs, ScopeArgs};
 use crate::{connect, output};
 
-/// Runs `weir list`, which by default lists the jobs that have not ended. `-r`, `-s` and `-a` work as in Flink.
+/// Runs `weir list`, which by default lists the jobs that have not ended or wait to be resumed.
+/// `-r`, `-s` and `-a` work as in Flink.
 pub(crate) async fn list(global: &Global, running: bool, scheduled: bool, all: bool, scope: &ScopeArgs) -> Result<()> {
     let unfiltered = !running && !scheduled;
     let request = pb::ListJobsRequest {
         running: running || unfiltered,
         scheduled: scheduled || unfiltered,
-        ended: all,
+        ended: all || (unfiltered && !global.json),
         namespace: Identity::load(global)?.scope(scope)?,
     };
     let reply =
@@ -28,7 +29,17 @@ pub(crate) async fn list(global: &Global, running: bool, scheduled: bool, all: b
     if global.json {
         return output::print_json(&json!(reply.jobs.iter().map(Job::from).collect::<Vec<_>>()));
     }
-    output::print(&show::jobs_table(&reply.jobs))
+    let jobs = &reply.jobs;
+    let is_listed = |(index, job): &(usize, &pb::JobSummary)| match job.state() {
+        _ if all => true,
+        // The list is in the order of submission, and a successor has the name of its predecessor.
+        pb::JobState::Suspended => {
+            jobs[index + 1..].iter().all(|later| (&later.namespace, &later.name) != (&job.namespace, &job.name))
+        }
+        state => !show::has_ended(state),
+    };
+    let listed: Vec<_> = jobs.iter().enumerate().filter(is_listed).map(|(_, job)| job.clone()).collect();
+    output::print(&show::jobs_table(&listed))
 }
 
 /// `weir job …`.

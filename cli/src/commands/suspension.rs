@@ -60,6 +60,7 @@ pub(crate) async fn resume(global: &Global, args: ResumeArgs) -> Result<()> {
         sql,
         options,
         allow_non_restored_state: args.allow_non_restored_state,
+        from_now: args.from_now,
         owner: String::new(),
     };
     let resume = |mut jobmanager: JobManager, request| async move { jobmanager.resume_job(request).await };

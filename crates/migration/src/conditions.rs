@@ -19,7 +19,8 @@ pub(crate) struct Condition {
     pub(crate) sql: String,
     /// The condition over `columns`.
     pub(crate) expr: Expr,
-    columns: Rc<[Value]>,
+    /// The values that `expr` reads, or `None` if it cannot be evaluated on stored rows.
+    columns: Option<Rc<[Value]>>,
     /// The comparisons of which the condition is the disjunction, if it has that form.
     alternatives: Option<Vec<Comparison>>,
 }
@@ -45,9 +46,27 @@ impl Condition {
         for expr in conjuncts(predicate) {
             let Value { id, sql, .. } = terms.value(expr, &columns, calls)?;
             let alternatives = if expr.is_volatile() { None } else { alternatives(terms, expr, &columns) };
-            conditions.push(Rc::new(Self { id, sql, expr: expr.clone(), columns: Rc::clone(&columns), alternatives }));
+            conditions.push(Rc::new(Self {
+                id,
+                sql,
+                expr: expr.clone(),
+                columns: Some(Rc::clone(&columns)),
+                alternatives,
+            }));
         }
         Ok(conditions)
+    }
+
+    /// Returns the condition that a value can be computed, which filters the rows if failed ones are skipped.
+    pub(crate) fn of_success(terms: &mut Terms, value: &Value) -> Rc<Self> {
+        let id = terms.named("succeeds", [value.id]);
+        Rc::new(Self {
+            id,
+            sql: format!("that {} is valid", value.sql),
+            expr: lit(true),
+            columns: None,
+            alternatives: None,
+        })
     }
 
     /// Returns whether every row that satisfies this condition is known to satisfy `other`.
@@ -65,15 +84,13 @@ impl Condition {
     /// Rewrites the condition over the `available` ones of the `stored` columns. Returns `None` if it needs other
     /// values, or if evaluating it later can give another result.
     pub(crate) fn over(&self, terms: &mut Terms, stored: &[Value], available: &[usize]) -> Result<Option<Expr>> {
-        if self.expr.is_volatile() {
-            return Ok(None);
-        }
+        let Some(columns) = self.columns.as_ref().filter(|_| !self.expr.is_volatile()) else { return Ok(None) };
         let mut is_complete = true;
         let rewritten = self.expr.clone().transform_down(|expr| {
             if matches!(expr, Expr::Literal(..)) {
                 return Ok(Transformed::no(expr));
             }
-            let (id, data_type) = terms.typed(expr.clone(), &self.columns, &mut VolatileCalls::new())?;
+            let (id, data_type) = terms.typed(expr.clone(), columns, &mut VolatileCalls::new())?;
             let fits = |index: &usize| stored[*index].id == id && widens(&stored[*index].data_type, &data_type);
             let Some(index) = available.iter().copied().find(fits) else {
                 is_complete &= column_index(&expr).is_none();

@@ -1,8 +1,10 @@
 //! Evaluates scans and stateless operators symbolically.
 
 use arrow_schema::Schema;
+use datafusion::prelude::Expr;
 use weir_functions::reads_watermark;
 use weir_types::Result;
+use weir_types::dead_letters::ErrorMode;
 use weir_types::function::FunctionId;
 use weir_types::graph::{
     CalcSpec, CallSpec, JobGraph, LookupJoinSpec, Operator, OperatorSpec, ScalarExpr, SourceSpec, UnnestSpec,
@@ -22,6 +24,7 @@ pub(crate) fn rows_of(
     inputs: &[Vec<Branch>],
 ) -> Result<Option<Vec<Branch>>> {
     let mut rows = inputs.first().cloned().unwrap_or_default();
+    terms.skips_failed_changes = has_error_mode(old.unwrap_or(graph)) && !graph.changelog(operator.id).is_inserts();
     match &operator.spec {
         OperatorSpec::Source(spec) => {
             let origin = terms.named(format!("source {:?}", operator.uid), []);
@@ -50,12 +53,27 @@ pub(crate) fn rows_of(
     Ok(Some(rows))
 }
 
+fn has_error_mode(graph: &JobGraph) -> bool {
+    graph.operators.iter().any(|operator| {
+        matches!(&operator.spec, OperatorSpec::Source(scan) if scan.connector.error_mode() != ErrorMode::Fail)
+    })
+}
+
+/// Records that the rows depend on which of `values` can be computed, if failed changes are skipped.
+fn require_success<'a>(terms: &mut Terms, rows: &mut Branch, values: impl IntoIterator<Item = &'a Value>) {
+    if terms.skips_failed_changes {
+        rows.conditions.extend(values.into_iter().map(|value| Condition::of_success(terms, value)));
+    }
+}
+
 /// Returns the rows that a scan emits. `origin` identifies its table.
 fn scan(terms: &mut Terms, origin: TermId, spec: &SourceSpec) -> Result<Branch> {
     let columns = scanned_columns(spec).into_iter();
     let columns =
         columns.map(|(label, field)| Value::new(terms.named(label, [origin]), field.data_type(), field.name()));
-    let mut rows = Branch::new(origin, columns.collect());
+    let columns: Vec<Value> = columns.collect();
+    let mut rows = Branch::new(origin, columns.clone());
+    require_success(terms, &mut rows, &columns);
     if let Some(computed) = &spec.calc {
         calc(terms, &mut rows, computed, &spec.scan_schema)?;
     }
@@ -77,7 +95,10 @@ fn calc(terms: &mut Terms, rows: &mut Branch, spec: &CalcSpec, input: &Schema) -
         rows.conditions.extend(Condition::all_of(terms, predicate, &rows.columns, &mut rows.volatile_calls)?);
     }
     let columns = exprs.iter().map(|expr| terms.value(expr, &rows.columns, &mut rows.volatile_calls));
-    rows.columns = columns.collect::<Result<_>>()?;
+    let columns: Vec<Value> = columns.collect::<Result<_>>()?;
+    let computed = exprs.iter().zip(&columns).filter(|(expr, _)| !matches!(expr, Expr::Column(_) | Expr::Literal(..)));
+    require_success(terms, rows, computed.map(|(_, value)| value));
+    rows.columns = columns;
     Ok(())
 }
 
@@ -156,6 +177,7 @@ fn call(
         ));
         rows.difference = rows.difference.take().or_else(|| changed_function(old?, graph, call.function));
     }
+    require_success(terms, rows, &columns[spec.input_columns.len()..]);
     rows.columns = columns;
     Ok(())
 }

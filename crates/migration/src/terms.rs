@@ -57,6 +57,8 @@ pub(crate) struct Terms {
     old_terms: usize,
     /// Whether a column keeps its term when it passes through a stateful operator.
     traces_lineage: bool,
+    /// Whether the current operator skips the rows on which it fails, and has retractions that must be skipped alike.
+    pub(crate) skips_failed_changes: bool,
 }
 
 impl Terms {
@@ -87,12 +89,12 @@ impl Terms {
         self.ids.iter().find(|(_, id)| **id == term).map_or(&[], |((_, operands), _)| operands)
     }
 
-    /// Returns the old version's `CAST` that a `TRY_CAST` replaces. They differ only for rows on which the job fails,
-    /// and no snapshot covers such a row.
+    /// Returns the old version's `CAST` that a `TRY_CAST` replaces. They differ only for rows on which the cast fails.
+    /// No snapshot covers such a row, unless it was skipped, which matters only if it can still be retracted.
     fn replaced_cast(&self, expr: &Expr, types: &[DataType], operands: &[TermId]) -> Option<TermId> {
         let Expr::ScalarFunction(call) = expr else { return None };
         let find = |expr: Expr| self.ids.get(&(Operation::Scalar(Box::new(expr), types.to_vec()), operands.to_vec()));
-        if call.func.name() != "$try_cast" || find(expr.clone()).is_some() {
+        if call.func.name() != "$try_cast" || self.skips_failed_changes || find(expr.clone()).is_some() {
             return None;
         }
         let cast = weir_functions::registry().function("$cast").ok()?.call(call.args.clone());

@@ -5,6 +5,7 @@ use weir_coordination::metadata::{Command, JobRecord, RecoveryPoint, Remedy, Rep
 use weir_proto::pb::client::v1 as pb;
 use weir_types::ids::JobId;
 use weir_types::job::JobChange;
+use weir_types::migration::Tolerance;
 use weir_types::restore::ClaimMode;
 use weir_types::{Code, Error, Result};
 
@@ -64,13 +65,14 @@ fn successor(
     point: Option<&RecoveryPoint>,
     request: pb::ResumeJobRequest,
 ) -> Result<(pb::SubmitRequest, JobOrigin)> {
-    let pb::ResumeJobRequest { request_id, sql, mut options, mut allow_non_restored_state, .. } = request;
+    let pb::ResumeJobRequest { request_id, sql, mut options, mut allow_non_restored_state, from_now, .. } = request;
+    let tolerance = if from_now || allow_non_restored_state { Tolerance::FromNow } else { Tolerance::Exact };
     let origin = if sql.is_some() {
-        JobOrigin::ChangedJob(job.id.clone())
+        JobOrigin::ChangedJob(job.id.clone(), tolerance)
     } else if job.import.is_some() {
         // The plan in a snapshot lacks most options, so the stored script is planned again.
         options = job.graph.options.overrides.clone().into_iter().chain(options).collect();
-        JobOrigin::ChangedJob(job.id.clone())
+        JobOrigin::ChangedJob(job.id.clone(), tolerance)
     } else if options.is_empty() {
         // Consent to drop state applies only to the snapshot for which it was given.
         let repeats_restore = point.is_some_and(|point| !point.own);

@@ -151,10 +151,16 @@ class Client:
         *,
         options: Mapping[str, str] | None = None,
         allow_non_restored_state: bool = False,
+        from_now: bool = False,
         idempotency_key: str | None = None,
     ) -> Job:
         """Continues an ended job from its newest usable snapshot, optionally with a new script. Returns the new job."""
-        body = {"sql": sql, "options": dict(options or {}), "allow_non_restored_state": allow_non_restored_state}
+        body = {
+            "sql": sql,
+            "options": dict(options or {}),
+            "allow_non_restored_state": allow_non_restored_state,
+            "from_now": from_now,
+        }
         submitted = self._control(job, "resume", body, idempotency_key)
         report_warnings(submitted)
         return self.job(submitted["id"])

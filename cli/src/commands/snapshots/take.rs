@@ -17,7 +17,7 @@ use crate::output::Progress;
 use crate::{connect, output};
 
 /// The time after which `weir stop` mentions the command that does not wait.
-const SLOW_STOP: Duration = Duration::from_secs(30);
+const SLOW_STOP: Duration = Duration::from_secs(10);
 /// How long `weir stop` waits for the warnings of the stopped job.
 const WARNINGS_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -153,6 +153,11 @@ impl<'a> OrderSearch<'a> {
         let reason = error.detail.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         let verb = if step == Step::Write { "written to" } else { "deleted from" };
         let row = format!("({}) = ({})", names.join(", "), values.join(", "));
-        Ok(error.with_detail(format!("The row {row} cannot be {verb} {}{reason}.", change.target())))
+        let advice = format!(
+            "The commit is retried until the database accepts the row. To discard only this change, run: {}",
+            change.discard()
+        );
+        let hint = error.hint.iter().chain([&advice]).map(String::as_str).collect::<Vec<_>>().join(" ");
+        Ok(error.with_detail(format!("The row {row} cannot be {verb} {}{reason}.", change.target())).with_hint(hint))
     }
 }

@@ -15,7 +15,7 @@ use weir_types::{Code, Error, Result};
 
 use super::apply::apply;
 use super::staged_changes::StagedChanges;
-use super::staging::{OWN_COLUMNS, PREFIX, StagedRange, family};
+use super::staging::{DISCARDED, OWN_COLUMNS, PREFIX, StagedRange, family};
 use super::{Jdbc, connect, login};
 use crate::{OutputCommitter, check_lost};
 
@@ -212,8 +212,21 @@ async fn commit(session: &mut Session, ranges: &[StagedRange]) -> Result<CommitO
     for table in &tables {
         session.execute(&format!("DELETE FROM {}", table.rows())).await?;
     }
-    session.execute("COMMIT").await?;
+    session.execute("COMMIT").await.map_err(|error| explain_deferred(error, &tables))?;
     Ok(outcome)
+}
+
+/// Adds advice to the violation of a deferred constraint, which cannot be traced to one change.
+fn explain_deferred(error: Error, tables: &[StagedChanges<'_>]) -> Error {
+    if !matches!(error.code, Code::InvalidArgument | Code::AlreadyExists) {
+        return error;
+    }
+    let tables: Vec<String> = tables.iter().map(StagedChanges::staging).collect();
+    error.with_hint(format!(
+        "The commit is retried until the database accepts it. To discard a change, set weir_state = {DISCARDED} in its \
+         row of {}.",
+        tables.join(" or ")
+    ))
 }
 
 async fn number(session: &mut Session, query: &str) -> Result<Option<u64>> {

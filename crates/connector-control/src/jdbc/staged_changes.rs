@@ -5,7 +5,7 @@
 use weir_database_client::{ColumnDescription, Dialect, ForeignKey, TableName};
 
 use super::spelling::{self, OtherSpelling};
-use super::staging::StagedRange;
+use super::staging::{DISCARDED, StagedRange};
 use super::target::{Conflict, StatementFrame};
 
 /// Changes in one staging table.
@@ -55,7 +55,7 @@ impl StagedChanges<'_> {
             response,
         );
         let rows = if key.is_empty() {
-            self.rows()
+            self.wanted_rows()
         } else {
             format!("{} WHERE weir_rank = 1 AND weir_state = 0", self.ranked(&names))
         };
@@ -81,18 +81,35 @@ impl StagedChanges<'_> {
     /// Returns the statement that discards all but the last change of each key, after which the changes can be applied
     /// in any order. It requires a key.
     pub(super) fn discard_superseded(&self) -> String {
-        let staging = self.dialect.quote_table(&self.ranges[0].staging_table());
+        let staging = self.staging();
         let is_same = ["weir_writer", "weir_row"].map(|name| format!("{staging}.{name} = weir_changes.{name}"));
         self.delete_from(&staging, &format!("weir_rank > 1 AND {}", is_same.join(" AND ")))
     }
 
     /// Returns the `FROM` item and the `WHERE` clause of the changes.
     pub(super) fn rows(&self) -> String {
+        format!("{} WHERE ({})", self.staging(), self.condition())
+    }
+
+    /// Like [`StagedChanges::rows`], without the changes that a user has discarded.
+    fn wanted_rows(&self) -> String {
+        format!("{} AND weir_state <> {DISCARDED}", self.rows())
+    }
+
+    /// Returns the statement with which a user discards the changes.
+    pub(super) fn discard(&self) -> String {
+        format!("UPDATE {} SET weir_state = {DISCARDED} WHERE {}", self.staging(), self.condition())
+    }
+
+    pub(super) fn staging(&self) -> String {
+        self.dialect.quote_table(&self.ranges[0].staging_table())
+    }
+
+    fn condition(&self) -> String {
         let ranges = self.ranges.iter().map(|StagedRange { writer, after, last, .. }| {
             format!("weir_writer = {writer} AND weir_row > {after} AND weir_row <= {last}")
         });
-        let staging = self.dialect.quote_table(&self.ranges[0].staging_table());
-        format!("{staging} WHERE {}", ranges.collect::<Vec<_>>().join(" OR "))
+        ranges.collect::<Vec<_>>().join(" OR ")
     }
 
     fn delete_from(&self, table: &str, condition: &str) -> String {
@@ -107,7 +124,7 @@ impl StagedChanges<'_> {
             "(SELECT {}, weir_writer, weir_row, weir_state, \
              ROW_NUMBER() OVER (PARTITION BY {key} ORDER BY weir_writer DESC, weir_row DESC) AS weir_rank FROM {}) AS weir_changes",
             self.dialect.quote_list(columns),
-            self.rows()
+            self.wanted_rows()
         )
     }
 

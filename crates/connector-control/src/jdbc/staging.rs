@@ -9,6 +9,7 @@
 //! 4294967296   0         40                      changes up to 40 are committed
 //! 4294967296   41        1           7           delete key 7
 //! 4294967296   42        0           8   15      insert or update key 8
+//! 4294967296   43        2           9   -1      a change that a user has discarded
 //! ```
 
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::target::{Conflict, StatementFrame, Target};
 
 pub(super) const PREFIX: &str = "weir_staging_";
+
+/// The state of a change that the commit skips.
+pub(super) const DISCARDED: u8 = 2;
 
 /// The columns that precede those of the target.
 pub(super) const OWN_COLUMNS: [&str; 3] = ["weir_writer", "weir_row", "weir_state"];

@@ -60,8 +60,9 @@ pub(crate) struct Rows {
     lost: usize,
     /// Whether malformed records become dead letters.
     diverts: bool,
-    /// The malformed parts of the current record that become dead letters, with their bytes.
-    diverted: Vec<(DecodeError, Vec<u8>)>,
+    /// The malformed parts of the current record that become dead letters, with their bytes, or `None` for those of
+    /// the whole record.
+    diverted: Vec<(DecodeError, Option<Vec<u8>>)>,
     pub(super) misfits: Misfits,
     /// Warnings about the current record. A format raises each of its warnings only once.
     pub(super) warnings: Vec<&'static str>,
@@ -112,9 +113,36 @@ impl Rows {
     pub(super) fn divert(&mut self, kept: usize, flaw: &DecodeError, bytes: &[u8]) -> bool {
         if self.diverts {
             self.truncate(kept);
-            self.diverted.push((flaw.clone(), bytes.to_vec()));
+            self.diverted.push((flaw.clone(), Some(bytes.to_vec())));
         }
         self.diverts
+    }
+
+    /// Appends one row of a change event with `append`, and returns whether that has succeeded. If malformed records
+    /// become dead letters, the event's other rows are kept: a retraction must be applied exactly if its row was.
+    ///
+    /// # Errors
+    /// The error of `append`, unless the event becomes a dead letter.
+    pub(super) fn try_row(
+        &mut self,
+        append: impl FnOnce(&mut Self) -> Result<(), DecodeError>,
+    ) -> Result<bool, DecodeError> {
+        let kept = self.len();
+        match append(self) {
+            Err(flaw) if self.diverts && !flaw.0.is_of_table => {
+                self.truncate(kept);
+                if self.diverted.is_empty() {
+                    self.diverted.push((flaw, None));
+                }
+                Ok(false)
+            }
+            result => result.map(|()| true),
+        }
+    }
+
+    /// Changes the kind of the last row.
+    pub(super) fn set_last_op(&mut self, op: RowOp) {
+        self.ops.last_mut().into_iter().for_each(|last| *last = op as u8);
     }
 
     /// Discards the rows of the current record, so that it can be decoded again.
@@ -427,7 +455,7 @@ impl Decoder {
             self.rows.misfits.found_placeholder = false;
             match read(self.format.as_mut(), record, &mut self.rows) {
                 Ok(()) if !self.rows.misfits.found && self.rows.lost == 0 && self.rows.diverted.is_empty() => {}
-                Ok(()) => self.count_partly_read(&place(index)),
+                Ok(()) => self.count_partly_read(record.as_ref(), &place(index)),
                 Err(flaw) if self.rows.diverts && !flaw.0.is_of_table => {
                     self.rows.truncate(before);
                     self.rows.diverted.clear();
@@ -461,7 +489,7 @@ impl Decoder {
 
     /// Counts the current record, of which a value or a part could not be read.
     #[cold]
-    fn count_partly_read(&mut self, place: &str) {
+    fn count_partly_read(&mut self, record: &[u8], place: &str) {
         if self.rows.misfits.found {
             self.tally.misfits += 1;
             self.tally.bad_records.first_misfit.get_or_insert_with(|| format!("in {place}"));
@@ -471,7 +499,7 @@ impl Decoder {
             self.tally.bad_records.first_skipped.get_or_insert_with(|| format!("in {place}"));
         }
         for (flaw, bytes) in std::mem::take(&mut self.rows.diverted) {
-            self.add_dead_letter(&flaw, &bytes, place);
+            self.add_dead_letter(&flaw, bytes.as_deref().unwrap_or(record), place);
         }
     }
 

@@ -446,5 +446,11 @@ fn cannot(job: &JobRecord, change: JobChange) -> Error {
         JobChange::Suspend => "be suspended",
         JobChange::Fail => "fail",
     };
-    Error::new(Code::FailedPrecondition, format!("job {} is {} and cannot {verb}", job.id, job.state))
+    let error = Error::new(Code::FailedPrecondition, format!("job {} is {} and cannot {verb}", job.id, job.state));
+    if job.state != JobState::Suspended {
+        return error;
+    }
+    error.with_hint(
+        "`weir resume` continues the job. To discard it, delete its checkpoints with `weir snapshots delete`.",
+    )
 }

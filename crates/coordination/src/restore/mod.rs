@@ -107,6 +107,8 @@ pub struct Terms {
 pub struct Planned {
     /// The plan.
     pub plan: RestorePlan,
+    /// The warnings of the plan that say how the results differ from those of a run from the start.
+    pub differences: Vec<String>,
     /// Where the job's sources begin, if the plan is accepted.
     pub sources: Vec<SourceRecord>,
 }
@@ -162,7 +164,7 @@ pub fn plan(held: &SnapshotContents, wanted: Wanted<'_>, terms: Terms) -> Planne
         quota,
         refusals,
     };
-    Planned { plan, sources: begun }
+    Planned { differences: plan.warnings.clone(), plan, sources: begun }
 }
 
 fn connector<'a>(graph: &'a JobGraph, source: &OperatorUid) -> Option<&'a ConnectorSpec> {

@@ -15,19 +15,24 @@ use weir_types::dead_letters::{schema, source_record_fields};
 use super::{DeadLetter, FailedStep, Origin, describe};
 use crate::element::RowOp;
 
+/// A dead letter keeps this much of a record, so that it fits into a Kafka record of the default size in any encoding.
+const BYTES_MAX: usize = 256 << 10;
+/// The corresponding limit for strings, whose escapes can be six times as long.
+const STRING_BYTES_MAX: usize = 32 << 10;
+
 pub(super) fn of(letters: &[DeadLetter], origin: &Origin, now_ms: i64) -> Result<RecordBatch, ArrowError> {
     let strings = |value: &dyn Fn(&DeadLetter) -> Option<String>| -> ArrayRef {
-        Arc::new(letters.iter().map(value).collect::<StringArray>())
+        Arc::new(letters.iter().map(|letter| value(letter).as_deref().map(storable)).collect::<StringArray>())
     };
     let constant = |value: Option<&str>| -> ArrayRef { Arc::new(StringArray::from(vec![value; letters.len()])) };
     let mut table = origin.table.rsplitn(3, '.');
     let [name, database, catalog] = std::array::from_fn(|_| table.next());
-    let bytes: ArrayRef = Arc::new(letters.iter().map(|letter| letter.bytes.as_deref()).collect::<BinaryArray>());
+    let bytes: ArrayRef = Arc::new(letters.iter().map(kept_bytes).collect::<BinaryArray>());
     let columns = vec![
         instants(letters.iter().map(|_| Some(now_ms)).collect()),
         Arc::new(letters.iter().map(|letter| reason(letter.step).0).collect::<Int32Array>()),
         strings(&|letter| Some(reason(letter.step).1.to_owned())),
-        strings(&|letter| Some(describe(&letter.error))),
+        strings(&|letter| Some(message(letter))),
         details(letters)?,
         constant(Some(&origin.operator)),
         constant(Some(&origin.job)),
@@ -38,10 +43,27 @@ pub(super) fn of(letters: &[DeadLetter], origin: &Origin, now_ms: i64) -> Result
         source_records(letters, Arc::clone(&bytes))?,
         strings(&|letter| letter.position.clone()),
         bytes,
-        strings(&|letter| Some(String::from_utf8_lossy(letter.bytes.as_ref()?).replace('\0', "\u{fffd}"))),
+        strings(&|letter| Some(String::from_utf8_lossy(kept_bytes(letter)?).into_owned())),
         strings(&|letter| row_kind(letter.step).map(str::to_owned)),
     ];
     RecordBatch::try_new(Arc::clone(schema()), columns)
+}
+
+fn kept_bytes(letter: &DeadLetter) -> Option<&[u8]> {
+    letter.bytes.as_deref().map(|bytes| &bytes[..bytes.len().min(BYTES_MAX)])
+}
+
+fn message(letter: &DeadLetter) -> String {
+    let message = describe(&letter.error);
+    match letter.bytes.as_ref().map(Vec::len).filter(|bytes| *bytes > BYTES_MAX) {
+        Some(bytes) => format!("{message} (only {BYTES_MAX} of its {bytes} bytes are kept)"),
+        None => message,
+    }
+}
+
+/// Shortens a string, and replaces the NUL characters that PostgreSQL rejects.
+fn storable(string: &str) -> String {
+    string[..string.floor_char_boundary(STRING_BYTES_MAX)].replace('\0', "\u{fffd}")
 }
 
 fn reason(step: FailedStep) -> (i32, &'static str) {

@@ -187,6 +187,22 @@ impl ErrorHandler {
         Ok(())
     }
 
+    /// Records the rows whose event time is NULL as failed, and returns the others, if there are any.
+    ///
+    /// # Errors
+    /// As [`ErrorHandler::record`].
+    pub(crate) fn require_event_time(&mut self, batch: Batch, column: usize) -> Result<Option<Batch>> {
+        let Some(nulls) = batch.rows.column(column).nulls().filter(|nulls| nulls.null_count() > 0) else {
+            return Ok(Some(batch));
+        };
+        let error = Error::invalid(format!("the event time {} is NULL", batch.rows.schema_ref().field(column).name()));
+        let failed = (0..batch.len()).filter(|row| nulls.is_null(*row));
+        let letters = failed.map(|row| DeadLetter::of_row(FailedStep::Expression, error.clone(), &batch.slice(row, 1)));
+        self.record(0, letters.collect())?;
+        let kept: Vec<Batch> = nulls.valid_slices().map(|(start, end)| batch.slice(start, end - start)).collect();
+        if kept.is_empty() { Ok(None) } else { Batch::concat(&kept).map(Some) }
+    }
+
     /// Takes the dead letters that the operator must emit, if there are any.
     ///
     /// # Errors

@@ -33,6 +33,22 @@ fn the_limit_applies_to_recent_rows_and_ignores_a_few_bad_ones() {
 }
 
 #[test]
+fn a_dead_letter_fits_into_any_table() {
+    use arrow::array::AsArray;
+
+    let mut logging = handler(50, true);
+    let letter = DeadLetter::of_record(Error::invalid("a\0b"), &vec![0; 7_000_000], "line 1".to_owned());
+    logging.record(0, vec![letter]).unwrap();
+    let rows = logging.take_letters().unwrap().unwrap().rows;
+    assert_eq!(
+        rows["error_message"].as_string::<i32>().value(0),
+        "a\u{fffd}b (only 262144 of its 7000000 bytes are kept)"
+    );
+    assert_eq!(rows["source_text"].as_string::<i32>().value(0), "\u{fffd}".repeat(32 << 10));
+    assert_eq!(rows["source_bytes"].as_binary::<i32>().value(0).len(), 256 << 10);
+}
+
+#[test]
 fn a_failed_row_is_either_a_dead_letter_or_skipped_with_a_warning() {
     let mut logging = handler(50, true);
     logging.record(1, letters(2)).unwrap();

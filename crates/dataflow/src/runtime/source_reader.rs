@@ -336,7 +336,7 @@ impl SourceReader {
     /// Computes the table's columns for as many rows as fit in memory.
     fn compute(&mut self, now: Instant, work: &mut VecDeque<Work>) -> Result<()> {
         let Some(mut read) = self.read.take() else { return Ok(()) };
-        let batch = match &mut self.rules.calc {
+        let mut batch = match &mut self.rules.calc {
             Some(calc) if !read.rest.is_empty() => {
                 let batch = calc.apply_next_handled(&mut read.rest)?;
                 work.extend(calc.take_dead_letters()?.map(Work::DeadLetters));
@@ -344,6 +344,10 @@ impl SourceReader {
             }
             _ => Some(read.rest.take()).filter(|batch| !batch.is_empty()),
         };
+        if let Some((errors, column)) = self.rules.errors.as_mut().zip(self.rules.required_time_column) {
+            batch = batch.map(|batch| errors.require_event_time(batch, column)).transpose()?.flatten();
+            work.extend(errors.take_letters()?.map(Work::DeadLetters));
+        }
         if read.rest.is_empty() {
             self.on_rows(read.split, batch, read.event_time_max_ms, now, work)?;
             self.split(read.split)?.position.offset = read.next_offset;

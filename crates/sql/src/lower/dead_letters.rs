@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use datafusion::prelude::Expr;
 use weir_types::Result;
+use weir_types::connector::TableRelation;
 use weir_types::dead_letters::{self, ERROR_MODE, ERROR_TARGET, ErrorMode};
 use weir_types::ids::OperatorUid;
 
@@ -80,7 +81,13 @@ impl Lowering<'_> {
             return Ok(None);
         };
         let hint = format!("Declare it with CREATE TABLE, for example with the columns {EXAMPLE_COLUMNS}.");
-        self.side_table(source, ERROR_TARGET, name, &hint).map(Some)
+        let target = self.side_table(source, ERROR_TARGET, name, &hint)?;
+        let [own, theirs] = [source, &target].map(|table| table.kind().identity(&table.connector));
+        if !matches!(own.relation(&theirs), TableRelation::Different | TableRelation::Unknown) {
+            let message = format!("table {} would receive its own dead letters through table {name}", source.name);
+            return Err(invalid(source.location, message).with_hint("Store the dead letters in another place."));
+        }
+        Ok(Some(target))
     }
 
     /// Matches the columns of a target with those of a dead letter by name.

@@ -27,18 +27,20 @@ impl<'a> ErrorTable<'a> {
 
 impl JobGraph {
     /// Returns the deciding table of each operator on which a failed row does not fail the job. That of a sink is its
-    /// own table. If the rows of another operator derive from several such tables, the first input decides.
+    /// own table. If the rows of another operator derive from several such tables, the first that has dead letters
+    /// decides.
     pub fn error_handling_of_each(&self) -> BTreeMap<OperatorId, ErrorTable<'_>> {
         let inputs = self.inputs_of_each();
-        let mut all = BTreeMap::new();
+        let mut all: BTreeMap<OperatorId, ErrorTable<'_>> = BTreeMap::new();
         for operator in &self.operators {
             let table = match &operator.spec {
                 OperatorSpec::Source(scan) => ErrorTable::of(operator.id, &scan.table, &scan.connector),
                 OperatorSpec::Sink(sink) => ErrorTable::of(operator.id, &sink.table, &sink.connector),
                 _ => {
                     let edges = inputs.get(&operator.id).into_iter().flatten();
-                    let mut edges = edges.filter(|edge| edge.output != Output::DeadLetters);
-                    edges.find_map(|edge| all.get(&edge.from).copied())
+                    let edges = edges.filter(|edge| edge.output != Output::DeadLetters);
+                    let tables = edges.filter_map(|edge| all.get(&edge.from).copied());
+                    tables.min_by_key(|table| table.connector.error_mode() != ErrorMode::Log)
                 }
             };
             all.extend(table.map(|table| (operator.id, table)));

@@ -144,6 +144,52 @@ async fn updates_add_dead_letters_and_a_failed_update_of_a_row_deletes_its_resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_change_retracts_a_row_that_was_left_out() {
+    let cluster = Cluster::start(1, 1);
+    let script = |cast: &str| {
+        let query = format!("SELECT k, CAST(COUNT(*) + SUM({cast}(v AS INT) * n) AS INT) FROM readings GROUP BY k");
+        script(&format!(", 'format' = 'debezium-json'{LOG}"), &query).replace("v STRING)", "v STRING, n INT)")
+    };
+    let row = |v: &str, n: Value| json!({"k": "a", "v": v, "n": n});
+    let change =
+        |op: &str, before: &Value, after: &Value| json!({"op": op, "before": before, "after": after}).to_string();
+    let [good, malformed, corrected, uncastable] =
+        [row("10", json!(1)), row("100", json!("x")), row("100", json!(2)), row("x", json!(1))];
+    let none = Value::Null;
+    append(&cluster, &[&change("c", &none, &good), &change("c", &none, &malformed), &change("c", &none, &uncastable)]);
+    append(&cluster, &[&change("u", &malformed, &corrected)]);
+    let job = submit(&cluster, &script("CAST"), &["--name", "sums"]);
+    covering(&cluster, &job, 4).await;
+    cluster.weir_json(&["suspend", "sums"]);
+    let repaired = cluster.write("repaired.sql", &script("TRY_CAST"));
+    let rejected = cluster.weir(&["resume", "sums", &repaired]);
+    assert!(rejected.code != 0 && rejected.stderr.contains("error[FAILED_PRECONDITION]"), "{}", rejected.stderr);
+
+    let resumed = cluster.weir_json(&["resume", "sums"]);
+    let job = text(&resumed["id"]);
+    cluster.weir_json(&["update", job, &repaired]);
+    append(&cluster, &[&change("d", &uncastable, &none), &change("u", &corrected, &malformed)]);
+    covering(&cluster, job, 6).await;
+    cluster.weir_json(&["stop", job]);
+    assert_eq!(totals(&cluster), "a,11");
+    assert_eq!(letters(&cluster).len(), 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_without_event_time_is_a_dead_letter() {
+    let cluster = Cluster::start(1, 1);
+    let query = "SELECT k, CAST(COUNT(*) AS INT) FROM TUMBLE(TABLE readings, DESCRIPTOR(ts), INTERVAL '1' DAY)
+        GROUP BY k, window_start, window_end";
+    let columns = "ts TIMESTAMP(3), WATERMARK FOR ts AS ts)";
+    let timed = r#"{"k":"a","ts":"2024-01-01 00:00:00"}"#;
+    append(&cluster, &[timed, r#"{"k":"a"}"#, timed]);
+    let script = script(&format!("{LOG}, 'scan.bounded.mode' = 'latest'"), query).replace("v STRING)", columns);
+    job_in_state(&cluster, &submit(&cluster, &script, &[]), JobState::Finished).await;
+    assert_eq!(totals(&cluster), "a,2");
+    assert_eq!(letters(&cluster), [r#"EXPRESSION_FAILED +I {"k":"a","ts":null}"#]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_row_and_its_retraction_fail_alike_in_a_function() {
     if !has_python() {
         return;
@@ -262,7 +308,7 @@ fn files_have_dead_letters_up_to_a_limit_and_mistakes_are_explained() {
         (r#"division by zero; the input is {"n":0}"#, run("c,0\n", "", query)),
         ("more than 50% of the rows of table lines have failed", run(&"b,x\n".repeat(501), LOG, query)),
         ("error_log of table lines does not exist", run(lines, ", 'error-handling.mode' = 'log'", copy)),
-        ("on table lines, which receives dead letters", run(lines, &LOG.replace("errors", "lines"), copy)),
+        ("table lines would receive its own dead letters", run(lines, &LOG.replace("errors", "lines"), copy)),
         ("dead letters have no column k for table totals", run(lines, &LOG.replace("errors", "totals"), copy)),
     ]);
     for (message, ran) in mistakes {

@@ -24,6 +24,33 @@ fn id(value: &Value) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_job_skips_no_input_and_accepts_an_inexact_edit_only_on_request() {
+    let cluster = Cluster::start(1, 1);
+    let script = TOTALS.replace("'test/in'", "'test/in', 'scan.startup.mode' = 'latest'");
+    measure(&cluster, "1000");
+    let first = submit(&cluster, &script, &["--name", "totals"]);
+    measure(&cluster, "1");
+    measure(&cluster, "n/a");
+    job_in_state(&cluster, &first, JobState::Failed).await;
+    let script = script.replace("CAST", "TRY_CAST");
+    let second = id(&cluster.weir_json(&["resume", "totals", &cluster.write("repaired.sql", &script)]));
+    covering(&cluster, &second, 3).await;
+    cluster.weir_json(&["suspend", "totals"]);
+    assert!(cluster.weir(&["list"]).stdout.contains("SUSPENDED"));
+
+    let filtered = cluster.write("filtered.sql", &script.replace("GROUP BY", "WHERE reading <> '1' GROUP BY"));
+    let rejected = cluster.weir(&["resume", "totals", &filtered]);
+    assert!(rejected.code != 0 && rejected.stderr.contains("--from-now"), "{}", rejected.stderr);
+    let third = id(&cluster.weir_json(&["resume", "totals", &filtered, "--from-now"]));
+    assert!(!cluster.weir(&["list"]).stdout.contains("SUSPENDED"));
+    measure(&cluster, "1");
+    measure(&cluster, "10");
+    covering(&cluster, &third, 5).await;
+    cluster.weir_json(&["stop", "totals"]);
+    assert_eq!(Vec::from_iter(read(&cluster, "test/out").iter().map(|row| row["total"].clone())), [1, 11]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_job_keeps_its_totals_through_a_suspension_a_failure_and_a_repair() {
     let mut cluster = Cluster::start(1, 1);
     measure(&cluster, "1");

@@ -6,6 +6,7 @@ use weir_proto::pb::client::v1::JobState;
 use weir_testkit::database::Product;
 
 use super::Site;
+use crate::support::capture::becomes;
 use crate::support::{covering, has_read, lines, read, runs_after, submit};
 
 const LOG: &str = ", 'error-handling.mode' = 'log', 'error-handling.log.target' = 'errors'";
@@ -78,4 +79,19 @@ async fn a_violated_check_is_a_dead_letter_but_a_dropped_column_fails_the_job() 
     job_in_state(&site.cluster, &job, JobState::Failed).await;
     assert_eq!(site.server.sql("SELECT id FROM totals").trim(), "1");
     assert_eq!(read(&site.cluster, "test/errors").len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_hint_of_a_blocked_commit_discards_only_the_rejected_change() {
+    let Some(site) = Site::start(Product::Postgres) else { return };
+    site.server.sql("CREATE TABLE totals (id INT PRIMARY KEY, total INT CHECK (total > 0))");
+    append(&site, [(1, 1), (2, -1), (3, 3)]);
+    let job = submit(&site.cluster, &script(&site, ", 'sink.delivery-guarantee' = 'exactly-once'"), &[]);
+    covering(&site.cluster, &job, 3).await;
+    let statement =
+        || Some(site.cluster.weir(&["job", "show", &job]).stdout.split_once("run: ")?.1.lines().next()?.to_owned());
+    becomes(true, || statement().is_some());
+    site.server.sql(&statement().expect("a statement"));
+    site.cluster.weir_json(&["stop", &job]);
+    assert_eq!(site.server.sql("SELECT SUM(total) FROM totals").trim(), "4");
 }

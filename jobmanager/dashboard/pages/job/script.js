@@ -208,10 +208,12 @@ export function resume(job, script) {
   return {
     title: script ? "Resume with this script" : "Resume job",
     description: `Continues ${job.name} from its newest usable snapshot, as a new job with the same name.`,
-    fields: [{ ...DISCARD, type: "checkbox" }],
-    command: ({ discard }) => weir("resume", job.id, "-d", discard && "-n", ...scriptArguments),
-    run: async ({ discard }, key) => {
-      const body = { sql: script?.sql, options: script?.options, allow_non_restored_state: Boolean(discard) };
+    fields: (script ? [DISCARD, FROM_NOW] : [DISCARD]).map((field) => ({ ...field, type: "checkbox" })),
+    command: ({ discard, fromNow }) =>
+      weir("resume", job.id, "-d", discard && "-n", fromNow && "--from-now", ...scriptArguments),
+    run: async ({ discard, fromNow }, key) => {
+      const consent = { allow_non_restored_state: Boolean(discard), from_now: Boolean(fromNow) };
+      const body = { sql: script?.sql, options: script?.options, ...consent };
       /** @type {{id: string, warnings: string[]}} */
       const successor = await request(`jobs/${job.id}/resume`, { body, key });
       return notice("good", "The job is resumed.", ...successor.warnings, link(["jobs", successor.id], "Open the job"));

@@ -230,10 +230,13 @@ struct ResumeRequest {
     /// Discards state that matches no operator of the job.
     #[serde(default)]
     allow_non_restored_state: bool,
+    /// Accepts an edit that applies only to new rows.
+    #[serde(default)]
+    from_now: bool,
 }
 
 async fn resume_job(call: ApiCall, scope: NameScope, body: ResumeRequest) -> Result<Json<SubmittedJob>> {
-    let ResumeRequest { sql, options, allow_non_restored_state } = body;
+    let ResumeRequest { sql, options, allow_non_restored_state, from_now } = body;
     let request = pb::ResumeJobRequest {
         request_id: call.request_id(),
         job: call.path("job"),
@@ -241,6 +244,7 @@ async fn resume_job(call: ApiCall, scope: NameScope, body: ResumeRequest) -> Res
         sql,
         options,
         allow_non_restored_state,
+        from_now,
         owner: String::new(),
     };
     Ok(Json(SubmittedJob::from(&rpc!(call.resume_job(request))?)))

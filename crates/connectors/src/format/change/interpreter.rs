@@ -72,10 +72,15 @@ impl Interpreter {
             return Err(DecodeError::of("the event does not contain the new row"));
         }
         match (operation, self.delete_marker) {
-            (Operation::Insert, _) => self.add(operation, event, rows),
+            (Operation::Insert, _) => rows.try_row(|rows| self.add(operation, event, rows)).map(drop),
             (Operation::Update, None) => {
-                self.retract(operation, event, rows)?;
-                self.add(operation, event, rows)
+                let has_old_row = rows.try_row(|rows| self.retract(operation, event, rows))?;
+                match (has_old_row, rows.try_row(|rows| self.add(operation, event, rows))?) {
+                    (true, false) => rows.set_last_op(RowOp::Delete),
+                    (false, true) => rows.set_last_op(RowOp::Insert),
+                    (true, true) | (false, false) => {}
+                }
+                Ok(())
             }
             (Operation::Update, Some(marker)) => {
                 if event.has(Image::Before) && self.changes_key(event, rows)? {
@@ -83,7 +88,7 @@ impl Interpreter {
                 }
                 self.add(operation, event, rows)
             }
-            (Operation::Delete, None) => self.retract(operation, event, rows),
+            (Operation::Delete, None) => rows.try_row(|rows| self.retract(operation, event, rows)).map(drop),
             (Operation::Delete, Some(marker)) => self.delete_key(operation, marker, event, rows),
             (Operation::Truncate, _) => self.truncate(rows),
             (Operation::Notice, _) => Ok(()),

@@ -25,6 +25,8 @@ pub struct ReaderRules {
     pub(super) errors: Option<ErrorHandler>,
     /// The watermark generator, which reads the output columns of `calc`.
     pub(super) watermark: Option<WatermarkGenerator>,
+    /// The event-time column, if an operator fails on a row in which it is NULL.
+    pub(super) required_time_column: Option<usize>,
     pub(super) idle_timeout: Option<Duration>,
     /// Whether other subtasks that feed the same operator can become idle.
     pub(super) may_have_idle_peers: bool,
@@ -77,6 +79,11 @@ impl ReaderRules {
         Ok(Self {
             calc: calc.transpose()?,
             errors: None,
+            required_time_column: spec
+                .watermark
+                .as_ref()
+                .filter(|_| peers.alignment != Alignment::Off)
+                .map(|watermark| watermark.column),
             watermark: spec.watermark.as_ref().map(generator).transpose()?,
             idle_timeout: (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms)),
             may_have_idle_peers: has_timeout && has_peers && link.is_some(),

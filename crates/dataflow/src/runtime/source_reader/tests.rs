@@ -120,6 +120,7 @@ impl Scenario {
     fn of(source: impl Source + 'static, splits: Vec<SplitPosition>, idle_timeout_ms: Option<u64>) -> Self {
         let rules = ReaderRules {
             errors: None,
+            required_time_column: None,
             calc: None,
             lateness: Lateness::Partition(Borders::ALL),
             alignment: Alignment::Off,
