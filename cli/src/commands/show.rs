@@ -218,6 +218,11 @@ pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
     text.extend(job.diagnosis.as_ref().map(findings_text));
     text += &health_text(job);
     text += &failures_text(job);
+    if let Some(error) = job.output_error.clone().map(weir_types::Error::from) {
+        text += &format!("\nIts output is blocked: {}\n", error.message);
+        text.extend(error.detail.map(|detail| format!("Detail: {detail}\n")));
+        text.extend(error.hint.map(|hint| format!("Hint: {hint}\n")));
+    }
     text.extend(job.remedy.iter().map(|remedy| format!("\n{remedy}\n")));
     text += &warnings_text(&job.chains);
     if let Some(pb::Fallback { at_ms, attempt, to, passed_over }) = &job.fallback {

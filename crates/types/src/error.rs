@@ -285,8 +285,10 @@ impl Error {
     /// and never those of an outage, an I/O error or an exceeded limit.
     #[must_use]
     pub fn without_record_data(self) -> Self {
-        let may_quote =
-            matches!(self.code, Code::MalformedRecord | Code::InvalidArgument | Code::Unsupported | Code::Internal);
+        let may_quote = matches!(
+            self.code,
+            Code::MalformedRecord | Code::InvalidArgument | Code::AlreadyExists | Code::Unsupported | Code::Internal
+        );
         if !may_quote || self.detail.is_none() {
             return self;
         }

@@ -64,6 +64,8 @@ views! {
         diagnosis: Option<JobDiagnosis> = optional(&job.diagnosis),
         /// The commands that repair or continue a job that makes no progress.
         remedy: Option<String> = job.remedy.clone(),
+        /// Why the last attempt to commit or abort the job's output has failed.
+        output_error: Option<ErrorInfo> = optional(&job.output_error),
     }
 
     /// The failure of a job attempt.

@@ -40,7 +40,8 @@
  *   error: ErrorInfo?, restart_after_ms: number?}} Failure
  * @typedef {{job: Job, chains: Chain[], snapshots: Snapshot[], plan: string, failures: Failure[],
  *   failures_total: number, diagnosis: Diagnosis?,
- *   fallback: {to: string, passed_over: {snapshot: string, reason: string}[]}?, remedy: string?}} JobDetail
+ *   fallback: {to: string, passed_over: {snapshot: string, reason: string}[]}?, remedy: string?,
+ *   output_error: ErrorInfo?}} JobDetail
  * @typedef {{number: number, cause: string, since_ms: number, sql: string, options: Record<string, string>}} JobVersion
  * @typedef {{number: number, state: string, steps: {operator: string, action: string, detail: string}[],
  *   records_read: number, records_total: number, failure: ErrorInfo?, warnings: string[]}} JobUpdate

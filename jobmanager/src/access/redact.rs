@@ -31,7 +31,11 @@ impl Made for pb::JobDetail {
         let latest = self.summary.iter_mut().flat_map(|job| &mut job.failure);
         let history = self.failures.iter_mut().flat_map(|failure| &mut failure.error);
         let subtasks = self.chains.iter_mut().flat_map(|chain| &mut chain.subtasks);
-        latest.chain(history).chain(subtasks.flat_map(|subtask| &mut subtask.warnings)).for_each(remove_record_data);
+        latest
+            .chain(history)
+            .chain(&mut self.output_error)
+            .chain(subtasks.flat_map(|subtask| &mut subtask.warnings))
+            .for_each(remove_record_data);
     }
 }
 

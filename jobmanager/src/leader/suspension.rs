@@ -16,6 +16,9 @@ use crate::cluster::metadata;
 use crate::event::{Answer, UpdateCaller};
 use crate::planning::{JobOrigin, JobPlan, stored};
 
+/// The prefixes of the settings that concern a restore.
+const RESTORE_OPTIONS: [&str; 2] = ["execution.state-recovery.", "execution.savepoint."];
+
 impl Leader {
     pub(super) fn suspend(&mut self, request: &pb::JobRequest, to: Answer<pb::JobDetail>) {
         match self.wanted(request) {
@@ -67,7 +70,11 @@ fn successor(
 ) -> Result<(pb::SubmitRequest, JobOrigin)> {
     let pb::ResumeJobRequest { request_id, sql, mut options, mut allow_non_restored_state, from_now, .. } = request;
     let tolerance = if from_now || allow_non_restored_state { Tolerance::FromNow } else { Tolerance::Exact };
-    let origin = if sql.is_some() {
+    let origin = if let Some(sql) = &sql {
+        // A setting that the new script mentions has been moved there, and consent applies to only one restore.
+        let is_kept = |key: &str| !sql.contains(key) && RESTORE_OPTIONS.iter().all(|prefix| !key.starts_with(prefix));
+        options =
+            job.graph.options.overrides.clone().into_iter().filter(|(key, _)| is_kept(key)).chain(options).collect();
         JobOrigin::ChangedJob(job.id.clone(), tolerance)
     } else if job.import.is_some() {
         // The plan in a snapshot lacks most options, so the stored script is planned again.
@@ -110,9 +117,8 @@ fn successor(
 fn stored_plan(job: &JobRecord) -> Result<JobPlan> {
     if job.has_shadows() {
         let message = format!("job {} ended while an update was rebuilding its state", job.id);
-        return Err(Error::new(Code::FailedPrecondition, message).with_hint(
-            "Resume it with the old script and --allow-non-restored-state, which drops the unfinished rebuild.",
-        ));
+        let hint = "Resume it with the old script, which `weir job script` prints. The unfinished rebuild is dropped.";
+        return Err(Error::new(Code::FailedPrecondition, message).with_hint(hint));
     }
     let graph = stored::redeployed(&job.graph, job.parallelism_wanted)?;
     Ok(JobPlan { graph, explain: job.plan.clone(), warnings: Vec::new(), claim_mode: ClaimMode::NoClaim })

@@ -116,7 +116,8 @@ impl Leader {
         if record.state == JobState::Running && record.output.ending.is_none() {
             wait += ", which pauses its checkpoints";
         }
-        match self.core.output_error(&record.id) {
+        // Every viewer sees this text.
+        match self.core.output_error(&record.id).map(|error| error.clone().without_record_data()) {
             Some(error) => format!("{wait}: {}", error.detail.as_deref().unwrap_or(&error.message)),
             None => wait,
         }
@@ -187,6 +188,7 @@ impl Leader {
                 waiting_for: self.waiting_for(record),
                 fallback: record.fallback.as_ref().map(Into::into),
                 failures: failures_view(record, &chains),
+                output_error: self.core.output_error(&record.id).map(Into::into),
                 remedy: super::suspension::remedy_view(state, record),
                 failures_total: record.failures.total,
                 diagnosis: Some(self.diagnosis_view(record, diagnosis, history_since_ms)),

@@ -23,6 +23,7 @@ use weir_types::restore::{
 use weir_types::snapshot::{OperatorSnapshot, SnapshotKind};
 use weir_types::subscription::SubscriptionLookup;
 use weir_types::time::Millis;
+use weir_types::update::ShadowRole;
 use weir_types::{Code, Error};
 
 use crate::metadata::SourceRecord;
@@ -223,6 +224,8 @@ fn dropped(held: &SnapshotContents, graph: &JobGraph) -> Vec<DroppedState> {
     }
     let mut dropped: BTreeMap<&OperatorUid, DroppedState> = BTreeMap::new();
     let parts = held.operators.iter().filter(|part| !known.contains(&part.uid) && !part.is_in_flight());
+    // The state of an update's unfinished rebuild is of no use to another job.
+    let parts = parts.filter(|part| ShadowRole::parse(&part.uid).is_none());
     for part in parts.filter(|part| !part.files.is_empty() || !part.splits.is_empty()) {
         let state = dropped.entry(&part.uid).or_insert_with(|| DroppedState {
             uid: part.uid.clone(),

@@ -1,4 +1,4 @@
-//! Passes the rows that a sink's destination has rejected from the sink's I/O task to the task loop.
+//! Passes failed rows to the task loop from code that cannot emit them: a sink's I/O task, and the parts of a join.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -8,7 +8,7 @@ use weir_types::{Error, Result};
 use super::{DeadLetter, ErrorHandler};
 use crate::element::Batch;
 
-/// The handle through which a sink with an error mode reports the outcome of its rows. Clones share their state.
+/// The handle through which an operator with an error mode reports the outcome of its rows. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct Rejections(Arc<Mutex<State>>);
 
@@ -29,7 +29,7 @@ impl Rejections {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records that the destination has accepted `accepted_rows` rows, and has rejected those of `letters`.
+    /// Records that `accepted_rows` rows have succeeded, and that those of `letters` have failed.
     ///
     /// # Errors
     /// If the share of rejected rows exceeds the table's limit, or has exceeded it before.

@@ -28,7 +28,7 @@ pub struct WatermarkGenerator {
     column: usize,
     rule: Rule,
     max_ahead_ms: Option<u64>,
-    clock: EventClock,
+    pub(crate) clock: EventClock,
 }
 
 #[derive(Debug)]

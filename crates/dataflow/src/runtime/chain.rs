@@ -38,6 +38,7 @@ use crate::runtime::memory::{MemoryAccount, MemoryBudget, SnapshotAccount};
 use crate::sink::Sink;
 pub use counters::ChainTotals;
 use counters::{CallCounters, NodeCounters};
+use rejections::{RejectionState, emit_letters};
 pub use snapshot::FrozenOperator;
 
 /// The role of a node in the chain.
@@ -76,7 +77,7 @@ pub struct Node {
     snapshots: Arc<SnapshotAccount>,
     counters: NodeCounters,
     async_state: asynchronous::AsyncState,
-    rejecting: Option<rejections::RejectingSink>,
+    rejecting: Option<RejectionState>,
 }
 
 impl Node {
@@ -221,15 +222,9 @@ impl Node {
                 self.rejecting.iter_mut().for_each(|rejecting| rejecting.needs_flush = true);
                 sink.write(&batch).map(|()| Progress::Done)
             }
-            (Stage::Head | Stage::Sink(_), Task::More) => {
-                let letters =
-                    self.rejecting.as_ref().map(|rejecting| rejecting.rejections.take_letters()).transpose()?;
-                letters
-                    .flatten()
-                    .map_or(Ok(()), |letters| out.emit(Output::DeadLetters, letters))
-                    .map(|()| Progress::Done)
-            }
+            (Stage::Head | Stage::Sink(_), Task::More) => Ok(Progress::Done),
         };
+        let result = result.and_then(|progress| emit_letters(self.rejecting.as_ref(), &mut out).map(|()| progress));
         let failed_below = out.failed_below;
         let progress = result.map_err(|error| if failed_below { error } else { named(&self.name, error) })?;
         self.has_more = progress == Progress::More;
@@ -254,7 +249,8 @@ impl Node {
             if let Stage::Operator(operator) = &mut self.stage {
                 let span = flow.call.enter();
                 let mut out = Emitter::in_time(&mut self.links, flow);
-                let result = guarded(|| operator.advance(watermark, &mut out));
+                let result = guarded(|| operator.advance(watermark, &mut out))
+                    .and_then(|progress| emit_letters(self.rejecting.as_ref(), &mut out).map(|()| progress));
                 let failed_below = out.failed_below;
                 flow.call.leave(span, &mut self.counters);
                 let progress = result.map_err(|error| if failed_below { error } else { named(&self.name, error) })?;

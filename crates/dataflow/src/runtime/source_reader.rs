@@ -27,6 +27,7 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use futures::FutureExt;
 use tokio::time::Instant;
+use weir_types::event_time::EventClock;
 use weir_types::ids::BarrierId;
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Error, Result};
@@ -171,6 +172,7 @@ impl SourceReader {
     /// Publishes the lag of each split, and which splits hold back the watermark, to `metrics`.
     pub fn report(&mut self, metrics: &SubtaskMetrics) {
         let mut total = None;
+        let clock = self.rules.watermark.as_ref().map_or(EventClock::UTC, |generator| generator.clock);
         for (index, split) in self.splits.iter_mut().enumerate() {
             let lag = self.source.lag(index);
             total = lag.map(|lag| lag + total.unwrap_or(0)).or(total);
@@ -178,8 +180,9 @@ impl SourceReader {
             let is_awaited = split.is_awaited() && self.rules.watermark.is_some() && !self.pairing.is_shadow;
             let awaited_since = if is_awaited { split.timer.silent_since() } else { None };
             let Split { position, metrics: own, .. } = split;
-            let own = own
-                .get_or_insert_with(|| metrics.splits.add(&position.split, awaited_since.unwrap_or_else(Instant::now)));
+            let own = own.get_or_insert_with(|| {
+                metrics.splits.add(&position.split, clock, awaited_since.unwrap_or_else(Instant::now))
+            });
             own.set(lag, position.event_time_ms(), awaited_since);
         }
         metrics.lag.store(total.unwrap_or(u64::MAX), Ordering::Relaxed);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_types::control::SplitProgress;
-use weir_types::event_time::CLOCK_SKEW_MS;
+use weir_types::event_time::{CLOCK_SKEW_MS, EventClock};
 
 use crate::clock::Clock;
 
@@ -29,6 +29,7 @@ pub struct SplitsMetrics(Mutex<Vec<Arc<SplitMetrics>>>);
 #[derive(Debug)]
 pub(super) struct SplitMetrics {
     split: String,
+    clock: EventClock,
     added_at: Instant,
     lag: AtomicU64,
     watermark_ms: AtomicI64,
@@ -39,9 +40,10 @@ pub(super) struct SplitMetrics {
 
 impl SplitsMetrics {
     /// Registers a split and returns its metrics.
-    pub(super) fn add(&self, split: &str, added_at: Instant) -> Arc<SplitMetrics> {
+    pub(super) fn add(&self, split: &str, clock: EventClock, added_at: Instant) -> Arc<SplitMetrics> {
         let added = Arc::new(SplitMetrics {
             split: split.to_owned(),
+            clock,
             added_at,
             lag: AtomicU64::new(NONE),
             watermark_ms: AtomicI64::new(i64::MIN),
@@ -60,7 +62,7 @@ impl SplitsMetrics {
         found.sort_by_key(|split| (split.silent_ms.is_none(), Reverse(split.lag.unwrap_or(0)), split.watermark_ms));
         found.truncate(NAMED_MAX);
         if let Some(latest) = splits.iter().max_by_key(|split| split.watermark_ms.load(Relaxed))
-            && latest.watermark_ms.load(Relaxed) > Clock::Machine.now_ms() + CLOCK_SKEW_MS
+            && latest.watermark_ms.load(Relaxed) > latest.clock.time_ms(Clock::Machine.now_ms()) + CLOCK_SKEW_MS
             && found.iter().all(|split| split.split != latest.split)
         {
             found.push(latest.progress(now));
@@ -102,10 +104,10 @@ mod tests {
         let splits = SplitsMetrics::default();
         let start = Instant::now();
         for lag in 0..100 {
-            splits.add(&format!("lag {lag}"), start).set(Some(lag), 7, (lag > 0).then_some(start));
+            splits.add(&format!("lag {lag}"), EventClock::UTC, start).set(Some(lag), 7, (lag > 0).then_some(start));
         }
-        splits.add("later", start).set(Some(0), 5, Some(start));
-        splits.add("earlier", start).set(None, 3, Some(start));
+        splits.add("later", EventClock::UTC, start).set(Some(0), 5, Some(start));
+        splits.add("earlier", EventClock::UTC, start).set(None, 3, Some(start));
         let named = splits.noteworthy(start + SILENT_AFTER);
         let names: Vec<&str> = named.iter().map(|split| split.split.as_str()).collect();
         assert_eq!((&names[..3], names.len(), names[63]), (&["earlier", "later", "lag 99"][..], 64, "lag 38"));

@@ -46,10 +46,11 @@ pub(crate) fn append(graph: &mut JobGraph, sink: &DeadLetterSink) -> Result<()> 
 
 fn senders(graph: &JobGraph, sink: &DeadLetterSink) -> impl Iterator<Item = OperatorId> {
     graph.error_handling_of_each().into_iter().filter_map(move |(id, table)| {
-        let can_fail = matches!(
-            graph.operator(id)?.spec,
-            OperatorSpec::Source(_) | OperatorSpec::Calc(_) | OperatorSpec::Call(_) | OperatorSpec::Sink(_)
-        );
+        let can_fail = match &graph.operator(id)?.spec {
+            OperatorSpec::Source(_) | OperatorSpec::Calc(_) | OperatorSpec::Call(_) | OperatorSpec::Sink(_) => true,
+            OperatorSpec::Join(join) => join.condition.is_some(),
+            _ => false,
+        };
         (can_fail && sink.tables.contains(graph.operator(table.operator)?.uid.as_ref()?)).then_some(id)
     })
 }

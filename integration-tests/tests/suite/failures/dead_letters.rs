@@ -190,6 +190,18 @@ async fn a_row_without_event_time_is_a_dead_letter() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pair_on_which_a_join_condition_fails_does_not_match() {
+    let cluster = Cluster::start(1, 1);
+    let query = "SELECT l.k, CAST(COUNT(r.k) AS INT) FROM (VALUES ('a', 1), ('b', 1)) AS l (k, least)
+        LEFT JOIN readings AS r ON l.k = r.k AND CAST(r.v AS INT) > l.least GROUP BY l.k";
+    append(&cluster, &[&reading("a", "2"), &reading("a", "1"), &reading("b", "x"), &reading("a", "3")]);
+    let script = script(&format!("{LOG}, 'scan.bounded.mode' = 'latest'"), query);
+    job_in_state(&cluster, &submit(&cluster, &script, &[]), JobState::Finished).await;
+    assert_eq!(totals(&cluster), "a,2 b,0");
+    assert!(matches!(&letters(&cluster)[..], [letter] if letter.contains(r#""x""#)), "{:?}", letters(&cluster));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_row_and_its_retraction_fail_alike_in_a_function() {
     if !has_python() {
         return;

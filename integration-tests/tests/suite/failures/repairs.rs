@@ -28,13 +28,14 @@ async fn a_resumed_job_skips_no_input_and_accepts_an_inexact_edit_only_on_reques
     let cluster = Cluster::start(1, 1);
     let script = TOTALS.replace("'test/in'", "'test/in', 'scan.startup.mode' = 'latest'");
     measure(&cluster, "1000");
-    let first = submit(&cluster, &script, &["--name", "totals"]);
+    let first = submit(&cluster, &script, &["--name", "totals", "-Dtable.local-time-zone=Asia/Tokyo"]);
     measure(&cluster, "1");
     measure(&cluster, "n/a");
     job_in_state(&cluster, &first, JobState::Failed).await;
     let script = script.replace("CAST", "TRY_CAST");
     let second = id(&cluster.weir_json(&["resume", "totals", &cluster.write("repaired.sql", &script)]));
     covering(&cluster, &second, 3).await;
+    assert!(cluster.weir_json(&["job", "history", "totals"])[0].to_string().contains("Asia/Tokyo"));
     cluster.weir_json(&["suspend", "totals"]);
     assert!(cluster.weir(&["list"]).stdout.contains("SUSPENDED"));
 

@@ -39,6 +39,7 @@ export function jobPage(id, tabName = "dataflow") {
         { "aria-label": "Diagnosis" },
         findings(detail),
         failedSavepoint(detail),
+        detail.output_error && errorNotice(detail.output_error),
         detail.remedy && notice("accent", "Next step", detail.remedy),
       ),
       summary(detail),

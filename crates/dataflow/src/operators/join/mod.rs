@@ -48,6 +48,7 @@ use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
 use crate::clock::Clock;
+use crate::dead_letters::Rejections;
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
 use crate::operators::ttl::StateTtl;
@@ -80,6 +81,8 @@ pub struct Join {
     compared_pairs: u64,
     /// Present if either input has a state TTL.
     clock: Option<Clock>,
+    /// The receiver of the pairs on which the condition fails, unless they fail the job.
+    rejections: Option<Rejections>,
 }
 
 impl Join {
@@ -103,8 +106,15 @@ impl Join {
             expired_until: Horizon::new(range),
             late_rows: 0,
             compared_pairs: 0,
+            rejections: None,
             clock: None,
         })
+    }
+
+    /// Makes a pair on which the condition fails count as no match, and reports it to `rejections`.
+    #[must_use]
+    pub(crate) fn handling_errors(self, rejections: Option<Rejections>) -> Self {
+        Self { rejections, ..self }
     }
 
     /// Sets the state TTL of each input. Has no effect on a time-bounded join.

@@ -1,18 +1,20 @@
 //! Tracks an input batch while its matches are being found. The search runs in steps, so that a row with very many
 //! matches cannot exhaust memory.
 
-use arrow::array::{Array, AsArray, RecordBatch, RecordBatchOptions};
+use arrow::array::{Array, AsArray, BooleanBufferBuilder, RecordBatch, RecordBatchOptions};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::prep_null_mask_filter;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::ColumnarValue;
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
 use super::Join;
 use super::netting::Netted;
 use super::paired_columns::{GatherCache, Pairs, failed};
+use super::plan::Condition;
 use super::ranges::Value;
 use super::side::NONE;
+use crate::dead_letters::{DeadLetter, FailedStep, Rejections};
 use crate::element::{Batch, RowOp};
 
 /// The maximum number of pairs that are evaluated together or emitted in one batch.
@@ -331,9 +333,33 @@ impl Join {
         let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
         let tested = RecordBatch::try_new_with_options(condition.schema.clone(), columns, &options);
         drop(found);
-        Ok(match condition.expr.evaluate(&tested.map_err(|error| failed(&error))?)? {
+        condition.test(&tested.map_err(|error| failed(&error))?, self.rejections.as_ref())
+    }
+}
+
+impl Condition {
+    /// Evaluates the condition on the columns that it reads. With `rejections`, a pair on which it fails does not match.
+    fn test(&self, pairs: &RecordBatch, rejections: Option<&Rejections>) -> Result<Option<BooleanBuffer>> {
+        let count = pairs.num_rows();
+        let value = match (self.expr.evaluate(pairs), rejections) {
+            (Ok(value), Some(rejections)) => rejections.record(count, Vec::new()).map(|()| value)?,
+            (Err(error), Some(rejections)) if error.code == Code::InvalidArgument => {
+                if count == 1 {
+                    let letter = DeadLetter::of_row(FailedStep::Expression, error, &Batch::inserts(pairs.clone()));
+                    return rejections.record(0, vec![letter]).map(|()| Some(BooleanBuffer::new_unset(1)));
+                }
+                let mut passed = BooleanBufferBuilder::new(count);
+                for half in [pairs.slice(0, count / 2), pairs.slice(count / 2, count - count / 2)] {
+                    let mask = self.test(&half, Some(rejections))?;
+                    passed.append_buffer(&mask.unwrap_or_else(|| BooleanBuffer::new_set(half.num_rows())));
+                }
+                return Ok(Some(passed.finish()));
+            }
+            (value, _) => value?,
+        };
+        Ok(match value {
             ColumnarValue::Scalar(ScalarValue::Boolean(Some(true))) => None,
-            ColumnarValue::Scalar(_) => Some(BooleanBuffer::new_unset(rows.len())),
+            ColumnarValue::Scalar(_) => Some(BooleanBuffer::new_unset(count)),
             ColumnarValue::Array(array) => match array.as_boolean_opt() {
                 Some(passed) if passed.null_count() > 0 => Some(prep_null_mask_filter(passed).values().clone()),
                 Some(passed) => Some(passed.values().clone()),

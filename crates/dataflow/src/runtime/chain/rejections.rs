@@ -1,4 +1,4 @@
-//! Emits the dead letters of the rows that a chain's sinks have rejected.
+//! Emits the dead letters of the rows that a chain's sinks and joins have rejected.
 //!
 //! Invariant: a barrier follows the dead letters of all rows that precede it. A sink with an error mode is therefore
 //! flushed before the barrier, instead of while the snapshot is written.
@@ -7,22 +7,29 @@ use std::future::poll_fn;
 use std::task::{Context, Poll};
 
 use weir_types::Result;
+use weir_types::graph::Output;
 
 use super::{Link, Node, OperatorChain, Stage, named};
 use crate::dead_letters::Rejections;
-use crate::operator::Progress;
+use crate::operator::{Collector, Progress};
 
-/// The chain's record of a sink with an error mode.
-pub(super) struct RejectingSink {
-    pub(super) rejections: Rejections,
+/// The chain's record of a sink or a join with an error mode.
+pub(super) struct RejectionState {
+    rejections: Rejections,
     /// Whether rows have been written since the last flush.
     pub(super) needs_flush: bool,
 }
 
+/// Emits the dead letters that a node has collected.
+pub(super) fn emit_letters(state: Option<&RejectionState>, out: &mut dyn Collector) -> Result<()> {
+    let letters = state.map(|state| state.rejections.take_letters()).transpose()?.flatten();
+    letters.map_or(Ok(()), |letters| out.emit(Output::DeadLetters, letters))
+}
+
 impl Node {
-    /// Makes the node emit the dead letters that its sink reports to `rejections`.
+    /// Makes the node emit the dead letters that its operator reports to `rejections`.
     pub(crate) fn emit_letters_of(&mut self, rejections: Rejections) {
-        self.rejecting = Some(RejectingSink { rejections, needs_flush: false });
+        self.rejecting = Some(RejectionState { rejections, needs_flush: false });
     }
 
     fn children(&mut self) -> impl Iterator<Item = &mut Node> {

@@ -170,28 +170,28 @@ impl<'a> Builder<'a> {
     /// Builds the node of an operator and all of its downstream nodes in the chain.
     fn node(&mut self, operator: &'a Operator) -> futures::future::LocalBoxFuture<'_, Result<Node>> {
         Box::pin(async move {
+            let warnings = self.lookup_warnings.with_own_counts();
+            let can_reject = matches!(operator.spec, OperatorSpec::Sink(_) | OperatorSpec::Join(_));
+            let errors = can_reject.then(|| ErrorHandler::of(&self.plan.graph, operator, &warnings));
+            let rejections = errors.flatten().map(Rejections::new);
             let make = keyed::maker_with_functions(
                 &self.plan.graph,
                 operator,
                 self.plan.key_range,
                 &Clock::Machine,
                 &self.functions,
+                rejections.clone(),
             );
             let mut node = match make.map_err(|error| named(&operator.name, error))? {
                 Some(make) => self.keyed_node(operator, make).await?,
                 None => {
-                    let warnings = self.lookup_warnings.with_own_counts();
-                    let is_sink = matches!(operator.spec, OperatorSpec::Sink(_));
-                    let errors = is_sink.then(|| ErrorHandler::of(&self.plan.graph, operator, &warnings));
-                    let rejections = errors.flatten().map(Rejections::new);
                     let stage = self.stage(operator, &warnings, rejections.clone()).await;
                     let stage = stage.map_err(|error| named(&operator.name, error))?;
-                    let mut node = Node::new(&operator.name, operator.uid.clone(), stage, self.memory);
-                    rejections.into_iter().for_each(|rejections| node.emit_letters_of(rejections));
-                    node.report_bad_rows_of(warnings);
-                    node
+                    Node::new(&operator.name, operator.uid.clone(), stage, self.memory)
                 }
             };
+            node.report_bad_rows_of(warnings);
+            rejections.into_iter().for_each(|rejections| node.emit_letters_of(rejections));
             node.report_as(operator.id);
             if matches!(operator.spec, OperatorSpec::LookupJoin(_))
                 && let Some(input) = InputEdges::chained(self.plan, operator)

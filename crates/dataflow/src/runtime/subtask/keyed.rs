@@ -8,6 +8,7 @@ use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
 use crate::clock::Clock;
+use crate::dead_letters::{ErrorHandler, Rejections};
 use crate::operator::Keyed;
 use crate::operators::group::{GroupAggregate, UserAggregate};
 use crate::operators::join::Join;
@@ -19,6 +20,7 @@ use crate::operators::window::session::SessionAggregate;
 use crate::operators::{over, rank};
 use crate::runtime::exchange::BatchLimits;
 use crate::runtime::spill::Make;
+use crate::warnings::SourceWarnings;
 
 /// Returns the schema of one of an operator's inputs.
 pub(super) fn input_schema<'g>(graph: &'g JobGraph, operator: &Operator, input: usize) -> Result<&'g SchemaRef> {
@@ -31,16 +33,18 @@ pub(super) fn input_schema<'g>(graph: &'g JobGraph, operator: &Operator, input: 
 /// # Errors
 /// `INTERNAL` if the operator has no input.
 pub fn maker(graph: &JobGraph, operator: &Operator, range: KeyRange, clock: &Clock) -> Result<Option<Make>> {
-    maker_with_functions(graph, operator, range, clock, &UserFunctions::default())
+    let errors = ErrorHandler::of(graph, operator, &SourceWarnings::default()).map(ErrorHandler::only_skipping);
+    maker_with_functions(graph, operator, range, clock, &UserFunctions::default(), errors.map(Rejections::new))
 }
 
-/// Like [`maker`], for an operator that may call user-defined functions.
+/// Like [`maker`], for an operator that may call user-defined functions, or report failed rows.
 pub(super) fn maker_with_functions(
     graph: &JobGraph,
     operator: &Operator,
     range: KeyRange,
     clock: &Clock,
     functions: &UserFunctions,
+    rejections: Option<Rejections>,
 ) -> Result<Option<Make>> {
     let rows = BatchLimits::default().rows;
     let uid = operator.uid.as_deref().unwrap_or_default();
@@ -94,7 +98,11 @@ pub(super) fn maker_with_functions(
             let spec = spec.clone();
             let inputs = [input(0)?, input(1)?];
             let ttls = graph.options.join_ttls_ms(uid).map(ttl);
-            boxed(move || Join::new(&spec, inputs.each_ref(), output(), range)?.with_ttl(&ttls))
+            boxed(move || {
+                Join::new(&spec, inputs.each_ref(), output(), range)?
+                    .handling_errors(rejections.clone())
+                    .with_ttl(&ttls)
+            })
         }
         OperatorSpec::Source(_)
         | OperatorSpec::Calc(_)
