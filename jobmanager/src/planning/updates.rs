@@ -138,6 +138,7 @@ impl Planner {
         recipe.savepoint_lifetime_ms = Some(lifetime_ms);
         warnings.extend(retention_warning(store, job, lifetime_ms));
         warnings.extend(partial_warnings(&new.graph, &recipe.output));
+        warnings.extend(combined.as_ref().and_then(|_| dead_letter_warning(&new.graph)));
         warnings.extend(self.sampler.missing_columns(&new.graph).await);
         let plan = UpdatePlan {
             sql: script.sql.clone(),
@@ -271,6 +272,13 @@ fn restart_loop_warning(state: &State, job: &JobRecord, plan: &UpdatePlan) -> Op
         }
         Err(obstacle) => format!("the job fails repeatedly, and the update needs it to run because {obstacle}"),
     })
+}
+
+/// Returns the warning for the rebuild of a job that writes dead letters.
+fn dead_letter_warning(graph: &JobGraph) -> Option<String> {
+    let warning =
+        "the rebuild leaves out the past rows on which the new script fails, and writes no dead letters for them";
+    (!graph.dead_letter_operators().is_empty()).then(|| warning.to_owned())
 }
 
 /// Describes the partial results of a job that runs `graph`.

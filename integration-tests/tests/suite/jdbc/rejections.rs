@@ -52,7 +52,7 @@ async fn rejected_rows_are_dead_letters(product: Product, guarantee: &str) {
     covering(&site.cluster, &job, 205).await;
     site.cluster.weir_json(&["stop", &job]);
 
-    assert_eq!(site.server.sql("SELECT SUM(total) FROM totals").trim(), "205");
+    assert_eq!(site.server.sql("SELECT SUM(total) FROM totals"), ["205"]);
     let letter = |(id, total)| json!({"error_reason": "SINK_REJECTED", "source_text": format!(r#"{{"id":{id},"total":{total}}}"#)});
     assert_eq!(read(&site.cluster, "test/errors"), [(7, 70_000), (107, 70_000), (1, 80_000), (3, 90_000)].map(letter));
 }
@@ -77,7 +77,7 @@ async fn a_violated_check_is_a_dead_letter_but_a_dropped_column_fails_the_job() 
     site.server.sql("ALTER TABLE totals DROP COLUMN total");
     append(&site, [(3, 1)]);
     job_in_state(&site.cluster, &job, JobState::Failed).await;
-    assert_eq!(site.server.sql("SELECT id FROM totals").trim(), "1");
+    assert_eq!(site.server.sql("SELECT id FROM totals"), ["1"]);
     assert_eq!(read(&site.cluster, "test/errors").len(), 1);
 }
 
@@ -93,5 +93,5 @@ async fn the_hint_of_a_blocked_commit_discards_only_the_rejected_change() {
     becomes(true, || statement().is_some());
     site.server.sql(&statement().expect("a statement"));
     site.cluster.weir_json(&["stop", &job]);
-    assert_eq!(site.server.sql("SELECT SUM(total) FROM totals").trim(), "4");
+    assert_eq!(site.server.sql("SELECT SUM(total) FROM totals"), ["4"]);
 }
