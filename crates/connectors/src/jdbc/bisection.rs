@@ -1,10 +1,11 @@
 //! Finds the rows of a batch that the database rejects, by writing ever smaller parts of it in their order.
 
 use weir_connector_control::jdbc::target::Target;
+use weir_database_client::is_caused_by_rows;
 use weir_dataflow::dead_letters::{self, DeadLetter};
 use weir_dataflow::element::{Batch, RowOp};
 use weir_dataflow::sink::SinkContext;
-use weir_types::{Code, Result};
+use weir_types::Result;
 
 use super::link::{DescribeRequest, Link};
 
@@ -39,7 +40,7 @@ impl Bisection {
         let (error, rejections) = match (result, &context.rejections) {
             (Ok(()), None) => return Ok(()),
             (Ok(()), Some(rejections)) => return rejections.record(part.len(), Vec::new()),
-            (Err(error), _) if error.code != Code::InvalidArgument => return Err(error),
+            (Err(error), _) if !is_caused_by_rows(&error) => return Err(error),
             (Err(error), None) => return Err(dead_letters::with_sink_suggestion(error)),
             (Err(error), Some(rejections)) => (error, rejections),
         };

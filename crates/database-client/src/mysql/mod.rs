@@ -140,8 +140,10 @@ pub fn error(error: mysql_async::Error) -> Error {
         1114 | 1153 => Code::ResourceExhausted,
         1236 => Code::FailedPrecondition,
         number => {
-            return Error::invalid(format!("MySQL rejected a statement (error {number})"))
-                .with_detail(reported.message);
+            // Invalid data, a violated constraint, and an exception that a trigger has raised.
+            let is_of_row = ["22", "23", "45"].iter().any(|class| reported.state.starts_with(class))
+                || matches!(number, 1265 | 1366 | 3819);
+            return crate::rejections::rejected("MySQL", &format!("error {number}"), is_of_row, reported.message);
         }
     };
     Error::new(code, format!("MySQL reported: {} (error {})", reported.message, reported.code))

@@ -137,9 +137,10 @@ pub fn server_error(sqlstate: &str, message: &str) -> Error {
         (_, "42710" | "42P07" | "23505" | "21000") => Code::AlreadyExists,
         ("53" | "54", _) => Code::ResourceExhausted,
         ("55" | "58" | "0A", _) => Code::FailedPrecondition,
-        _ => {
-            return Error::invalid(format!("PostgreSQL rejected a statement (SQLSTATE {sqlstate})"))
-                .with_detail(message);
+        (class, _) => {
+            // Invalid data, a violated constraint or check option, and an exception that a trigger has raised.
+            let is_of_row = ["22", "23", "44"].contains(&class) || sqlstate == "P0001";
+            return crate::rejections::rejected("PostgreSQL", &format!("SQLSTATE {sqlstate}"), is_of_row, message);
         }
     };
     Error::new(code, format!("PostgreSQL reported: {message} (SQLSTATE {sqlstate})"))

@@ -115,10 +115,15 @@ impl SourceReader {
         if source.awaits_splits() && source.has_finite_splits() {
             rules.lateness.on_several_splits();
         }
-        let restored_ms = splits.iter().map(SplitPosition::event_time_ms).max().unwrap_or(i64::MIN);
         let guarded = rules.watermark.as_ref().filter(|_| rules.idle_timeout.is_some() || rules.may_have_idle_peers);
+        let mut splits: Vec<Split> = splits.into_iter().map(|position| Split::new(position, now)).collect();
+        if rules.restored_ms <= plausible_until_ms() && !matches!(rules.lateness, Lateness::Partition(_)) {
+            splits.iter_mut().for_each(|split| split.delay_restored_jump(now));
+        }
+        let initial_ms =
+            splits.iter().filter(|split| split.is_awaited()).map(Split::watermark_ms).min().unwrap_or(i64::MIN);
         Self {
-            idle_guard: guarded.map(|generator| IdleGuard::new(restored_ms, generator.delay_ms())),
+            idle_guard: guarded.map(|generator| IdleGuard::new(initial_ms, generator.delay_ms())),
             unguarded: Watermark::MIN,
             outliers: 0,
             is_open: source.awaits_splits(),
@@ -131,7 +136,7 @@ impl SourceReader {
             future_rows: 0,
             source,
             rules,
-            splits: splits.into_iter().map(|position| Split::new(position, now)).collect(),
+            splits,
             waiting: Vec::new(),
             waiting_rows: 0,
             waiting_bytes: 0,

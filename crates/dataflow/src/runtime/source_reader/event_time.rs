@@ -33,8 +33,6 @@ pub(super) struct TimeSummary {
     finished_ms: Option<i64>,
     /// The time and the index of the split with the oldest backlog.
     oldest: Option<(i64, usize)>,
-    /// The greatest watermark of all splits.
-    greatest_ms: Option<i64>,
     /// The oldest confirmation of the idle splits.
     confirmed_at: Option<Instant>,
     unfinished: usize,
@@ -44,7 +42,6 @@ pub(super) struct TimeSummary {
 impl TimeSummary {
     fn add(&mut self, index: usize, split: &Split) {
         let watermark_ms = split.watermark_ms();
-        self.greatest_ms = self.greatest_ms.max(Some(watermark_ms));
         self.confirmed_at = least(self.confirmed_at, split.idle_confirmed_at());
         if split.position.finished {
             self.finished_ms = self.finished_ms.max(Some(watermark_ms));
@@ -113,7 +110,7 @@ impl SourceReader {
     /// Returns the part of the unguarded watermark that cannot pass unread records of an idle split.
     fn guarded_ms(&mut self, now: Instant) -> i64 {
         let Some(guard) = &mut self.idle_guard else { return self.unguarded.0 };
-        guard.record(self.summary.greatest_ms.unwrap_or(i64::MIN).max(self.unguarded.0), now);
+        guard.record(self.unguarded.0, now);
         let own = self.summary.confirmed_at.map(|at| at.checked_sub(WRITE_SKEW).unwrap_or(at));
         let peers = self.rules.peers.as_ref().filter(|_| self.rules.may_have_idle_peers);
         guard.confirm(least(own, peers.and_then(|peers| peers.confirmed_until(now))));
@@ -251,7 +248,8 @@ impl SourceReader {
     pub fn on_timer(&mut self, now: Instant, work: &mut VecDeque<Work>) {
         self.checked_at = now;
         self.aligner.on_timer(now);
-        self.splits.iter_mut().for_each(|split| split.on_timer(now));
+        let may_jump = self.pairing.may_jump();
+        self.splits.iter_mut().for_each(|split| split.on_timer(may_jump, now));
         if let Some(timeout) = self.rules.idle_timeout
             && self.rules.watermark.is_some()
         {

@@ -18,7 +18,7 @@ use weir_types::snapshot::{Barrier, SplitPosition, StopMode};
 use weir_types::update::ShadowRole;
 use weir_types::{Error, Result};
 
-use super::split::Supply;
+use super::split::{Supply, plausible_until_ms};
 use super::{ReaderEvent, SourceReader};
 use crate::ConnectorFactory;
 use crate::element::Watermark;
@@ -138,6 +138,13 @@ impl Pairing {
         }
         // The old source has ended, so the attempt is about to be cancelled.
         std::future::pending().await
+    }
+
+    /// Returns whether silence may confirm an implausible timestamp. A follower is silent between its rounds, so the old
+    /// source decides.
+    pub(super) fn may_jump(&self) -> bool {
+        let has_jumped = |mark: &Mark| mark.watermark.0 > plausible_until_ms();
+        self.follower.as_ref().is_none_or(|follower| follower.target.as_ref().is_some_and(has_jumped))
     }
 
     /// Returns whether the current connector instance reads a split.

@@ -19,7 +19,7 @@ const RESOLUTION: Duration = Duration::from_millis(20);
 /// The limit that idle splits impose on a subtask's watermark.
 #[derive(Debug)]
 pub(super) struct IdleGuard {
-    /// The greatest watermark of any split at each time, for the times that no confirmation has followed yet.
+    /// The unguarded watermark at each time, for the times that no confirmation has followed yet.
     unconfirmed: VecDeque<(Instant, i64)>,
     /// The greatest watermark that confirmations have followed.
     confirmed_ms: i64,
@@ -33,13 +33,13 @@ impl IdleGuard {
         Self { unconfirmed: VecDeque::new(), confirmed_ms: restored_ms, delay_ms }
     }
 
-    /// Records the greatest watermark of the subtask's splits.
-    pub(super) fn record(&mut self, greatest_ms: i64, now: Instant) {
+    /// Records the watermark that the subtask would emit without the guard.
+    pub(super) fn record(&mut self, watermark_ms: i64, now: Instant) {
         match self.unconfirmed.back_mut() {
-            Some((_, last_ms)) if greatest_ms <= *last_ms => {}
-            Some((at, last_ms)) if now <= *at => *last_ms = greatest_ms,
-            _ if greatest_ms <= self.confirmed_ms => {}
-            _ => self.unconfirmed.push_back((now + RESOLUTION, greatest_ms)),
+            Some((_, last_ms)) if watermark_ms <= *last_ms => {}
+            Some((at, last_ms)) if now <= *at => *last_ms = watermark_ms,
+            _ if watermark_ms <= self.confirmed_ms => {}
+            _ => self.unconfirmed.push_back((now + RESOLUTION, watermark_ms)),
         }
     }
 
@@ -69,8 +69,8 @@ mod tests {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut guard = IdleGuard::new(i64::MIN, 10);
-        for (greatest_ms, ms) in [(90, 0), (190, 10), (150, 50), (290, 100)] {
-            guard.record(greatest_ms, at(ms));
+        for (watermark_ms, ms) in [(90, 0), (190, 10), (150, 50), (290, 100)] {
+            guard.record(watermark_ms, at(ms));
         }
         let limits = [Some(at(5)), Some(at(99)), None].map(|until| {
             guard.confirm(until);

@@ -30,6 +30,8 @@ pub struct ReaderRules {
     pub(super) idle_timeout: Option<Duration>,
     /// Whether other subtasks that feed the same operator can become idle.
     pub(super) may_have_idle_peers: bool,
+    /// The lowest watermark that the source's subtasks had emitted when the restored snapshot was taken.
+    pub(super) restored_ms: i64,
     pub(super) lateness: Lateness,
     pub(super) alignment: Alignment,
     /// Set if the subtask's event time depends on other subtasks or on the discovery of splits.
@@ -76,7 +78,10 @@ impl ReaderRules {
         };
         let has_timeout = peers.merged_with.iter().any(|id| idle_timeout_ms(&plan.graph, *id) > 0);
         let timeout_ms = idle_timeout_ms(&plan.graph, source.id);
+        let parts = plan.restore.iter().flat_map(|restore| &restore.operators);
+        let own_parts = parts.filter(|part| Some(&part.uid) == source.uid.as_ref());
         Ok(Self {
+            restored_ms: own_parts.map(|part| part.watermark_ms).min().unwrap_or(i64::MIN),
             calc: calc.transpose()?,
             errors: None,
             required_time_column: spec

@@ -161,14 +161,21 @@ impl Split {
         outliers - rows
     }
 
+    /// Lets the following rows disprove an implausible watermark that was restored.
+    pub(super) fn delay_restored_jump(&mut self, now: Instant) {
+        if self.is_suspect && !self.position.finished {
+            self.jump = Some(Jump { from_ms: i64::MIN, rows: 1, due_at: Some(now + JUMP_DELAY) });
+        }
+    }
+
     /// Returns when [`Split::on_timer`] must next be called.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.jump.as_ref()?.due_at
     }
 
-    /// Lets a jump take effect once it is due. While records are waiting, it is delayed again.
-    pub(super) fn on_timer(&mut self, now: Instant) {
-        let is_waiting = self.lag > Some(0) || self.supply == Supply::Backlog;
+    /// Lets a jump take effect once it is due. While records are waiting, or without `may_jump`, it is delayed again.
+    pub(super) fn on_timer(&mut self, may_jump: bool, now: Instant) {
+        let is_waiting = !may_jump || self.lag > Some(0) || self.supply == Supply::Backlog;
         if let Some(jump) = self.jump.as_mut().filter(|jump| jump.due_at.is_some_and(|at| at <= now)) {
             jump.due_at = is_waiting.then(|| now + JUMP_DELAY);
         }

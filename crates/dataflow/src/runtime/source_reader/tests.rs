@@ -120,6 +120,7 @@ impl Scenario {
     fn of(source: impl Source + 'static, splits: Vec<SplitPosition>, idle_timeout_ms: Option<u64>) -> Self {
         let rules = ReaderRules {
             errors: None,
+            restored_ms: i64::MIN,
             required_time_column: None,
             calc: None,
             lateness: Lateness::Partition(Borders::ALL),
@@ -453,6 +454,20 @@ fn an_implausible_timestamp_advances_the_watermark_only_if_no_plausible_one_foll
 }
 
 #[test]
+fn a_restored_implausible_watermark_can_be_disproved_unless_it_was_emitted() {
+    for (restored_ms, expected_ms) in [(90, 190), (FUTURE, FUTURE)] {
+        let mut scenario = Scenario::new(vec![at_start("a")], None);
+        let rules = ReaderRules { restored_ms, lateness: Lateness::Operator, ..scenario.reader.rules };
+        let position = SplitPosition { watermark_ms: FUTURE, ..at_start("a") };
+        scenario.reader =
+            SourceReader::new(Box::new(Silent { awaits_splits: false }), vec![position], rules, scenario.start);
+        scenario.start();
+        scenario.rows(0, &[200], 0);
+        assert_eq!(scenario.reader.watermark, Watermark(expected_ms));
+    }
+}
+
+#[test]
 fn a_table_whose_times_are_all_in_the_future_does_not_wait() {
     let mut reader = Scenario::new(vec![at_start("a")], None);
     reader.reader.rules.lateness = Lateness::Operator;
@@ -490,13 +505,15 @@ fn new_rows_pass_an_idle_split_only_after_a_newer_confirmation() {
     let confirmed = Rc::new(Cell::new(None));
     let mut reader = Scenario::of(Confirming(confirmed.clone()), vec![at_start("a"), at_start("b")], Some(1_000));
     reader.rows(0, &[100], 0);
-    confirmed.set(Some(reader.at(1_000)));
-    assert_eq!(reader.timer(1_000), ["watermark 90", "idle"]);
-    assert_eq!(reader.rows(0, &[500], 1_100), ["rows [500]", "watermark 99"]);
-    confirmed.set(Some(reader.at(1_200)));
-    assert_eq!(reader.timer(1_250), NOTHING, "the producer may still be writing to the other split");
-    confirmed.set(Some(reader.at(1_400)));
-    assert_eq!(reader.timer(1_500), ["watermark 490"]);
+    let check = |reader: &mut Scenario, at_ms| {
+        confirmed.set(Some(reader.at(at_ms)));
+        reader.timer(at_ms)
+    };
+    assert_eq!(check(&mut reader, 1_000), NOTHING);
+    assert_eq!(check(&mut reader, 1_250), ["watermark 90", "idle"]);
+    assert_eq!(reader.rows(0, &[500], 1_400), ["rows [500]", "watermark 99"]);
+    assert_eq!(check(&mut reader, 1_500), NOTHING, "the producer may still be writing to the other split");
+    assert_eq!(check(&mut reader, 1_750), ["watermark 490"]);
 }
 
 #[test]

@@ -1,0 +1,18 @@
+//! Reports the statements that a server has rejected, and tells whether their rows were the cause.
+
+use weir_types::{Code, Error};
+
+const REJECTED: &str = "rejected a statement";
+
+/// Returns the error for a statement that a server has rejected. `number` identifies the server's error, and `message`
+/// may quote a value.
+pub(crate) fn rejected(server: &str, number: &str, is_of_row: bool, message: impl Into<String>) -> Error {
+    let subject = if is_of_row { "rejected a value" } else { REJECTED };
+    Error::invalid(format!("{server} {subject} ({number})")).with_detail(message)
+}
+
+/// Returns whether the values of the rows have caused the error of a write, so that other rows may succeed. A broken
+/// trigger or a damaged table fails for every row.
+pub fn is_caused_by_rows(error: &Error) -> bool {
+    error.code == Code::AlreadyExists || (error.code == Code::InvalidArgument && !error.message.contains(REJECTED))
+}
