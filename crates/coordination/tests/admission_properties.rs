@@ -311,10 +311,9 @@ impl World {
                 let under_way =
                     |entry: &&SnapshotEntry| matches!(entry.state, SnapshotState::Queued | SnapshotState::InProgress);
                 let failing = job(index);
-                let of_job = self.state.snapshots_of(&failing);
-                let ids: Vec<_> =
-                    of_job.into_iter().filter(under_way).map(|e| (e.id.clone(), e.nonce.clone())).collect();
-                for (snapshot, nonce) in ids {
+                // An abort can end the wait of a queued snapshot, which a lower quota then rejects.
+                while let Some(entry) = self.state.snapshots_of(&failing).into_iter().find(under_way).cloned() {
+                    let SnapshotEntry { id: snapshot, nonce, .. } = entry;
                     self.apply(Command::Abort { snapshot, nonce, failure: Error::new(Code::Timeout, "ended") })?
                         .unwrap();
                 }
