@@ -13,7 +13,8 @@ use anyhow::{Result, bail};
 const USAGE: &str = "\
 Usage: cargo xtask COMMAND [ARGUMENTS]
 
-  test [--release] [FILTER…]     build the binaries, fetch the servers that tests need, and run all tests
+  test [--release] [FILTER…]     build the binaries, fetch the servers that tests need, and run all but the long tests
+  long [--release]               do the same for the long tests, which .config/long-tests.txt lists
   quickstart [--release] [ARG…]  build the binaries, then run `weir quickstart ARG…`
   sim [SEEDS]                    run this many seeds of the simulations (default 10000)
   random [QUERIES]               compare this many random queries with DuckDB (default 10000)
@@ -45,6 +46,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
     let Some((command, rest)) = arguments.split_first() else { bail!("no command given\n\n{USAGE}") };
     match command.as_str() {
         "test" => suite::run(rest),
+        "long" => suite::run_long(rest),
         "quickstart" => run::quickstart(rest),
         "sim" => run::simulate(rest),
         "random" => run::random(rest),

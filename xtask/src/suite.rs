@@ -18,6 +18,18 @@ const SHARING_MODULES: [&str; 2] = ["kafka::tests::", "avro::registry_tests::"];
 /// A part of the name of every documentation test. Nextest does not run these tests.
 const DOCUMENTATION_TESTS: &str = "(line";
 
+/// The list of the tests that the whole suite omits.
+const LONG_TESTS: &str = include_str!("../../.config/long-tests.txt");
+
+fn long_tests() -> impl Iterator<Item = &'static str> {
+    LONG_TESTS.lines().filter(|line| !line.is_empty() && !line.starts_with('#'))
+}
+
+/// `cargo xtask long`.
+pub(crate) fn run_long(arguments: &[String]) -> Result<()> {
+    run(&arguments.iter().cloned().chain(long_tests().map(str::to_owned)).collect::<Vec<_>>())
+}
+
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
     let started = Instant::now();
     let (profile, filters) = Profile::take(arguments);
@@ -50,8 +62,8 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
         // The harness has counted the skipped tests as passed.
         totals.passed.saturating_sub(skipped),
         totals.failed,
-        // Without filters, the tests that one command omits run in another.
-        if filters.is_empty() { 0 } else { totals.filtered },
+        // Without filters, the other tests that one command omits run in another.
+        if filters.is_empty() { long_tests().count() } else { totals.filtered },
         started.elapsed().as_secs_f64()
     );
     if is_success { Ok(()) } else { bail!("some tests failed") }
@@ -66,8 +78,13 @@ fn commands(profile: Profile, filters: &[String]) -> Vec<Command> {
     };
     let has_nextest = cargo().args(["nextest", "--version"]).output().is_ok_and(|output| output.status.success());
     let mut by_name = command(&["test"]);
-    if !has_nextest || !filters.is_empty() {
+    if !filters.is_empty() {
         by_name.arg("--").args(filters);
+        return vec![by_name];
+    }
+    let skips = || long_tests().flat_map(|name| ["--skip", name]);
+    if !has_nextest {
+        by_name.arg("--").args(skips());
         return vec![by_name];
     }
     by_name.args(["--quiet", "--", DOCUMENTATION_TESTS]).args(SHARING_MODULES);
@@ -76,7 +93,7 @@ fn commands(profile: Profile, filters: &[String]) -> Vec<Command> {
     let programs = SHARING_PROGRAMS.map(|name| format!("binary({name})")).join(" | ");
     let modules = SHARING_MODULES.map(|name| format!("test({name})")).join(" | ");
     let mut others = command(&["nextest", "run"]);
-    others.args(["--color=never", "-E", &format!("not ({programs} | {modules})")]);
+    others.args(["--color=never", "-E", &format!("not ({programs} | {modules})"), "--"]).args(skips());
     vec![others, by_name, by_program]
 }
 

@@ -9,7 +9,7 @@ mod rejections;
 #[cfg(test)]
 mod tests;
 
-use weir_types::dead_letters::{ERROR_MODE, ERROR_PERCENT_MAX, ERROR_TARGET};
+use weir_types::dead_letters::{ERROR_MODE, ERROR_PERCENT_MAX, ERROR_TARGET, ErrorMode};
 use weir_types::graph::{JobGraph, Operator, Output};
 use weir_types::load::BadRows;
 use weir_types::{Code, Error, Result};
@@ -145,6 +145,9 @@ struct Origin {
 impl ErrorHandler {
     /// Returns the handler of an operator, or `None` if a failed row fails the job.
     pub(crate) fn of(graph: &JobGraph, operator: &Operator, warnings: &SourceWarnings) -> Option<Self> {
+        // This runs for every operator, so a large graph without error modes must not be traversed each time.
+        let mut tables = graph.operators.iter().filter_map(|operator| operator.spec.table());
+        tables.find(|(_, table)| table.error_mode() != ErrorMode::Fail)?;
         let table = graph.error_handling_of_each().remove(&operator.id)?;
         Some(Self {
             origin: Origin { job: graph.name.clone(), operator: operator.name.clone(), table: table.name.to_owned() },
