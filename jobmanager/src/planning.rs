@@ -361,7 +361,7 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
         JobOrigin::Script | JobOrigin::ChangedJob(..) => {
             let (id, mut planned, mut graph) = script(planner, &request, &reach).await?;
             if is_resumed {
-                stored::check_unmasked(&request, &graph)?;
+                stored::check_unmasked(request.options.iter(), &graph)?;
             }
             let restoring = open_inputs(store, &reach, &graph, restoring).await?;
             if let Some((_, held)) = &restoring {
@@ -369,7 +369,7 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
                 (planned, graph) = planner.fitted(held, &request, (planned, graph), aliases).await?;
                 reach.confine(&mut graph).await?;
             }
-            graph.options.overrides = stored::shown_overrides(&request);
+            graph.options.overrides = stored::shown_overrides(settings(&request));
             // A claim in the script refers to the snapshot that the first job was restored from.
             let claim_mode = if is_resumed { ClaimMode::NoClaim } else { planned.claim_mode };
             (id, JobPlan { graph, explain: planned.explain, warnings: planned.warnings, claim_mode }, restoring)
@@ -427,12 +427,13 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     planned.warnings.extend(source_warnings);
     planned.warnings.extend(planner.sampler.missing_columns(&graph).await);
     slots.hold_until_created(node.clone(), id.clone());
+    let declared = request.session.into_iter().flat_map(|session| session.temporary);
     let job = NewJob {
         request: Some(request_id),
         id,
         name: graph.name.clone(),
         // The stored script is for display, so its secrets are masked.
-        sql: stored::shown_script(request.sql, request.session),
+        sql: stored::shown_script(declared.map(|declared| declared.text), request.sql),
         owner: request.owner,
         namespace: request.namespace,
         graph,
@@ -443,6 +444,11 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
         allow_duplicates: request.allow_duplicates,
     };
     Ok((job, planned.warnings))
+}
+
+/// Returns the settings of a request's session, followed by its own.
+fn settings(request: &pb::SubmitRequest) -> impl Iterator<Item = (&String, &String)> {
+    request.session.iter().flat_map(|session| &session.settings).chain(&request.options)
 }
 
 /// Checks the store and the reader groups that a new job needs, and reads its snapshot.

@@ -61,6 +61,8 @@ pub(crate) struct FunctionSettings {
     pub(crate) trusts_determinism: bool,
 }
 
+const IDLE_TIMEOUT: &str = "table.exec.source.idle-timeout";
+
 /// The option with the parameters that user-defined functions can read.
 const JOB_PARAMETERS: &str = "pipeline.global-job-parameters";
 
@@ -288,7 +290,7 @@ const SPANS: &[SpanKey] = &[
         settings.options.buffer_timeout_ms = ms;
         Some(())
     }),
-    ("table.exec.source.idle-timeout", "a duration such as '5 s', or '0' for never", |settings, ms| {
+    (IDLE_TIMEOUT, "a duration such as '5 s', or '0' for never", |settings, ms| {
         settings.options.source_idle_timeout_ms = ms;
         Some(())
     }),
@@ -450,7 +452,7 @@ impl Settings {
         let fits = if let Some((_, takes, apply)) = texts().find(|(known, ..)| *known == key) {
             Some((apply(self, value.trim()), takes))
         } else if let Some((_, takes, apply)) = spans().find(|(known, ..)| *known == key) {
-            let value = if crate::tables::flink_options::disables_idleness(key, value) { "0" } else { value };
+            let value = if key == IDLE_TIMEOUT && is_negative_duration(value) { "0" } else { value };
             let ms = units::option_duration_ms(value).map_err(|why| refused(key, value, why))?;
             Some((apply(self, ms), takes))
         } else {
@@ -485,6 +487,11 @@ impl Settings {
             None => error.with_hint("docs/sql/options.md lists the options."),
         })
     }
+}
+
+/// Returns whether a value is a negative duration, with which Flink disables an idle timeout.
+pub(crate) fn is_negative_duration(value: &str) -> bool {
+    value.trim().strip_prefix('-').is_some_and(|duration| units::option_duration_ms(duration).is_ok())
 }
 
 #[cfg(test)]

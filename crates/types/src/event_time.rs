@@ -6,9 +6,8 @@
 use std::collections::BTreeSet;
 
 use arrow_schema::{DataType, Schema};
-use chrono::{DateTime, Utc};
-use chrono_tz::Tz;
 use serde::{Deserialize, Serialize};
+use weir_time_zones::TimeZone;
 
 use crate::graph::{JobGraph, JobOptions, Operator, OperatorSpec, OverMode, WatermarkSpec};
 use crate::ids::{OperatorId, SubtaskId, Term};
@@ -67,16 +66,16 @@ impl WatermarkSpec {
 
 /// The clock with which a source's event times are compared. Timestamps without a time zone show local time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EventClock(Tz);
+pub struct EventClock(TimeZone);
 
 impl EventClock {
     /// The clock for timestamps that denote instants.
-    pub const UTC: Self = Self(Tz::UTC);
+    pub const UTC: Self = Self(TimeZone::UTC);
 
     /// Returns the clock for the event-time column of `schema`.
     pub fn new(watermark: &WatermarkSpec, schema: &Schema, local_time_zone: &str) -> Self {
         match schema.fields().get(watermark.column).map(|field| field.data_type()) {
-            Some(DataType::Timestamp(_, None)) => local_time_zone.parse().map_or(Self::UTC, Self),
+            Some(DataType::Timestamp(_, None)) => TimeZone::named(local_time_zone).map_or(Self::UTC, Self),
             _ => Self::UTC,
         }
     }
@@ -88,8 +87,7 @@ impl EventClock {
 
     /// Returns the event time that a row has if it is created at the Unix time `now_ms`.
     pub fn time_ms(self, now_ms: i64) -> i64 {
-        let local = DateTime::<Utc>::from_timestamp_millis(now_ms).map(|now| now.with_timezone(&self.0).naive_local());
-        local.map_or(now_ms, |local| local.and_utc().timestamp_millis())
+        self.0.local_ms(now_ms)
     }
 }
 

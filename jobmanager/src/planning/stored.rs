@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use weir_connector_kinds::secrets;
-use weir_proto::pb::client::v1 as pb;
 use weir_types::connector::MASK;
 use weir_types::graph::JobGraph;
 use weir_types::ids::Parallelism;
@@ -18,15 +17,15 @@ const OF_THE_JOB: [&str; 3] = ["pipeline.name", "parallelism.default", "parallel
 
 /// Prepends a session's temporary declarations to an interactive statement, so that the stored script describes the
 /// whole job, and masks the secrets.
-pub(super) fn shown_script(statement: String, session: Option<pb::Session>) -> String {
-    let declared = session.into_iter().flat_map(|session| session.temporary).map(|declared| declared.text);
+pub(super) fn shown_script(declared: impl Iterator<Item = String>, statement: String) -> String {
     declared.chain([statement]).map(|text| weir_sql::without_secrets(&text)).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the value of [`weir_types::graph::JobOptions::overrides`] for a submission. Consent to lose output is
 /// omitted, because it applies only to one restore.
-pub(super) fn shown_overrides(request: &pb::SubmitRequest) -> BTreeMap<String, String> {
-    let settings = request.session.iter().flat_map(|session| &session.settings).chain(&request.options);
+pub(super) fn shown_overrides<'a>(
+    settings: impl Iterator<Item = (&'a String, &'a String)>,
+) -> BTreeMap<String, String> {
     let shown = |(key, value): (&String, &String)| {
         (key.clone(), if key == JOB_PARAMETERS { MASK } else { secrets::shown(key, value) }.to_owned())
     };
@@ -34,9 +33,12 @@ pub(super) fn shown_overrides(request: &pb::SubmitRequest) -> BTreeMap<String, S
 }
 
 /// Rejects a job that was planned from a stored script or stored settings whose secrets are still masked.
-pub(super) fn check_unmasked(request: &pb::SubmitRequest, graph: &JobGraph) -> Result<()> {
+pub(super) fn check_unmasked<'a>(
+    settings: impl Iterator<Item = (&'a String, &'a String)>,
+    graph: &'a JobGraph,
+) -> Result<()> {
     let tables = graph.operators.iter().filter_map(|operator| operator.spec.table());
-    let mut options = tables.flat_map(|(_, table)| &table.options).chain(&graph.options.other).chain(&request.options);
+    let mut options = tables.flat_map(|(_, table)| &table.options).chain(&graph.options.other).chain(settings);
     match options.find(|(_, value)| *value == MASK) {
         None => Ok(()),
         Some((key, _)) => Err(Error::invalid(format!("the value of '{key}' is masked")).with_hint(

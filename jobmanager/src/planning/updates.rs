@@ -61,9 +61,9 @@ impl NewScript {
     async fn planned(planner: &Planner, order: &UpdateOrder) -> Result<Self> {
         let request = submission(order);
         let (_, planned, graph) = Box::pin(script(planner, &request, &order.scope)).await?;
-        stored::check_unmasked(&request, &graph)?;
+        stored::check_unmasked(request.options.iter(), &graph)?;
         Ok(Self {
-            sql: stored::shown_script(request.sql.clone(), None),
+            sql: stored::shown_script(std::iter::empty(), request.sql.clone()),
             graph,
             explain: planned.explain,
             warnings: planned.warnings,
@@ -131,7 +131,7 @@ impl Planner {
             captured_tables::prepare_added(store, job, &new.graph).await?;
         }
         if let Some((submission, _)) = &script.submission {
-            new.graph.options.overrides = stored::shown_overrides(submission);
+            new.graph.options.overrides = stored::shown_overrides(super::settings(submission));
         }
         recipe.cause = Some(cause);
         let lifetime_ms = request.keep_savepoint_ms.unwrap_or(SAVEPOINT_LIFETIME_MS);

@@ -12,8 +12,9 @@ use super::has_word;
 use crate::run;
 
 /// Which of the workspace's own crates each one may link. Lower layers first; binaries never link each other.
-const MAY_LINK: [(&str, &[&str]); 35] = [
-    ("weir-types", &[]),
+const MAY_LINK: [(&str, &[&str]); 36] = [
+    ("weir-time-zones", &[]),
+    ("weir-types", &["weir-time-zones"]),
     ("weir-durable", &["weir-types"]),
     ("weir-connector-kinds", &["weir-types"]),
     ("weir-coordination", &["weir-types"]),
@@ -173,7 +174,7 @@ const PURE: [&str; 3] = ["weir-types", "weir-connector-kinds", "weir-coordinatio
 
 /// The paths that may use wire types (`pb` of weir-proto): the process boundaries, where messages are sent and
 /// received. All other code uses domain types. Tests are exempt, because they act as the peer.
-const EDGES: [&str; 20] = [
+const EDGES: [&str; 21] = [
     // Clients of a cluster.
     "benches/src/",
     "cli/src/",
@@ -193,6 +194,7 @@ const EDGES: [&str; 20] = [
     "jobmanager/src/event.rs",
     "jobmanager/src/explain/",
     "jobmanager/src/snapshots/gc/mod.rs",
+    "jobmanager/src/snapshots/lost_jobs.rs",
     "jobmanager/src/access/",
     "jobmanager/src/leader/",
     "jobmanager/src/planning.rs",

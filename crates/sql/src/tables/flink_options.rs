@@ -10,6 +10,7 @@ use weir_types::{Result, units};
 
 use crate::error::{placed, refuse_if};
 use crate::relations::Table;
+use crate::settings::is_negative_duration;
 use crate::syntax::TableOption;
 
 const IDLE_TIMEOUT: &str = "scan.watermark.idle-timeout";
@@ -79,7 +80,7 @@ pub(super) fn watermark_limits(
 fn duration_ms(options: &[(TableOption, Secret)], key: &str) -> Result<Option<u64>> {
     let Some((option, value)) = options.iter().find(|(option, _)| option.key == key) else { return Ok(None) };
     let value = value.reveal();
-    if disables_idleness(key, value) {
+    if key == IDLE_TIMEOUT && is_negative_duration(value) {
         return Ok(Some(0));
     }
     let refuse = |why| placed(option.value_location, refused(key, value, why));
@@ -100,10 +101,4 @@ pub(crate) fn assign_idle_timeouts(graph: &mut JobGraph, set_ms: u64) {
             watermark.limits.idle_timeout_ms = (own_ms != graph.options.source_idle_timeout_ms).then_some(own_ms);
         }
     }
-}
-
-/// Returns whether an option is an idle timeout with a negative value, with which Flink disables idleness.
-pub(crate) fn disables_idleness(key: &str, value: &str) -> bool {
-    [IDLE_TIMEOUT, "table.exec.source.idle-timeout"].contains(&key)
-        && value.trim().strip_prefix('-').is_some_and(|duration| units::option_duration_ms(duration).is_ok())
 }
