@@ -137,11 +137,11 @@ function arrow({ exchange, late, dead_letters }, sender, points) {
   });
   const x = rest[0].x - COLUMN_GAP / 2;
   const y = (start.y + rest[0].y) / 2;
-  const label = (late && "late rows") || (dead_letters && "dead letters") || exchange.toLowerCase();
+  const caption = (late && "late rows") || (dead_letters && "dead letters") || exchange.toLowerCase();
   return h(
     "g",
     { class: isBackpressured(sender) ? "amber" : "accent" },
     h("path", { d: `M${start.x + BOX_WIDTH} ${start.y}${curves.join("")}m-6 -5l6 5l-6 5` }),
-    h("text", { x, y: y + 4 }, label),
+    h("text", { x, y: y + 4 }, caption),
   );
 }
