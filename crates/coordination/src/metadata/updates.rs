@@ -314,7 +314,7 @@ impl JobRecord {
     }
 }
 
-/// Keeps the old version of an update that has switched for good as the target of a rollback.
+/// Keeps the old version of an update whose switch is final, as the target of a rollback.
 fn confirm_version(versions: &mut Versions, update: &JobUpdate) {
     if let Some(plan) = update.plan.as_ref().filter(|plan| plan.recipe.cause.is_some()) {
         let explain = plan.recipe.reversal.as_ref().map(|reversal| reversal.explain.clone()).unwrap_or_default();
