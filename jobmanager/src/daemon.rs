@@ -275,8 +275,7 @@ impl LeadershipLoop {
         // Reset the gauges, which the new leader now reports.
         metrics::gauge!("weir_task_managers").set(0.0);
         metrics::gauge!("weir_jobs_live").set(0.0);
-        metrics::gauge!("weir_jobs_unhealthy").set(0.0);
-        weir_service::metrics::set_transient_gauges(Vec::new());
+        crate::leader::clear_health();
         weir_service::metrics::set_collector(None);
         // A deposed leader first sees an error from the log, so wait for the status to confirm the cause.
         if led.is_err() && tokio::time::timeout(DEPOSED_TIMEOUT, deposed(&mut status, term)).await.is_err() {

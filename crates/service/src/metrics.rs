@@ -56,7 +56,8 @@ fn render_transient(text: &mut String) {
         let _infallible = writeln!(text, "# TYPE {} gauge", series[0].name);
         for TransientGauge { name, labels, value } in series {
             let labels: Vec<_> = labels.iter().map(|(label, value)| format!("{label}=\"{value}\"")).collect();
-            let _infallible = writeln!(text, "{name}{{{}}} {value}", labels.join(","));
+            let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
+            let _infallible = writeln!(text, "{name}{labels} {value}");
         }
         text.push('\n');
     }

@@ -50,7 +50,17 @@ impl Leader {
                 }
             }
         });
-        metrics::gauge!("weir_jobs_unhealthy").set(f64::from(unhealthy));
-        set_transient_gauges(gauges);
+        publish(gauges, unhealthy);
     }
+}
+
+/// Removes the metrics of all jobs, for a JobManager that no longer leads.
+pub(crate) fn clear_health() {
+    publish(Vec::new(), 0);
+}
+
+/// Publishes the count together with the jobs' gauges, so that every scrape finds them in agreement.
+fn publish(mut gauges: Vec<TransientGauge>, unhealthy: u32) {
+    gauges.push(TransientGauge { name: "weir_jobs_unhealthy", labels: Vec::new(), value: f64::from(unhealthy) });
+    set_transient_gauges(gauges);
 }

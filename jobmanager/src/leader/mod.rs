@@ -71,6 +71,7 @@ use clock::Clock;
 use commits::Commits;
 use confirmations::AwaitedSnapshot;
 use diagnosis::JobSamples;
+pub(crate) use health::clear_health;
 use imports::Examination;
 use jobs::Submission;
 use sessions::Session;
