@@ -47,6 +47,19 @@ impl Topics {
         self.client.create_topic(&NewTopic::new(topic, partitions)).await.expect(topic);
     }
 
+    /// Raises the number of a topic's partitions, and waits until the broker lists them.
+    pub async fn grow(&self, topic: &str, partitions: i32) {
+        let mut command = self.kafka.tool("org.apache.kafka.tools.TopicCommand");
+        command.args(["--bootstrap-server", &self.brokers, "--alter", "--topic", topic]);
+        let output = command.args(["--partitions", &partitions.to_string()]).output().expect("Java");
+        assert!(output.status.success(), "{output:?}");
+        let deadline = Instant::now() + DEADLINE;
+        while self.client.describe(&[topic]).await.expect("the topic")[0].partitions().count() < partitions as usize {
+            assert!(Instant::now() < deadline, "topic {topic} does not grow");
+            tokio::task::yield_now().await;
+        }
+    }
+
     /// Returns the connector options that all tables of this cluster share.
     pub fn connector(&self) -> String {
         format!("'connector' = 'kafka', 'properties.bootstrap.servers' = '{}'", self.brokers)

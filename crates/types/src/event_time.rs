@@ -206,6 +206,8 @@ pub struct SourceTime {
     pub idle_age_ms: Option<u64>,
     /// Whether its watermark waits for newer confirmations from idle splits.
     pub awaits_confirmation: bool,
+    /// The number of its latest request to check the table for new partitions, or zero.
+    pub discovery_request: u64,
 }
 
 /// The event time of the subtasks that one source subtask depends on.
@@ -221,6 +223,8 @@ pub struct PeerTime {
     pub has_several_splits: bool,
     /// The age in ms of the oldest confirmation by which a subtask of those sources is idle.
     pub idle_age_ms: Option<u64>,
+    /// The subtask's [`SourceTime::discovery_request`] if a later check has found no new partition, or else zero.
+    pub discovery_confirmed: u64,
 }
 
 /// The message with which a source subtask reports its event time.
@@ -232,7 +236,7 @@ pub struct SourceReport {
     pub time: SourceTime,
 }
 
-/// The response to a [`SourceReport`].
+/// The response to a [`SourceReport`]. It is repeated when the check that the report has requested is complete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceUpdate {
     /// The leader's term.

@@ -13,6 +13,9 @@ use crate::ids::{Attempt, BarrierId, OperatorId, OperatorUid};
 use crate::time::Millis;
 use crate::version::VersionCause;
 
+/// The end of the name of every shadow.
+pub const SHADOW_SUFFIX: &str = " (update)";
+
 /// The role of an operator in a combined graph that is not part of the old version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ShadowRole {

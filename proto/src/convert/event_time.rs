@@ -18,6 +18,7 @@ impl From<&SourceReport> for pb::SourceReport {
             has_endless_split,
             idle_age_ms,
             awaits_confirmation,
+            discovery_request,
         } = *time;
         let subtask = Some(subtask.into());
         Self {
@@ -30,6 +31,7 @@ impl From<&SourceReport> for pb::SourceReport {
             has_endless_split,
             idle_age_ms,
             awaits_confirmation,
+            discovery_request,
         }
     }
 }
@@ -48,6 +50,7 @@ impl TryFrom<pb::SourceReport> for SourceReport {
             has_endless_split,
             idle_age_ms,
             awaits_confirmation,
+            discovery_request,
         } = report;
         let time = SourceTime {
             emitted_ms,
@@ -58,6 +61,7 @@ impl TryFrom<pb::SourceReport> for SourceReport {
             has_endless_split,
             idle_age_ms,
             awaits_confirmation,
+            discovery_request,
         };
         Ok(Self { subtask: required("subtask", subtask)?.try_into()?, time })
     }
@@ -65,7 +69,7 @@ impl TryFrom<pb::SourceReport> for SourceReport {
 
 impl From<&SourceUpdate> for pb::SourceUpdate {
     fn from(SourceUpdate { term, subtask, peers }: &SourceUpdate) -> Self {
-        let PeerTime { slowest_ms, table_ms, may_idle, has_several_splits, idle_age_ms } = *peers;
+        let PeerTime { slowest_ms, table_ms, may_idle, has_several_splits, idle_age_ms, discovery_confirmed } = *peers;
         Self {
             term: term.0,
             subtask: Some(subtask.into()),
@@ -74,6 +78,7 @@ impl From<&SourceUpdate> for pb::SourceUpdate {
             may_idle,
             has_several_splits,
             idle_age_ms,
+            discovery_confirmed,
         }
     }
 }
@@ -82,9 +87,17 @@ impl TryFrom<pb::SourceUpdate> for SourceUpdate {
     type Error = Error;
 
     fn try_from(update: pb::SourceUpdate) -> Result<Self> {
-        let pb::SourceUpdate { term, subtask, slowest_ms, table_ms, may_idle, has_several_splits, idle_age_ms } =
-            update;
-        let peers = PeerTime { slowest_ms, table_ms, may_idle, has_several_splits, idle_age_ms };
+        let pb::SourceUpdate {
+            term,
+            subtask,
+            slowest_ms,
+            table_ms,
+            may_idle,
+            has_several_splits,
+            idle_age_ms,
+            discovery_confirmed,
+        } = update;
+        let peers = PeerTime { slowest_ms, table_ms, may_idle, has_several_splits, idle_age_ms, discovery_confirmed };
         Ok(Self { term: Term(term), subtask: required("subtask", subtask)?.try_into()?, peers })
     }
 }

@@ -6,8 +6,10 @@
 use std::collections::BTreeMap;
 
 use weir_types::control::SubtaskProgress;
+use weir_types::graph::JobGraph;
 use weir_types::ids::OperatorId;
 use weir_types::load::{OperatorProgress, SubtaskLoad};
+use weir_types::update::SHADOW_SUFFIX;
 
 use super::{Measurements, RowTotals};
 use crate::checkpoint::SubtaskKey;
@@ -91,6 +93,22 @@ impl JobTracker {
         window.end = CounterReading { load: load.clone(), rows_out: progress.rows_out, lag: progress.lag };
         if load.elapsed_us.saturating_sub(window.next_start.load.elapsed_us) >= WINDOW_US {
             window.start = std::mem::replace(&mut window.next_start, window.end.clone());
+        }
+    }
+
+    /// Moves the totals to the operators of the job's next graph, whose ids differ. The rows that a shadow has replayed
+    /// are left out, but its bad rows count.
+    pub fn on_graph_changed(&mut self, old: &JobGraph, new: &JobGraph) {
+        for (id, totals) in std::mem::take(&mut self.totals) {
+            let Some(operator) = old.operator(id) else { continue };
+            let original = operator.name.strip_suffix(SHADOW_SUFFIX);
+            let name = original.unwrap_or(&operator.name);
+            let namesakes = new.operators.iter().filter(|other| other.name == name);
+            let same_uid = new.operators.iter().find(|other| other.uid.is_some() && other.uid == operator.uid);
+            if let Some(successor) = same_uid.or_else(|| namesakes.min_by_key(|other| other.id.0.abs_diff(id.0))) {
+                let bad_rows = RowTotals { bad_rows: totals.bad_rows, ..RowTotals::default() };
+                self.totals.entry(successor.id).or_default().add(if original.is_some() { bad_rows } else { totals });
+            }
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use weir_types::Code;
 use weir_types::control::SubtaskProgress;
+use weir_types::graph::JobGraph;
 use weir_types::ids::{Attempt, JobId, SubtaskId, SubtaskIndex};
 
 use crate::checkpoint::SubtaskKey;
@@ -62,6 +63,12 @@ impl Counters {
             self.trackers.remove(&evicted);
         }
         self.ended.push_back((job.clone(), last));
+    }
+
+    pub(super) fn on_graph_changed(&mut self, job: &JobId, old: &JobGraph, new: &JobGraph) {
+        if let Some(tracker) = self.trackers.get_mut(job) {
+            tracker.on_graph_changed(old, new);
+        }
     }
 
     pub(super) fn tracker(&self, job: &JobId) -> Option<&JobTracker> {

@@ -4,6 +4,8 @@
 //!
 //! - The watermark of a table never passes a split that has been assigned and is not finished. It is unknown until the
 //!   reports account for every assigned split.
+//! - A request to check for new partitions is confirmed only by a check that began after it, and only once every
+//!   assigned split holds back the watermark of its subtask.
 //! - A subtask that has stopped reporting does not pause the others.
 //!
 //! Nothing here is replicated, because subtasks repeat their reports.
@@ -14,7 +16,7 @@ use weir_types::control::ToTaskManager;
 use weir_types::event_time::{
     Alignment, PeerTime, SourcePeers, SourceReport, SourceTime, SourceUpdate, idle_timeout_ms,
 };
-use weir_types::ids::{Attempt, OperatorId, SubtaskId, TaskManagerId};
+use weir_types::ids::{Attempt, JobId, OperatorId, OperatorUid, SubtaskId, TaskManagerId};
 use weir_types::time::Millis;
 
 use super::Core;
@@ -33,6 +35,17 @@ pub(super) struct SourceTimes {
     attempt: Option<Attempt>,
     tables: BTreeMap<OperatorId, TableReports>,
     peers: BTreeMap<OperatorId, SourcePeers>,
+    /// The latest request of each subtask to check for new partitions.
+    requests: BTreeMap<SubtaskId, DiscoveryRequest>,
+}
+
+/// A subtask's request to check its table for new partitions.
+#[derive(Debug)]
+struct DiscoveryRequest {
+    number: u64,
+    arrived_at: Millis,
+    task_manager: TaskManagerId,
+    is_confirmed: bool,
 }
 
 /// The latest reports of the subtasks of one source.
@@ -49,10 +62,32 @@ impl Core {
         let SourceReport { subtask, time } = report;
         let Some(record) = turn.job(&subtask.job).filter(|record| record.attempt == subtask.attempt) else { return };
         let Some(live) = self.jobs.get_mut(&subtask.job) else { return };
-        if let Some(peers) = live.source_times.answer(record, &mut live.discovery, &subtask, time, turn.now.clock) {
-            let update = SourceUpdate { term: turn.term, subtask, peers };
-            self.sessions.send(turn, from, ToTaskManager::SourceUpdate(update));
+        if live.source_times.record(record, from, &subtask, time, turn.now.clock).is_some() {
+            self.answer_source(turn, from, subtask);
         }
+    }
+
+    /// Answers the subtasks again whose watermarks wait for a check for new partitions.
+    pub(super) fn answer_discovery_requests(&mut self, turn: &mut Turn<'_>, job: &JobId) {
+        let requests = self.jobs.get(job).into_iter().flat_map(|live| &live.source_times.requests);
+        let waiting = requests.filter(|(_, request)| !request.is_confirmed);
+        let waiting: Vec<_> =
+            waiting.map(|(subtask, request)| (request.task_manager.clone(), subtask.clone())).collect();
+        for (task_manager, subtask) in waiting {
+            self.answer_source(turn, &task_manager, subtask);
+        }
+    }
+
+    fn answer_source(&mut self, turn: &mut Turn<'_>, to: &TaskManagerId, subtask: SubtaskId) {
+        let Some(record) = turn.job(&subtask.job).filter(|record| record.attempt == subtask.attempt) else { return };
+        let Some(live) = self.jobs.get_mut(&subtask.job) else { return };
+        let times = &mut live.source_times;
+        let Some(mut peers) = times.answer(record, &mut live.discovery, &subtask, turn.now.clock) else { return };
+        // Discovery pauses while the job runs on another release, and event time must not pause with it.
+        let discovery = (!self.scheduler.is_on_other_release(&subtask.job)).then_some(&mut live.discovery);
+        peers.discovery_confirmed = times.confirmed_request(record, discovery, &subtask).unwrap_or(0);
+        let update = SourceUpdate { term: turn.term, subtask, peers };
+        self.sessions.send(turn, to, ToTaskManager::SourceUpdate(update));
     }
 }
 
@@ -62,29 +97,65 @@ impl SourceTimes {
             .sources
             .iter()
             .map(|source| (OperatorId(source.chain.0), TableReports::new(source.parallelism.get() as usize, now)));
-        Self { attempt: Some(job.attempt), tables: tables.collect(), peers: BTreeMap::new() }
+        Self { attempt: Some(job.attempt), tables: tables.collect(), ..Self::default() }
     }
 
     /// Records a report. Returns `None` if the job has no such source subtask.
+    fn record(
+        &mut self,
+        job: &JobRecord,
+        from: &TaskManagerId,
+        subtask: &SubtaskId,
+        time: SourceTime,
+        now: Millis,
+    ) -> Option<()> {
+        if self.attempt != Some(job.attempt) {
+            *self = Self::of(job, now);
+        }
+        self.tables.get_mut(&OperatorId(subtask.chain.0))?.record(subtask.index.0 as usize, time, now)?;
+        let number = time.discovery_request;
+        if number != self.requests.get(subtask).map_or(0, |request| request.number) {
+            let request = DiscoveryRequest { number, arrived_at: now, task_manager: from.clone(), is_confirmed: false };
+            self.requests.insert(subtask.clone(), request);
+        }
+        Some(())
+    }
+
+    /// Returns the number of a subtask's request if it is confirmed. Without `discovery`, it needs no check.
+    fn confirmed_request(
+        &mut self,
+        job: &JobRecord,
+        discovery: Option<&mut Discovery>,
+        subtask: &SubtaskId,
+    ) -> Option<u64> {
+        let request = self.requests.get_mut(subtask)?;
+        if !request.is_confirmed {
+            let id = OperatorId(subtask.chain.0);
+            let uid = job.graph.operator(id)?.uid.as_ref()?;
+            let table = self.tables.get(&id)?;
+            request.is_confirmed = discovery.is_none_or(|discovery| {
+                discovery.confirm_after(uid, request.arrived_at) && table.covers(assigned_splits(job, uid))
+            });
+        }
+        request.is_confirmed.then_some(request.number)
+    }
+
+    /// Returns the event time of a subtask's peers, according to the latest reports.
     fn answer(
         &mut self,
         job: &JobRecord,
         discovery: &mut Discovery,
         subtask: &SubtaskId,
-        time: SourceTime,
         now: Millis,
     ) -> Option<PeerTime> {
-        if self.attempt != Some(job.attempt) {
-            *self = Self::of(job, now);
-        }
         let source = job.graph.operator(OperatorId(subtask.chain.0))?;
         let uid = source.uid.as_ref()?;
         let index = subtask.index.0 as usize;
-        let table = self.tables.get_mut(&source.id)?;
-        table.record(index, time, now)?;
+        let table = self.tables.get(&source.id)?;
+        let (time, _) = *table.subtasks.get(index)?;
         let mut answer = PeerTime::default();
         if time.unfinished_ms.is_none() {
-            let assigned = job.splits.iter().filter(|split| split.uid == *uid).count() as u64;
+            let assigned = assigned_splits(job, uid);
             let timeout_ms = idle_timeout_ms(&job.graph, source.id);
             answer.table_ms = table.watermark_ms(assigned);
             // A split that never ends holds back the watermark on behalf of the whole table.
@@ -101,14 +172,16 @@ impl SourceTimes {
             let table = self.tables.get(&id)?;
             answer.has_several_splits |= other.splits.len() > 1;
             answer.idle_age_ms = answer.idle_age_ms.max(table.idle_age_ms(now));
-            // The idleness of a table without unfinished splits is confirmed by the search for new ones.
+            // An idle table has no watermark that would wait for new splits, so the other tables wait instead.
             let timeout_ms = idle_timeout_ms(&job.graph, id);
             if let Some(checked_at) = discovery.last_empty_at(&other.uid)
                 && timeout_ms > 0
-                && table.is_idle_without_splits()
+                && table.times().all(|time| time.emitted_ms.is_none())
             {
                 answer.idle_age_ms = answer.idle_age_ms.max(Some(now.since(checked_at)));
-                if time.awaits_confirmation {
+                if time.awaits_confirmation && table.times().any(|time| time.has_endless_split) {
+                    discovery.confirm_after(&other.uid, Millis(now.0.saturating_sub(CHECK_INTERVAL_MIN_MS)));
+                } else if time.awaits_confirmation {
                     // A backlog fills the state quickly while the watermark waits.
                     let wait_ms = if time.backlog_ms.is_some() { 0 } else { timeout_ms };
                     discovery.check_within(&other.uid, wait_ms.max(CHECK_INTERVAL_MIN_MS), now);
@@ -117,6 +190,10 @@ impl SourceTimes {
         }
         Some(answer)
     }
+}
+
+fn assigned_splits(job: &JobRecord, source: &OperatorUid) -> u64 {
+    job.splits.iter().filter(|split| split.uid == *source).count() as u64
 }
 
 impl TableReports {
@@ -158,10 +235,6 @@ impl TableReports {
             && self.covers(assigned)
             && self.times().all(|time| time.unfinished_ms.is_none())
             && found_nothing_at.is_some_and(|at| at.since(self.active_at) >= timeout_ms)
-    }
-
-    fn is_idle_without_splits(&self) -> bool {
-        self.times().all(|time| time.emitted_ms.is_none() && time.unfinished_ms.is_none())
     }
 
     /// Returns the age of the oldest confirmation by which a subtask is idle.

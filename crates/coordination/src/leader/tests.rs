@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 
 use weir_types::control::{AddSplits, Registration, SubtaskStatus, ToTaskManager};
 use weir_types::deployment::{Placement, SubtaskState};
+use weir_types::event_time::{SourceReport, SourceTime};
 use weir_types::graph::{Operator, OperatorSpec, ScalarExpr, SourceSpec, WatermarkSpec};
 use weir_types::ids::{BarrierId, ChainId, Nonce, OperatorId, Parallelism, SubtaskId, SubtaskIndex};
 use weir_types::snapshot::{Annotations, SnapshotState, SplitPosition};
@@ -419,4 +420,45 @@ fn job_reports_new_splits_that_it_does_not_read() {
     let many = (0..=weir_types::splits::SPLITS_MAX).map(|number| split(&format!("b{number}"))).collect();
     let most = "new splits of table t: a job reads at most 4096 files or partitions of a table, and 2 remain unread";
     assert_eq!(unread_after(Ok(many)), [most]);
+}
+
+#[test]
+fn a_watermark_waits_for_a_later_check_and_for_the_readers_of_new_splits() {
+    let mut state = State::default();
+    let id = reading(&mut state);
+    let mut cluster = Cluster::led(state);
+    cluster.tell(Event::TakeOver);
+    let subtask =
+        |index| SubtaskId { job: id.clone(), chain: ChainId(0), index: SubtaskIndex(index), attempt: Attempt(1) };
+    cluster.register_with(1, [0, 1].map(|index| SubtaskStatus::new(subtask(index), SubtaskState::Running)).to_vec());
+    let confirmed = |effects: Vec<Effect>| {
+        effects.iter().find_map(|effect| match effect {
+            Effect::Send(_, _, ToTaskManager::SourceUpdate(update)) => Some(update.peers.discovery_confirmed),
+            _ => None,
+        })
+    };
+    let report = |cluster: &mut Cluster, index, discovery_request| {
+        let time = SourceTime { splits: 1, has_endless_split: true, discovery_request, ..SourceTime::default() };
+        let message =
+            weir_types::control::FromTaskManager::SourceReport(SourceReport { subtask: subtask(index), time });
+        let from = TaskManagerId::new("tm").unwrap();
+        confirmed(cluster.tell(Event::Message { from, session: SessionId(1), message }))
+    };
+    let begin_check = |cluster: &mut Cluster| {
+        cluster.wait_for(|effect| matches!(effect, Effect::LookForSplits { .. }).then_some(())).0
+    };
+    let find = |cluster: &mut Cluster, names: &[&str]| {
+        let found = vec![("src".to_owned(), Ok(names.iter().map(|name| split(name)).collect()))];
+        confirmed(cluster.tell(Event::SplitsFound { job: id.clone(), attempt: Attempt(1), found }))
+    };
+    assert_eq!(report(&mut cluster, 0, 1), Some(0));
+    assert_eq!((begin_check(&mut cluster), find(&mut cluster, &["a"])), (1, Some(1)));
+
+    assert_eq!(report(&mut cluster, 0, 2), Some(0));
+    begin_check(&mut cluster);
+    assert_eq!(find(&mut cluster, &["a", "b"]), None);
+    begin_check(&mut cluster);
+    assert_eq!(find(&mut cluster, &["a", "b"]), Some(0), "the second subtask has not reported its split");
+    report(&mut cluster, 1, 0);
+    assert_eq!(report(&mut cluster, 0, 2), Some(2));
 }

@@ -163,6 +163,7 @@ impl Core {
             }
             self.configure_snapshots(turn, record);
             if graph_changes(record) != graph_changes(&driver.known) {
+                self.counters.on_graph_changed(&job, &driver.known.graph, &record.graph);
                 let plan = JobPlan::new(job.clone(), &record.graph, record.parallelism_wanted, None);
                 self.schedule(turn, scheduler::Event::Replanned(plan));
                 release_removed_tables(turn, *driver.known, record);
@@ -308,6 +309,17 @@ impl Core {
         driver.next = NextStep::Propose(UpdateChange::Fail(error.clone()));
         self.schedule(turn, scheduler::Event::Resumed(job.clone(), attempt, error.clone()));
         true
+    }
+
+    /// Fails a rebuild whose table has a new partition. The watermark waits for that partition, and only the old version
+    /// can start to read it.
+    pub(super) fn fail_rebuild_for_new_split(&mut self, job: &JobId, split: &str) {
+        let driver = self.updates.get_mut(job);
+        if let Some(driver) = driver.filter(|driver| driver.known.update_state() == Some(UpdateState::Rebuilding)) {
+            let error = Error::new(Code::FailedPrecondition, format!("partition {split} was added during the rebuild"))
+                .with_hint("The old version reads the new partition. Start the update again.");
+            driver.next = NextStep::Propose(UpdateChange::Fail(error));
+        }
     }
 
     /// Hides the failure of a subtask from the scheduler if it fails a rebuild.

@@ -85,6 +85,11 @@ impl Borders {
         self != Self::NONE && self.passed(to_ms) > from_ms
     }
 
+    /// Returns the greatest watermark that has passed the same boundaries. There must be boundaries.
+    pub(crate) fn before_next(self, watermark_ms: i64) -> i64 {
+        self.passed(watermark_ms).saturating_add(self.step_ms - 1)
+    }
+
     /// Returns the lowest watermark that has passed the same boundaries, which is 1 ms before the last of them.
     fn passed(self, watermark_ms: i64) -> i64 {
         if self.step_ms == 1 {

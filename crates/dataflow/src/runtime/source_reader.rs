@@ -12,6 +12,7 @@
 //! Splits can be added at run time ([`SourceReader::add`]). While that is possible, the reader does not end.
 
 mod alignment;
+mod discovery_guard;
 mod event_time;
 mod following;
 mod idle_guard;
@@ -36,10 +37,12 @@ use crate::clock::Clock;
 use crate::element::{Batch, Watermark};
 use crate::operators::calc::Rest;
 use crate::operators::watermark::RowTimes;
+use crate::runtime::late::Borders;
 use crate::runtime::metrics::SubtaskMetrics;
 use crate::runtime::subtask::Work;
 use crate::source::{Source, SourceEvent};
 use alignment::Aligner;
+use discovery_guard::DiscoveryGuard;
 use event_time::TimeSummary;
 pub(crate) use following::Pairing;
 pub use following::SourceMarks;
@@ -85,7 +88,9 @@ pub struct SourceReader {
     outliers: u64,
     /// Set if splits that feed the same operator can become idle.
     idle_guard: Option<IdleGuard>,
-    /// The watermark that would be emitted without `idle_guard`.
+    /// Set if the table can get new partitions, and an operator waits for its watermark.
+    discovery_guard: Option<DiscoveryGuard>,
+    /// The watermark that would be emitted without the guards.
     unguarded: Watermark,
 }
 
@@ -122,7 +127,10 @@ impl SourceReader {
         }
         let initial_ms =
             splits.iter().filter(|split| split.is_awaited()).map(Split::watermark_ms).min().unwrap_or(i64::MIN);
+        let gets_partitions = source.awaits_splits() && !source.has_finite_splits() && rules.peers.is_some();
         Self {
+            discovery_guard: (gets_partitions && rules.borders != Borders::NONE)
+                .then(|| DiscoveryGuard::new(rules.borders, rules.restored_ms)),
             idle_guard: guarded.map(|generator| IdleGuard::new(initial_ms, generator.delay_ms())),
             unguarded: Watermark::MIN,
             outliers: 0,
@@ -290,6 +298,8 @@ impl SourceReader {
             ReaderEvent::Pause => self.flush(work),
             ReaderEvent::Event(SourceEvent::Rows { split, rows, ops, next_offset, event_time_max_ms }) => {
                 self.rows_read += rows.num_rows() as u64;
+                let lag = self.source.readable_lag(split);
+                self.split(split)?.on_read_until(next_offset, lag, now);
                 if let Some(errors) = &mut self.rules.errors {
                     errors.record(rows.num_rows(), self.source.take_dead_letters())?;
                     work.extend(errors.take_letters()?.map(Work::DeadLetters));

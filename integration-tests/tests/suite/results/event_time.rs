@@ -286,3 +286,26 @@ async fn a_maximum_drift_pauses_kafka_partitions_until_the_slowest_is_idle() {
     let options = "'topic' = 'in', 'format' = 'json', 'scan.startup.mode' = 'earliest-offset', 'properties.fetch.max.bytes' = '65536'";
     assert_waits_for_silent_partition(&Cluster::start(2, 1), &format!("{}, {options}", topics.connector())).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_watermark_does_not_pass_the_records_of_an_undiscovered_partition() {
+    let Some(topics) = Topics::start(&[("in-0", 1)]).await else { return };
+    let cluster = Cluster::start(1, 2);
+    let options = "'topic-pattern' = 'in-.', 'format' = 'json', 'scan.startup.mode' = 'earliest-offset', \
+                   'scan.topic-partition-discovery.interval' = '1 h'";
+    topics.append("in-0", None, &rows([0])).await;
+    let job = submit(&cluster, &script(&format!("{}, {options}", topics.connector())), &["-p", "2"]);
+    reaches(&cluster, &job, 0).await;
+    // The first new partition goes to the idle subtask, and the second one to the subtask that has read the first row.
+    for hour in 1..3 {
+        topics.create(&format!("in-{hour}"), 1).await;
+        topics.append(&format!("in-{hour}"), None, &rows([hour * HOUR - 1, hour * HOUR])).await;
+        for older in 0..hour {
+            topics.append(&format!("in-{older}"), None, &rows([hour * HOUR])).await;
+        }
+        reaches(&cluster, &job, hour * HOUR).await;
+    }
+    has_read(&cluster, &job, 8).await;
+    drain(&cluster, &job).await;
+    assert_eq!(counts(&cluster, "test/out"), [(0, 2), (HOUR, 3), (2 * HOUR, 3)]);
+}

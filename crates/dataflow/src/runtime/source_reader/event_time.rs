@@ -16,6 +16,7 @@ use weir_types::event_time::{Alignment, PeerTime, SourceTime};
 
 use super::SourceReader;
 use super::alignment::BACKLOG_RECORDS_MIN;
+use super::discovery_guard::DiscoveryGuard;
 use super::idle_guard::WRITE_SKEW;
 use super::idleness::CHECK_INTERVAL;
 use super::split::{Split, plausible_until_ms};
@@ -35,6 +36,8 @@ pub(super) struct TimeSummary {
     oldest: Option<(i64, usize)>,
     /// The oldest confirmation of the idle splits.
     confirmed_at: Option<Instant>,
+    /// A time at which rows existed that justify `awaited_ms`.
+    written_by: Option<Instant>,
     unfinished: usize,
     paused: usize,
 }
@@ -50,6 +53,7 @@ impl TimeSummary {
         self.unfinished += 1;
         if split.is_awaited() {
             self.awaited_ms = least(self.awaited_ms, Some(watermark_ms));
+            self.written_by = least(self.written_by, Some(split.written_by));
         } else {
             self.idle_ms = self.idle_ms.max(Some(watermark_ms));
         }
@@ -89,6 +93,8 @@ impl SourceReader {
             (None, None, None) => (finished_ms, false),
             (None, None, Some(peers)) => {
                 let PeerTime { table_ms, may_idle, .. } = peers.answer(now);
+                // The table's watermark is not guarded, and a new partition may be assigned to this subtask.
+                let table_ms = table_ms.filter(|_| self.discovery_guard.is_none());
                 // The idleness of a directory depends on listings, which only the JobManager makes.
                 (table_ms, may_idle && (peers.is_current(now) || !self.source.has_finite_splits()))
             }
@@ -96,7 +102,7 @@ impl SourceReader {
         // A subtask that stays idle emits nothing, so it has nothing to wait for.
         if !(is_idle && self.idle) {
             self.unguarded = Watermark(watermark_ms.unwrap_or(i64::MIN));
-            let watermark_ms = self.guarded_ms(now);
+            let watermark_ms = self.idle_limit_ms(now).min(self.discovery_limit_ms(now));
             self.emit_watermark(watermark_ms, work);
             if is_idle && self.unguarded <= self.watermark {
                 self.flush(work);
@@ -108,7 +114,7 @@ impl SourceReader {
     }
 
     /// Returns the part of the unguarded watermark that cannot pass unread records of an idle split.
-    fn guarded_ms(&mut self, now: Instant) -> i64 {
+    fn idle_limit_ms(&mut self, now: Instant) -> i64 {
         let Some(guard) = &mut self.idle_guard else { return self.unguarded.0 };
         guard.record(self.unguarded.0, now);
         let own = self.summary.confirmed_at.map(|at| at.checked_sub(WRITE_SKEW).unwrap_or(at));
@@ -117,7 +123,18 @@ impl SourceReader {
         self.unguarded.0.min(guard.limit_ms())
     }
 
-    /// Emits the watermark that waits for the confirmations of idle splits.
+    /// Returns the part of the unguarded watermark that cannot pass the records of an undiscovered partition.
+    fn discovery_limit_ms(&mut self, now: Instant) -> i64 {
+        let has_job_manager = self.rules.peers.as_ref().is_some_and(|peers| peers.is_current(now));
+        match &mut self.discovery_guard {
+            Some(guard) if has_job_manager => {
+                guard.limit(self.unguarded.0, self.summary.written_by.unwrap_or(now), now)
+            }
+            _ => self.unguarded.0,
+        }
+    }
+
+    /// Emits the watermark that the guards hold back.
     pub(super) fn release_watermark(&mut self, work: &mut VecDeque<Work>) {
         if self.unguarded > self.watermark {
             self.emit_watermark(self.unguarded.0, work);
@@ -199,6 +216,7 @@ impl SourceReader {
                 .filter(|_| self.idle)
                 .map(|at| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX)),
             awaits_confirmation: self.rules.may_have_idle_peers && self.unguarded > self.watermark,
+            discovery_request: self.discovery_guard.as_ref().map_or(0, DiscoveryGuard::request),
         }
     }
 
@@ -222,6 +240,9 @@ impl SourceReader {
     pub(crate) fn on_peer_time(&mut self, answer: PeerTime, now: Instant, work: &mut VecDeque<Work>) {
         if let Some(peers) = &mut self.rules.peers {
             peers.on_answer(answer, now);
+        }
+        if let Some(guard) = &mut self.discovery_guard {
+            guard.confirm(answer.discovery_confirmed);
         }
         if answer.has_several_splits {
             self.rules.lateness.on_several_splits();

@@ -1,6 +1,6 @@
 //! Schedules the reports of a subtask's event time, and keeps the JobManager's latest answer.
 //!
-//! The JobManager only answers reports, so a subtask that waits for its peers polls. It polls less often the longer the
+//! The JobManager mostly answers reports, so a subtask that waits for its peers polls. It polls less often the longer the
 //! answer stays the same.
 
 use std::time::Duration;
@@ -119,6 +119,7 @@ impl PeerLink {
             None => before.is_some(),
         };
         sent.splits != time.splits
+            || sent.discovery_request != time.discovery_request
             || has_moved(sent.backlog_ms, time.backlog_ms)
             || has_moved(sent.emitted_ms, time.emitted_ms)
             || has_moved(sent.unfinished_ms, time.unfinished_ms)

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use weir_types::Result;
 use weir_types::event_time::{Alignment, SourcePeers, idle_timeout_ms};
 use weir_types::graph::{Operator, OperatorSpec, SourceSpec};
+use weir_types::update::ShadowRole;
 
 use super::peers::PeerLink;
 use crate::batch_size::BatchSizer;
@@ -33,6 +34,8 @@ pub struct ReaderRules {
     /// The lowest watermark that the source's subtasks had emitted when the restored snapshot was taken.
     pub(super) restored_ms: i64,
     pub(super) lateness: Lateness,
+    /// The times at which the source's watermark affects the job's output.
+    pub(super) borders: Borders,
     pub(super) alignment: Alignment,
     /// Set if the subtask's event time depends on other subtasks or on the discovery of splits.
     pub(super) peers: Option<PeerLink>,
@@ -80,6 +83,7 @@ impl ReaderRules {
         let timeout_ms = idle_timeout_ms(&plan.graph, source.id);
         let parts = plan.restore.iter().flat_map(|restore| &restore.operators);
         let own_parts = parts.filter(|part| Some(&part.uid) == source.uid.as_ref());
+        let is_shadow = source.uid.as_deref().and_then(ShadowRole::parse).is_some();
         Ok(Self {
             restored_ms: own_parts.map(|part| part.watermark_ms).min().unwrap_or(i64::MIN),
             calc: calc.transpose()?,
@@ -93,6 +97,11 @@ impl ReaderRules {
             idle_timeout: (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms)),
             may_have_idle_peers: has_timeout && has_peers && link.is_some(),
             lateness: Lateness::of(plan, &peers),
+            borders: if peers.alignment == Alignment::Off || is_shadow {
+                Borders::NONE
+            } else {
+                Borders::of(&plan.graph)
+            },
             alignment: peers.alignment,
             peers: link,
             limits,

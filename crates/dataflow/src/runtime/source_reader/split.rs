@@ -55,6 +55,10 @@ pub(super) struct Split {
     pub(super) lag: Option<u64>,
     /// See [`Source::is_in_write_order`](crate::source::Source::is_in_write_order).
     pub(super) is_in_write_order: bool,
+    /// A time at which all rows that have been read existed.
+    pub(super) written_by: Instant,
+    /// The end of the split at `written_by`.
+    known_end: u64,
     supply: Supply,
     is_paused: bool,
     /// The watermark that precedes a sample of the first rows.
@@ -70,6 +74,8 @@ impl Split {
     pub(super) fn new(position: SplitPosition, now: Instant) -> Self {
         Self {
             is_suspect: position.watermark_ms > plausible_until_ms(),
+            written_by: now,
+            known_end: position.offset,
             position,
             timer: IdleTimer::new(now),
             metrics: None,
@@ -191,6 +197,14 @@ impl Split {
         if start_ms <= plausible_until_ms() {
             self.start_ms = start_ms;
             self.recent_ms = start_ms;
+        }
+    }
+
+    /// Records that the source has delivered the rows before `offset`, and has `lag` more.
+    pub(super) fn on_read_until(&mut self, offset: u64, lag: Option<u64>, now: Instant) {
+        if offset > self.known_end {
+            self.known_end = offset.saturating_add(lag.unwrap_or(0));
+            self.written_by = now;
         }
     }
 

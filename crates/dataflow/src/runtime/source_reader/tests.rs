@@ -124,6 +124,7 @@ impl Scenario {
             required_time_column: None,
             calc: None,
             lateness: Lateness::Partition(Borders::ALL),
+            borders: Borders::NONE,
             alignment: Alignment::Off,
             peers: None,
             may_have_idle_peers: false,
