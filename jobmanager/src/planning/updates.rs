@@ -14,7 +14,7 @@ use weir_service::units::TimeSpan;
 use weir_sql::{FileSchemas, Joins};
 use weir_store_client::StoreClient;
 use weir_types::connector::TableIdentities;
-use weir_types::graph::JobGraph;
+use weir_types::graph::{JobGraph, Output};
 use weir_types::ids::RequestId;
 use weir_types::migration::Tolerance;
 use weir_types::snapshot::OperatorSnapshot;
@@ -138,7 +138,7 @@ impl Planner {
         recipe.savepoint_lifetime_ms = Some(lifetime_ms);
         warnings.extend(retention_warning(store, job, lifetime_ms));
         warnings.extend(partial_warnings(&new.graph, &recipe.output));
-        warnings.extend(combined.as_ref().and_then(|_| dead_letter_warning(&new.graph)));
+        warnings.extend(combined.as_ref().and_then(|combined| dead_letter_warning(&combined.graph, &job.graph)));
         warnings.extend(self.sampler.missing_columns(&new.graph).await);
         let plan = UpdatePlan {
             sql: script.sql.clone(),
@@ -274,11 +274,12 @@ fn restart_loop_warning(state: &State, job: &JobRecord, plan: &UpdatePlan) -> Op
     })
 }
 
-/// Returns the warning for the rebuild of a job that writes dead letters.
-fn dead_letter_warning(graph: &JobGraph) -> Option<String> {
-    let warning =
-        "the rebuild leaves out the past rows on which the new script fails, and writes no dead letters for them";
-    (!graph.dead_letter_operators().is_empty()).then(|| warning.to_owned())
+/// Returns a warning if a rebuild writes dead letters.
+fn dead_letter_warning(combined: &JobGraph, old: &JobGraph) -> Option<String> {
+    let senders = |graph: &JobGraph| graph.edges.iter().filter(|edge| edge.output == Output::DeadLetters).count();
+    let warning = "the rebuild writes dead letters for past rows on which the edited parts of the script fail; a row on \
+                   which the old version has failed too can appear twice";
+    (senders(combined) > senders(old)).then(|| warning.to_owned())
 }
 
 /// Describes the partial results of a job that runs `graph`.

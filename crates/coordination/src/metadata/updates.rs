@@ -196,7 +196,10 @@ impl JobRecord {
                 Code::FailedPrecondition,
                 format!("job {} is {} and cannot be updated", self.id, self.state),
             )
-            .with_hint("Continue a job that has ended with `weir resume JOB SCRIPT`."));
+            .with_hint(
+                "Continue a job that has ended with `weir resume JOB SCRIPT`. `weir job script JOB VERSION` prints the \
+                 script of an earlier version.",
+            ));
         }
         Ok(self.update.as_ref().map_or(1, |update| update.number.saturating_add(1)))
     }

@@ -7,6 +7,7 @@
 mod appends;
 mod continuation;
 mod copies;
+mod dead_letters;
 mod handover;
 mod history;
 mod open_windows;
@@ -31,6 +32,7 @@ use weir_types::{Code, Error, Result};
 
 use crate::metadata::{JobRecord, JobVersion, SourceRecord, UpdateStep};
 use crate::restore::Extent;
+use dead_letters::DeadLetterWriters;
 pub use handover::progress;
 pub(crate) use handover::{has_equal_event_times, is_caught_up, lay_out_handover};
 pub use history::output_history;
@@ -161,8 +163,10 @@ fn design(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
         let mut both = input.job.graph.clone();
         both.options.state_migrations = StateMigrations::default();
         both.options.set_aligned();
+        let writers = DeadLetterWriters::detach(&mut both);
         next.append_to(&mut both, input, &mut recipe)?;
         past.append_to(&mut both, input, &mut recipe)?;
+        writers.attach(&mut both, input, &next)?;
         for correction in &mut sinks.corrections {
             next.locate_collectors(&mut correction.new);
             past.locate_collectors(&mut correction.old);

@@ -19,7 +19,7 @@ use weir_types::graph::{
 };
 use weir_types::ids::OperatorId;
 use weir_types::migration::JOB_PARAMETERS;
-use weir_types::update::{ResultPath, ShadowRole, UpdateRecipe};
+use weir_types::update::{ResultPath, SHADOW_SUFFIX, ShadowRole, UpdateRecipe};
 
 use super::operators::{expressions, has_ttl, holds_results, is_stateful, is_timed, needs_history, uid, upstream};
 use super::{UpdateInput, obstacle};
@@ -141,7 +141,7 @@ impl Branch {
             let mut shadow = Operator {
                 id,
                 uid: operator.uid.as_ref().map(|uid| role.uid(uid)),
-                name: format!("{} (update)", operator.name),
+                name: format!("{}{SHADOW_SUFFIX}", operator.name),
                 ..operator.clone()
             };
             if is_stateful(operator) {
@@ -248,6 +248,11 @@ impl Branch {
             Some(expr) => Err(obstacle(format!("{} would have other values for past rows", expr.text))),
             None => Ok(()),
         }
+    }
+
+    /// Returns the id of each shadow's original, and its own id in the combined graph.
+    pub(super) fn shadows(&self) -> impl Iterator<Item = (OperatorId, OperatorId)> {
+        self.shadows.iter().map(|((original, _), shadow)| (*original, *shadow))
     }
 
     /// Makes the paths that start at a collector refer to its shadow.

@@ -10,6 +10,7 @@ use weir_types::ids::OperatorId;
 use weir_types::migration::StateVerdict;
 use weir_types::update::{ResultPath, SinkCorrection};
 
+use super::dead_letters::new_failures;
 use super::operators::{uid, upstream};
 use super::results::{collect, is_correctable, is_volatile, new_paths, old_paths, paths};
 use super::shadow::Branch;
@@ -217,8 +218,13 @@ fn doubt(input: &UpdateInput<'_>, table: &SinkTable<'_>) -> Option<String> {
 }
 
 fn new_results(input: &UpdateInput<'_>, sinks: &[Sink<'_>], next: &mut Branch) -> Vec<ResultPath> {
-    let results =
-        |sink: &Sink<'_>| new_paths(input.graph, sink.operator).unwrap_or_else(|| collect(next, sink.operator));
+    // A correction cannot write dead letters, whereas the shadows before a collector can.
+    let is_safe = |paths: &Vec<ResultPath>| {
+        paths.iter().flat_map(|path| &path.steps).all(|step| new_failures(input, *step).is_none())
+    };
+    let results = |sink: &Sink<'_>| {
+        new_paths(input.graph, sink.operator).filter(is_safe).unwrap_or_else(|| collect(next, sink.operator))
+    };
     sinks.iter().flat_map(results).collect()
 }
 

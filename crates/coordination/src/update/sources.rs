@@ -81,7 +81,7 @@ pub(super) fn combine(input: &UpdateInput<'_>, mut graph: JobGraph, recipe: &mut
     let mut sources = input.job.sources.clone();
     let old_graph = &input.job.graph;
     let limit = |graph: &JobGraph, id| graph.parallelism_max(&graph.chain_of(id)?.operators);
-    for index in old_graph.operators.len()..graph.operators.len() {
+    for index in 0..graph.operators.len() {
         let shadow = graph.operators[index].clone();
         let Some((spec, (role, original))) = scan(&shadow).zip(ShadowRole::parse(uid(&shadow))) else { continue };
         let table = &spec.table;

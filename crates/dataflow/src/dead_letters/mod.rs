@@ -12,6 +12,7 @@ mod tests;
 use weir_types::dead_letters::{ERROR_MODE, ERROR_PERCENT_MAX, ERROR_TARGET, ErrorMode};
 use weir_types::graph::{JobGraph, Operator, Output};
 use weir_types::load::BadRows;
+use weir_types::update::ShadowRole;
 use weir_types::{Code, Error, Result};
 
 use crate::clock::Clock;
@@ -126,12 +127,22 @@ pub fn with_sink_suggestion(error: Error) -> Error {
 pub(crate) struct ErrorHandler {
     origin: Origin,
     percent_max: u64,
-    /// Whether a sink receives the dead letters. Queries and the rebuild of an update have none.
-    has_sink: bool,
+    outcome: Outcome,
     warnings: SourceWarnings,
     window_rows: u64,
     window_errors: u64,
     letters: Vec<DeadLetter>,
+}
+
+/// What happens to a failed row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Outcome {
+    /// A sink receives its dead letter.
+    Written,
+    /// It is counted as skipped.
+    Counted,
+    /// An update evaluates the row once more, and its first failure has been reported.
+    Ignored,
 }
 
 /// The names that all dead letters of an operator share.
@@ -149,10 +160,18 @@ impl ErrorHandler {
         let mut tables = graph.operators.iter().filter_map(|operator| operator.spec.table());
         tables.find(|(_, table)| table.error_mode() != ErrorMode::Fail)?;
         let table = graph.error_handling_of_each().remove(&operator.id)?;
+        let table_uid = graph.operator(table.operator)?.uid.as_deref();
+        let outcome = if graph.outputs(operator.id).any(|edge| edge.output == Output::DeadLetters) {
+            Outcome::Written
+        } else if table.connector.error_mode() == ErrorMode::Log && table_uid.and_then(ShadowRole::parse).is_some() {
+            Outcome::Ignored
+        } else {
+            Outcome::Counted
+        };
         Some(Self {
             origin: Origin { job: graph.name.clone(), operator: operator.name.clone(), table: table.name.to_owned() },
             percent_max: table.connector.error_percent_max(),
-            has_sink: graph.outputs(operator.id).any(|edge| edge.output == Output::DeadLetters),
+            outcome,
             warnings: warnings.clone(),
             window_rows: 0,
             window_errors: 0,
@@ -162,7 +181,7 @@ impl ErrorHandler {
 
     /// Makes the handler skip failed rows without a limit, for rows that are evaluated once more.
     pub(crate) fn only_skipping(self) -> Self {
-        Self { has_sink: false, percent_max: 100, ..self }
+        Self { outcome: Outcome::Ignored, percent_max: 100, ..self }
     }
 
     /// Records that `good_rows` rows have succeeded, and that those of `letters` have failed.
@@ -177,11 +196,13 @@ impl ErrorHandler {
             if self.window_errors * 100 > self.percent_max.saturating_mul(self.window_rows.max(WINDOW_ROWS)) {
                 return Err(self.limit_exceeded(&first.error));
             }
-            if self.has_sink {
-                self.warnings.add_bad_rows(BadRows { dead_letters: failed, ..BadRows::default() });
-                self.letters.extend(letters);
-            } else {
-                self.warn_of_skipped(first, failed);
+            match self.outcome {
+                Outcome::Written => {
+                    self.warnings.add_bad_rows(BadRows { dead_letters: failed, ..BadRows::default() });
+                    self.letters.extend(letters);
+                }
+                Outcome::Counted => self.warn_of_skipped(first, failed),
+                Outcome::Ignored => {}
             }
         }
         if self.window_rows >= WINDOW_ROWS {

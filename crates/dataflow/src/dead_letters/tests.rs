@@ -6,7 +6,7 @@ fn handler(percent_max: u64, has_sink: bool) -> ErrorHandler {
     ErrorHandler {
         origin: Origin { job: "job".to_owned(), operator: "Calc".to_owned(), table: "t".to_owned() },
         percent_max,
-        has_sink,
+        outcome: if has_sink { Outcome::Written } else { Outcome::Counted },
         warnings: SourceWarnings::default(),
         window_rows: 0,
         window_errors: 0,

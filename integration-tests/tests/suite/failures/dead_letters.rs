@@ -144,6 +144,34 @@ async fn updates_add_dead_letters_and_a_failed_update_of_a_row_deletes_its_resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn past_rows_on_which_only_the_new_version_fails_become_dead_letters() {
+    let cluster = Cluster::start(1, 2);
+    let count = "SELECT k, CAST(COUNT(v) AS INT) FROM readings GROUP BY k";
+    let file = |query: &str| cluster.write("new.sql", &script(LOG, query));
+    append(&cluster, &[&reading("a", "2"), &reading("a", "n/a"), &reading("b", "0")]);
+    let job = submit(&cluster, &script("", count), &["-p", "2"]);
+    covering(&cluster, &job, 3).await;
+    let rejected = cluster.weir(&["update", &job, &file(SUM)]);
+    assert!(rejected.stderr.contains("first add the options for dead letters"), "{}", rejected.stderr);
+    cluster.weir_json(&["update", &job, &file(count)]);
+    append(&cluster, &["{oops"]);
+    covering(&cluster, &job, 4).await;
+
+    cluster.weir_json(&["update", &job, &file(SUM)]);
+    assert_eq!(letters(&cluster), [r#"EXPRESSION_FAILED +I {"k":"a","v":"n/a"}"#, "MALFORMED_RECORD - {oops"]);
+    job_until(&cluster, &job, "the first dead letter is still counted", |detail| {
+        detail.diagnosis.as_ref().and_then(|diagnosis| diagnosis.totals).is_some_and(|totals| totals.dead_letters > 0)
+    })
+    .await;
+    // This edit keeps the state, and fails on one of its results.
+    cluster.weir_json(&["update", &job, &file(&SUM.replace("SUM(", "10 / SUM("))]);
+    cluster.weir_json(&["stop", &job]);
+    assert_eq!(totals(&cluster), "a,5");
+    let letters = letters(&cluster);
+    assert!(letters.len() == 3 && letters[1].starts_with(r#"EXPRESSION_FAILED +I {"k":"b","#), "{letters:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_change_retracts_a_row_that_was_left_out() {
     let cluster = Cluster::start(1, 1);
     let script = |cast: &str| {

@@ -1,0 +1,149 @@
+//! Gives a dead letter to each past row on which only the new version fails.
+//!
+//! Such a row fails in a shadow, which sends it to the old version's sink for dead letters. Shadows that can only repeat
+//! failures of the old version are not connected, so most rebuilds repeat no dead letter.
+
+use std::collections::BTreeSet;
+
+use weir_types::connector::OptionEffect;
+use weir_types::graph::{Edge, JobGraph, Operator, OperatorSpec, Output, SourceSpec};
+use weir_types::ids::OperatorId;
+use weir_types::migration::JOB_PARAMETERS;
+use weir_types::{Error, Result};
+
+use super::operators::{downstream, expressions, find, is_stateful, uid, upstream};
+use super::shadow::Branch;
+use super::sources::scan;
+use super::{UpdateInput, obstacle};
+
+/// The operators that write the old version's dead letters, while shadows are added before them.
+pub(super) struct DeadLetterWriters {
+    operators: Vec<Operator>,
+    /// The indexes of the edges that lead to them.
+    edges: Vec<usize>,
+}
+
+impl DeadLetterWriters {
+    /// Removes the operators from the end of a graph. Their edges stay, so that no other edge changes its index.
+    pub(super) fn detach(graph: &mut JobGraph) -> Self {
+        let ids = graph.dead_letter_operators();
+        let edges = graph.edges.iter().enumerate().filter(|(_, edge)| ids.contains(&edge.to));
+        let edges = edges.map(|(index, _)| index).collect();
+        Self { operators: graph.operators.extract_if(.., |operator| ids.contains(&operator.id)).collect(), edges }
+    }
+
+    /// Appends the operators to the combined graph, and connects the shadows that can fail on other rows than before.
+    ///
+    /// # Errors
+    /// If the old version does not write to the table that such a shadow needs.
+    pub(super) fn attach(self, combined: &mut JobGraph, input: &UpdateInput<'_>, next: &Branch) -> Result<()> {
+        let first = combined.operators.last().map_or(0, |last| last.id.0 + 1);
+        let moved = |id: OperatorId| {
+            let index = self.operators.iter().position(|operator| operator.id == id);
+            index.map_or(id, |index| OperatorId(first + index as u32))
+        };
+        for index in &self.edges {
+            let edge = &mut combined.edges[*index];
+            edge.from = moved(edge.from);
+            edge.to = moved(edge.to);
+        }
+        combined
+            .operators
+            .extend(self.operators.iter().map(|operator| Operator { id: moved(operator.id), ..operator.clone() }));
+        for (original, shadow) in next.shadows() {
+            let Some(edge) = new_failures(input, original) else { continue };
+            let sink = downstream(input.graph, edge.to).pop().ok_or_else(|| Error::internal("no dead-letter sink"))?;
+            let old_sink = self.operators.iter().find(|old| old.uid == sink.uid);
+            let Some(to) = old_sink.and_then(|old| input.job.graph.inputs(old.id).next()) else {
+                return Err(obstacle(format!(
+                    "{} would miss the past rows on which the new script fails; first add the options for dead letters \
+                     in an update that changes nothing else",
+                    sink.name
+                )));
+            };
+            combined.edges.push(Edge { from: shadow, to: moved(to.from), ..edge.clone() });
+        }
+        Ok(())
+    }
+}
+
+/// Returns the edge for the dead letters of a new operator, if it can fail on a row that the old version has accepted.
+pub(super) fn new_failures<'a>(input: &UpdateInput<'a>, id: OperatorId) -> Option<&'a Edge> {
+    let edge = input.graph.outputs(id).find(|edge| edge.output == Output::DeadLetters)?;
+    let operator = input.graph.operator(id)?;
+    let old_graph = &input.job.graph;
+    let own = Lineage::of(input, input.graph, operator);
+    let can_fail_anew = match &operator.spec {
+        // The rows of a rebuild do not reach the sink's destination.
+        OperatorSpec::Sink(_) => false,
+        OperatorSpec::Source(new) => find(old_graph, uid(operator)).is_none_or(|old| {
+            !(scan(old).is_some_and(|old| decodes_within(new, old))
+                && own.is_within(&Lineage::of(input, old_graph, old)))
+        }),
+        _ if computations(input, input.graph, operator).is_empty() => false,
+        _ => {
+            let feeders = upstream(input.graph, id, is_stateful);
+            feeders.iter().any(|feeder| is_stateful(feeder) && input.has_other_results(uid(feeder)))
+                || !old_graph.operators.iter().any(|old| own.is_within(&Lineage::of(input, old_graph, old)))
+        }
+    };
+    can_fail_anew.then_some(edge)
+}
+
+/// Returns whether every record that `new` cannot decode is malformed for `old` too.
+fn decodes_within(new: &SourceSpec, old: &SourceSpec) -> bool {
+    let options = |spec: &SourceSpec| {
+        let options = spec.connector.options_affecting(&[OptionEffect::Rows, OptionEffect::Key]);
+        options.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect::<Vec<_>>()
+    };
+    new.scan_schema.fields().iter().all(|field| old.scan_schema.fields().contains(field))
+        && options(new) == options(old)
+}
+
+/// The steps that a row passes from the nearest tables or state up to and including an operator.
+#[derive(Default)]
+struct Lineage {
+    origins: BTreeSet<String>,
+    filters: BTreeSet<String>,
+    computations: BTreeSet<String>,
+}
+
+impl Lineage {
+    fn of(input: &UpdateInput<'_>, graph: &JobGraph, last: &Operator) -> Self {
+        let mut lineage = Self::default();
+        for operator in upstream(graph, last.id, is_stateful).into_iter().chain([last]) {
+            lineage.origins.extend(operator.uid.clone().filter(|_| is_stateful(operator) || scan(operator).is_some()));
+            lineage.computations.extend(computations(input, graph, operator));
+            let predicate = match &operator.spec {
+                OperatorSpec::Calc(calc) => calc.predicate.as_ref(),
+                OperatorSpec::Source(source) => source.calc.as_ref().and_then(|calc| calc.predicate.as_ref()),
+                _ => None,
+            };
+            lineage.filters.extend(predicate.map(|predicate| predicate.text.clone()));
+        }
+        lineage
+    }
+
+    /// Returns whether `other` evaluates all of these computations, for at least the same rows.
+    fn is_within(&self, other: &Self) -> bool {
+        self.origins == other.origins
+            && other.filters.is_subset(&self.filters)
+            && self.computations.is_subset(&other.computations)
+    }
+}
+
+/// Describes the expressions and calls of an operator that can fail.
+fn computations(input: &UpdateInput<'_>, graph: &JobGraph, operator: &Operator) -> Vec<String> {
+    let computed = expressions(operator).into_iter().filter(|expr| (input.column_name)(expr).is_none());
+    let mut computations: Vec<String> = computed.map(|expr| expr.text.clone()).collect();
+    if let OperatorSpec::Call(spec) = &operator.spec {
+        let parameters = graph.options.other.get(JOB_PARAMETERS);
+        let schema = graph.input_schema(operator.id, 0);
+        for call in &spec.calls {
+            let arguments = call.arguments.iter().filter_map(|column| Some(schema?.fields().get(*column)?.name()));
+            let function = graph.function(call.function).ok();
+            computations.push(format!("{function:?} {:?} {parameters:?}", arguments.collect::<Vec<_>>()));
+        }
+    }
+    computations
+}
