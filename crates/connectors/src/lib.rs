@@ -21,6 +21,7 @@ mod lookup;
 mod mysql_cdc;
 pub mod nexmark;
 mod not_null;
+mod nulled_rows;
 mod pauses;
 mod postgres_cdc;
 mod print;

@@ -25,6 +25,7 @@ use weir_connector_kinds::cdc::{LogPosition, TablePosition};
 use weir_connector_kinds::unlogged::UnloggedChange;
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::delivery::OutputNeeds;
+use weir_dataflow::warnings::SourceWarnings;
 use weir_types::graph::SourceSpec;
 use weir_types::{Error, Result};
 
@@ -42,6 +43,8 @@ pub(crate) struct CapturedTable {
     pub(crate) batch_size: BatchSize,
     /// The guarantees that the job's sinks need.
     pub(crate) needs: OutputNeeds,
+    /// The source's warnings.
+    pub(crate) warnings: SourceWarnings,
 }
 
 /// A database with the tables that share one log connection. A `table` argument is an index into those tables.

@@ -85,7 +85,7 @@ impl Feed {
             batch_size: table.batch_size,
             needs: table.needs,
             epochs: Arc::clone(epochs),
-            warnings: SourceWarnings::default(),
+            warnings: table.warnings,
             released_offset: AtomicU64::new(0),
             queue,
             progress: Mutex::new(progress),
@@ -152,6 +152,7 @@ impl Feed {
             position: self.position(),
             batch_size: self.batch_size.clone(),
             needs: self.needs,
+            warnings: self.warnings.clone(),
         }
     }
 

@@ -41,7 +41,8 @@ pub(crate) fn source<D: Database>(context: SourceContext, group: String) -> Resu
     let job = name.split('-').next().unwrap_or_default();
     let scope = if spec.connector.kind.is_bounded(&spec.connector) { name.as_str() } else { job };
     let key = format!("{scope} {} {group}", spec.connector.kind);
-    let table = CapturedTable { spec, position: position.clone(), batch_size, needs };
+    let table =
+        CapturedTable { spec, position: position.clone(), batch_size, needs, warnings: SourceWarnings::default() };
     let (membership, deliveries) = reader::join::<D>(key, table, &io);
     Ok(Box::new(CdcSource {
         feed: Arc::clone(&membership.feed),

@@ -236,7 +236,13 @@ impl Replica {
 
     fn open(&self, needs: OutputNeeds, epochs: &Arc<Epochs>) -> (Arc<Feed>, FeedReceiver) {
         let spec = Table::new(KIND, &[], Schema::empty()).spec();
-        let table = CapturedTable { spec, position: self.position.clone(), batch_size: BatchSize::fixed(4), needs };
+        let table = CapturedTable {
+            spec,
+            position: self.position.clone(),
+            batch_size: BatchSize::fixed(4),
+            needs,
+            warnings: Default::default(),
+        };
         let (feed, deliveries) = Feed::new(table, epochs);
         (Arc::new(feed), deliveries)
     }

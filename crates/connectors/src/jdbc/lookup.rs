@@ -263,6 +263,7 @@ impl Request for KeyQuery<'_> {
             }
         }
         *self.bytes_left -= decoder.bytes();
+        crate::nulled_rows::report(&scan.table, decoder.nulled_rows(), &self.database.warnings);
         decoder.finish()
     }
 }

@@ -30,7 +30,7 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 const OVERLONG_BATCH_BYTES: usize = 16 * BATCH_BYTES_MAX;
 
 pub(super) enum Chunk {
-    Rows { split: usize, rows: RecordBatch, cursor: SplitState },
+    Rows { split: usize, rows: RecordBatch, nulled: u64, cursor: SplitState },
     End { split: usize },
 }
 
@@ -121,10 +121,11 @@ impl<'a> PartitionScan<'a> {
 
     async fn deliver(&mut self, decoder: &mut RowDecoder, cursor: Cursor) -> Result<()> {
         let state = encode(&cursor)?;
+        let nulled = decoder.nulled_rows();
         let rows = decoder.finish()?;
         self.delivered += rows.num_rows() as u64;
         self.cursor = cursor;
-        self.sender.send(Ok(Chunk::Rows { split: self.split, rows, cursor: state })).await.map_err(internal)
+        self.sender.send(Ok(Chunk::Rows { split: self.split, rows, nulled, cursor: state })).await.map_err(internal)
     }
 }
 

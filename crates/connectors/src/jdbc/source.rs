@@ -15,10 +15,12 @@ use weir_types::{Error, Result};
 use super::internal;
 use super::link::{DescribeRequest, Link, RETRIES_DEFAULT};
 use super::partition::{Chunk, PartitionScan};
+use crate::nulled_rows;
 
 const CHUNKS_AHEAD: usize = 2;
 
 pub(super) struct JdbcSource {
+    table: String,
     splits: Vec<SplitPosition>,
     /// The number of splits that have reported their backlog, so that they do not become idle while they wait.
     announced: usize,
@@ -34,6 +36,7 @@ impl JdbcSource {
         let warnings = SourceWarnings::default();
         let link = Link::new(&context.spec.table, &context.spec.connector, RETRIES_DEFAULT, warnings.clone())?;
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
+        let table = context.spec.table.clone();
         let splits = context.splits.clone();
         let split_rows = Arc::new(OnceLock::new());
         let estimate = Arc::clone(&split_rows);
@@ -43,7 +46,7 @@ impl JdbcSource {
                 let _source_dropped = sender.send(Err(Error { message, ..error })).await;
             }
         });
-        Ok(Self { splits, announced: 0, chunks, split_rows, warnings, _reader: AbortOnDropHandle::new(reader) })
+        Ok(Self { table, splits, announced: 0, chunks, split_rows, warnings, _reader: AbortOnDropHandle::new(reader) })
     }
 }
 
@@ -81,7 +84,8 @@ impl Source for JdbcSource {
             return Ok(SourceEvent::End);
         }
         Ok(match self.chunks.recv().await.ok_or_else(|| internal("the reader has stopped"))?? {
-            Chunk::Rows { split, rows, cursor } => {
+            Chunk::Rows { split, rows, nulled, cursor } => {
+                nulled_rows::report(&self.table, nulled, &self.warnings);
                 let position = &mut self.splits[split];
                 position.offset += rows.num_rows() as u64;
                 position.context.state = cursor;

@@ -157,6 +157,6 @@ impl Database for MySql {
     }
 
     fn decode(&self, table: usize, rows: &[Row], ops: &[u8]) -> Result<RecordBatch> {
-        rows::decode(&self.captures[table].table.spec, rows, ops)
+        rows::decode(&self.captures[table].table, rows, ops)
     }
 }

@@ -9,10 +9,12 @@ use mysql_async::Value;
 use weir_connector_control::mysql_cdc::column::ColumnClass;
 use weir_connector_control::mysql_cdc::server::Connection;
 use weir_connector_control::mysql_cdc::table::TableSchema;
-use weir_types::graph::SourceSpec;
+use weir_database_client::ColumnDecoder;
 use weir_types::{Error, Result};
 
 use super::keys::{EXPRESSIONS_MAX, hex_literal};
+use crate::cdc::database::CapturedTable;
+use crate::nulled_rows;
 
 /// The image of a row.
 #[derive(Clone)]
@@ -59,24 +61,25 @@ pub(super) async fn convert_text(connection: &mut Connection, rows: Vec<&mut Row
 }
 
 /// Converts rows to the scan's schema. `ops` has the change kind of each row.
-pub(super) fn decode(spec: &SourceSpec, rows: &[Row], ops: &[u8]) -> Result<RecordBatch> {
+pub(super) fn decode(table: &CapturedTable, rows: &[Row], ops: &[u8]) -> Result<RecordBatch> {
     let have_same_columns = |a: &Row, b: &Row| Arc::ptr_eq(&a.table, &b.table) || a.table.columns == b.table.columns;
     let mut batches = Vec::new();
     let mut start = 0;
     for run in rows.chunk_by(have_same_columns) {
-        batches.push(decode_run(spec, run, &ops[start..start + run.len()])?);
+        batches.push(decode_run(table, run, &ops[start..start + run.len()])?);
         start += run.len();
     }
-    concat_batches(&spec.scan_schema, &batches).map_err(failed)
+    concat_batches(&table.spec.scan_schema, &batches).map_err(failed)
 }
 
-fn decode_run(spec: &SourceSpec, rows: &[Row], ops: &[u8]) -> Result<RecordBatch> {
+fn decode_run(CapturedTable { spec, warnings, .. }: &CapturedTable, rows: &[Row], ops: &[u8]) -> Result<RecordBatch> {
     let mut decoders = rows[0].table.decoders(spec)?;
     for row in rows {
         for (decoder, value) in decoders.iter_mut().zip(&row.values) {
             decoder.append_mysql(value)?;
         }
     }
+    nulled_rows::report(&spec.table, ColumnDecoder::nulled_rows(&decoders), warnings);
     let mut columns = decoders.iter_mut().map(|decoder| decoder.finish()).collect::<Result<Vec<_>>>()?;
     for (index, key) in &spec.metadata {
         let names = rows.iter().map(|row| &row.table.name);

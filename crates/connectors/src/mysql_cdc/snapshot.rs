@@ -145,7 +145,7 @@ impl TableSnapshot {
         if batch.is_empty() {
             return Ok(());
         }
-        let rows = rows::decode(&self.capture.table.spec, &batch, &vec![RowOp::Insert as u8; batch.len()])?;
+        let rows = rows::decode(&self.capture.table, &batch, &vec![RowOp::Insert as u8; batch.len()])?;
         let copied = CopiedRows { rows, last_key: last_key.encode() };
         output.send(copied).await.map_err(|_| Error::unavailable("the initial snapshot was interrupted"))
     }

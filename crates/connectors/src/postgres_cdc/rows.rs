@@ -9,6 +9,7 @@ use weir_connector_control::postgres_cdc::catalog::{SourceRelation, stored_field
 use weir_database_client::ColumnDecoder;
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::element::RowOp;
+use weir_dataflow::warnings::SourceWarnings;
 use weir_types::connector::DELETED_COLUMN;
 use weir_types::graph::SourceSpec;
 use weir_types::{Code, Error, Result};
@@ -16,6 +17,7 @@ use weir_types::{Code, Error, Result};
 use super::continuity::START_AGAIN;
 use super::key_order::KeyOrder;
 use crate::cdc::database::CapturedTable;
+use crate::nulled_rows;
 
 /// A source's scan, with the database tables that it reads.
 pub(super) struct TableScan {
@@ -25,12 +27,13 @@ pub(super) struct TableScan {
     pub(super) relations: Vec<SourceRelation>,
     /// The copy order of each relation.
     pub(super) orders: Vec<KeyOrder>,
+    warnings: SourceWarnings,
 }
 
 impl TableScan {
     pub(super) fn new(table: CapturedTable, relations: Vec<SourceRelation>) -> Result<Self> {
         let orders = relations.iter().map(KeyOrder::of).collect::<Result<_>>()?;
-        Ok(Self { spec: table.spec, batch_size: table.batch_size, relations, orders })
+        Ok(Self { spec: table.spec, batch_size: table.batch_size, relations, orders, warnings: table.warnings })
     }
 }
 
@@ -81,6 +84,7 @@ impl<'a> BatchBuilder<'a> {
 
     pub(super) fn finish(mut self) -> Result<RecordBatch> {
         let spec = &self.scan.spec;
+        nulled_rows::report(&spec.table, ColumnDecoder::nulled_rows(&self.decoders), &self.scan.warnings);
         let mut columns = self.decoders.iter_mut().map(ColumnDecoder::finish).collect::<Result<Vec<_>>>()?;
         for (index, field) in spec.scan_schema.fields().iter().enumerate() {
             if let Some(key) = spec.metadata.get(&index) {

@@ -2,6 +2,7 @@
 //!
 //! MySQL's binary values are converted by way of their text form, so both forms give the same result.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::mem::take;
 use std::sync::Arc;
@@ -29,6 +30,8 @@ pub struct ColumnDecoder {
     zone: Option<ZoneConversion>,
     values: Values,
     nulls: NullBufferBuilder,
+    /// The collected rows in which a value has no counterpart in the declared type, and is NULL instead.
+    nulled: Vec<usize>,
     scratch: Vec<u8>,
 }
 
@@ -83,7 +86,22 @@ impl ColumnDecoder {
             _ => Values::Integers(Vec::new()),
         };
         let nulls = NullBufferBuilder::new(0);
-        Self { field: field.clone(), dialect, source: source.clone(), zone: None, values, nulls, scratch: Vec::new() }
+        let source = source.clone();
+        Self {
+            field: field.clone(),
+            dialect,
+            source,
+            zone: None,
+            values,
+            nulls,
+            nulled: Vec::new(),
+            scratch: Vec::new(),
+        }
+    }
+
+    /// Returns the number of collected rows in which one of these columns has NULL in place of a value such as NaN.
+    pub fn nulled_rows(columns: &[Self]) -> u64 {
+        columns.iter().flat_map(|column| &column.nulled).collect::<BTreeSet<_>>().len() as u64
     }
 
     /// Sets the time zone for conversions between points in time and local timestamps. The default is UTC.
@@ -144,7 +162,13 @@ impl ColumnDecoder {
     }
 
     fn try_append(&mut self, text: &[u8]) -> Option<()> {
+        let row = self.nulls.len();
         if self.push(text).is_some() {
+            if let Values::Lists { elements, .. } = &mut self.values
+                && !take(&mut elements.nulled).is_empty()
+            {
+                self.nulled.push(row);
+            }
             self.nulls.append_non_null();
             return Some(());
         }
@@ -153,7 +177,10 @@ impl ColumnDecoder {
         } else {
             matches!(text, b"NaN" | b"Infinity" | b"-Infinity")
         };
-        has_no_counterpart.then(|| self.append_null())
+        has_no_counterpart.then(|| {
+            self.nulled.push(row);
+            self.append_null();
+        })
     }
 
     fn push(&mut self, text: &[u8]) -> Option<()> {
@@ -218,6 +245,7 @@ impl ColumnDecoder {
 
     fn build(&mut self) -> Result<ArrayRef, ArrowError> {
         let nulls = self.nulls.finish();
+        self.nulled.clear();
         let declared = self.field.data_type();
         let restart = |offsets: &mut Vec<i32>| OffsetBuffer::<i32>::new(std::mem::replace(offsets, vec![0]).into());
         Ok(match (&mut self.values, declared) {

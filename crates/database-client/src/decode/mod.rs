@@ -89,6 +89,11 @@ impl RowDecoder {
         self.rows
     }
 
+    /// See [`ColumnDecoder::nulled_rows`].
+    pub fn nulled_rows(&self) -> u64 {
+        ColumnDecoder::nulled_rows(&self.columns)
+    }
+
     /// Returns the approximate size of the collected rows.
     pub fn bytes(&self) -> usize {
         self.bytes

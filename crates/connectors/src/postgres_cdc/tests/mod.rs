@@ -149,6 +149,7 @@ async fn the_snapshot_and_the_log_give_the_same_value_for_every_type() {
     capture.stop();
     capture.after(r#"UPDATE "All Types" SET "C 0" = true"#).await.unwrap();
     assert_eq!(capture.changes, ["+I", "-U", "+U"].map(|kind| format!("{kind} {expected}")));
+    assert!(capture.warnings().contains("NaN, infinite numbers or zero dates were read as NULL"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
