@@ -9,7 +9,7 @@ use weir_integration_tests::random::Random;
 
 use super::choice::generator;
 use super::query::{PERIOD, RESULT_DELAY};
-use super::setup::Setup;
+use super::setup::{Partitions, Setup, Watermarks};
 use super::step::{Lag, Volume};
 
 pub(crate) const WATERMARK_DELAY: i64 = 20;
@@ -56,7 +56,8 @@ pub(crate) struct Dataset {
     pub(crate) tables: [InputTable; 2],
     /// The event time of the next row.
     now: i64,
-    partitions: usize,
+    pub(crate) partitions: usize,
+    has_idle_timeout: bool,
     has_updates: bool,
     random: Random,
 }
@@ -66,7 +67,8 @@ impl Dataset {
         Self {
             tables: ["a", "b"].map(|name| InputTable { name, rows: BTreeMap::new(), delayed: Vec::new() }),
             now: 10 * PERIOD,
-            partitions: setup.layout.partitions(),
+            partitions: if setup.partitions == Partitions::Growing { 1 } else { setup.layout.partitions() },
+            has_idle_timeout: setup.watermarks == Watermarks::IdleTimeout,
             // The effect of a change on a window would depend on whether the window has closed.
             has_updates: setup.source.has_updates() && !setup.uses_event_time(),
             random: generator(seed, "rows"),
@@ -92,10 +94,11 @@ impl Dataset {
         [0, 1].map(|table| self.deliver(table, lag))
     }
 
-    /// Adds a much later row to every partition, which moves the horizon past the results of all other rows.
+    /// Adds a much later row to every partition that cannot become idle, and to the first one. This moves the horizon past the results of all other rows.
     pub(crate) fn close(&mut self) -> [Vec<Change>; 2] {
         self.now += 4 * PERIOD;
-        (0..self.partitions).for_each(|partition| self.add_rows(partition));
+        let partitions = if self.has_idle_timeout { 1 } else { self.partitions };
+        (0..partitions).for_each(|partition| self.add_rows(partition));
         self.advance(Volume::None, Lag::None)
     }
 
@@ -108,8 +111,9 @@ impl Dataset {
         let newest = tables.flat_map(|table| {
             (0..self.partitions).map(|partition| table.rows.values().rfind(|row| row.partition == partition))
         });
-        let watermark = newest.map(|row| row.map_or(0, |row| row.id - WATERMARK_DELAY)).min().unwrap_or(0);
-        (watermark - RESULT_DELAY) / PERIOD * PERIOD
+        let watermarks = newest.map(|row| row.map_or(0, |row| row.id - WATERMARK_DELAY));
+        let watermark = if self.has_idle_timeout { watermarks.max() } else { watermarks.min() };
+        (watermark.unwrap_or(0) - RESULT_DELAY) / PERIOD * PERIOD
     }
 
     fn add_rows(&mut self, partition: usize) {

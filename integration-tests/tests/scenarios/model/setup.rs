@@ -62,6 +62,8 @@ choices! {
     Delivery { ExactlyOnce: 3, AtLeastOnce: 1, }
     Parallelism { One: 1, Two: 1, Three: 1, }
     Ending { Drain: 2, Cancel: 1, }
+    /// With `Growing`, the tables have one partition until the job's first feed.
+    Partitions { Fixed: 1, Growing: 2, }
     /// With `Default`, all of the following dimensions have their default too.
     Settings { Default: 1, Custom: 1, }
     Interval { Default: 1, Short: 3, }
@@ -70,6 +72,14 @@ choices! {
     Memory { Default: 1, Spilling: 1, }
     Ttl { None: 3, Week: 1, Month: 0, }
     Restarts { Unlimited: 5, One: 1, }
+    Watermarks {
+        Default: 1,
+        MaxDrift: 1,
+        /// The last rows reach one partition only, so that the others must become idle.
+        IdleTimeout: 1,
+    }
+    /// With `DeadLetters`, the table `a` also receives malformed records and rows on which an expression fails.
+    BadInput { None: 1, DeadLetters: 1, }
 }
 
 macro_rules! setup {
@@ -118,6 +128,7 @@ setup! {
     delivery: Delivery,
     parallelism: Parallelism,
     ending: Ending,
+    partitions: Partitions,
     settings: Settings,
     interval: Interval,
     barriers: Barriers,
@@ -125,6 +136,8 @@ setup! {
     memory: Memory,
     ttl: Ttl,
     restarts: Restarts,
+    watermarks: Watermarks,
+    bad_input: BadInput,
 }
 
 impl Setup {
@@ -147,8 +160,13 @@ impl Setup {
         };
         let delivery_fits = self.delivery == Delivery::ExactlyOnce || self.sink != Sink::Directory;
         let settings = (self.interval, self.barriers, self.checkpoints, self.memory, self.ttl, self.restarts);
-        let settings_fit = self.settings == Settings::Custom || is_default(&settings);
-        layout_fits && input_fits && sink_fits && delivery_fits && settings_fit
+        let has_defaults = is_default(&settings) && is_default(&(self.watermarks, self.bad_input));
+        let settings_fit = self.settings == Settings::Custom || has_defaults;
+        let can_grow = self.source == Source::Kafka && self.layout == Layout::UnevenPartitions;
+        let time_fits = (self.partitions == Partitions::Fixed || can_grow)
+            && (self.uses_event_time() || is_default(&(self.partitions, self.watermarks)));
+        let bad_input_fits = self.bad_input == BadInput::None || !self.source.has_updates();
+        layout_fits && input_fits && sink_fits && delivery_fits && settings_fit && time_fits && bad_input_fits
     }
 
     /// Returns whether the results wait for the watermark. Their first column is then a time.

@@ -6,7 +6,7 @@ use weir_integration_tests::random::Random;
 use super::choice::{Choice, choices, weighted};
 use super::job::{Edit, Job};
 use super::query::selector;
-use super::setup::{Delivery, Layout, Parallelism, Restarts, Sink, Source};
+use super::setup::{Delivery, Layout, Parallelism, Restarts, Sink, Source, Watermarks};
 
 choices! {
     Volume {
@@ -104,6 +104,8 @@ impl Step {
         let tolerates_replay = is_exactly_once || setup.is_idempotent();
         let tolerates_faults = tolerates_replay && setup.restarts == Restarts::Unlimited;
         match self {
+            // Rows that arrive after their partition has become idle are late.
+            Self::Feed(_, lag) if setup.watermarks == Watermarks::IdleTimeout => *lag == Lag::None,
             Self::Feed(_, Lag::FirstTable | Lag::SecondTable) => setup.input.reads_both_tables(),
             // A file that appears later than newer ones is late.
             Self::Feed(_, Lag::Partition) => {

@@ -24,6 +24,8 @@ pub(super) struct Deployment {
     /// The id of the current job. A restore replaces it.
     pub(super) job_id: String,
     timeout: Duration,
+    /// The processes that have been killed and not started again.
+    killed: &'static [&'static str],
 }
 
 impl Deployment {
@@ -32,7 +34,7 @@ impl Deployment {
         let mut cluster = Cluster::start_with(0, 0, &["snapshots.input_check_interval_ms=2000"]);
         let setting = (setup.memory == Memory::Spilling).then_some("state.memory=16KiB");
         TASK_MANAGERS.iter().for_each(|name| cluster.add_task_manager_with(name, 2, setting.as_slice()));
-        Self { cluster, job_id: String::new(), timeout }
+        Self { cluster, job_id: String::new(), timeout, killed: &[] }
     }
 
     /// Runs `weir --json`, and returns its output.
@@ -108,11 +110,21 @@ impl Deployment {
     }
 
     pub(super) fn kill(&mut self, process: Process) {
+        self.killed = names(process);
         names(process).iter().for_each(|name| self.cluster.kill(name));
     }
 
     pub(super) fn restart(&mut self, process: Process) {
+        self.killed = &[];
         names(process).iter().for_each(|name| self.cluster.restart(name));
+    }
+
+    /// Freezes the TaskManagers during `action`, so that all input which it writes arrives at once.
+    pub(super) fn frozen(&self, action: impl FnOnce()) {
+        let running = || TASK_MANAGERS.into_iter().filter(|name| !self.killed.contains(name));
+        running().for_each(|name| self.cluster.freeze(name));
+        action();
+        running().for_each(|name| self.cluster.thaw(name));
     }
 
     /// Replaces the JobManager with one that crashes at a fail point.

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use serde_json::json;
+
 use super::deployment::{Deployment, TASK_MANAGERS, id_of, items};
-use super::script::script;
+use super::script::{DEAD_LETTERS, script};
 use super::servers::Servers;
 use super::sinks::{self, Destination};
 use super::sources::{self, Origin};
@@ -13,9 +15,12 @@ use super::{Failure, Result, Symptom};
 use crate::model::Scenario;
 use crate::model::data::{Change, Dataset};
 use crate::model::job::{Edit, Job};
-use crate::model::setup::{Delivery, Ending, Memory, Setup};
+use crate::model::setup::{BadInput, Delivery, Ending, Memory, Setup, Watermarks};
 use crate::model::step::{Lag, Migration, Process, Step, UpdateFault, Volume};
 use crate::oracle::{Expectation, FormerVersion};
+
+/// The ids of bad records are the negative multiples of this number, so that none of the first hundred contains another.
+const BAD_ID_STEP: i64 = 1_000_001;
 
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
@@ -58,6 +63,9 @@ struct Run<'a> {
     /// The snapshots that must outlive the job.
     kept_snapshots: Vec<String>,
     has_spilled: bool,
+    has_begun_update: bool,
+    /// The number of bad records that have been written.
+    bad_records: i64,
     outcome: &'a mut Outcome,
 }
 
@@ -88,6 +96,8 @@ impl<'a> Run<'a> {
             history: Vec::new(),
             kept_snapshots: Vec::new(),
             has_spilled: false,
+            has_begun_update: false,
+            bad_records: 0,
             outcome,
         }
     }
@@ -134,7 +144,10 @@ impl<'a> Run<'a> {
 
     fn step(&mut self, step: &Step) -> Result<Effect> {
         match step {
-            Step::Feed(volume, lag) => self.feed(*volume, *lag),
+            Step::Feed(volume, lag) => {
+                self.grow();
+                self.feed(*volume, *lag);
+            }
             Step::Check => self.check()?,
             Step::Savepoint => self.kept_snapshots.push(id_of(&self.deployment.operate(&["savepoint"])?)),
             Step::PinCheckpoint => {
@@ -184,13 +197,36 @@ impl<'a> Run<'a> {
 
     fn feed(&mut self, volume: Volume, lag: Lag) {
         let changes = self.data.advance(volume, lag);
+        if self.job.setup.bad_input == BadInput::DeadLetters {
+            self.write_bad_record();
+        }
         self.write(&changes);
     }
 
-    fn write(&self, changes: &[Vec<Change>]) {
-        for (table, changes) in self.data.tables.iter().zip(changes).filter(|(_, changes)| !changes.is_empty()) {
-            self.origin.write(&self.deployment.cluster, table.name, changes);
+    /// Gives the tables the partitions that they still lack.
+    fn grow(&mut self) {
+        let partitions = self.job.setup.layout.partitions();
+        if std::mem::replace(&mut self.data.partitions, partitions) < partitions {
+            self.data.tables.iter().for_each(|table| self.origin.grow(table.name, partitions));
         }
+    }
+
+    /// Writes a malformed record, or a row whose event time cannot be computed. Only a query in event time needs that time.
+    fn write_bad_record(&mut self) {
+        let fails_in_expression = self.job.setup.uses_event_time() && self.bad_records % 2 == 1;
+        self.bad_records += 1;
+        let id = -BAD_ID_STEP * self.bad_records;
+        let record = if fails_in_expression { json!({"id": id}).to_string() } else { format!("{{\"id\":{id},") };
+        self.origin.write_record(&self.deployment.cluster, "a", self.bad_records, &record);
+    }
+
+    fn write(&self, changes: &[Vec<Change>]) {
+        let write = || {
+            for (table, changes) in self.data.tables.iter().zip(changes).filter(|(_, changes)| !changes.is_empty()) {
+                self.origin.write(&self.deployment.cluster, table.name, changes);
+            }
+        };
+        if self.job.setup.watermarks == Watermarks::IdleTimeout { self.deployment.frozen(write) } else { write() }
     }
 
     /// Creates the destinations of a version of the job, and returns its script.
@@ -212,6 +248,7 @@ impl<'a> Run<'a> {
         let job_id = self.deployment.job_id.clone();
         // A checkpoint shows that the job has recovered from earlier faults, so that they cannot fail the update.
         self.deployment.operate(&["checkpoint"])?;
+        self.has_begun_update = true;
         let is_crashing = matches!(fault, Some(UpdateFault::Crash(_)));
         if let Err(failure) =
             self.deployment.weir(&["update", &job_id, &file, if is_crashing { "--plan" } else { "-d" }])
@@ -236,8 +273,10 @@ impl<'a> Run<'a> {
         let status = self.deployment.update_in("COMPLETED")?;
         if status["state"] == "FAILED" {
             // A fault may fail the update, but the old version must then continue and accept it again.
+            let has_new_partition = status["failure"].to_string().contains("was added during the rebuild");
             return match fault {
                 Some(_) => self.update(edits, None),
+                None if has_new_partition => self.check().and_then(|()| self.update(edits, None)),
                 None => Err(Symptom::CommandFailed.with(format!("the update failed: {}", status["failure"]))),
             };
         }
@@ -274,7 +313,7 @@ impl<'a> Run<'a> {
     fn converge(&mut self, expectations: &[Expectation]) -> Result {
         let shown = self.deployment.eventually(|| {
             let shown = self.deployment.job_in("RUNNING")?;
-            if self.job.setup.delivery == Delivery::ExactlyOnce {
+            if self.job.setup.delivery == Delivery::ExactlyOnce || self.job.setup.bad_input == BadInput::DeadLetters {
                 self.deployment.weir(&["checkpoint", &self.deployment.job_id])?;
             }
             self.compare(expectations).map_err(|Failure { symptom, detail }| {
@@ -295,7 +334,23 @@ impl<'a> Run<'a> {
                 return Err(Symptom::WrongRows.with(format!("{name}: {difference}")));
             }
         }
-        Ok(())
+        // A paused partition has unread records until the last rows arrive.
+        if self.job.setup.watermarks == Watermarks::MaxDrift { Ok(()) } else { self.compare_dead_letters() }
+    }
+
+    /// Checks that each bad record has one dead letter. An update may repeat it, but must not lose it.
+    fn compare_dead_letters(&self) -> Result {
+        if self.bad_records == 0 {
+            return Ok(());
+        }
+        let letters = self.deployment.cluster.weir(&["stream", "read", DEAD_LETTERS]).stdout;
+        let count = |number| letters.matches(&(-BAD_ID_STEP * number).to_string()).count();
+        let counts: Vec<usize> = (1..=self.bad_records).map(count).collect();
+        let is_exact = counts.iter().all(|count| *count == 1 || (*count > 1 && self.has_begun_update));
+        if is_exact && counts.iter().sum::<usize>() == letters.lines().count() {
+            return Ok(());
+        }
+        Err(Symptom::WrongRows.with(format!("dead letters per bad record: {counts:?} in {letters}")))
     }
 
     fn finish(&mut self) -> Result {
@@ -313,6 +368,7 @@ impl<'a> Run<'a> {
         self.deployment.operate(command)?;
         self.deployment.eventually(|| self.deployment.job_in(state))?;
         self.compare(&expectations)?;
+        self.compare_dead_letters()?;
         for snapshot in &self.kept_snapshots {
             self.deployment.weir(&["snapshots", "verify", snapshot])?;
         }

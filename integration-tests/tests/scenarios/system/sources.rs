@@ -1,11 +1,13 @@
 //! Writes the input tables to the external system of each source connector.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::workload::lines;
+use weir_kafka_client::{NewRecord, Producer};
 use weir_store_client::partition_of;
 use weir_testkit::database::Product;
 use weir_types::ids::Parallelism;
@@ -13,7 +15,7 @@ use weir_types::ids::Parallelism;
 use super::servers::{Database, Servers};
 use crate::model::data::{Change, Row};
 use crate::model::job::Job;
-use crate::model::setup::{Layout, Setup, Source};
+use crate::model::setup::{Layout, Partitions, Setup, Source};
 use crate::model::step::Migration;
 
 /// The external system that has the input tables.
@@ -25,6 +27,16 @@ pub(super) trait Origin {
 
     /// Applies at least one change.
     fn write(&self, cluster: &Cluster, table: &str, changes: &[Change]);
+
+    /// Adds a record that is not a row of the table. Each has another number.
+    fn write_record(&self, _: &Cluster, table: &str, _number: i64, _record: &str) {
+        panic!("table {table} has no format");
+    }
+
+    /// Raises the number of partitions of a table.
+    fn grow(&self, table: &str, _partitions: usize) {
+        panic!("table {table} is no topic");
+    }
 
     fn migrate(&mut self, migration: Migration) {
         panic!("{migration:?} needs a database");
@@ -48,7 +60,10 @@ pub(super) fn open<'a>(setup: &Setup, servers: &'a Servers, cluster: &Cluster, p
             Box::new(Streams { partitions, is_debezium: setup.source.has_updates() })
         }
         Source::Directory => Box::new(Directories { root: cluster.path("input"), layout: setup.layout }),
-        Source::Kafka => Box::new(KafkaTopics { servers, prefix: prefix.to_owned(), partitions }),
+        Source::Kafka => {
+            let partitions = if setup.partitions == Partitions::Growing { 1 } else { partitions };
+            Box::new(KafkaTopics { servers, prefix: prefix.to_owned(), partitions })
+        }
         Source::PostgresCdc => Box::new(captured(Product::Postgres)),
         Source::MySqlCdc => Box::new(captured(Product::MySql)),
     }
@@ -96,6 +111,11 @@ impl Origin for Streams {
         let file = cluster.write("rows.jsonl", &lines(&changes.iter().map(record).collect::<Vec<_>>()));
         cluster.weir_json(&["stream", "append", &format!("test/{table}"), &file, "--key", "route"]);
     }
+
+    fn write_record(&self, cluster: &Cluster, table: &str, _: i64, record: &str) {
+        let file = cluster.write("record.txt", record);
+        cluster.weir_json(&["stream", "append", &format!("test/{table}"), &file, "--raw"]);
+    }
 }
 
 struct Directories {
@@ -128,11 +148,17 @@ impl Origin for Directories {
         }
         fs::rename(staged, format!("{}/{table}/{:07}", self.root, changes[0].row().id)).expect("a new name");
     }
+
+    fn write_record(&self, cluster: &Cluster, table: &str, number: i64, record: &str) {
+        let file = cluster.write("record.json", &format!("{record}\n"));
+        fs::rename(file, format!("{}/{table}/bad-{number}.json", self.root)).expect("a new name");
+    }
 }
 
 struct KafkaTopics<'a> {
     servers: &'a Servers,
     prefix: String,
+    /// The number of partitions with which a topic is created.
     partitions: usize,
 }
 
@@ -155,10 +181,26 @@ impl Origin for KafkaTopics<'_> {
 
     fn write(&self, _: &Cluster, table: &str, changes: &[Change]) {
         let topic = format!("{}{table}", self.prefix);
-        for partition in 0..self.partitions {
+        let partitions: BTreeSet<usize> = changes.iter().map(|change| change.row().partition).collect();
+        for partition in partitions {
             let rows = rows_of(partition, changes);
             self.servers.runtime.block_on(self.servers.kafka().append(&topic, Some(partition as i32), &rows));
         }
+    }
+
+    fn write_record(&self, _: &Cluster, table: &str, _: i64, record: &str) {
+        let topic = &format!("{}{table}", self.prefix);
+        let record = NewRecord { topic, partition: Some(0), value: Some(record.as_bytes()), ..NewRecord::default() };
+        let client = &self.servers.kafka().client;
+        self.servers.runtime.block_on(async {
+            let mut producer = Producer::open(client).await.expect("a producer");
+            producer.send(&record).await.expect("a record");
+            producer.flush().await.expect("a record");
+        });
+    }
+
+    fn grow(&self, table: &str, partitions: usize) {
+        self.servers.runtime.block_on(self.servers.kafka().grow(&format!("{}{table}", self.prefix), partitions as i32));
     }
 }
 
