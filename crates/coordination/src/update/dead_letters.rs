@@ -96,7 +96,7 @@ fn decodes_within(new: &SourceSpec, old: &SourceSpec) -> bool {
         let options = spec.connector.options_affecting(&[OptionEffect::Rows, OptionEffect::Key]);
         options.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect::<Vec<_>>()
     };
-    new.scan_schema.fields().iter().all(|field| old.scan_schema.fields().contains(field))
+    new.scan_schema.fields().iter().all(|field| old.scan_schema.fields().iter().any(|known| known == field))
         && options(new) == options(old)
 }
 
