@@ -206,6 +206,12 @@ pub trait Source {
         false
     }
 
+    /// Returns the number of splits that the whole table had in the external system, and the start of the request that
+    /// found it. It is called periodically while the watermark waits for a JobManager to check for new splits.
+    fn count_splits(&mut self) -> Option<(u64, Instant)> {
+        None
+    }
+
     /// Adds splits to read. Their indexes follow those of the existing splits. Called only if [`Source::awaits_splits`]
     /// returns `true`.
     ///

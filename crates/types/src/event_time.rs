@@ -225,6 +225,8 @@ pub struct PeerTime {
     pub idle_age_ms: Option<u64>,
     /// The subtask's [`SourceTime::discovery_request`] if a later check has found no new partition, or else zero.
     pub discovery_confirmed: u64,
+    /// The number of splits that the table's subtasks have received.
+    pub table_splits: u64,
 }
 
 /// The message with which a source subtask reports its event time.

@@ -69,7 +69,15 @@ impl TryFrom<pb::SourceReport> for SourceReport {
 
 impl From<&SourceUpdate> for pb::SourceUpdate {
     fn from(SourceUpdate { term, subtask, peers }: &SourceUpdate) -> Self {
-        let PeerTime { slowest_ms, table_ms, may_idle, has_several_splits, idle_age_ms, discovery_confirmed } = *peers;
+        let PeerTime {
+            slowest_ms,
+            table_ms,
+            may_idle,
+            has_several_splits,
+            idle_age_ms,
+            discovery_confirmed,
+            table_splits,
+        } = *peers;
         Self {
             term: term.0,
             subtask: Some(subtask.into()),
@@ -79,6 +87,7 @@ impl From<&SourceUpdate> for pb::SourceUpdate {
             has_several_splits,
             idle_age_ms,
             discovery_confirmed,
+            table_splits,
         }
     }
 }
@@ -96,8 +105,17 @@ impl TryFrom<pb::SourceUpdate> for SourceUpdate {
             has_several_splits,
             idle_age_ms,
             discovery_confirmed,
+            table_splits,
         } = update;
-        let peers = PeerTime { slowest_ms, table_ms, may_idle, has_several_splits, idle_age_ms, discovery_confirmed };
+        let peers = PeerTime {
+            slowest_ms,
+            table_ms,
+            may_idle,
+            has_several_splits,
+            idle_age_ms,
+            discovery_confirmed,
+            table_splits,
+        };
         Ok(Self { term: Term(term), subtask: required("subtask", subtask)?.try_into()?, peers })
     }
 }

@@ -64,7 +64,7 @@ pub(super) enum Delivery {
 /// The state of the task.
 pub(super) struct Feed {
     table: String,
-    client: Client,
+    pub(super) client: Client,
     reader: Reader,
     warnings: SourceWarnings,
     reset: Option<OffsetReset>,

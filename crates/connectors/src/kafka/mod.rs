@@ -4,6 +4,7 @@
 mod feed;
 mod latest_records;
 mod metadata;
+mod partition_count;
 mod rows;
 mod silence;
 mod sink;

@@ -22,6 +22,7 @@ use weir_types::snapshot::{OffsetContext, SplitPosition};
 use weir_types::{Error, Result};
 
 use super::feed::{Assignment, Delivery, Feed, Requests};
+use super::partition_count::PartitionCount;
 use super::rows::{Item, Read, Rows};
 use crate::pauses::PartitionPauses;
 
@@ -37,6 +38,7 @@ pub(super) struct KafkaSource {
     batch_size: BatchSize,
     splits: Vec<Split>,
     awaits_splits: bool,
+    partition_count: PartitionCount,
     assignments: mpsc::UnboundedSender<Assignment>,
     pauses: PartitionPauses<TopicPartition>,
     confirmations: watch::Sender<()>,
@@ -164,6 +166,7 @@ impl KafkaSource {
         let splits = splits.iter().map(|split| Split::new(split, &spec.table)).collect::<Result<Vec<_>>>()?;
         let warnings = rows.warnings.clone();
         let feed = Feed::new(&spec, schedule, warnings.clone())?;
+        let partition_count = PartitionCount::spawn(feed.client.clone(), spec.connector.clone(), &io);
         let (assignments, assigned) = mpsc::unbounded_channel();
         splits.iter().filter_map(Split::assignment).for_each(|split| drop(assignments.send(split)));
         let (sender, deliveries) = mpsc::channel(BATCHES_AHEAD);
@@ -181,6 +184,7 @@ impl KafkaSource {
             batch_size,
             splits,
             awaits_splits: kind::discovery_interval(&spec.connector)?.is_some(),
+            partition_count,
             table: spec.table,
             assignments,
             pauses,
@@ -317,6 +321,10 @@ impl Source for KafkaSource {
 
     fn awaits_splits(&self) -> bool {
         self.awaits_splits
+    }
+
+    fn count_splits(&mut self) -> Option<(u64, Instant)> {
+        self.partition_count.poll()
     }
 
     fn add_splits(&mut self, splits: Vec<SplitPosition>) -> Result<()> {

@@ -307,8 +307,9 @@ impl Core {
             match found {
                 Ok(found) => {
                     table.backoff = Backoff::default();
-                    // A slow check, such as the listing of many topics, occupies at most half of the time.
-                    table.charge(checked_at.map_or(0, |at| 2 * turn.now.clock.since(at)), turn.now.clock);
+                    // A slow check, such as the listing of many topics, is repeated less often.
+                    let duration_ms = checked_at.map_or(0, |at| turn.now.clock.since(at));
+                    table.charge((2 * duration_ms).min(RETRY_MS), turn.now.clock);
                     let (new, left) = new_splits(source, found);
                     if new.is_empty() && left == 0 {
                         table.on_nothing_found(checked_at);

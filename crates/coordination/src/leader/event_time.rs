@@ -153,7 +153,7 @@ impl SourceTimes {
         let index = subtask.index.0 as usize;
         let table = self.tables.get(&source.id)?;
         let (time, _) = *table.subtasks.get(index)?;
-        let mut answer = PeerTime::default();
+        let mut answer = PeerTime { table_splits: table.splits(), ..PeerTime::default() };
         if time.unfinished_ms.is_none() {
             let assigned = assigned_splits(job, uid);
             let timeout_ms = idle_timeout_ms(&job.graph, source.id);
@@ -216,8 +216,12 @@ impl TableReports {
         self.subtasks.iter().map(|(time, _)| time)
     }
 
+    fn splits(&self) -> u64 {
+        self.times().map(|time| time.splits).fold(0, u64::saturating_add)
+    }
+
     fn covers(&self, assigned: u64) -> bool {
-        self.times().map(|time| time.splits).fold(0, u64::saturating_add) >= assigned
+        self.splits() >= assigned
     }
 
     /// Returns the lowest watermark of the unfinished splits, or else the greatest of the finished ones.

@@ -1,9 +1,10 @@
 //! Tests that rows which arrive in order are not dropped as late, and that backlogs are read in event-time order.
 
 use std::ops::Range;
+use std::time::Instant;
 
 use serde_json::{Value, json};
-use weir_integration_tests::cluster::Cluster;
+use weir_integration_tests::cluster::{Cluster, DEADLINE};
 use weir_integration_tests::jobs::{job_in_state, job_until};
 use weir_integration_tests::kafka::Topics;
 use weir_proto::pb::client::v1::JobState;
@@ -11,6 +12,7 @@ use weir_store_client::partition_of;
 use weir_testkit::database::{DatabaseServer, PASSWORD, Product};
 use weir_types::ids::Parallelism;
 
+use crate::support::usage::LOOK_INTERVAL;
 use crate::support::{covering, drain, has_read, lines, read, runs_after, submit};
 
 const HOUR: i64 = 3_600;
@@ -289,12 +291,14 @@ async fn a_maximum_drift_pauses_kafka_partitions_until_the_slowest_is_idle() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_watermark_does_not_pass_the_records_of_an_undiscovered_partition() {
-    let Some(topics) = Topics::start(&[("in-0", 1)]).await else { return };
-    let cluster = Cluster::start(1, 2);
+    let Some(topics) = Topics::start(&[("in-0", 1), ("out", 1)]).await else { return };
+    let mut cluster = Cluster::start(1, 2);
     let options = "'topic-pattern' = 'in-.', 'format' = 'json', 'scan.startup.mode' = 'earliest-offset', \
                    'scan.topic-partition-discovery.interval' = '1 h'";
     topics.append("in-0", None, &rows([0])).await;
-    let job = submit(&cluster, &script(&format!("{}, {options}", topics.connector())), &["-p", "2"]);
+    let out = format!("{}, 'topic' = 'out', 'format' = 'json'", topics.connector());
+    let script = script(&format!("{}, {options}", topics.connector())).replace(OUT, &out);
+    let job = submit(&cluster, &script, &["-p", "2"]);
     reaches(&cluster, &job, 0).await;
     // The first new partition goes to the idle subtask, and the second one to the subtask that has read the first row.
     for hour in 1..3 {
@@ -305,7 +309,17 @@ async fn the_watermark_does_not_pass_the_records_of_an_undiscovered_partition() 
         }
         reaches(&cluster, &job, hour * HOUR).await;
     }
-    has_read(&cluster, &job, 8).await;
-    drain(&cluster, &job).await;
-    assert_eq!(counts(&cluster, "test/out"), [(0, 2), (HOUR, 3), (2 * HOUR, 3)]);
+    // Without a JobManager, the subtasks find out by themselves that there is no further partition.
+    cluster.kill("jobmanager");
+    for topic in 0..3 {
+        topics.append(&format!("in-{topic}"), None, &rows([3 * HOUR])).await;
+    }
+    let deadline = Instant::now() + DEADLINE;
+    while topics.read("out").await.len() < 3 {
+        assert!(Instant::now() < deadline, "the third window stays open");
+        tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+    let mut written = topics.read("out").await;
+    written.sort_by_key(|row| row["s"].as_i64());
+    assert_eq!(written, [(0, 2), (HOUR, 3), (2 * HOUR, 3)].map(|(s, n)| json!({"s": s, "n": n})));
 }

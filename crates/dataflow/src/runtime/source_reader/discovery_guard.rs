@@ -1,7 +1,8 @@
 //! Keeps the watermark from passing the records of a partition that the job has not discovered yet.
 //!
 //! A producer can write to a partition as soon as it exists. Before the watermark passes a boundary such as the end of a
-//! window, the subtask therefore asks the JobManager to check for new partitions.
+//! window, the subtask therefore asks the JobManager to check for new partitions. While it has no JobManager, it counts
+//! the partitions itself.
 //!
 //! Invariant: the watermark passes a boundary only if a check that began after the rows which caused that watermark had
 //! been written has found no new partition.
@@ -45,6 +46,11 @@ impl DiscoveryGuard {
     /// Returns the number of the latest request, or zero if there has been none.
     pub(super) fn request(&self) -> u64 {
         self.request
+    }
+
+    /// Returns the time of the latest request, unless it is confirmed.
+    pub(super) fn pending_since(&self) -> Option<Instant> {
+        self.pending.map(|(at, _)| at)
     }
 
     /// Records that a check has followed the request with this number.

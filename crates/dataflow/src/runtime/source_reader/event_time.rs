@@ -36,7 +36,7 @@ pub(super) struct TimeSummary {
     oldest: Option<(i64, usize)>,
     /// The oldest confirmation of the idle splits.
     confirmed_at: Option<Instant>,
-    /// A time at which rows existed that justify `awaited_ms`.
+    /// A time at which the rows existed that have caused `awaited_ms`.
     written_by: Option<Instant>,
     unfinished: usize,
     paused: usize,
@@ -52,8 +52,10 @@ impl TimeSummary {
         }
         self.unfinished += 1;
         if split.is_awaited() {
-            self.awaited_ms = least(self.awaited_ms, Some(watermark_ms));
-            self.written_by = least(self.written_by, Some(split.written_by));
+            if self.awaited_ms.is_none_or(|lowest_ms| watermark_ms < lowest_ms) {
+                self.awaited_ms = Some(watermark_ms);
+                self.written_by = Some(split.written_by);
+            }
         } else {
             self.idle_ms = self.idle_ms.max(Some(watermark_ms));
         }
@@ -125,13 +127,16 @@ impl SourceReader {
 
     /// Returns the part of the unguarded watermark that cannot pass the records of an undiscovered partition.
     fn discovery_limit_ms(&mut self, now: Instant) -> i64 {
-        let has_job_manager = self.rules.peers.as_ref().is_some_and(|peers| peers.is_current(now));
-        match &mut self.discovery_guard {
-            Some(guard) if has_job_manager => {
-                guard.limit(self.unguarded.0, self.summary.written_by.unwrap_or(now), now)
-            }
-            _ => self.unguarded.0,
+        let peers = self.rules.peers.as_ref().filter(|peers| !peers.is_ignored());
+        let Some((guard, peers)) = self.discovery_guard.as_mut().zip(peers) else { return self.unguarded.0 };
+        if let Some(requested_at) = guard.pending_since().filter(|_| !peers.is_current(now))
+            && let Some((splits, counted_at)) = self.source.count_splits()
+            && counted_at > requested_at
+            && splits <= peers.answer(now).table_splits
+        {
+            guard.confirm(guard.request());
         }
+        guard.limit(self.unguarded.0, self.summary.written_by.unwrap_or(now), now)
     }
 
     /// Emits the watermark that the guards hold back.

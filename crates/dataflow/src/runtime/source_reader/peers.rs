@@ -31,6 +31,8 @@ pub(super) struct PeerLink {
     sent: Option<(SourceTime, Instant)>,
     answer: PeerTime,
     answered_at: Instant,
+    /// The time for which reports have been sent without any answer, or `None` after the first answer.
+    ignored_for: Option<Duration>,
     /// When the report or the answer last changed.
     changed_at: Instant,
     /// The time up to which no idle peer is known to have missed records.
@@ -53,6 +55,7 @@ impl PeerLink {
             sent: None,
             answer: PeerTime { slowest_ms: (subtasks > 1).then_some(i64::MIN), ..PeerTime::default() },
             answered_at: now,
+            ignored_for: Some(Duration::ZERO),
             changed_at: now,
             confirmed_until: now,
         }
@@ -77,6 +80,12 @@ impl PeerLink {
             self.changed_at = now;
         }
         self.answered_at = now;
+        self.ignored_for = None;
+    }
+
+    /// Returns whether the JobManager has never answered, as one of an earlier release does not.
+    pub(super) fn is_ignored(&self) -> bool {
+        self.ignored_for.is_some_and(|duration| duration >= ANSWER_LIFETIME)
     }
 
     /// Returns the time up to which no idle peer has missed records. Without a JobManager, event time does not wait.
@@ -101,12 +110,17 @@ impl PeerLink {
         } else {
             self.interval_max
         };
-        let longest =
-            if time.awaits_confirmation { CONFIRMATION_INTERVAL.max(self.interval_min) } else { INTERVAL_MAX };
+        // A busy subtask can miss the answer that confirms its request.
+        let is_unconfirmed = time.awaits_confirmation || time.discovery_request != self.answer.discovery_confirmed;
+        let longest = if is_unconfirmed { CONFIRMATION_INTERVAL.max(self.interval_min) } else { INTERVAL_MAX };
         *sent_at + interval.min(longest).min(self.interval_max)
     }
 
     pub(super) fn on_sent(&mut self, time: SourceTime, now: Instant) {
+        if let Some((ignored_for, (_, sent_at))) = self.ignored_for.as_mut().zip(self.sent) {
+            // A subtask sends no reports while it is paused.
+            *ignored_for += now.saturating_duration_since(sent_at).min(INTERVAL_MAX);
+        }
         let time = SourceTime { idle_age_ms: None, ..time };
         if self.sent.replace((time, now)).is_none_or(|(sent, _)| sent != time) {
             self.changed_at = now;

@@ -97,11 +97,7 @@ impl ReaderRules {
             idle_timeout: (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms)),
             may_have_idle_peers: has_timeout && has_peers && link.is_some(),
             lateness: Lateness::of(plan, &peers),
-            borders: if peers.alignment == Alignment::Off || is_shadow {
-                Borders::NONE
-            } else {
-                Borders::of(&plan.graph)
-            },
+            borders: if is_shadow { Borders::NONE } else { Borders::of(&plan.graph) },
             alignment: peers.alignment,
             peers: link,
             limits,

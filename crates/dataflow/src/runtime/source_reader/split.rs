@@ -202,7 +202,8 @@ impl Split {
 
     /// Records that the source has delivered the rows before `offset`, and has `lag` more.
     pub(super) fn on_read_until(&mut self, offset: u64, lag: Option<u64>, now: Instant) {
-        if offset > self.known_end {
+        // The offsets of a log that was truncated or created again start anew.
+        if offset > self.known_end || offset < self.position.offset {
             self.known_end = offset.saturating_add(lag.unwrap_or(0));
             self.written_by = now;
         }
