@@ -24,7 +24,10 @@ pub(crate) fn rows_of(
     inputs: &[Vec<Branch>],
 ) -> Result<Option<Vec<Branch>>> {
     let mut rows = inputs.first().cloned().unwrap_or_default();
-    terms.skips_failed_changes = has_error_mode(old.unwrap_or(graph)) && !graph.changelog(operator.id).is_inserts();
+    terms.has_skipped_rows = has_error_mode(old.unwrap_or(graph));
+    // Without the mode, the retraction of a skipped row would fail the job, or reach state that lacks the row.
+    terms.skips_failed_changes =
+        terms.has_skipped_rows && has_error_mode(graph) && !graph.changelog(operator.id).is_inserts();
     match &operator.spec {
         OperatorSpec::Source(spec) => {
             let origin = terms.named(format!("source {:?}", operator.uid), []);

@@ -6,7 +6,7 @@ use arrow_schema::{DataType, Field};
 use weir_functions::types;
 use weir_sql::UID_ALIAS;
 use weir_types::connector::OptionEffect;
-use weir_types::dead_letters::ERROR_MODE;
+use weir_types::dead_letters::{ERROR_MODE, ErrorMode};
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SourceSpec};
 use weir_types::ids::OperatorUid;
 use weir_types::migration::JOB_PARAMETERS;
@@ -17,6 +17,9 @@ use crate::terms::widens;
 
 /// The job option in which a stored plan has a hash of the job parameters, because they may contain secrets.
 const PARAMETERS_HASH: &str = "$parameters-hash";
+
+/// The end of the names of the format options that skip malformed records.
+const IGNORE_PARSE_ERRORS: &str = "ignore-parse-errors";
 
 /// Returns the options that can affect a table's rows, with secrets masked.
 pub(crate) fn significant_options(table: &ConnectorSpec) -> BTreeMap<&str, &str> {
@@ -53,7 +56,7 @@ pub(crate) fn scanned_columns(scan: &SourceSpec) -> Vec<(String, &Field)> {
 }
 
 fn ignores_parse_errors(table: &ConnectorSpec) -> bool {
-    table.options.iter().any(|(key, value)| key.ends_with("ignore-parse-errors") && value.eq_ignore_ascii_case("true"))
+    table.options.iter().any(|(key, value)| key.ends_with(IGNORE_PARSE_ERRORS) && value.eq_ignore_ascii_case("true"))
 }
 
 /// Describes the columns that decide which records a scan skips as malformed.
@@ -71,6 +74,15 @@ pub(crate) fn required_columns(scan: &SourceSpec) -> BTreeSet<String> {
 
 /// Returns why two scans of one table can produce different rows, or different values in a column that both read.
 pub(crate) fn changed_scan(old: &SourceSpec, new: &SourceSpec) -> Option<String> {
+    let has_skipped = old.connector.error_mode() != ErrorMode::Fail && old.connector.format().is_some();
+    // A malformed record would have failed the old version, so ignoring such records changes no past row.
+    if !has_skipped && !ignores_parse_errors(&old.connector) && ignores_parse_errors(&new.connector) {
+        let mut strict = new.clone();
+        strict.connector.options.retain(|key, _| !key.ends_with(IGNORE_PARSE_ERRORS));
+        let mut old = old.clone();
+        old.connector.options.retain(|key, _| !key.ends_with(IGNORE_PARSE_ERRORS));
+        return changed_scan(&old, &strict);
+    }
     let table = &new.table;
     let connector = &new.connector;
     if let Some(reason) = changed_option(table, &old.connector, connector) {
@@ -81,7 +93,8 @@ pub(crate) fn changed_scan(old: &SourceSpec, new: &SourceSpec) -> Option<String>
         return Some(format!("the condition on column {column} of table {table} has changed"));
     }
     // Otherwise, a value that did not fit the old type would have failed the job.
-    let depends_on_width = ignores_parse_errors(connector)
+    let depends_on_width = has_skipped
+        || ignores_parse_errors(connector)
         || connector.kind.generator().is_some()
         || ["format", "key.format"].iter().any(|key| connector.text(key) == Some("raw"));
     let before: BTreeMap<String, &Field> = scanned_columns(old).into_iter().collect();

@@ -59,6 +59,8 @@ pub(crate) struct Terms {
     traces_lineage: bool,
     /// Whether the current operator skips the rows on which it fails, and has retractions that must be skipped alike.
     pub(crate) skips_failed_changes: bool,
+    /// Whether the old version has skipped the rows on which it failed.
+    pub(crate) has_skipped_rows: bool,
 }
 
 impl Terms {
@@ -90,11 +92,11 @@ impl Terms {
     }
 
     /// Returns the old version's `CAST` that a `TRY_CAST` replaces. They differ only for rows on which the cast fails.
-    /// No snapshot covers such a row, unless it was skipped, which matters only if it can still be retracted.
+    /// No snapshot covers such a row, unless it was skipped.
     fn replaced_cast(&self, expr: &Expr, types: &[DataType], operands: &[TermId]) -> Option<TermId> {
         let Expr::ScalarFunction(call) = expr else { return None };
         let find = |expr: Expr| self.ids.get(&(Operation::Scalar(Box::new(expr), types.to_vec()), operands.to_vec()));
-        if call.func.name() != "$try_cast" || self.skips_failed_changes || find(expr.clone()).is_some() {
+        if call.func.name() != "$try_cast" || self.has_skipped_rows || find(expr.clone()).is_some() {
             return None;
         }
         let cast = weir_functions::registry().function("$cast").ok()?.call(call.args.clone());

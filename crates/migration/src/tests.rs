@@ -170,6 +170,10 @@ fn tables_and_settings_affect_only_the_state_that_depends_on_them() {
         changed("'t'", "'t' [, 'json.ignore-parse-errors' = 'true'|]", SUMS),
         "rebuilt: the option 'json.ignore-parse-errors' of table t has changed"
     );
+    assert_eq!(changed("'t'", "'t' [|, 'json.ignore-parse-errors' = 'true']", SUMS), "kept");
+    let skipping = |query| changed("'t'", "'t', 'error-handling.mode' = 'ignore'", query);
+    assert_eq!(skipping(SUMS), "kept");
+    assert!(skipping("SELECT SUM([CAST|TRY_CAST](CAST(v AS STRING) AS INT)) s FROM t").starts_with("rebuilt"));
     let expiring = |query| changed("", "[SET 'table.exec.state.ttl' = '1 h';|]", query);
     assert_eq!([expiring(SUMS), expiring(WINDOWS)], ["rebuilt: the state TTL has changed", "kept"]);
     let zoned = |query| changed("", "[|SET 'table.local-time-zone' = 'Asia/Kolkata';]", query);

@@ -56,6 +56,7 @@ pub use planner::{PlanContext, PlanStep, Planned, Presentation, TableUse, plan, 
 pub use relations::text::text as expression_text;
 pub use settings::names as setting_names;
 pub use settings::{LEGACY_TYPES, RESTORE_PATHS, RestoreOptions, WORKING_DIRECTORY};
+pub use syntax::assignments::assigned_settings;
 pub use syntax::jobs::JobStatement;
 pub use syntax::masking::without_secrets;
 pub use tables::inferred::FileSchemas;

@@ -18,6 +18,7 @@ use crate::planning::{JobOrigin, JobPlan, stored};
 
 /// The prefixes of the settings that concern a restore.
 const RESTORE_OPTIONS: [&str; 2] = ["execution.state-recovery.", "execution.savepoint."];
+const PARALLELISM: &str = "parallelism.default";
 
 impl Leader {
     pub(super) fn suspend(&mut self, request: &pb::JobRequest, to: Answer<pb::JobDetail>) {
@@ -71,10 +72,18 @@ fn successor(
     let pb::ResumeJobRequest { request_id, sql, mut options, mut allow_non_restored_state, from_now, .. } = request;
     let tolerance = if from_now || allow_non_restored_state { Tolerance::FromNow } else { Tolerance::Exact };
     let origin = if let Some(sql) = &sql {
-        // A setting that the new script mentions has been moved there, and consent applies to only one restore.
-        let is_kept = |key: &str| !sql.contains(key) && RESTORE_OPTIONS.iter().all(|prefix| !key.starts_with(prefix));
+        let mut assigned = weir_sql::assigned_settings(sql);
+        // A setting that the new script assigns has been moved there, and consent applies to only one restore.
+        let is_kept =
+            |key: &str| !assigned.contains_key(key) && RESTORE_OPTIONS.iter().all(|prefix| !key.starts_with(prefix));
         options =
             job.graph.options.overrides.clone().into_iter().filter(|(key, _)| is_kept(key)).chain(options).collect();
+        // The job keeps its parallelism, which a rescale may have changed, unless the script's value has been edited.
+        if let Some(value) = assigned.remove(PARALLELISM)
+            && weir_sql::assigned_settings(&job.sql).get(PARALLELISM) != Some(&value)
+        {
+            options.entry(PARALLELISM.to_owned()).or_insert(value);
+        }
         JobOrigin::ChangedJob(job.id.clone(), tolerance)
     } else if job.import.is_some() {
         // The plan in a snapshot lacks most options, so the stored script is planned again.
@@ -95,7 +104,7 @@ fn successor(
             .with_hint("Pass the job's script too."));
     };
     options.insert("pipeline.name".to_owned(), job.name.clone());
-    options.entry("parallelism.default".to_owned()).or_insert_with(|| job.parallelism_wanted.to_string());
+    options.entry(PARALLELISM.to_owned()).or_insert_with(|| job.parallelism_wanted.to_string());
     if let Some(least) = job.graph.options.parallelism_min {
         options.entry("parallelism.min".to_owned()).or_insert_with(|| least.to_string());
     }

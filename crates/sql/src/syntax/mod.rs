@@ -2,6 +2,7 @@
 //! expressions.
 
 pub(crate) mod alter_table;
+pub(crate) mod assignments;
 mod characters;
 pub(crate) mod clauses;
 mod comments;
