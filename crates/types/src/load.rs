@@ -21,6 +21,8 @@ pub struct SubtaskLoad {
     pub sink_wait_us: u64,
     /// The operators of the chain, starting with its head. Their order is the same in every report.
     pub operators: Vec<OperatorProgress>,
+    /// The key that a large share of the recent input has, as JSON. It is record data.
+    pub frequent_key: Option<String>,
 }
 
 impl SubtaskLoad {

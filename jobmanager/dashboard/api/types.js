@@ -22,7 +22,8 @@
  *   lag: number?, watermark_delay_ms: number?, skew: number?, state_bytes: number}} Load
  * @typedef {Load & {watermark_ms: number?, disk_bytes: number}} Measurements
  * @typedef {Load & {at_ms: number}} Sample
- * @typedef {{rows_in: number, rows_out: number, late_rows: number}} Totals
+ * @typedef {{rows_in: number, rows_out: number, late_rows: number, skipped_rows: number, nulled_rows: number,
+ *   dead_letters: number}} Totals
  * @typedef {{kind: string, severity: string, message: string, advice: string, operator: number?}} Finding
  * @typedef {{id: number, chain: number, name: string, parallelism: number, measurements: Measurements?,
  *   totals: Totals?, history: Sample[]}} Operator

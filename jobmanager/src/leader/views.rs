@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use weir_coordination::checkpoint::Coordinator;
-use weir_coordination::diagnosis::Diagnosis;
+use weir_coordination::diagnosis::{Diagnosis, FindingKind};
 use weir_coordination::metadata::{JobRecord, SnapshotEntry, State};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::graph::OperatorSpec;
@@ -211,6 +211,13 @@ impl Leader {
                     .and_then(|counters| counters.get(&(chain.id, index)))
                     .filter(|progress| progress.subtask.attempt == record.attempt);
                 let load = progress.and_then(|progress| progress.load.as_ref());
+                let is_skewed = diagnosis.findings.iter().any(|finding| {
+                    let is_here = finding.operator.is_some_and(|operator| chain.operators.contains(&operator));
+                    finding.kind == FindingKind::Skew && is_here && finding.subtask == Some(index)
+                });
+                // Unlike a finding, the detail of a warning is shown only to those who may read the job's input.
+                let key = load.and_then(|load| load.frequent_key.as_ref()).filter(|_| is_skewed);
+                let skew = key.map(|key| Error::invalid("one key has a large share of the rows").with_detail(key));
                 subtasks.push(pb::Subtask {
                     index: index.0,
                     task_manager_id: placement.map(|p| p.task_manager.to_string()).unwrap_or_default(),
@@ -226,7 +233,12 @@ impl Leader {
                     busy_us: load.map_or(0, |load| load.busy_us),
                     backpressured_us: load.map_or(0, SubtaskLoad::backpressured_us),
                     splits: progress.iter().flat_map(|progress| &progress.splits).map(Into::into).collect(),
-                    warnings: progress.iter().flat_map(|progress| &progress.warnings).map(Into::into).collect(),
+                    warnings: progress
+                        .iter()
+                        .flat_map(|progress| &progress.warnings)
+                        .chain(&skew)
+                        .map(Into::into)
+                        .collect(),
                 });
             }
             let names = chain.operators.iter().filter_map(|id| record.graph.operator(*id));

@@ -18,7 +18,7 @@ use weir_dataflow::dead_letters::{DeadLetter, LogRecord};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_kafka_client::{Batch, Record};
 use weir_types::connector::DELETED_COLUMN;
-use weir_types::dead_letters::ERROR_MODE;
+use weir_types::dead_letters::{ERROR_MODE, ErrorMode};
 use weir_types::graph::SourceSpec;
 use weir_types::load::BadRows;
 use weir_types::{Code, Error, Result};
@@ -81,6 +81,7 @@ pub(super) struct Rows {
     keys: Option<Decoder>,
     /// Whether a tombstone deletes the row of its key.
     has_deletes: bool,
+    has_error_mode: bool,
     /// The dead letters of the current batch, by the index of their record.
     dead_letters: BTreeMap<u32, DeadLetter>,
 }
@@ -133,6 +134,7 @@ impl Rows {
             layout,
             columns,
             has_deletes,
+            has_error_mode: connector.error_mode() != ErrorMode::Fail,
             dead_letters: BTreeMap::new(),
         })
     }
@@ -178,7 +180,16 @@ impl Rows {
             let kept = BooleanArray::from(kept.collect::<Vec<_>>());
             retain(&kept, &mut rows, &mut from, &mut ops)?;
         }
-        if let Some(kept) = self.with_keys(&rows) {
+        if let Some(kept) = self.with_keys(&rows).filter(|_| self.has_error_mode) {
+            let error = Error::new(Code::MalformedRecord, "the record has no value for a NOT NULL key column");
+            for row in (0..kept.len()).filter(|row| !kept.value(*row)) {
+                let record = from.as_ref().map_or(row as u32, |from| from[row]);
+                let item = &items[record as usize];
+                let letter = DeadLetter::of_record(error.clone(), &[], item.place());
+                self.dead_letters.insert(record, item.dead_letter(letter));
+            }
+            retain(&kept, &mut rows, &mut from, &mut ops)?;
+        } else if let Some(kept) = self.with_keys(&rows) {
             let lost = kept.false_count();
             skipped += lost;
             let loss = "records without a value for a NOT NULL key column were skipped";

@@ -74,7 +74,8 @@ fn bottleneck(evidence: &Evidence<'_>, slot: &SlotLoad, job: &Measurements) -> O
         let advice = if evidence.operator(OperatorId(node.chain.0))?.node.kind == OperatorKind::Source {
             "Spread the input evenly over at least as many partitions or files as there are subtasks."
         } else {
-            "More subtasks do not help with a frequent key. Filter it out, or add a column to the key."
+            "More subtasks do not help with a frequent key, which the subtask's warning shows. Filter it out, or add a \
+             column to the key."
         };
         return Some(Finding::new(FindingKind::Skew, message, advice).at(id, Some(index)));
     }

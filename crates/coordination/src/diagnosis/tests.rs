@@ -42,6 +42,7 @@ fn reports(seconds: u64, rows: u64) -> [SubtaskProgress; 4] {
                 output_wait_us: 0,
                 state_wait_us: 0,
                 sink_wait_us: 0,
+                frequent_key: None,
                 operators: vec![operator(chain), operator(chain + 1)],
             }),
         }

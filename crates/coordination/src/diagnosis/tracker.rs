@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use weir_types::control::SubtaskProgress;
-use weir_types::graph::JobGraph;
+use weir_types::graph::{JobGraph, OperatorSpec};
 use weir_types::ids::OperatorId;
-use weir_types::load::{OperatorProgress, SubtaskLoad};
+use weir_types::load::{BadRows, OperatorProgress, SubtaskLoad};
 use weir_types::update::SHADOW_SUFFIX;
 
 use super::{Measurements, RowTotals};
@@ -72,6 +72,7 @@ impl RateWindow {
             state_wait_us: 0,
             sink_wait_us: 0,
             operators: Vec::new(),
+            frequent_key: None,
         };
         let zero = CounterReading { load, rows_out: 0, lag: None };
         Self { start: zero.clone(), next_start: zero.clone(), end: zero }
@@ -97,7 +98,7 @@ impl JobTracker {
     }
 
     /// Moves the totals to the operators of the job's next graph, whose ids differ. The rows that a shadow has replayed
-    /// are left out, but its bad rows count.
+    /// are left out, as are the malformed records that the old version has counted.
     pub fn on_graph_changed(&mut self, old: &JobGraph, new: &JobGraph) {
         for (id, totals) in std::mem::take(&mut self.totals) {
             let Some(operator) = old.operator(id) else { continue };
@@ -106,7 +107,11 @@ impl JobTracker {
             let namesakes = new.operators.iter().filter(|other| other.name == name);
             let same_uid = new.operators.iter().find(|other| other.uid.is_some() && other.uid == operator.uid);
             if let Some(successor) = same_uid.or_else(|| namesakes.min_by_key(|other| other.id.0.abs_diff(id.0))) {
-                let bad_rows = RowTotals { bad_rows: totals.bad_rows, ..RowTotals::default() };
+                let mut bad_rows = totals.bad_rows;
+                if matches!(operator.spec, OperatorSpec::Source(_)) {
+                    bad_rows = BadRows { dead_letters: bad_rows.dead_letters, ..BadRows::default() };
+                }
+                let bad_rows = RowTotals { bad_rows, ..RowTotals::default() };
                 self.totals.entry(successor.id).or_default().add(if original.is_some() { bad_rows } else { totals });
             }
         }

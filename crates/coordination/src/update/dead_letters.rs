@@ -11,7 +11,7 @@ use weir_types::ids::OperatorId;
 use weir_types::migration::JOB_PARAMETERS;
 use weir_types::{Error, Result};
 
-use super::operators::{downstream, expressions, find, is_stateful, uid, upstream};
+use super::operators::{downstream, expressions, find, holds_results, is_stateful, uid, upstream};
 use super::shadow::Branch;
 use super::sources::scan;
 use super::{UpdateInput, obstacle};
@@ -73,21 +73,31 @@ pub(super) fn new_failures<'a>(input: &UpdateInput<'a>, id: OperatorId) -> Optio
     let operator = input.graph.operator(id)?;
     let old_graph = &input.job.graph;
     let own = Lineage::of(input, input.graph, operator);
+    let covers = |old: &Operator| has_seen_all_rows(input, old) && own.is_within(&Lineage::of(input, old_graph, old));
     let can_fail_anew = match &operator.spec {
         // The rows of a rebuild do not reach the sink's destination.
         OperatorSpec::Sink(_) => false,
-        OperatorSpec::Source(new) => find(old_graph, uid(operator)).is_none_or(|old| {
-            !(scan(old).is_some_and(|old| decodes_within(new, old))
-                && own.is_within(&Lineage::of(input, old_graph, old)))
-        }),
+        OperatorSpec::Source(new) => find(old_graph, uid(operator))
+            .is_none_or(|old| !(scan(old).is_some_and(|old| decodes_within(new, old)) && covers(old))),
         _ if computations(input, input.graph, operator).is_empty() => false,
         _ => {
             let feeders = upstream(input.graph, id, is_stateful);
             feeders.iter().any(|feeder| is_stateful(feeder) && input.has_other_results(uid(feeder)))
-                || !old_graph.operators.iter().any(|old| own.is_within(&Lineage::of(input, old_graph, old)))
+                || !old_graph.operators.iter().any(covers)
         }
     };
     can_fail_anew.then_some(edge)
+}
+
+/// Returns whether an old operator has been applied to all past rows. An edit can have added it later, if it is
+/// connected to no state or has left results partial.
+fn has_seen_all_rows(input: &UpdateInput<'_>, old: &Operator) -> bool {
+    let graph = &input.job.graph;
+    let is_first_version = input.job.versions.history.past.is_empty() && input.job.restore.is_none();
+    let is_exact = is_stateful(old)
+        || downstream(graph, old.id).into_iter().any(is_stateful)
+        || upstream(graph, old.id, is_stateful).into_iter().any(|feeder| holds_results(graph, feeder));
+    is_first_version || (is_exact && input.output.partial.is_empty())
 }
 
 /// Returns whether every record that `new` cannot decode is malformed for `old` too.

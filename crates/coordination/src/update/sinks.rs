@@ -218,9 +218,10 @@ fn doubt(input: &UpdateInput<'_>, table: &SinkTable<'_>) -> Option<String> {
 }
 
 fn new_results(input: &UpdateInput<'_>, sinks: &[Sink<'_>], next: &mut Branch) -> Vec<ResultPath> {
-    // A correction cannot write dead letters, whereas the shadows before a collector can.
+    // A correction only counts the rows that fail, whereas the shadows before a collector write dead letters.
     let is_safe = |paths: &Vec<ResultPath>| {
-        paths.iter().flat_map(|path| &path.steps).all(|step| new_failures(input, *step).is_none())
+        input.is_from_now()
+            || paths.iter().flat_map(|path| &path.steps).all(|step| new_failures(input, *step).is_none())
     };
     let results = |sink: &Sink<'_>| {
         new_paths(input.graph, sink.operator).filter(is_safe).unwrap_or_else(|| collect(next, sink.operator))

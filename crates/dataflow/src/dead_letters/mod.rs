@@ -181,7 +181,7 @@ impl ErrorHandler {
 
     /// Makes the handler skip failed rows without a limit, for rows that are evaluated once more.
     pub(crate) fn only_skipping(self) -> Self {
-        Self { outcome: Outcome::Ignored, percent_max: 100, ..self }
+        Self { outcome: Outcome::Counted, percent_max: 100, ..self }
     }
 
     /// Records that `good_rows` rows have succeeded, and that those of `letters` have failed.

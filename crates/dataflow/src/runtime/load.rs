@@ -42,6 +42,7 @@ struct MeterState {
     operators: Vec<OperatorProgress>,
     /// These counters are read for each report, because they also change while the subtask is idle.
     sinks: BTreeMap<OperatorId, PendingRows>,
+    frequent_key: Option<String>,
 }
 
 impl MeterState {
@@ -88,6 +89,11 @@ impl LoadMeter {
         collect(operators);
     }
 
+    /// Sets [`SubtaskLoad::frequent_key`].
+    pub(crate) fn set_frequent_key(&self, key: Option<String>) {
+        self.state().frequent_key = key;
+    }
+
     /// Includes the pending rows of a sink in the reports.
     pub(crate) fn watch_sink(&self, sink: OperatorId, pending: PendingRows) {
         self.state().sinks.insert(sink, pending);
@@ -110,7 +116,16 @@ impl LoadMeter {
         let [_, busy_us, output_wait_us, state_wait_us, sink_wait_us] = spent.map(micros);
         let elapsed_us = micros(spent.iter().sum());
         let started_in = state.started_in?;
-        Some(SubtaskLoad { started_in, elapsed_us, busy_us, output_wait_us, state_wait_us, sink_wait_us, operators })
+        Some(SubtaskLoad {
+            started_in,
+            elapsed_us,
+            busy_us,
+            output_wait_us,
+            state_wait_us,
+            sink_wait_us,
+            operators,
+            frequent_key: state.frequent_key.clone(),
+        })
     }
 }
 

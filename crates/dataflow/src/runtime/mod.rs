@@ -8,6 +8,7 @@ pub mod grants;
 mod handover;
 pub mod in_flight;
 pub mod input_gate;
+mod key_sampler;
 pub mod late;
 pub(crate) mod load;
 pub mod memory;

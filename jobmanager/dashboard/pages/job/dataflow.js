@@ -84,6 +84,9 @@ function operatorCard(operators) {
       ...MEASUREMENT_COLUMNS,
       ["Skew", (operator) => operator.measurements?.skew?.toFixed(2) ?? MISSING, "number"],
       ["Late rows", (operator) => count(operator.totals?.late_rows), "number"],
+      ["Skipped", (operator) => count(operator.totals?.skipped_rows), "number"],
+      ["Nulled", (operator) => count(operator.totals?.nulled_rows), "number"],
+      ["Dead letters", (operator) => count(operator.totals?.dead_letters), "number"],
     ]),
   );
 }

@@ -99,17 +99,42 @@ impl From<crate::pb::common::v1::SplitProgress> for SplitProgress {
 
 impl From<&SubtaskLoad> for pb::SubtaskLoad {
     fn from(load: &SubtaskLoad) -> Self {
-        let SubtaskLoad { started_in, elapsed_us, busy_us, output_wait_us, state_wait_us, sink_wait_us, ref operators } =
-            *load;
+        let SubtaskLoad {
+            started_in,
+            elapsed_us,
+            busy_us,
+            output_wait_us,
+            state_wait_us,
+            sink_wait_us,
+            ref operators,
+            ref frequent_key,
+        } = *load;
         let operators = operators.iter().copied().map(Into::into).collect();
-        Self { started_in: started_in.0, elapsed_us, busy_us, output_wait_us, state_wait_us, sink_wait_us, operators }
+        Self {
+            started_in: started_in.0,
+            elapsed_us,
+            busy_us,
+            output_wait_us,
+            state_wait_us,
+            sink_wait_us,
+            operators,
+            frequent_key: frequent_key.clone(),
+        }
     }
 }
 
 impl From<pb::SubtaskLoad> for SubtaskLoad {
     fn from(load: pb::SubtaskLoad) -> Self {
-        let pb::SubtaskLoad { started_in, elapsed_us, busy_us, output_wait_us, state_wait_us, sink_wait_us, operators } =
-            load;
+        let pb::SubtaskLoad {
+            started_in,
+            elapsed_us,
+            busy_us,
+            output_wait_us,
+            state_wait_us,
+            sink_wait_us,
+            operators,
+            frequent_key,
+        } = load;
         let operators = operators.into_iter().map(Into::into).collect();
         Self {
             started_in: Attempt(started_in),
@@ -119,6 +144,7 @@ impl From<pb::SubtaskLoad> for SubtaskLoad {
             state_wait_us,
             sink_wait_us,
             operators,
+            frequent_key,
         }
     }
 }

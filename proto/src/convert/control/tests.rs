@@ -79,6 +79,7 @@ fn task_manager_messages_round_trip() {
                 output_wait_us: 4,
                 state_wait_us: 5,
                 sink_wait_us: 6,
+                frequent_key: Some("{}".to_owned()),
                 operators: vec![OperatorProgress {
                     id: OperatorId(7),
                     rows_in: 8,

@@ -25,6 +25,7 @@ use super::results::{ResultScan, graph_of};
 use super::sorted_pass::SortedPass;
 use crate::element::Batch;
 use crate::runtime::plan::SubtaskPlan;
+use crate::warnings::SourceWarnings;
 
 /// The number of state rows whose results one pass holds in memory.
 const PASS_ROWS: u64 = 2_000_000;
@@ -39,6 +40,8 @@ pub(super) struct Correction {
     primary_key: Vec<usize>,
     form: UpdateForm,
     method: Method,
+    /// The handle for the first pass of the first subtask, because every pass reads all results.
+    warnings: Option<SourceWarnings>,
     /// The scans of the old and of the new results.
     scans: [Vec<ResultScan>; 2],
     /// The old and the new rows that have been read but not compared.
@@ -118,7 +121,12 @@ pub(crate) fn must_hold_sources(plan: &SubtaskPlan) -> bool {
 }
 
 impl Correction {
-    pub(super) fn new(plan: &SubtaskPlan, spec: &SinkCorrection, sink: &Operator) -> Result<Self> {
+    pub(super) fn new(
+        plan: &SubtaskPlan,
+        spec: &SinkCorrection,
+        sink: &Operator,
+        warnings: Option<&SourceWarnings>,
+    ) -> Result<Self> {
         let OperatorSpec::Sink(table) = &sink.spec else { return Err(Error::internal("only sinks are corrected")) };
         let fields: Vec<Field> =
             sink.schema.fields().iter().map(|field| Field::clone(field).with_nullable(true)).collect();
@@ -129,7 +137,8 @@ impl Correction {
             (None, Some(key)) => Method::Merge(key),
             (None, None) if spec.old.is_empty() => Method::Copy,
             (None, None) => {
-                let rows: u64 = open(plan, spec, KeyRange::FULL)?.iter().flatten().map(ResultScan::stored_rows).sum();
+                let rows: u64 =
+                    open(plan, spec, KeyRange::FULL, None)?.iter().flatten().map(ResultScan::stored_rows).sum();
                 Method::Passes { done: 0, total: rows.div_ceil(PASS_ROWS * u64::from(plan.chain.parallelism.get())) }
             }
         };
@@ -145,7 +154,8 @@ impl Correction {
                 _ => UpdateForm::Upsert,
             },
             method,
-            scans: open(plan, spec, if spec.order.is_some() { KeyRange::FULL } else { plan.key_range })?,
+            scans: open(plan, spec, if spec.order.is_some() { KeyRange::FULL } else { plan.key_range }, warnings)?,
+            warnings: warnings.filter(|_| plan.key_range.contains(0)).cloned(),
             pending: Default::default(),
         })
     }
@@ -156,7 +166,7 @@ impl Correction {
             if done == total {
                 return Ok(None);
             }
-            self.scans = open(&self.plan, &self.spec, KeyRange::FULL)?;
+            self.scans = open(&self.plan, &self.spec, KeyRange::FULL, self.warnings.take().as_ref())?;
             while let Some((side, rows)) = self.read().await? {
                 let is_due = |hash: u64| self.plan.key_range.contains(hash) && hash % total == done;
                 let mask: BooleanArray =
@@ -187,7 +197,7 @@ impl Correction {
         if let Some((_, rows)) = self.read().await? {
             return Ok((pass.push(&rows)?, Some(pass)));
         }
-        self.scans = open(&self.plan, &self.spec, KeyRange::FULL)?;
+        self.scans = open(&self.plan, &self.spec, KeyRange::FULL, None)?;
         pass.finish(&self.schema)
     }
 
@@ -221,10 +231,17 @@ impl Correction {
     }
 }
 
-fn open(plan: &SubtaskPlan, spec: &SinkCorrection, range: KeyRange) -> Result<[Vec<ResultScan>; 2]> {
-    let scans =
-        |paths: &[ResultPath]| paths.iter().map(|path| ResultScan::new(plan, path, range)).collect::<Result<Vec<_>>>();
-    Ok([scans(&spec.old)?, scans(&spec.new)?])
+/// Opens the scans of the old and the new results. `warnings` counts the new results that are skipped.
+fn open(
+    plan: &SubtaskPlan,
+    spec: &SinkCorrection,
+    range: KeyRange,
+    warnings: Option<&SourceWarnings>,
+) -> Result<[Vec<ResultScan>; 2]> {
+    let scans = |paths: &[ResultPath], warnings| {
+        paths.iter().map(|path| ResultScan::new(plan, path, range, warnings)).collect::<Result<Vec<_>>>()
+    };
+    Ok([scans(&spec.old, None)?, scans(&spec.new, warnings)?])
 }
 
 #[cfg(test)]

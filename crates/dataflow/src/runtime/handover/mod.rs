@@ -7,16 +7,19 @@ mod difference;
 mod results;
 mod sorted_pass;
 
+use std::collections::BTreeMap;
+
 use arrow_schema::ArrowError;
 use futures::StreamExt;
 use futures::stream::{self, LocalBoxStream};
-use weir_types::ids::OperatorUid;
+use weir_types::ids::{OperatorId, OperatorUid};
 use weir_types::update::ResultPath;
 use weir_types::{Error, Result};
 
 use crate::element::Batch;
 use crate::runtime::exchange::BatchLimits;
 use crate::runtime::plan::SubtaskPlan;
+use crate::warnings::SourceWarnings;
 use correction::Correction;
 pub(crate) use correction::must_hold_sources;
 use results::ResultScan;
@@ -33,8 +36,11 @@ pub struct Injection {
 /// The rows that precede a subtask's input.
 pub(crate) type InitialRows = LocalBoxStream<'static, Result<Injection>>;
 
-/// Returns the initial rows of a subtask, or `None` if it has none.
-pub(crate) fn initial_rows(plan: &SubtaskPlan) -> Result<Option<InitialRows>> {
+/// Returns the initial rows of a subtask, or `None` if it has none. `warnings` has the handle of each operator.
+pub(crate) fn initial_rows(
+    plan: &SubtaskPlan,
+    warnings: &BTreeMap<OperatorId, SourceWarnings>,
+) -> Result<Option<InitialRows>> {
     let Some(handover) = &plan.handover else { return Ok(None) };
     let mut streams = Vec::new();
     for operator in plan.chain.operators.iter().filter_map(|id| plan.graph.operator(*id)) {
@@ -44,13 +50,13 @@ pub(crate) fn initial_rows(plan: &SubtaskPlan) -> Result<Option<InitialRows>> {
         let links: Vec<usize> = seeded.map(|(link, _)| link).collect();
         let batches: LocalBoxStream<'static, Result<Batch>> = if !links.is_empty() {
             let path = ResultPath { is_previous: false, origin: operator.id, steps: Vec::new(), is_counted: false };
-            let scan = ResultScan::new(plan, &path, plan.key_range)?;
+            let scan = ResultScan::new(plan, &path, plan.key_range, None)?;
             stream::try_unfold(scan, |mut scan| async move {
                 Ok(scan.next().await?.map(|rows| (Batch::inserts(rows), scan)))
             })
             .boxed_local()
         } else if let Some(correction) = handover.corrections.iter().find(|correction| correction.sink == operator.id) {
-            let correction = Correction::new(plan, correction, operator)?;
+            let correction = Correction::new(plan, correction, operator, warnings.get(&operator.id))?;
             stream::try_unfold(correction, |mut correction| async move {
                 Ok(correction.next().await?.map(|batch| (batch, correction)))
             })

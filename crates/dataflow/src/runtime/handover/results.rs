@@ -68,7 +68,13 @@ fn input_schema(graph: &JobGraph, id: OperatorId, input: usize) -> Result<&Schem
 }
 
 impl ResultScan {
-    pub(super) fn new(plan: &SubtaskPlan, path: &ResultPath, range: KeyRange) -> Result<Self> {
+    /// Creates a scan. The rows that an error mode skips are counted in `warnings`.
+    pub(super) fn new(
+        plan: &SubtaskPlan,
+        path: &ResultPath,
+        range: KeyRange,
+        warnings: Option<&SourceWarnings>,
+    ) -> Result<Self> {
         let graph = graph_of(plan, path);
         let origin = operator(graph, path.origin)?;
         let restore = plan.restore.as_ref().ok_or_else(|| Error::internal("a handover has no snapshot"))?;
@@ -89,7 +95,7 @@ impl ResultScan {
             let stateless @ graph::Operator { spec, schema, name, .. } = operator(graph, *id)?;
             let step: Box<dyn Operator> = match spec {
                 OperatorSpec::Calc(calc) => {
-                    let errors = ErrorHandler::of(graph, stateless, &SourceWarnings::default());
+                    let errors = ErrorHandler::of(graph, stateless, &warnings.cloned().unwrap_or_default());
                     let calc = Calc::from_spec(calc, input_schema(graph, *id, 0)?, schema)?;
                     Box::new(calc.handling_errors(errors.map(ErrorHandler::only_skipping)))
                 }

@@ -42,6 +42,7 @@ use crate::runtime::exchange::{BatchLimits, Outputs};
 use crate::runtime::handover;
 use crate::runtime::in_flight::InputEdges;
 use crate::runtime::input_gate::{GateEvent, InputGate};
+use crate::runtime::key_sampler::KeySampler;
 use crate::runtime::late::Borders;
 use crate::runtime::memory::{MemoryBudget, SnapshotAccount};
 use crate::runtime::migration::StateConverter;
@@ -81,6 +82,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         memory: &memory,
         debloat,
         lookup_warnings: &metrics.lookup_warnings,
+        operator_warnings: BTreeMap::new(),
         senders: in_order("output", &plan.outputs, outputs)?,
         outputs: Outputs::new(limits).with_borders(Borders::of(&plan.graph)),
     };
@@ -100,8 +102,9 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         }
     };
     let chain = OperatorChain::new(root, builder.outputs);
-    let initial_rows = handover::initial_rows(&plan)?;
+    let initial_rows = handover::initial_rows(&plan, &builder.operator_warnings)?;
     let is_held = matches!(input, Input::Source(_)) && handover::must_hold_sources(&plan);
+    let key_sampler = KeySampler::of(&plan, head.id);
     let incremental = plan.graph.options.checkpoints_incremental;
     let snapshots =
         Snapshots::new(plan.id.clone(), files, grants, events, incremental).with_copies(copies).within(plan.roots);
@@ -109,6 +112,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         id: plan.id,
         input,
         input_edges,
+        key_sampler,
         chain,
         limits,
         control,
@@ -153,6 +157,8 @@ struct Builder<'a> {
     memory: &'a Arc<MemoryBudget>,
     debloat: DebloatTarget,
     lookup_warnings: &'a SourceWarnings,
+    /// The handle in which each operator counts its bad rows.
+    operator_warnings: BTreeMap<OperatorId, SourceWarnings>,
     senders: Vec<(ChannelId, ChannelSender)>,
     outputs: Outputs,
 }
@@ -190,6 +196,7 @@ impl<'a> Builder<'a> {
                     Node::new(&operator.name, operator.uid.clone(), stage, self.memory)
                 }
             };
+            self.operator_warnings.insert(operator.id, warnings.clone());
             node.report_bad_rows_of(warnings);
             rejections.into_iter().for_each(|rejections| node.emit_letters_of(rejections));
             node.report_as(operator.id);

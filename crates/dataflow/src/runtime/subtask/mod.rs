@@ -51,6 +51,7 @@ use crate::runtime::grants::SnapshotGrants;
 use crate::runtime::handover::{InitialRows, Injection};
 use crate::runtime::in_flight::InputEdges;
 use crate::runtime::input_gate::AlignedBarrier;
+use crate::runtime::key_sampler::KeySampler;
 use crate::runtime::memory::MemoryBudget;
 use crate::runtime::metrics::SubtaskMetrics;
 use crate::runtime::overtaking::OvertakingGate;
@@ -150,6 +151,7 @@ pub struct Subtask {
     id: SubtaskId,
     input: Input,
     input_edges: InputEdges,
+    key_sampler: KeySampler,
     chain: OperatorChain,
     limits: BatchLimits,
     control: mpsc::Receiver<Control>,

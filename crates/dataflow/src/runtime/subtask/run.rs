@@ -280,6 +280,7 @@ impl Subtask {
             GateEvent::Rows { channel, batch, passed } => {
                 self.rows_in += batch.len() as u64;
                 let input = if let Input::Gate(gate) = &self.input { gate.aligned.input_of(channel) } else { 0 };
+                self.key_sampler.sample(input, &batch.rows, &self.metrics.load);
                 Work::Rows { input, batch, passed }
             }
             GateEvent::Watermark(watermark) => Work::Watermark(watermark),
