@@ -89,6 +89,15 @@ impl Candidate {
     }
 }
 
+/// The facts about old operators that lack only some of the calls or columns of a new one.
+#[derive(Default)]
+struct Shortfall {
+    /// See [`OperatorComparison::replaced_columns`].
+    replaced_columns: Vec<String>,
+    /// Whether such an operator feeds the same sink, so that empty state would lose the other calls and columns too.
+    has_needed_state: bool,
+}
+
 /// The first part of an old operator that differs from a new one. Later parts make better explanations.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum MismatchLevel {
@@ -234,7 +243,8 @@ impl<'a> Comparer<'a> {
             outputs.insert((operator.id, Output::Main), rows);
             return Ok(operator.uid.is_some().then_some(compared));
         }
-        let mut best = self.best_candidate(graph, operator, &inputs, &mut compared.replaced_columns)?;
+        let mut shortfall = Shortfall::default();
+        let mut best = self.best_candidate(graph, operator, &inputs, &mut shortfall)?;
         // If neither the operator nor its input has changed, only a hint can have changed its uid.
         if self.may_discard
             && has_new_uid
@@ -255,15 +265,16 @@ impl<'a> Comparer<'a> {
                 };
                 compared.changed_results = changed_results;
                 compared.migration = Some(found.migration(&self.old_definitions[old]));
-                compared.replaced_columns.clear();
                 self.emit(outputs, operator, found.output, input_columns);
             }
             Err(reason) => {
                 compared.changed_results = Some(reason.clone());
+                compared.replaced_columns = shortfall.replaced_columns;
                 compared.migration = Some(StateMigration::default());
                 let node = self.node("new", operator);
                 let definition = Definition::new(&mut self.terms, graph, operator, node, inputs, false)?;
                 compared.state = if self.tolerance == Tolerance::FromNow
+                    && !shortfall.has_needed_state
                     && (0..definition.inputs.len()).all(|input| definition.is_append_only(input))
                 {
                     StateVerdict::Partial { changes: vec![format!("the state starts empty, because {reason}")] }
@@ -285,7 +296,7 @@ impl<'a> Comparer<'a> {
         graph: &'a JobGraph,
         operator: &'a Operator,
         inputs: &[Vec<Branch>],
-        replaced_columns: &mut Vec<String>,
+        shortfall: &mut Shortfall,
     ) -> Result<Result<Candidate, String>> {
         let mut olds: Vec<_> = self.old_definitions.iter().enumerate().collect();
         olds.retain(|(_, old)| discriminant(&old.operator.spec) == discriminant(&operator.spec));
@@ -306,8 +317,11 @@ impl<'a> Comparer<'a> {
                 MatchOutcome::OtherClause(reason) => (MismatchLevel::Clause, reason),
                 MatchOutcome::Incomplete(missing) => {
                     if has_same_uid {
-                        *replaced_columns = missing.columns;
+                        shortfall.replaced_columns = missing.columns;
                     }
+                    let new_sinks = sinks_of(&new);
+                    shortfall.has_needed_state |=
+                        sinks_of(old).iter().any(|old| new_sinks.iter().any(|new| new.uid == old.uid));
                     (MismatchLevel::Columns, missing.reason)
                 }
                 MatchOutcome::Usable(found)

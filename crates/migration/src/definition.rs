@@ -131,6 +131,12 @@ impl<'a> Definition<'a> {
         !self.is_retracting && edges.all(|edge| changelogs.get(&edge.from).is_some_and(|changes| changes.is_inserts()))
     }
 
+    /// Returns the result column of the first aggregate call.
+    pub(crate) fn first_call(&self) -> usize {
+        let input = &self.inputs[0];
+        if matches!(self.operator.spec, OperatorSpec::Over(_)) { input.columns.len() } else { input.keys.len() }
+    }
+
     pub(crate) fn time_difference(&self) -> Option<String> {
         self.inputs.iter().flat_map(|input| &input.branches).find_map(|branch| branch.time_difference.clone())
     }

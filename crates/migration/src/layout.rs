@@ -8,11 +8,12 @@ use datafusion::prelude::Expr;
 use weir_functions::{encode_expr, types};
 use weir_state::columns::{self, Role};
 use weir_state::schema::{GROUPS, LATE, NUMBER, operator_tables, value_sets};
-use weir_types::graph::{AggregateFunction, AggregateSpec, OperatorSpec};
+use weir_types::graph::{AggregateFunction, AggregateSpec};
 use weir_types::migration::TableMigration;
 
-use crate::definition::Definition;
-use crate::terms::{TermId, named_column, widens};
+use crate::definition::{AggregateCall, Definition};
+use crate::sink_columns::ValueUses;
+use crate::terms::{TermId, Value, named_column, widens};
 
 /// The tables of a join, by input.
 const JOIN_TABLES: [&str; 2] = ["left", "right"];
@@ -21,9 +22,9 @@ const JOIN_TABLES: [&str; 2] = ["left", "right"];
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Substitutes {
     None,
-    /// An empty accumulator, or NULL.
+    /// The values that it replaces in a column of a sink, or else an empty accumulator or NULL.
     Empty,
-    /// The values of the call or column that it replaces, if there is one. The sinks must have the same columns as before.
+    /// Like [`Self::Empty`], but the sinks have the same columns as before, so its position also shows what it replaces.
     ReplacedOrEmpty,
 }
 
@@ -155,23 +156,44 @@ impl StateLayout {
         new: &Definition<'_>,
         substitutes: Substitutes,
     ) -> Result<Vec<Option<usize>>, MissingState> {
-        let mut indexes = Vec::new();
+        let equal =
+            |(index, call): (usize, &AggregateCall)| find(index, old.calls.len(), |from| old.calls[from].id == call.id);
+        let mut indexes: Vec<_> = new.calls.iter().enumerate().map(equal).collect();
+        let uses = (substitutes != Substitutes::None).then(|| ValueUses::of_calls(old, new));
+        let missing = |call: &AggregateCall| unknown(&call.sql, old.calls.iter().map(|call| &call.sql));
         for (index, call) in new.calls.iter().enumerate() {
-            let mut found = find(index, old.calls.len(), |index| old.calls[index].id == call.id);
             let continues = |from: usize| format!("{} continues from {}", call.sql, old.calls[from].sql);
-            match found {
-                Some(found) if old.calls[found].sql == call.sql => {}
-                Some(found) => self.note(continues(found)),
-                None if substitutes == Substitutes::ReplacedOrEmpty && is_edited_call(old, new, index) => {
-                    self.partial.push(continues(index));
-                    found = Some(index);
+            match (indexes[index], &uses) {
+                (Some(found), _) if old.calls[found].sql == call.sql => {}
+                (Some(found), _) => self.note(continues(found)),
+                (None, None) => return Err(missing(call)),
+                (None, Some(uses)) => {
+                    let replaced = uses.replaced(index, &indexes);
+                    let in_place = (substitutes == Substitutes::ReplacedOrEmpty && is_in_place(old, new, index))
+                        .then_some(index)
+                        .filter(|_| replaced.is_empty());
+                    indexes[index] = replaced
+                        .into_iter()
+                        .chain(in_place)
+                        .find(|from| can_continue(&old.calls[*from].spec, &call.spec));
+                    let description = match indexes[index] {
+                        Some(from) => continues(from),
+                        None if can_start_empty(old, new, index) => format!("{} covers new rows only", call.sql),
+                        None => return Err(missing(call)),
+                    };
+                    self.partial.push(uses.naming(index, description));
                 }
-                None if substitutes != Substitutes::None && can_start_empty(old, new, index) => {
-                    self.partial.push(format!("{} covers new rows only", call.sql));
-                }
-                None => return Err(unknown(&call.sql, old.calls.iter().map(|call| &call.sql))),
             }
-            indexes.push(found);
+        }
+        // The correction would overwrite the accumulated results with those of empty calls.
+        if let Some(uses) = uses.filter(|_| !new.graph.changelog(new.operator.id).is_inserts()) {
+            for index in (0..indexes.len()).filter(|index| indexes[*index].is_none()) {
+                if let Some(column) = uses.reset_column(index, &indexes) {
+                    return Err(
+                        format!("{} cannot continue the results of column {column}", new.calls[index].sql).into()
+                    );
+                }
+            }
         }
         for (_, call) in old.calls.iter().enumerate().filter(|(index, _)| !indexes.contains(&Some(*index))) {
             self.note(format!("{} is removed", call.sql));
@@ -199,6 +221,13 @@ impl StateLayout {
         let mut unused: Vec<usize> = (0..stored.len()).filter(|index| !used.contains(&stored[*index].id)).collect();
         let is_replacement =
             substitutes == Substitutes::ReplacedOrEmpty && unused.len() == 1 && stored.len() == input.columns.len();
+        let uses = (substitutes != Substitutes::None).then(|| ValueUses::of_input(old, new, number));
+        let naming = |index: usize, description: String| match &uses {
+            Some(uses) => uses.naming(index, description),
+            None => description,
+        };
+        let equal = |(index, value): (usize, &Value)| find(index, stored.len(), |from| stored[from].id == value.id);
+        let mut origins: Vec<_> = input.columns.iter().enumerate().map(equal).collect();
         let mut missing: Option<MissingState> = None;
         for (index, (value, id)) in input.columns.iter().zip(stored_ids(new, number)).enumerate() {
             if input.keys.contains(&index) {
@@ -209,18 +238,24 @@ impl StateLayout {
             let found = find(index, stored.len(), |index| {
                 is_equal(index) && widens(&stored[index].data_type, &value.data_type)
             });
-            match found.or_else(|| find(index, stored.len(), is_equal)).and_then(|index| old_ids[index].clone()) {
+            let in_sink = uses.as_ref().and_then(|uses| uses.replaced(index, &origins).first().copied());
+            match found.or(origins[index]).and_then(|index| old_ids[index].clone()) {
                 Some(from) => {
                     table.columns.insert(id, from);
                 }
-                None if is_replacement => {
-                    let replaced = unused.pop().ok_or_else(other_tables)?;
+                None if in_sink.is_some() || is_replacement => {
+                    let replaced = in_sink.or(unused.last().copied()).ok_or_else(other_tables)?;
+                    unused.retain(|column| *column != replaced);
+                    origins[index] = Some(replaced);
                     table.columns.insert(id, old_ids[replaced].clone().ok_or_else(other_tables)?);
-                    self.partial.push(format!("stored rows have {} instead of {}", stored[replaced].sql, value.sql));
+                    self.partial.push(naming(
+                        index,
+                        format!("stored rows have {} instead of {}", stored[replaced].sql, value.sql),
+                    ));
                 }
                 None if substitutes != Substitutes::None && schema.field(index).is_nullable() => {
                     table.columns.insert(id, TableMigration::NULLS.to_owned());
-                    self.partial.push(format!("{} is NULL in stored rows", value.sql));
+                    self.partial.push(naming(index, format!("{} is NULL in stored rows", value.sql)));
                 }
                 None => missing
                     .get_or_insert_with(|| unknown(&value.sql, stored.iter().map(|value| &value.sql)))
@@ -259,12 +294,13 @@ impl StateLayout {
     }
 }
 
-/// Returns whether a call is the old call in its position with another argument or `FILTER`.
-fn is_edited_call(old: &Definition<'_>, new: &Definition<'_>, index: usize) -> bool {
-    if old.calls.len() != new.calls.len() || new.calls.iter().any(|call| call.id == old.calls[index].id) {
-        return false;
-    }
-    let [old, new] = [old, new].map(|definition| &definition.calls[index].spec);
+/// Returns whether a call has the position of a removed call, among as many calls as before.
+fn is_in_place(old: &Definition<'_>, new: &Definition<'_>, index: usize) -> bool {
+    old.calls.len() == new.calls.len() && new.calls.iter().all(|call| call.id != old.calls[index].id)
+}
+
+/// Returns whether a call with another argument or `FILTER` can use the accumulator of an old one.
+fn can_continue(old: &AggregateSpec, new: &AggregateSpec) -> bool {
     old.function == new.function && !old.distinct && !new.distinct
 }
 
@@ -272,15 +308,16 @@ fn is_edited_call(old: &Definition<'_>, new: &Definition<'_>, index: usize) -> b
 fn can_start_empty(old: &Definition<'_>, new: &Definition<'_>, index: usize) -> bool {
     let call = &new.calls[index].spec;
     let input = &new.inputs[0];
-    let first = if matches!(new.operator.spec, OperatorSpec::Over(_)) { input.columns.len() } else { input.keys.len() };
     let has_empty_result = match call.function {
         AggregateFunction::ArrayAgg | AggregateFunction::Positional(_) | AggregateFunction::User(_) => false,
         AggregateFunction::Count => true,
-        _ => new.operator.schema.field(first + index).is_nullable(),
+        _ => new.operator.schema.field(new.first_call() + index).is_nullable(),
     };
-    // The call would skip the values that other calls have seen.
-    has_empty_result
-        && !(call.distinct && call.argument.is_some_and(|argument| has_set(old, input.columns[argument].id)))
+    // The call would skip the values that another call with its filter has seen.
+    let [argument, filter] = [call.argument, call.filter].map(|column| column.map(|column| input.columns[column].id));
+    let has_seen_values =
+        sets_of(old).iter().any(|(stored, filters)| Some(*stored) == argument && filters.contains(&filter));
+    has_empty_result && !(call.distinct && has_seen_values)
 }
 
 fn has_set(definition: &Definition<'_>, argument: TermId) -> bool {
@@ -313,12 +350,18 @@ fn map_value_set(
 ) -> Option<usize> {
     let (argument, filters) = sets_of(new).into_iter().nth(number)?;
     let stored = sets_of(old);
+    // A filter that no set of the argument has belongs to a call that starts empty, or that call was rejected before.
+    let is_new = |filter: &Option<TermId>| {
+        !new.is_retracting && !stored.iter().any(|(of, filters)| *of == argument && filters.contains(filter))
+    };
     let from = find(number, stored.len(), |set| {
-        stored[set].0 == argument && filters.iter().all(|filter| stored[set].1.contains(filter))
+        stored[set].0 == argument && filters.iter().all(|filter| is_new(filter) || stored[set].1.contains(filter))
     })?;
     let before = &stored[from].1;
     for (index, filter) in filters.iter().enumerate() {
-        let former = find(index, before.len(), |index| before[index] == *filter)?;
+        // The first bit that no old filter uses is clear in every mask.
+        let clear_bit = Some(before.len()).filter(|bit| *bit < u64::BITS as usize);
+        let former = find(index, before.len(), |index| before[index] == *filter).or(clear_bit)?;
         if new.is_retracting {
             table.columns.insert(format!("count{index}"), format!("count{former}"));
         } else {

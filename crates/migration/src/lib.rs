@@ -17,6 +17,7 @@ mod definition;
 mod layout;
 mod matching;
 mod rows;
+mod sink_columns;
 mod stateless;
 mod tables;
 mod terms;

@@ -253,10 +253,34 @@ fn a_cast_may_become_lenient_but_not_strict() {
 #[test]
 fn an_edit_applies_from_now_on_only_to_append_only_input() {
     for (query, expected) in [
-        ("SELECT [|MAX(v) m,] SUM(v) s FROM t GROUP BY k", "partial: MAX(v) covers new rows only"),
-        ("SELECT SUM(v [|* 2]) s FROM t GROUP BY k", "partial: SUM(v * 2) continues from SUM(v)"),
-        ("SELECT [SUM(v) x|SUM(k) y] FROM t GROUP BY a", "partial: SUM(k) covers new rows only, SUM(v) is removed"),
-        ("SELECT a [|, b] FROM t JOIN u ON t.k = u.k", "partial: b is NULL in stored rows"),
+        ("SELECT [|MAX(v) m,] SUM(v) s FROM t GROUP BY k", "partial: MAX(v) covers new rows only (column m)"),
+        ("SELECT SUM(v [|* 2]) s FROM t GROUP BY k", "partial: SUM(v * 2) continues from SUM(v) (column s)"),
+        (
+            "SELECT [|SUM(k) n,] SUM(v [|* 2]) s FROM t GROUP BY a",
+            "partial: SUM(k) covers new rows only (column n), SUM(v * 2) continues from SUM(v) (column s)",
+        ),
+        (
+            "SELECT COUNT(DISTINCT [v|k]) n FROM t GROUP BY a",
+            "rebuilt: COUNT(DISTINCT k) cannot continue the results of column n",
+        ),
+        ("SELECT SUM(v) s [|, ARRAY_AGG(v) l] FROM t GROUP BY k", "rebuilt: ARRAY_AGG(v) is not in the old state"),
+        (
+            "SELECT COUNT(DISTINCT v) n [|, SUM(DISTINCT v) s] FROM t GROUP BY k",
+            "rebuilt: SUM(DISTINCT v) is not in the old state",
+        ),
+        (
+            "SELECT COUNT(DISTINCT v) n [|, COUNT(DISTINCT v) FILTER (WHERE k > 1) m] FROM t GROUP BY a",
+            "partial: COUNT(DISTINCT v) FILTER (WHERE k > 1) covers new rows only (column m)",
+        ),
+        (
+            "SELECT [a|b] x [|, w] FROM t JOIN u ON t.k = u.k",
+            "partial: stored rows have a instead of b (column x), w is NULL in stored rows (column w)",
+        ),
+        (
+            "SELECT [SUM(v) x|SUM(k) y] FROM t GROUP BY a",
+            "partial: SUM(k) covers new rows only (column y), SUM(v) is removed",
+        ),
+        ("SELECT a [|, b] FROM t JOIN u ON t.k = u.k", "partial: b is NULL in stored rows (column b)"),
         (
             "SELECT SUM(v) s FROM t [WHERE v > 2|] GROUP BY k",
             "partial: the condition v > 2 was removed, which applies to new rows only",
