@@ -313,6 +313,8 @@ fn the_timing_of_a_sink_changes_only_with_the_rules_by_which_rows_wait() {
         (sessions.replace('*', "[*|a]"), false),
         (join.replace("JOIN", "LEFT JOIN"), true),
         (join.to_owned(), false),
+        ("SELECT v FROM t WHERE k IN (SELECT [k|w] FROM u)".to_owned(), true),
+        ("SELECT [v|a] FROM t WHERE k IN (SELECT k FROM u)".to_owned(), false),
     ] {
         let [old, new] = versions(&script(TABLES, &query));
         assert_eq!(sink_timings(&old, &new).unwrap().pop_first().unwrap().1.is_changed, is_changed, "{query}");

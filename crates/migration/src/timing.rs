@@ -118,6 +118,16 @@ impl Schedule {
             OperatorSpec::Over(spec) if spec.mode == OverMode::EventTime => {
                 spec.order.iter().take(1).map(|sort| column(sort.column)).collect()
             }
+            // A row waits for its first partner, which depends on the keys and on all rows of the other input.
+            OperatorSpec::Join(spec) if spec.kind == JoinKind::Semi && spec.bounds.is_none() => {
+                let conditions = definition.inputs[1].branches.iter().flat_map(|branch| &branch.conditions);
+                definition
+                    .clauses
+                    .iter()
+                    .map(|clause| clause.id)
+                    .chain(conditions.map(|condition| condition.id))
+                    .collect()
+            }
             OperatorSpec::Join(spec) => {
                 let Some(bounds) = &spec.bounds else { return };
                 let times = [0, 1].map(|side| definition.inputs[side].columns[bounds.columns()[side]].id);

@@ -1,6 +1,6 @@
 //! Rejects the updates after which an append-only sink would receive past rows again, or never receive some.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::Result;
 use weir_types::connector::TableRelation;
@@ -9,6 +9,7 @@ use weir_types::snapshot::SplitPosition;
 use weir_types::update::{ShadowRole, UpdateRecipe};
 
 use super::operators::{find, is_timed, uid, upstream};
+use super::sources::scan;
 use super::{UpdateInput, obstacle};
 use crate::metadata::SourceRecord;
 
@@ -35,7 +36,53 @@ pub(super) fn check(input: &UpdateInput<'_>, old: &Operator, new: &Operator) -> 
             "the versions write their results at different event times, so {name} would miss or repeat rows"
         )));
     }
+    for source in input.sources.iter().filter(|source| reads(old_graph, old, source) && reads(input.graph, new, source))
+    {
+        if awaited_partners(input, old_graph, old, source) != awaited_partners(input, input.graph, new, source) {
+            return Err(obstacle(format!(
+                "the versions join table {} with different tables, so {name} would miss or repeat the rows whose \
+                 partner arrives after the switch",
+                source.table
+            )));
+        }
+    }
     Ok(())
+}
+
+/// Returns the sources whose rows those of `source` wait for on their way to a sink, once for each join. A join emits a
+/// result when its last row arrives, so the keys and the order of the joins do not affect that time.
+fn awaited_partners<'g>(
+    input: &UpdateInput<'_>,
+    graph: &'g JobGraph,
+    sink: &Operator,
+    source: &SourceRecord,
+) -> Vec<&'g str> {
+    let mut partners = Vec::new();
+    for join in upstream(graph, sink.id, |_| false) {
+        if !matches!(join.spec, OperatorSpec::Join(_)) {
+            continue;
+        }
+        let sides = [0, 1].map(|side| {
+            let edges = graph.inputs(join.id).filter(|edge| edge.input == side);
+            let feeders = edges
+                .flat_map(|edge| upstream(graph, edge.from, |_| false).into_iter().chain(graph.operator(edge.from)));
+            feeders.collect::<Vec<_>>()
+        });
+        let own_sides = (0..2).filter(|side| sides[*side].iter().any(|feeder| uid(feeder) == source.uid));
+        let others = own_sides.flat_map(|side| sides[1 - side].iter().copied());
+        partners.extend(others.filter(|other| has_future_rows(input, other)).map(uid).collect::<BTreeSet<_>>());
+    }
+    partners.sort_unstable();
+    partners
+}
+
+/// Returns whether an operator is a source that can produce rows after the switch. A rebuild reads a new bounded table to
+/// its end.
+fn has_future_rows(input: &UpdateInput<'_>, operator: &Operator) -> bool {
+    let Some(spec) = scan(operator) else { return false };
+    let history = input.histories.get(uid(operator));
+    !spec.connector.kind.is_bounded(&spec.connector)
+        || history.is_some_and(|history| history.positions.values().any(|split| !split.finished))
 }
 
 /// Makes sure that both versions have emitted the same windows to a sink at the switch.

@@ -30,7 +30,7 @@ pub struct SourceHistory {
     /// The start offsets by split, before any restore, or `None` if the job that started there is unknown.
     pub(super) starts: Option<BTreeMap<String, u64>>,
     /// The positions in the job's newest snapshot, by split.
-    positions: BTreeMap<String, SplitPosition>,
+    pub(super) positions: BTreeMap<String, SplitPosition>,
 }
 
 /// Returns a job, followed by the jobs from whose snapshots it descends.
