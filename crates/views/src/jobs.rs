@@ -158,6 +158,8 @@ views! {
         sql: String = version.sql.clone(),
         /// The settings that override the script's `SET` statements, with their secrets masked.
         options: BTreeMap<String, String> = version.options.clone(),
+        /// For the current version, the results that lack the effect of an edit on earlier rows, and since when.
+        partial: Vec<String> = version.partial.clone(),
     }
 
     /// The result of importing the jobs of a lost cluster.

@@ -2,7 +2,7 @@
 
 use weir_coordination::leader::Event as Decide;
 use weir_coordination::metadata::{Command, Reply, UpdateChange, UpdateState};
-use weir_coordination::update::progress;
+use weir_coordination::update::{output_history, progress};
 use weir_proto::pb::client::v1 as pb;
 use weir_service::failpoint;
 use weir_types::ids::JobId;
@@ -98,7 +98,9 @@ impl Leader {
         self.state(|state| {
             let record = state.job(job)?;
             let past = record.versions.history.past.iter().rev().cloned();
-            let versions = std::iter::once(record.current_version()).chain(past).map(Into::into).collect();
+            let partial = partial_warnings(&record.graph, &output_history(state, record));
+            let current = pb::JobVersion { partial, ..record.current_version().into() };
+            let versions = std::iter::once(current).chain(past.map(Into::into)).collect();
             Ok(pb::ListJobVersionsReply { versions })
         })
     }

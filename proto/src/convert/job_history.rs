@@ -45,6 +45,7 @@ impl From<ScriptVersion> for client::JobVersion {
             since_ms: info.since.map_or(0, |at| at.0),
             sql,
             options: overrides,
+            partial: Vec::new(),
         }
     }
 }
