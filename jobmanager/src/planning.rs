@@ -39,7 +39,7 @@ use crate::snapshots::aliases::{self, UidAliases};
 use crate::snapshots::roots::Roots;
 use crate::snapshots::{fit, restore};
 use crate::tables::schemas::{FileSampler, INFERENCE_TIMEOUT};
-use crate::tables::{checks, output, sources};
+use crate::tables::{checks, identities, output, sources};
 
 /// The maximum size of a script.
 const SCRIPT_BYTES_MAX: usize = 1 << 20;
@@ -376,6 +376,7 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
         }
     };
     let mut graph = planned.graph;
+    Box::pin(identities::record(store, &mut graph)).await;
     match &mut restoring {
         Some((_, held)) => planned.warnings.extend(planner.migrate(&request.owner, held, &mut graph).await?),
         None if is_resumed => planned.warnings.push(resumption::NO_SNAPSHOT.to_owned()),
@@ -485,13 +486,14 @@ pub(crate) async fn plan_restore(
     let aliases = planner.uid_aliases(&held, request, &id, &graph, ended).await?;
     let (planned, mut graph) = planner.fitted(&held, request, (planned, graph), aliases).await?;
     reach.confine(&mut graph).await?;
-    let warning = planner.migrate(&request.owner, &mut held, &mut graph).await?;
+    Box::pin(identities::record(store, &mut graph)).await;
+    let warnings = planner.migrate(&request.owner, &mut held, &mut graph).await?;
     let (sources, _) =
         sources::enumerate(store, &id, &graph, Names::LookOver(ended), Some(&held.manifest.operators)).await?;
     let restoring = restore::identified(restoring, &held, node).await?;
     let restoring = judged(node, store, restoring, (request, reach), planned.claim_mode, &graph).await?;
     let mut plan = restore::planned(store, &restoring, held, &graph, sources).await?.plan;
-    plan.warnings.extend(warning);
+    plan.warnings.extend(warnings);
     Ok(plan)
 }
 
@@ -511,12 +513,13 @@ async fn judged(
         claim,
         allow_duplicates: request.allow_duplicates,
     };
-    let places =
+    let mut places =
         if request.allow_duplicates { Vec::new() } else { output::places_with_all_servers(store, graph).await };
     node.read(|machine| {
         let mut restoring = restoring.judged(now(), &machine.0, into);
-        // An earlier job may have named other brokers of the same cluster.
-        if restoring.terms.refused.is_empty() {
+        // An earlier job may have named other brokers of the same cluster, or the same table in another way.
+        if restoring.terms.refused.is_empty() && !request.allow_duplicates {
+            places.extend(identities::other_names_of_targets(&machine.0, graph));
             restoring.terms.refused.extend(machine.0.check_repeated(&restoring.record, &places).err());
         }
         reach.check_restore(&machine.0, &restoring).map(|()| restoring)

@@ -46,6 +46,20 @@ pub fn continued_tables(
     aliases
 }
 
+/// Applies the aliases of [`continued_tables`] to a stored graph, whose script cannot be planned again.
+pub fn with_uid_aliases(stored: &JobGraph, aliases: &BTreeMap<OperatorUid, OperatorUid>) -> JobGraph {
+    let mut graph = stored.clone();
+    for uid in graph.operators.iter_mut().filter_map(|operator| operator.uid.as_mut()) {
+        let Some(alias) = aliases.get(uid) else { continue };
+        // A restore finds the alias under the uid that the script gives the table.
+        let known = stored.options.other.iter().find(|(key, value)| key.starts_with(UID_ALIAS) && *value == uid);
+        let key = known.map_or_else(|| format!("{UID_ALIAS}{uid}"), |(key, _)| key.clone());
+        graph.options.other.insert(key, alias.clone());
+        uid.clone_from(alias);
+    }
+    graph
+}
+
 fn continues(
     old: &TableOperator<'_>,
     new: &TableOperator<'_>,

@@ -16,6 +16,7 @@ mod continuity;
 mod definition;
 mod layout;
 mod matching;
+mod restored_tables;
 mod rows;
 mod sink_columns;
 mod stateless;
@@ -24,7 +25,8 @@ mod terms;
 mod timing;
 
 pub use comparison::{compare, compare_for_restore};
-pub use continuity::{continued_tables, relocated};
+pub use continuity::{continued_tables, relocated, with_uid_aliases};
+pub use restored_tables::{relocate_for_restore, unfilled_sinks};
 pub use tables::{renamed_tables, without_secrets};
 pub use timing::sink_timings;
 

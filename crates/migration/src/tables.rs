@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use arrow_schema::{DataType, Field};
 use weir_functions::types;
 use weir_sql::UID_ALIAS;
-use weir_types::connector::OptionEffect;
+use weir_types::connector::{OptionEffect, RECORDED_IDENTITY, TableRelation};
 use weir_types::dead_letters::{ERROR_MODE, ErrorMode};
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SourceSpec};
 use weir_types::ids::OperatorUid;
@@ -156,6 +156,15 @@ impl<'a> TableOperator<'a> {
         graph.operators.iter().filter_map(table).collect()
     }
 
+    /// Returns whether `new` is this table with another spelling of its location.
+    fn is_respelt_as(&self, new: &Self) -> bool {
+        let kind = self.connector.kind;
+        self.name == new.name
+            && self.is_source == new.is_source
+            && kind == new.connector.kind
+            && kind.identity(self.connector).relation(&kind.identity(new.connector)) == TableRelation::Same
+    }
+
     fn is_renamed_to(&self, new: &Self) -> bool {
         let is_same = |key: &&str| self.connector.shown().get(key) == new.connector.shown().get(key);
         self.name != new.name
@@ -169,7 +178,7 @@ impl<'a> TableOperator<'a> {
 /// Returns the uids that renamed tables have in `old`, keyed by their uids in `new`. Planning the new script with these
 /// aliases lets the tables keep their positions and transactions.
 ///
-/// Renames that `old` already knew are always included, and others only if `detects_renames` is set.
+/// New spellings of a location and the renames that `old` already knew are always included, and others only if `detects_renames` is set.
 pub fn renamed_tables(old: &JobGraph, new: &JobGraph, detects_renames: bool) -> BTreeMap<OperatorUid, OperatorUid> {
     let mut candidates = TableOperator::unmatched(old, new);
     let mut wanted = TableOperator::unmatched(new, old);
@@ -179,7 +188,7 @@ pub fn renamed_tables(old: &JobGraph, new: &JobGraph, detects_renames: bool) -> 
     for table in wanted {
         let position = candidates.iter().position(|candidate| match known(&table) {
             Some(uid) => candidate.uid == uid,
-            None => detects_renames && candidate.is_renamed_to(&table),
+            None => candidate.is_respelt_as(&table) || (detects_renames && candidate.is_renamed_to(&table)),
         });
         aliases.extend(position.map(|position| (table.uid.clone(), candidates.remove(position).uid.clone())));
     }
@@ -200,7 +209,7 @@ pub(crate) fn has_other_parameters(stored: &JobGraph, new: &JobGraph) -> bool {
 pub fn without_secrets(graph: &JobGraph) -> JobGraph {
     let mut plan = graph.clone();
     plan.options.state_migrations.clear();
-    plan.options.other.retain(|key, _| key.starts_with(UID_ALIAS));
+    plan.options.other.retain(|key, _| key.starts_with(UID_ALIAS) || key.starts_with(RECORDED_IDENTITY));
     if !graph.options.functions.is_empty() {
         plan.options.other.insert(PARAMETERS_HASH.to_owned(), parameters_hash(graph));
     }

@@ -22,7 +22,7 @@ use crate::ids::Parallelism;
 use crate::output::OutputTarget;
 use crate::snapshot::{OffsetContext, SplitPosition};
 use crate::time::Millis;
-pub use identity::{Dataset, TableIdentities, TableIdentity, TableRelation};
+pub use identity::{Dataset, RECORDED_IDENTITY, TableIdentities, TableIdentity, TableRelation};
 pub use properties::{OptionEffect, Replay, SinkStorage};
 
 /// Describes a connector and its tables for planning. All methods are pure: they use no files, sockets or clocks.

@@ -37,15 +37,23 @@ fn changed_functions(old: &JobGraph, new: &JobGraph) -> Option<String> {
 
 impl Planner {
     /// Compares a job with the plan of the snapshot that it restores. Stores the migrations in `graph`, and the
-    /// comparison in `held`. Returns a warning if the restore must proceed without them, or if functions have changed.
+    /// comparison in `held`. Returns warnings if the restore must proceed without them, or if functions or sinks have
+    /// changed.
     pub(crate) async fn migrate(
         &self,
         owner: &str,
         held: &mut OpenedSnapshot,
         graph: &mut JobGraph,
-    ) -> Result<Option<String>> {
-        let Some(old) = held.plan.take() else { return Ok(None) };
-        let changed_functions = changed_functions(&old, graph);
+    ) -> Result<Vec<String>> {
+        let Some(mut old) = held.plan.take() else { return Ok(Vec::new()) };
+        let mut warnings = Vec::from_iter(changed_functions(&old, graph));
+        warnings.extend(weir_migration::unfilled_sinks(&old, graph).into_iter().map(|table| {
+            format!(
+                "table {table} is not known to be one that the snapshot's job wrote, so it may lack the results of \
+                 earlier rows; `weir update` fills a new sink"
+            )
+        }));
+        weir_migration::relocate_for_restore(&mut old, graph);
         let new = Box::new(graph.clone());
         let may_discard = held.may_discard;
         let [old_uids, new_uids] = [&old, &new]
@@ -57,13 +65,13 @@ impl Planner {
             }
             // The limits of a comparison must not prevent the restore of an unchanged script.
             Err(error) if old_uids == new_uids => {
-                return Ok(Some(format!(
+                warnings.push(format!(
                     "state is matched by uid alone, because the comparison of the plans failed: {}",
                     error.message
-                )));
+                ));
             }
             Err(error) => return Err(error),
         }
-        Ok(changed_functions)
+        Ok(warnings)
     }
 }

@@ -1,19 +1,26 @@
-//! Asks external systems which data the tables of two versions of a job refer to.
+//! Asks external systems which data the tables of a job refer to.
+//!
+//! Each version records the identities of its sinks. A later answer for the same options can then show that a table has
+//! been replaced, and a table that no longer responds can still be recognised.
 
 use std::time::Duration;
 
 use futures::StreamExt;
 use weir_connector_control::of;
+use weir_coordination::metadata::State;
 use weir_store_client::StoreClient;
-use weir_types::connector::{TableIdentities, TableIdentity};
-use weir_types::graph::{ConnectorSpec, JobGraph};
+use weir_types::connector::{TableIdentities, TableIdentity, TableRelation};
+use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SinkSpec};
+use weir_types::output::{CommittedSink, OutputTarget};
 use weir_types::{Code, Error, Result};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a submission waits for identities. The job can start without them.
+const RECORDING_TIMEOUT: Duration = Duration::from_secs(2);
 const CONCURRENT_REQUESTS: usize = 8;
 
-/// Identifies the tables of both versions. An old table that does not respond is known only by its options, because the
-/// update may be the repair of that table.
+/// Identifies the tables of both versions. An old table that does not respond is known only by its recorded identity or
+/// its options, because the update may be the repair of that table.
 ///
 /// # Errors
 /// If a new or edited table cannot be reached, so that the job would fail after the switch.
@@ -29,6 +36,7 @@ pub(crate) async fn identify(store: &StoreClient, old: &JobGraph, new: &JobGraph
     let requests: Vec<_> = tables.iter().map(|(_, table, _)| request(store, table)).collect();
     let responses: Vec<_> = futures::stream::iter(requests).buffered(CONCURRENT_REQUESTS).collect().await;
     let mut identities = TableIdentities::default();
+    let mut failures = Vec::new();
     for ((name, table, is_new), response) in tables.into_iter().zip(responses) {
         match response {
             Ok(identity) => identities.insert(table, identity),
@@ -41,10 +49,116 @@ pub(crate) async fn identify(store: &StoreClient, old: &JobGraph, new: &JobGraph
                     ..error
                 });
             }
-            Err(error) => tracing::info!(table = name, %error, "an old table could not be identified"),
+            Err(error) => {
+                tracing::info!(table = name, %error, "an old table could not be identified");
+                failures.push((table, error.code));
+            }
         }
     }
+    for (operator, sink) in sinks(old) {
+        let failure = failures.iter().find(|(table, _)| table.is_declared_like(&sink.connector)).map(|(_, code)| *code);
+        compare_with_record(&mut identities, old, new, (operator, sink), failure);
+    }
     Ok(identities)
+}
+
+/// Finds the new sinks that may or may not have the rows of an old one, because its table has been replaced or is gone.
+/// `failure` is the reason why that table did not respond.
+fn compare_with_record(
+    identities: &mut TableIdentities,
+    old: &JobGraph,
+    new: &JobGraph,
+    (operator, sink): (&Operator, &SinkSpec),
+    failure: Option<Code>,
+) {
+    let table = &sink.connector;
+    let current = identities.of(table);
+    let recorded = operator.uid.as_ref().and_then(|uid| old.recorded_identity(uid));
+    let written = recorded.unwrap_or_else(|| current.clone());
+    if failure.is_some() {
+        identities.insert(table, written.clone());
+    } else if written.relation(&current) == TableRelation::Same {
+        return;
+    }
+    let successors: Vec<_> =
+        sinks(new).map(|(operator, sink)| (operator, sink, identities.of(&sink.connector))).collect();
+    if failure.is_some() && successors.iter().any(|(.., identity)| written.relation(identity) == TableRelation::Same) {
+        return;
+    }
+    for (other, successor, identity) in successors {
+        let is_related = [&written, &current].iter().any(|old| old.relation(&identity) != TableRelation::Different);
+        // The rows of a table that is gone may have moved to one with another id.
+        let is_alike = successor.connector.kind == table.kind
+            && (successor.table == sink.table || other.schema.fields() == operator.schema.fields())
+            && sinks(old).all(|(_, known)| !known.connector.is_declared_like(&successor.connector));
+        if is_related || (failure == Some(Code::NotFound) && is_alike) {
+            identities.doubt(table, &successor.connector);
+        }
+    }
+}
+
+/// Records the identities of the sinks of a new job, as far as their systems respond in time.
+pub(crate) async fn record(store: &StoreClient, graph: &mut JobGraph) {
+    let mut identities = TableIdentities::default();
+    let tables: Vec<_> = sinks(graph).map(|(_, sink)| sink.connector.clone()).collect();
+    let deadline = tokio::time::Instant::now() + RECORDING_TIMEOUT;
+    let requests: Vec<_> =
+        tables.iter().map(|table| tokio::time::timeout_at(deadline, request(store, table))).collect();
+    let responses: Vec<_> = futures::stream::iter(requests).buffered(CONCURRENT_REQUESTS).collect().await;
+    for (table, response) in tables.iter().zip(responses) {
+        if let Ok(Ok(identity)) = response {
+            identities.insert(table, identity);
+        }
+    }
+    graph.record_identities(&identities);
+}
+
+/// Returns the targets by which other jobs know the tables to which `graph` commits output.
+pub(crate) fn other_names_of_targets(state: &State, graph: &JobGraph) -> Vec<OutputTarget> {
+    let own: Vec<_> = CommittedSink::of(graph).iter().filter_map(|sink| graph.recorded_identity(&sink.uid)).collect();
+    let mut targets = Vec::new();
+    for job in state.jobs.values().filter(|job| !own.is_empty() && job.output.committed.is_some()) {
+        for sink in job.committed_sinks() {
+            let Some(identity) = job.graph.recorded_identity(&sink.uid) else { continue };
+            if own.iter().any(|own| identity.relation(own) != TableRelation::Different) {
+                targets.push(sink.place);
+            }
+        }
+    }
+    targets
+}
+
+/// Gives the tables of `old` the logins that `new` has for them, if only those still work. Returns whether it has changed
+/// any.
+pub(crate) async fn renew_logins(store: &StoreClient, old: &mut JobGraph, new: &JobGraph) -> bool {
+    let mut is_changed = false;
+    for operator in &mut old.operators {
+        let Some(table) = operator.spec.table_mut() else { continue };
+        let Some(renewed) = with_new_login(table, new) else { continue };
+        if request(store, table).await.is_err() && request(store, &renewed).await.is_ok() {
+            *table = renewed;
+            is_changed = true;
+        }
+    }
+    is_changed
+}
+
+/// Returns an old table with the login that `new` has for the same data at the same address, if that is another login.
+pub(crate) fn with_new_login(table: &ConnectorSpec, new: &JobGraph) -> Option<ConnectorSpec> {
+    let identity = table.kind.identity(table);
+    let mut successors: Vec<_> = new.operators.iter().filter_map(|operator| Some(operator.spec.table()?.1)).collect();
+    successors
+        .retain(|new| new.kind == table.kind && identity.relation(&new.kind.identity(new)) == TableRelation::Same);
+    // A script can use several logins for one table.
+    let renewed: Option<Vec<_>> = successors.into_iter().map(|new| table.with_login_of(new)).collect();
+    renewed?.into_iter().next()
+}
+
+fn sinks(graph: &JobGraph) -> impl Iterator<Item = (&Operator, &SinkSpec)> {
+    graph.operators.iter().filter_map(|operator| match &operator.spec {
+        OperatorSpec::Sink(sink) => Some((operator, sink)),
+        _ => None,
+    })
 }
 
 async fn request(store: &StoreClient, table: &ConnectorSpec) -> Result<TableIdentity> {

@@ -15,6 +15,7 @@ use weir_connector_kinds::stream_store::stream;
 use weir_coordination::metadata::{JobRecord, ReaderGroup, SnapshotEntry, SourceRecord};
 use weir_coordination::restore::Extent;
 use weir_store_client::StoreClient;
+use weir_types::connector::TableIdentity;
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::{Attempt, OperatorUid, PinHolder, SnapshotId};
 use weir_types::output::{CommittedSink, Settlement};
@@ -26,7 +27,7 @@ use weir_types::{Code, Error, Result};
 pub use self::output::TransactionHandle;
 use crate::{
     Assignment, Capabilities, Catalogue, DiscoveredSplits, InputPinner, JobSources, Loss, NewSource, OutputCommitter,
-    PositionCommitter, Reads, Registration, RetentionInspector, SplitEnumerator, TELLING_ROWS,
+    PositionCommitter, Reads, Registration, RetentionInspector, SplitEnumerator, TELLING_ROWS, TableIdentifier,
 };
 
 pub(crate) const REGISTRATION: Registration = Registration {
@@ -38,7 +39,7 @@ pub(crate) const REGISTRATION: Registration = Registration {
             pins: Some(streams.clone()),
             slots: None,
             tables: None,
-            identity: None,
+            identity: Some(streams.clone()),
             positions: Some(streams.clone()),
             output: Some(streams),
         }
@@ -60,6 +61,21 @@ impl SplitEnumerator for Streams {
         let partitions = self.store.describe_stream(&stream(table).ok()?).await.ok()?.partitions;
         let rows = partitions.iter().map(|partition| partition.end.0.saturating_sub(partition.head.0)).sum();
         Some(rows).filter(|rows| *rows >= TELLING_ROWS)
+    }
+}
+
+#[async_trait]
+impl TableIdentifier for Streams {
+    async fn identify(&self, table: &ConnectorSpec) -> Result<TableIdentity> {
+        let mut identity = table.kind.identity(table);
+        let [dataset] = identity.0.as_mut_slice() else { return Ok(identity) };
+        match self.store.describe_stream(&stream(table)?).await {
+            Ok(info) => dataset.id = Some(format!("{} created at {}", info.name, info.created_at_ms)),
+            // A sink creates its stream.
+            Err(error) if error.code == Code::NotFound => dataset.set_missing(),
+            Err(error) => return Err(error),
+        }
+        Ok(identity)
     }
 }
 

@@ -7,7 +7,13 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::graph::{ConnectorSpec, OperatorSpec};
+use crate::graph::{ConnectorSpec, JobGraph, OperatorSpec};
+
+/// The prefix of the internal job options that hold the identity of each sink's table at the start of a version.
+pub const RECORDED_IDENTITY: &str = "$identity.";
+
+/// The beginning of the id of a dataset that does not exist.
+const MISSING: &str = "missing ";
 
 /// One topic, stream, directory, index or database table. It contains no credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,25 +24,37 @@ pub struct Dataset {
     pub addresses: BTreeSet<String>,
     /// The id that the external system has reported.
     pub id: Option<String>,
+    /// Distinguishes the server from its physical copies, which report the same ids. It may change at a restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server: Option<String>,
+    /// The time of creation, if a dataset keeps its id when it is created again. It may change when the dataset is altered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created: Option<String>,
 }
 
 impl Dataset {
     /// Creates a dataset whose system has not been asked.
     pub fn new(name: String, addresses: impl IntoIterator<Item = String>) -> Self {
-        Self { name, addresses: addresses.into_iter().collect(), id: None }
+        Self { name, addresses: addresses.into_iter().collect(), id: None, server: None, created: None }
     }
 
     /// Records that the dataset does not exist yet, so that it differs from every one that does.
     pub fn set_missing(&mut self) {
-        self.id = Some(format!("missing {}", self.name));
+        self.id = Some(format!("{MISSING}{}", self.name));
     }
 
     /// Returns `None` if the answer is unknown.
     fn is_same(&self, other: &Self) -> Option<bool> {
+        let shares_address = self.addresses == other.addresses || !self.addresses.is_disjoint(&other.addresses);
+        let differ = |own: &Option<String>, other: &Option<String>| own.is_some() && other.is_some() && own != other;
         match (&self.id, &other.id) {
-            (Some(own), Some(other)) => Some(own == other),
+            (Some(own), Some(other)) if own != other => Some(false),
+            (Some(_), Some(_)) => {
+                let may_be_copy = !shares_address && differ(&self.server, &other.server);
+                (!may_be_copy && !differ(&self.created, &other.created)).then_some(true)
+            }
             _ if self.name != other.name => Some(false),
-            _ => (self.addresses == other.addresses || !self.addresses.is_disjoint(&other.addresses)).then_some(true),
+            _ => shares_address.then_some(true),
         }
     }
 }
@@ -62,11 +80,17 @@ pub enum TableRelation {
     Overlapping,
     /// The tables share no dataset.
     Different,
-    /// The names are equal, but the addresses are not, and no id settles the question.
+    /// The table may be the earlier one, a copy of it, or a replacement.
     Unknown,
 }
 
 impl TableIdentity {
+    /// Returns whether the external system has confirmed that the datasets exist, and has reported their ids.
+    pub fn is_confirmed(&self) -> bool {
+        let exists = |dataset: &Dataset| dataset.id.as_ref().is_some_and(|id| !id.starts_with(MISSING));
+        !self.0.is_empty() && self.0.iter().all(exists)
+    }
+
     /// Returns the relation of `new` to this table.
     pub fn relation(&self, new: &Self) -> TableRelation {
         let is_in = |table: &Self, dataset: &Dataset| table.0.iter().any(|other| other.is_same(dataset) == Some(true));
@@ -87,23 +111,55 @@ impl TableIdentity {
 
 /// The identities that external systems have reported for some tables.
 #[derive(Clone, Debug, Default)]
-pub struct TableIdentities(Vec<(ConnectorSpec, TableIdentity)>);
+pub struct TableIdentities {
+    reported: Vec<(ConnectorSpec, TableIdentity)>,
+    /// The pairs of an old and a new table whose relation the reported identities do not settle.
+    doubts: Vec<[ConnectorSpec; 2]>,
+}
 
 impl TableIdentities {
     /// Records the reported identity of a table.
     pub fn insert(&mut self, table: &ConnectorSpec, identity: TableIdentity) {
-        self.0.push((table.clone(), identity));
+        self.reported.push((table.clone(), identity));
+    }
+
+    /// Records that `new` may have all, some or none of the rows that a job has written to `old`.
+    pub fn doubt(&mut self, old: &ConnectorSpec, new: &ConnectorSpec) {
+        self.doubts.push([old.clone(), new.clone()]);
     }
 
     /// Returns the reported identity of a table, or else the one that its options give.
     pub fn of(&self, table: &ConnectorSpec) -> TableIdentity {
-        let reported = self.0.iter().find(|(known, _)| known.is_declared_like(table));
+        let reported = self.reported.iter().find(|(known, _)| known.is_declared_like(table));
         reported.map_or_else(|| table.kind.identity(table), |(_, identity)| identity.clone())
     }
 
     /// Returns the relation of the data of `new` to that of `old`.
     pub fn relation(&self, old: &ConnectorSpec, new: &ConnectorSpec) -> TableRelation {
+        if self.doubts.iter().any(|[before, after]| before.is_declared_like(old) && after.is_declared_like(new)) {
+            return TableRelation::Unknown;
+        }
         self.of(old).relation(&self.of(new))
+    }
+}
+
+impl JobGraph {
+    /// Returns the identity that the table of a sink had when this version of the job started, if it is known.
+    pub fn recorded_identity(&self, sink: &str) -> Option<TableIdentity> {
+        serde_json::from_str(self.options.other.get(&format!("{RECORDED_IDENTITY}{sink}"))?).ok()
+    }
+
+    /// Records the confirmed identities of the sinks' tables.
+    pub fn record_identities(&mut self, identities: &TableIdentities) {
+        for operator in &self.operators {
+            let (OperatorSpec::Sink(sink), Some(uid)) = (&operator.spec, &operator.uid) else { continue };
+            let identity = identities.of(&sink.connector);
+            if identity.is_confirmed()
+                && let Ok(text) = serde_json::to_string(&identity)
+            {
+                self.options.other.insert(format!("{RECORDED_IDENTITY}{uid}"), text);
+            }
+        }
     }
 }
 
@@ -114,6 +170,16 @@ impl OperatorSpec {
             Self::Source(source) => Some((&source.table, &source.connector)),
             Self::LookupJoin(join) => Some((&join.table.table, &join.table.connector)),
             Self::Sink(sink) => Some((&sink.table, &sink.connector)),
+            _ => None,
+        }
+    }
+
+    /// Returns the definition of that table for editing.
+    pub fn table_mut(&mut self) -> Option<&mut ConnectorSpec> {
+        match self {
+            Self::Source(source) => Some(&mut source.connector),
+            Self::LookupJoin(join) => Some(&mut join.table.connector),
+            Self::Sink(sink) => Some(&mut sink.connector),
             _ => None,
         }
     }
@@ -131,12 +197,14 @@ impl ConnectorSpec {
 mod tests {
     use super::*;
 
-    /// Parses datasets of the form `name@address,address#id`.
+    /// Parses datasets of the form `name@address,address#id#server#created`.
     fn table(text: &str) -> TableIdentity {
         let dataset = |text: &str| {
             let parts: Vec<String> = text.split(['@', '#']).map(str::to_owned).collect();
             Dataset {
                 id: parts.get(2).cloned(),
+                server: parts.get(3).cloned(),
+                created: parts.get(4).cloned(),
                 ..Dataset::new(parts[0].clone(), parts[1].split(',').map(str::to_owned))
             }
         };
@@ -148,6 +216,10 @@ mod tests {
         for (old, new, expected) in [
             ("t@a#1", "t@b#1", TableRelation::Same),
             ("t@a#1", "t@a#2", TableRelation::Different),
+            ("t@a#1#x", "u@b#1#x", TableRelation::Same),
+            ("t@a#1#x", "t@a#1#y", TableRelation::Same),
+            ("t@a#1#x", "t@b#1#y", TableRelation::Unknown),
+            ("t@a#1#x#monday", "t@a#1#x#friday", TableRelation::Unknown),
             ("t@a", "t@b,a#1", TableRelation::Same),
             ("t@a", "t@b#1", TableRelation::Unknown),
             ("t@a", "u@b", TableRelation::Different),

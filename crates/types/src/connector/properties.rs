@@ -2,7 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use super::{MASK, SECRET};
 use crate::graph::ConnectorSpec;
+
+/// The options that belong to a login although they are not secret: the user, and the place of named secrets.
+const LOGIN_OPTIONS: [&str; 3] = ["username", "$namespace", "$secrets"];
 
 /// The options that the planner and the JobManager add only to restrict access or to speed up a scan.
 const INTERNAL_HINTS: [&str; 7] =
@@ -67,6 +71,18 @@ impl ConnectorSpec {
     pub fn options_affecting(&self, effects: &[OptionEffect]) -> BTreeMap<&str, &str> {
         let options = self.options.iter().filter(|(key, _)| effects.contains(&self.effect(key)));
         options.map(|(key, value)| (key.as_str(), value.as_str())).collect()
+    }
+
+    /// Returns this table with the credentials of `other`, or `None` if it has them already.
+    pub fn with_login_of(&self, other: &Self) -> Option<Self> {
+        let is_login =
+            |(key, value): &(&str, &str)| LOGIN_OPTIONS.contains(key) || *value == MASK || value.starts_with(SECRET);
+        let mut table = self.clone();
+        for (key, _) in self.shown().into_iter().chain(other.shown()).filter(is_login) {
+            table.options.remove(key);
+            table.options.extend(other.options.get(key).map(|value| (key.to_owned(), value.clone())));
+        }
+        (!table.is_declared_like(self)).then_some(table)
     }
 
     /// Returns the first option with this effect in which two tables differ.
