@@ -220,6 +220,7 @@ impl<'a> Comparer<'a> {
             from: self.same_uid(operator).and_then(|old| old.uid.clone()),
             state: StateVerdict::Kept,
             changed_results: None,
+            has_same_keys: false,
             migration: None,
             replaced_columns: Vec::new(),
         };
@@ -237,7 +238,10 @@ impl<'a> Comparer<'a> {
                         compared.state = StateVerdict::Rebuilt { reason: other_input([&*rows]) };
                     }
                 }
-                (OperatorSpec::Sink(spec), rows) => compared.changed_results = self.changed_sink(operator, spec, rows),
+                (OperatorSpec::Sink(spec), rows) => {
+                    compared.changed_results = self.changed_sink(operator, spec, rows);
+                    compared.has_same_keys = self.has_same_keys(operator, spec, rows);
+                }
                 _ => {}
             }
             outputs.insert((operator.id, Output::Main), rows);
@@ -383,6 +387,20 @@ impl<'a> Comparer<'a> {
             columns[watermark.column].id,
             stateless::term_of(&mut self.terms, &watermark.expr, &source.schema, columns)?,
         ]))
+    }
+
+    /// Returns whether a sink would have written the same primary keys as the old one with its uid.
+    fn has_same_keys(&self, operator: &Operator, spec: &SinkSpec, rows: &[Branch]) -> bool {
+        let Some(old @ Operator { spec: OperatorSpec::Sink(before), .. }) = self.same_uid(operator) else {
+            return false;
+        };
+        let Some(rows) = aligned(self.old_rows(old), rows) else { return false };
+        let key = |rows: &Branch, sink: &SinkSpec| {
+            sink.primary_key.iter().map(|column| rows.columns.get(*column).map(|value| value.id)).collect::<Vec<_>>()
+        };
+        let mut pairs = self.old_rows(old).iter().zip(&rows);
+        !spec.primary_key.is_empty()
+            && pairs.all(|(old, new)| new.other_rows(old).is_none() && key(old, before) == key(new, spec))
     }
 
     /// Returns why a sink would have written other rows than the old one with its uid.

@@ -339,3 +339,49 @@ fn a_sink_keeps_its_uid_only_if_its_server_reports_the_same_table() {
         assert_eq!(comparison.operators[1].changed_results.is_none(), is_same);
     }
 }
+
+#[test]
+fn a_restore_recognises_a_sink_by_its_recorded_identity() {
+    let script = format!(
+        "{TABLES} CREATE TABLE o (k INT) WITH ('connector' = 'jdbc', 'table-name' = 'o',
+           'url' = 'jdbc:postgresql://127.0.0.1:[1|2]/shop');
+         INSERT INTO o SELECT k FROM t"
+    );
+    for (id, is_same) in [("old", true), ("other", false)] {
+        let [mut old, mut new] = versions(&script);
+        for (graph, id) in [(&mut old, "old"), (&mut new, id)] {
+            let mut identities = TableIdentities::default();
+            let (_, sink) = graph.operators.last().unwrap().spec.table().unwrap();
+            identities.insert(sink, Dataset { id: Some(id.to_owned()), ..Dataset::new("o".to_owned(), []) }.into());
+            graph.record_identities(&identities);
+        }
+        let mut stored = without_secrets(&old);
+        assert_eq!(unfilled_sinks(&stored, &new).is_empty(), is_same);
+        relocate_for_restore(&mut stored, &new);
+        let comparison = compare(&stored, &new, Tolerance::Exact).unwrap();
+        assert_eq!(comparison.operators[1].changed_results.is_none(), is_same);
+    }
+}
+
+#[test]
+fn a_restore_recognises_another_spelling_of_a_location() {
+    for (stream, aliases) in [("'[t|default/t]'", 1), ("'[t|other/t]'", 0)] {
+        let [old, new] = versions(&script(&TABLES.replace("'t'", stream), SUMS));
+        assert_eq!(renamed_tables(&without_secrets(&old), &new, false).len(), aliases, "{stream}");
+    }
+}
+
+#[test]
+fn a_sink_has_the_same_keys_if_only_its_other_columns_change() {
+    for (query, expected) in
+        [("k, v [|* 2] FROM t", true), ("k [|* 2], v FROM t", false), ("k, v FROM t [|WHERE v > 1]", false)]
+    {
+        let [old, new] = versions(&format!(
+            "{TABLES} CREATE TABLE o (k INT, v INT, PRIMARY KEY (k) NOT ENFORCED)
+               WITH ('connector' = 'stream-store', 'stream' = 'o', 'changelog.mode' = 'upsert');
+             INSERT INTO o SELECT {query}"
+        ));
+        let comparison = compare(&old, &new, Tolerance::FromNow).unwrap();
+        assert_eq!(comparison.operators.last().unwrap().has_same_keys, expected, "{query}");
+    }
+}

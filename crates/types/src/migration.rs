@@ -50,6 +50,8 @@ pub struct OperatorComparison {
     pub state: StateVerdict,
     /// Why the operator would have emitted other rows than its counterpart, or a sink would have written other rows.
     pub changed_results: Option<String>,
+    /// Whether this is a sink that would have written the same primary keys as its counterpart.
+    pub has_same_keys: bool,
     /// The conversion of the counterpart's state, or `None` for a source or sink. If the state must be rebuilt, the
     /// conversion gives the right columns but not the right rows.
     pub migration: Option<StateMigration>,

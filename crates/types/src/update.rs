@@ -3,13 +3,14 @@
 //! While state is rebuilt, a job runs a combined graph: the old graph, followed by shadow operators that write to no sink.
 //! The uid of a shadow operator is that of its original with a prefix.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::connector::TableIdentity;
 use crate::graph::JobGraph;
 use crate::ids::{Attempt, BarrierId, OperatorId, OperatorUid};
+use crate::snapshot::{SourcePositions, SplitPosition};
 use crate::time::Millis;
 use crate::version::VersionCause;
 
@@ -120,6 +121,12 @@ pub struct UpdateRecipe {
     /// The entry for the job's history of versions, or `None` in the plans of releases that had no history.
     #[serde(default)]
     pub cause: Option<VersionCause>,
+    /// The positions at which the new version continues the splits of [`FormerSource`]s.
+    #[serde(default)]
+    pub resumed: Vec<SourcePositions>,
+    /// Whether the plan's old version has newer logins than the running job, which adopts them at once.
+    #[serde(default)]
+    pub renews_logins: bool,
 }
 
 /// The facts with which a job returns to its old version before the new one has completed a snapshot.
@@ -131,8 +138,6 @@ pub struct Reversal {
     pub explain: String,
     /// The job's history after the return.
     pub output: OutputHistory,
-    /// Whether no sink of the old version can show results of the new one before its first snapshot.
-    pub is_exact: bool,
 }
 
 /// The facts about a job's updates that outlast them.
@@ -153,8 +158,43 @@ pub struct UpdateHistory {
 pub struct OutputHistory {
     /// The tables that hold rows of statements which an update has removed.
     pub former_sinks: Vec<TableIdentity>,
+    /// The former sinks of the previous version whose query never deletes a key, so that a rollback can fill them again.
+    #[serde(default)]
+    pub refillable_sinks: Vec<TableIdentity>,
+    /// The input that the job no longer reads, but that its state or its sinks still reflect.
+    #[serde(default)]
+    pub former_sources: Vec<FormerSource>,
     /// The edits that were applied only to new rows.
     pub partial: Vec<PartialResult>,
+}
+
+impl OutputHistory {
+    /// Records the positions at which a switch has left the splits that the new version does not read.
+    pub fn record_final_positions(&mut self, sources: &[SourcePositions]) {
+        for former in &mut self.former_sources {
+            let Some(reader) = former.reader.take() else { continue };
+            let Some(source) = sources.iter().find(|source| source.uid == reader) else { continue };
+            let positions: BTreeMap<_, _> = source.splits.iter().map(|split| (&split.split, split)).collect();
+            for split in &mut former.splits {
+                if let Some(position) = positions.get(&split.split) {
+                    split.clone_from(position);
+                }
+            }
+        }
+    }
+}
+
+/// Splits of one table that an update has removed from a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerSource {
+    /// The table.
+    pub table: TableIdentity,
+    /// The positions up to which the splits were read.
+    pub splits: Vec<SplitPosition>,
+    /// The stateful operators and the sinks that reflect the records before these positions.
+    pub consumers: BTreeSet<OperatorUid>,
+    /// The source that reads the splits until the switch, after which the positions are final.
+    pub reader: Option<OperatorUid>,
 }
 
 /// An operator whose state, or a sink whose table, lacks the effect of an edit on earlier rows.
@@ -168,4 +208,37 @@ pub struct PartialResult {
     pub update: u32,
     /// The time of the switch, or `None` before it.
     pub since: Option<Millis>,
+    /// Whether this is a sink whose table has only keys of the current results, so that rewriting them makes it exact.
+    #[serde(default)]
+    pub has_known_keys: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_positions_of_a_former_source_are_final_after_its_switch() {
+        let at = |split: &str, offset| SplitPosition::new(split.to_owned(), offset, None);
+        let former = FormerSource {
+            table: TableIdentity::default(),
+            splits: vec![at("b-0", 1)],
+            consumers: BTreeSet::from(["totals".to_owned()]),
+            reader: Some("source".to_owned()),
+        };
+        let mut history = OutputHistory { former_sources: vec![former], ..OutputHistory::default() };
+        for offset in [5, 9] {
+            let splits = vec![at("a-0", 2), at("b-0", offset)];
+            history.record_final_positions(&[SourcePositions { uid: "source".to_owned(), splits }]);
+            assert_eq!(history.former_sources[0].splits, [at("b-0", 5)]);
+        }
+        let stored = serde_json::to_string(&history).unwrap();
+        assert_eq!(serde_json::from_str::<OutputHistory>(&stored).unwrap(), history);
+    }
+
+    #[test]
+    fn a_recipe_of_an_earlier_release_requests_no_later_feature() {
+        let stored = r#"{"seeded_edges": [], "corrections": [], "event_times": [], "goals": []}"#;
+        assert_eq!(serde_json::from_str::<UpdateRecipe>(stored).unwrap(), UpdateRecipe::default());
+    }
 }

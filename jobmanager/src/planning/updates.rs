@@ -95,8 +95,8 @@ impl NewScript {
 
 impl Planner {
     /// Plans an update, and returns it with the warnings for the user.
-    pub(crate) async fn plan_update(&self, order: UpdateOrder) -> Result<(NewUpdate, Vec<String>)> {
-        let UpdateOrder { id, request, job, number, scope, .. } = &order;
+    pub(crate) async fn plan_update(&self, mut order: UpdateOrder) -> Result<(NewUpdate, Vec<String>)> {
+        let UpdateOrder { request, job, scope, .. } = &order;
         let planner = self.for_caller(scope);
         let (mut script, cause) = if request.rollback {
             (Box::pin(NewScript::previous(&order)).await?, VersionCause::Rollback)
@@ -114,6 +114,8 @@ impl Planner {
             home = home.or(self.store.identity().await?);
         }
         let store = &self.store.only(home.as_ref())?;
+        let renews_logins = Box::pin(identities::renew_logins(store, &mut order.job.graph, &script.graph)).await;
+        let UpdateOrder { id, request, job, number, .. } = &order;
         script.identities = identities::identify(store, &job.graph, &script.graph).await?;
         let mut warnings = std::mem::take(&mut script.warnings);
         warnings.extend(checks::couple_related_sinks(store, &mut script.graph).await);
@@ -133,7 +135,9 @@ impl Planner {
         if let Some((submission, _)) = &script.submission {
             new.graph.options.overrides = stored::shown_overrides(super::settings(submission));
         }
+        new.graph.record_identities(&script.identities);
         recipe.cause = Some(cause);
+        recipe.renews_logins = renews_logins;
         let lifetime_ms = request.keep_savepoint_ms.unwrap_or(SAVEPOINT_LIFETIME_MS);
         recipe.savepoint_lifetime_ms = Some(lifetime_ms);
         warnings.extend(retention_warning(store, job, lifetime_ms));
@@ -186,11 +190,13 @@ impl Planner {
         let time_index = order.time_index.clone();
         let identities = script.identities.clone();
         let number = order.number;
+        let is_rollback = order.request.rollback;
         let design = move || {
             let old = weir_migration::relocated(&job.graph, &graph, &identities);
             let input = UpdateInput {
                 job: &job,
                 number,
+                is_rollback,
                 graph: &graph,
                 sources: &sources,
                 comparison: &weir_migration::compare(&old, &graph, tolerance)?,
@@ -205,17 +211,22 @@ impl Planner {
                 column_name: |expr| Some(decode_logical(expr).ok()?.try_as_col()?.name.clone()),
                 is_volatile: |expr| decode_logical(expr).is_ok_and(|expr| expr.is_volatile()),
             };
-            match update::plan(&input) {
-                // A TTL or a watermark that cannot be applied to past rows applies to new ones.
-                Err(error) if tolerance == Tolerance::Exact => {
-                    let comparison = &weir_migration::compare(&old, &graph, Tolerance::Settings)?;
-                    update::plan(&UpdateInput { comparison, tolerance: Tolerance::Settings, ..input })
-                        .map_err(|_| error)
-                }
-                planned => planned,
+            let exact = update::plan(&input);
+            if tolerance != Tolerance::Exact || exact.as_ref().is_ok_and(|design| design.combined.is_none()) {
+                return exact;
+            }
+            // A TTL or a watermark applies only to new rows, unless another edit needs a rebuild that can include it.
+            let comparison = &weir_migration::compare(&old, &graph, Tolerance::Settings)?;
+            match update::plan(&UpdateInput { comparison, tolerance: Tolerance::Settings, ..input }) {
+                Ok(design) if design.combined.is_none() || exact.is_err() => Ok(design),
+                _ => exact,
             }
         };
-        Ok((self.run(&order.request.owner, design).await?, explain))
+        let design = self.run(&order.request.owner, design).await?;
+        if design.combined.is_some() {
+            Box::pin(check_restartable(store, &order.job.graph, script)).await?;
+        }
+        Ok((design, explain))
     }
 
     /// Plans the new script with the job's table uids and join order.
@@ -228,13 +239,12 @@ impl Planner {
         let UpdateOrder { job, scope, .. } = order;
         let aliases = weir_migration::continued_tables(&job.graph, &script.graph, &script.identities, tolerance);
         let sizes = job.graph.options.table_rows();
-        if aliases.is_empty() && (script.submission.is_none() || sizes == script.graph.options.table_rows()) {
+        let Some((request, schemas)) = &script.submission else {
+            return Ok((weir_migration::with_uid_aliases(&script.graph, &aliases), script.explain.clone()));
+        };
+        if aliases.is_empty() && sizes == script.graph.options.table_rows() {
             return Ok((script.graph.clone(), script.explain.clone()));
         }
-        let (request, schemas) = script.submission.as_ref().ok_or_else(|| {
-            Error::new(Code::FailedPrecondition, "the tables of the previous version no longer match those of the job")
-                .with_hint("Print that version with `weir job script JOB VERSION`, and update the job with it.")
-        })?;
         let mut planned = self.plan_with(request, Joins::Anew, sizes, aliases, schemas).await?;
         let mut graph = planned.graph.take().ok_or_else(|| Error::internal("the script no longer has a job"))?;
         graph.validate()?;
@@ -262,6 +272,24 @@ fn submission(order: &UpdateOrder) -> pb::SubmitRequest {
     }
 }
 
+/// Rejects a rebuild if the old version, which restarts for it, might no longer be able to use its tables.
+async fn check_restartable(store: &StoreClient, old: &JobGraph, script: &NewScript) -> Result<()> {
+    let obstacle = |reason: String| {
+        Error::new(Code::FailedPrecondition, format!("the old version must run during the rebuild, but {reason}"))
+            .with_detail("an update that changes only this table needs no rebuild, and the other edits can follow it")
+            .with_hint("The job is unchanged. Divide the edit into two updates.")
+    };
+    for (name, table) in old.operators.iter().filter_map(|operator| operator.spec.table()) {
+        if identities::with_new_login(table, &script.graph).is_some() && !script.identities.of(table).is_confirmed() {
+            return Err(obstacle(format!("its login for table {name} may no longer be valid")));
+        }
+    }
+    match checks::check_tables(store, old).await {
+        Ok(_) => Ok(()),
+        Err(error) => Err(obstacle(format!("it cannot use {}", error.message))),
+    }
+}
+
 /// Describes how a job that keeps failing is updated.
 fn restart_loop_warning(state: &State, job: &JobRecord, plan: &UpdatePlan) -> Option<String> {
     state.fails_repeatedly(job).then(|| match state.forced_switch_barrier(job, plan) {
@@ -284,7 +312,7 @@ fn dead_letter_warning(combined: &JobGraph, old: &JobGraph) -> Option<String> {
 
 /// Describes the partial results of a job that runs `graph`.
 pub(crate) fn partial_warnings(graph: &JobGraph, history: &OutputHistory) -> Vec<String> {
-    let describe = |PartialResult { uid, detail, update, since }: &PartialResult| {
+    let describe = |PartialResult { uid, detail, update, since, .. }: &PartialResult| {
         let name = &graph.operators.iter().find(|operator| operator.uid.as_ref() == Some(uid))?.name;
         let since = since.and_then(|since| DateTime::from_timestamp_millis(i64::try_from(since.0).ok()?));
         let time = since.map(|since| format!(" ({})", since.to_rfc3339_opts(SecondsFormat::Secs, true)));

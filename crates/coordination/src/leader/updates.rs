@@ -293,16 +293,15 @@ impl Core {
         }
     }
 
-    /// Fails an update instead of its job, unless the error is transient or sinks may show results of the new version.
-    /// Returns whether it has done so.
+    /// Fails an update instead of its job, unless the error is transient. Returns whether it has done so.
     ///
     /// The shadows share the old version's memory, so they can cause the failure of any subtask. An error of the old
     /// version itself occurs again after the restart.
     pub(super) fn fail_rebuild(&mut self, turn: &mut Turn<'_>, job: &JobId, attempt: Attempt, error: &Error) -> bool {
         let Some(driver) = self.updates.get_mut(job) else { return false };
         let is_transient = error.code.is_retryable() || matches!(error.code, Code::Cancelled | Code::Fenced);
-        let can_go_back = driver.known.update_state() == Some(UpdateState::Rebuilding)
-            || driver.known.reversal().is_some_and(|reversal| reversal.is_exact);
+        let can_go_back =
+            driver.known.update_state() == Some(UpdateState::Rebuilding) || driver.known.reversal().is_some();
         if is_transient || !can_go_back || self.scheduler.attempt(job) != Some(attempt) {
             return false;
         }

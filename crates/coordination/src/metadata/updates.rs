@@ -377,6 +377,12 @@ impl State {
             .with_hint("Try again."));
         }
         record.store.clone_from(&plan.store);
+        if plan.recipe.renews_logins {
+            // The leader needs the new logins to commit the output of the update's first snapshot.
+            for (operator, planned) in record.graph.operators.iter_mut().zip(&plan.old.graph.operators) {
+                operator.spec = planned.spec.clone();
+            }
+        }
         let JobUpdate { graph_changes, version_barrier, mut history, .. } = record.update.take().unwrap_or_default();
         history.savepoint_lifetimes.extend(plan.recipe.savepoint_lifetime_ms.map(|ms| (record.last_barrier, ms)));
         history.savepoint_lifetimes.dedup_by_key(|(_, ms)| *ms);
@@ -406,6 +412,7 @@ impl State {
 
     pub(super) fn change_update(&mut self, now: Millis, job: JobId, number: u32, change: UpdateChange) -> Reply {
         let forced_at = if change == UpdateChange::Force { self.forced_barrier(self.job(&job)?) } else { None };
+        let positions = self.recovery_point(&job).map(|entry| entry.sources.clone()).unwrap_or_default();
         let record = self.jobs.get_mut(&job).ok_or_else(|| no_job(job.as_str()))?;
         let goes_back = matches!(change, UpdateChange::Fail(_) | UpdateChange::Cancel) && record.reversal().is_some();
         let current =
@@ -441,6 +448,9 @@ impl State {
             }
             UpdateChange::Fail(error) => record.abandon_update(&plan, &mut update, Some(error)),
             UpdateChange::Cancel => record.abandon_update(&plan, &mut update, None),
+        }
+        if update.state == UpdateState::Switching {
+            update.history.output.record_final_positions(&positions);
         }
         record.update = Some(update);
         Ok(Applied { job: Some(job), ..Applied::default() })

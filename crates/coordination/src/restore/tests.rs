@@ -499,6 +499,7 @@ fn rebuilt(uid: &str, replaced_columns: Vec<String>) -> Option<PlanComparison> {
         from: None,
         state: StateVerdict::Rebuilt { reason: "the condition k > 5 was added".to_owned() },
         changed_results: None,
+        has_same_keys: false,
         migration: None,
         replaced_columns,
     };

@@ -1,5 +1,6 @@
 //! Interprets the snapshots of a job that is being updated: how far the rebuild is, and how the next graph starts from one.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::Result;
@@ -77,6 +78,7 @@ fn renamed(parts: &[OperatorSnapshot], from: &str, to: &str) -> Vec<OperatorSnap
 /// Prepares an attempt that starts from the checkpoint at which an update changed the job's graph.
 pub(crate) fn lay_out_handover(job: &JobRecord, plan: &UpdatePlan, mut restore: Restore) -> Result<Prepared> {
     let parts = restore.operators.clone();
+    let mut job = Cow::Borrowed(job);
     restore.migrations = job.graph.options.state_migrations.clone();
     let mut handover = Handover { previous: plan.old.graph.clone(), seeded_edges: Vec::new(), corrections: Vec::new() };
     if job.update_state() == Some(UpdateState::Rebuilding) {
@@ -88,7 +90,7 @@ pub(crate) fn lay_out_handover(job: &JobRecord, plan: &UpdatePlan, mut restore: 
         handover.corrections.clone_from(&plan.recipe.corrections);
         if let Some(combined) = &plan.combined {
             handover.previous = combined.graph.clone();
-            restore.operators = promote_shadows(job, &parts);
+            restore.operators = promote_shadows(&job, &parts);
         }
         // The plan has removed the splits of the topics that a table no longer reads.
         for source in &job.sources {
@@ -97,8 +99,18 @@ pub(crate) fn lay_out_handover(job: &JobRecord, plan: &UpdatePlan, mut restore: 
                 part.splits.retain(|split| names.contains(&split.split));
             }
         }
+        // The job's record keeps the start of a resumed split, because a later rebuild must replay all of it.
+        for resumed in &plan.recipe.resumed {
+            let positions = splits(&plan.recipe.resumed, &resumed.uid);
+            let sources = job.to_mut().sources.iter_mut().filter(|source| source.uid == resumed.uid);
+            for split in sources.flat_map(|source| &mut source.splits) {
+                if let Some(position) = positions.get(split.split.as_str()) {
+                    split.clone_from(position);
+                }
+            }
+        }
     }
-    let mut prepared = lay_out(job, Some(restore), true)?;
+    let mut prepared = lay_out(&job, Some(restore), true)?;
     if let Some(restore) = &mut prepared.restore {
         let paths = || handover.corrections.iter().flat_map(|correction| correction.old.iter().chain(&correction.new));
         for origin in &handover.previous.operators {

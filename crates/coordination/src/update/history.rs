@@ -1,6 +1,7 @@
 //! Tracks the ways in which a job's output differs from that of its current script, from one update to the next.
 
-use weir_types::connector::SinkStorage;
+use weir_types::changelog::Takes;
+use weir_types::connector::{SinkStorage, TableRelation};
 use weir_types::ids::BarrierId;
 use weir_types::migration::StateVerdict;
 use weir_types::output::CommittedSink;
@@ -15,69 +16,130 @@ use super::sources::lineage;
 use super::steps::PARTIAL_SINK;
 use crate::metadata::{JobRecord, State};
 
-/// Returns the history that the last completed update of a job, or of a job that it was restored from, has left.
+/// Returns the history that the last switch of a job, or of a job that it was restored from, has left.
 pub fn output_history(state: &State, job: &JobRecord) -> OutputHistory {
     let mut updates = lineage(state, job).filter_map(|job| job.update.as_ref());
-    let completed = updates.find(|update| update.version_barrier > BarrierId(0));
-    completed.map(|update| update.history.output.clone()).unwrap_or_default()
+    let switched = updates
+        .find(|update| update.version_barrier > BarrierId(0) || update.history.output != OutputHistory::default());
+    switched.map(|update| update.history.output.clone()).unwrap_or_default()
 }
 
-/// Returns the history after an update.
+/// Returns the history after an update, without its former sources.
 pub(super) fn extend(
     input: &UpdateInput<'_>,
     tables: &[SinkTable<'_>],
     next: &Branch,
     sinks: &SinkPlan,
 ) -> OutputHistory {
-    let mut former_sinks = input.output.former_sinks.clone();
+    let mut history = OutputHistory {
+        former_sinks: input.output.former_sinks.clone(),
+        partial: partial_results(input, tables, next, sinks),
+        ..OutputHistory::default()
+    };
+    for filled in Sink::all(input.graph).filter(|sink| matches!(sinks.effect(sink.operator.id), SinkEffect::Filled(_)))
+    {
+        let identity = input.identities.of(&filled.spec.connector);
+        history.former_sinks.retain(|former| former.relation(&identity) != TableRelation::Same);
+    }
     for old in Sink::all(&input.job.graph).filter(|old| find(input.graph, old.uid()).is_none()) {
         let mut siblings = tables.iter().filter(|table| old.is_among(&table.old)).flat_map(|table| &table.new);
         let is_retracted = siblings
             .any(|sink| matches!(sinks.effect(sink.operator.id), SinkEffect::Corrected | SinkEffect::Rewritten));
         let identity = input.identities.of(&old.spec.connector);
-        if old.storage() == SinkStorage::Stored && !is_retracted && !former_sinks.contains(&identity) {
-            former_sinks.push(identity);
+        if old.storage() == SinkStorage::Stored && !is_retracted && !history.former_sinks.contains(&identity) {
+            history.refillable_sinks.extend(is_refillable(input, old).then(|| identity.clone()));
+            history.former_sinks.push(identity);
         }
     }
+    history
+}
+
+/// Returns whether all later results of an old statement include every key that its table has now.
+fn is_refillable(input: &UpdateInput<'_>, old: Sink<'_>) -> bool {
+    let table = &old.spec.connector;
+    let changes = input.job.graph.changelog(old.operator.id);
+    let writers = Sink::all(&input.job.graph)
+        .filter(|other| input.identities.relation(&other.spec.connector, table) != TableRelation::Different);
+    let feeders = upstream(&input.job.graph, old.operator.id, |_| false);
+    let is_upsert = table.takes() == Takes::AllButUpdateBefore && !old.spec.primary_key.is_empty();
+    let deletes_keys = changes.delete || changes.update_before;
+    let has_other_rows = writers.count() > 1
+        || input.is_former_sink(table)
+        || feeders.into_iter().chain([old.operator]).any(|operator| input.was_partial(uid(operator)));
+    is_upsert && !deletes_keys && !has_other_rows
+}
+
+fn partial_results(
+    input: &UpdateInput<'_>,
+    tables: &[SinkTable<'_>],
+    next: &Branch,
+    sinks: &SinkPlan,
+) -> Vec<PartialResult> {
     let mut partial = Vec::new();
     for operator in &input.graph.operators {
         let Some(compared) = input.comparison.operator(uid(operator)) else { continue };
-        if next.rebuilt.contains(&operator.id) && !next.collectors.contains(&operator.id) {
+        let uid = &compared.uid;
+        let effect = sinks.effect(operator.id);
+        let is_rebuilt = next.rebuilt.contains(&operator.id) && !next.collectors.contains(&operator.id);
+        if is_rebuilt || (effect == SinkEffect::Rewritten && !input.has_unknown_rows(uid)) {
             continue;
         }
         let detail = match &compared.state {
             StateVerdict::Partial { changes } => Some(changes.join("; ")),
-            _ => (sinks.effect(operator.id) == SinkEffect::Partial).then(|| PARTIAL_SINK.to_owned()),
+            _ => (effect == SinkEffect::Partial).then(|| PARTIAL_SINK.to_owned()),
         };
-        let uid = &compared.uid;
         let is_inherited =
             |old: &&PartialResult| compared.from.as_ref() == Some(&old.uid) && detail.as_ref() != Some(&old.detail);
         let inherited = input.output.partial.iter().filter(is_inherited);
         partial.extend(inherited.map(|old| PartialResult { uid: uid.clone(), ..old.clone() }));
+        let table = tables.iter().find(|table| table.new.iter().any(|sink| sink.operator.id == operator.id));
         partial.extend(detail.map(|detail| PartialResult {
             uid: uid.clone(),
             detail,
             update: input.number,
             since: None,
+            has_known_keys: table.is_some_and(|table| has_known_keys(input, table)),
         }));
     }
-    OutputHistory { former_sinks, partial }
+    partial
+}
+
+/// Returns whether a table can only have keys that the new version would have written, and the old one too if it did.
+fn has_known_keys(input: &UpdateInput<'_>, table: &SinkTable<'_>) -> bool {
+    if table.old.is_empty() {
+        return !input.is_former_sink(&table.new[0].spec.connector);
+    }
+    let keeps_keys = |sink: &Sink<'_>| {
+        input.comparison.operator(sink.uid()).is_some_and(|compared| compared.has_same_keys)
+            && !input.has_unknown_rows(sink.uid())
+            && !has_partial_input(input, *sink)
+    };
+    table.old.len() == table.new.len() && table.new.iter().all(keeps_keys) && !table.may_have_moved(input)
+}
+
+/// Returns whether this update leaves state before a new sink partial.
+fn has_partial_input(input: &UpdateInput<'_>, sink: Sink<'_>) -> bool {
+    let feeders = upstream(input.graph, sink.operator.id, |_| false);
+    let mut compared = feeders.iter().filter_map(|feeder| input.comparison.operator(uid(feeder)));
+    compared.any(|compared| matches!(compared.state, StateVerdict::Partial { .. }))
 }
 
 /// Returns the way back after the switch. A sink without transactions keeps the rows that the new version has written.
 pub(super) fn reversal(input: &UpdateInput<'_>, tables: &[SinkTable<'_>], sinks: &SinkPlan) -> Reversal {
     let committed = CommittedSink::of(input.graph);
     let shows_new_results = |sink: &Sink<'_>| {
-        let feeders = upstream(input.graph, sink.operator.id, |_| false);
-        let mut compared = feeders.iter().filter_map(|feeder| input.comparison.operator(uid(feeder)));
-        let is_changed = sinks.effect(sink.operator.id) != SinkEffect::Kept
-            || compared.any(|compared| matches!(compared.state, StateVerdict::Partial { .. }));
+        let is_changed = sinks.effect(sink.operator.id) != SinkEffect::Kept || has_partial_input(input, *sink);
         is_changed && sink.storage() == SinkStorage::Stored && committed.iter().all(|other| other.uid != sink.uid())
     };
     let mut output = input.output.clone();
-    for old in tables.iter().filter(|table| table.new.iter().any(shows_new_results)).flat_map(|table| &table.old) {
-        let detail = "the table may hold rows of the abandoned version".to_owned();
-        output.partial.push(PartialResult { uid: old.uid().to_owned(), detail, update: input.number, since: None });
+    for table in tables.iter().filter(|table| table.new.iter().any(shows_new_results)) {
+        output.partial.extend(table.old.iter().map(|old| PartialResult {
+            uid: old.uid().to_owned(),
+            detail: "the table may hold rows of the abandoned version".to_owned(),
+            update: input.number,
+            since: None,
+            has_known_keys: has_known_keys(input, table),
+        }));
     }
-    Reversal { sql: input.job.sql.clone(), explain: input.job.plan.clone(), is_exact: output == input.output, output }
+    Reversal { sql: input.job.sql.clone(), explain: input.job.plan.clone(), output }
 }

@@ -8,6 +8,7 @@ mod appends;
 mod continuation;
 mod copies;
 mod dead_letters;
+mod former_sources;
 mod handover;
 mod history;
 mod open_windows;
@@ -22,17 +23,18 @@ mod time_index;
 
 use std::collections::BTreeMap;
 
-use weir_types::connector::{SinkStorage, TableIdentities};
-use weir_types::graph::{JobGraph, ScalarExpr};
+use weir_types::connector::{SinkStorage, TableIdentities, TableRelation};
+use weir_types::graph::{ConnectorSpec, JobGraph, ScalarExpr};
 use weir_types::ids::OperatorUid;
 use weir_types::migration::{PlanComparison, SinkTiming, StateMigrations, StateVerdict, Tolerance};
 use weir_types::output::CommittedSink;
-use weir_types::update::{OutputHistory, ShadowRole, UpdateRecipe};
+use weir_types::update::{OutputHistory, PartialResult, ShadowRole, UpdateRecipe};
 use weir_types::{Code, Error, Result};
 
 use crate::metadata::{JobRecord, JobVersion, SourceRecord, UpdateStep};
 use crate::restore::Extent;
 use dead_letters::DeadLetterWriters;
+use former_sources::FormerSources;
 pub use handover::progress;
 pub(crate) use handover::{has_equal_event_times, is_caught_up, lay_out_handover};
 pub use history::output_history;
@@ -49,6 +51,8 @@ pub struct UpdateInput<'a> {
     pub job: &'a JobRecord,
     /// The update's number.
     pub number: u32,
+    /// Whether the new version is the one that preceded the running one.
+    pub is_rollback: bool,
     /// The graph of the new script.
     pub graph: &'a JobGraph,
     /// The sources that a new job with that graph would have.
@@ -89,7 +93,23 @@ impl UpdateInput<'_> {
 
     /// Returns whether an earlier update has left an old operator partial.
     fn was_partial(&self, uid: &str) -> bool {
-        self.output.partial.iter().any(|partial| partial.uid == uid)
+        self.partial_results(uid).next().is_some()
+    }
+
+    /// Returns the ways in which earlier updates have left an old operator partial.
+    fn partial_results(&self, uid: &str) -> impl Iterator<Item = &PartialResult> {
+        self.output.partial.iter().filter(move |partial| partial.uid == uid)
+    }
+
+    /// Returns whether an earlier update has left an old operator with rows that its query does not account for.
+    fn has_unknown_rows(&self, uid: &str) -> bool {
+        self.partial_results(uid).any(|partial| !partial.has_known_keys)
+    }
+
+    /// Returns whether a table may have rows of statements that an earlier update has removed.
+    fn is_former_sink(&self, table: &ConnectorSpec) -> bool {
+        let identity = self.identities.of(table);
+        self.output.former_sinks.iter().any(|former| former.relation(&identity) != TableRelation::Different)
     }
 }
 
@@ -181,8 +201,11 @@ fn design(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
         combined = Some(sources::combine(input, both, &mut recipe)?);
     }
     let new = continuation::carry_over(input, graph)?;
-    let steps = steps::describe(input, &next, combined.as_ref(), &recipe, &sinks);
     recipe.output = history::extend(input, &tables, &next, &sinks);
+    let former_sources = FormerSources { input, next: &next, sinks: &sinks };
+    former_sources.resume(&new, combined.as_ref(), &mut recipe)?;
+    recipe.output.former_sources = former_sources.after_switch(&new);
+    let steps = steps::describe(input, &next, combined.as_ref(), &recipe, &sinks);
     recipe.reversal = Some(history::reversal(input, &tables, &sinks));
     recipe.corrections = sinks.corrections;
     Ok(UpdateDesign { combined, new, recipe, steps })

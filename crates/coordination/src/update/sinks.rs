@@ -75,7 +75,7 @@ impl SinkPlan {
         }
         table.check_key()?;
         let loses_statement = table.old.iter().any(|old| !old.is_among(&table.new));
-        if changed.is_empty() && !loses_statement && !table.may_have_moved(input) {
+        if changed.is_empty() && !loses_statement && !table.may_have_moved(input) && !needs_repair(input, table) {
             return self.fill(input, &added, next);
         }
         self.correct(input, table, next, past)
@@ -85,9 +85,15 @@ impl SinkPlan {
     fn fill(&mut self, input: &UpdateInput<'_>, sinks: &[Sink<'_>], next: &mut Branch) -> Result<()> {
         let Some(first) = sinks.first() else { return Ok(()) };
         let identity = input.identities.of(&first.spec.connector);
-        let is_former = input.output.former_sinks.iter().any(|old| old.relation(&identity) != TableRelation::Different);
+        let is_refilled = input.is_rollback
+            && !input.is_from_now()
+            && input.output.refillable_sinks.iter().any(|old| old.relation(&identity) == TableRelation::Same);
+        let is_former = !is_refilled && input.is_former_sink(&first.spec.connector);
         let is_updating = sinks.iter().any(|sink| is_correctable(input.graph, sink.operator));
         if input.is_from_now() {
+            for sink in sinks.iter().filter(|sink| is_former && !input.graph.changelog(sink.operator.id).is_inserts()) {
+                check_no_empty_state(input, *sink)?;
+            }
             let would_repeat = is_former && first.spec.connector.takes() == Takes::All;
             if !is_updating || would_repeat || sinks.iter().any(|sink| new_paths(input.graph, sink.operator).is_none())
             {
@@ -132,9 +138,7 @@ impl SinkPlan {
             _ => None,
         };
         if input.is_from_now() {
-            let is_in_state = old.iter().all(|sink| old_paths(input, sink.operator).is_some())
-                && new.iter().all(|sink| new_paths(input.graph, sink.operator).is_some());
-            if !is_in_state || table.has_other_writers(input) {
+            if !is_in_state(input, &old, &new) || table.has_other_writers(input) {
                 return self.leave_partial(input, &table.new);
             }
         } else if let Some(problem) = problem {
@@ -204,6 +208,26 @@ fn needs_old_rows(sink: Sink<'_>) -> bool {
     sink.spec.connector.takes() == Takes::All && sink.storage() == SinkStorage::Stored
 }
 
+/// Returns whether the old and the new results of some statements can be computed without a replay.
+fn is_in_state(input: &UpdateInput<'_>, old: &[Sink<'_>], new: &[Sink<'_>]) -> bool {
+    old.iter().all(|sink| old_paths(input, sink.operator).is_some())
+        && new.iter().all(|sink| new_paths(input.graph, sink.operator).is_some())
+}
+
+/// Returns whether a partial upsert table receives all rows again although its statements are unchanged. If that cannot
+/// make the table exact, only the first update after the cause does it.
+fn needs_repair(input: &UpdateInput<'_>, table: &SinkTable<'_>) -> bool {
+    let is_due = |old: &Sink<'_>| {
+        input
+            .partial_results(old.uid())
+            .any(|partial| !input.has_unknown_rows(old.uid()) || partial.update.saturating_add(1) == input.number)
+    };
+    table.old.iter().any(is_due)
+        && !needs_old_rows(table.new[0])
+        && !table.has_other_writers(input)
+        && is_in_state(input, &table.old, &table.new)
+}
+
 /// Returns why a table may not hold the old results as the new version would write them.
 fn doubt(input: &UpdateInput<'_>, table: &SinkTable<'_>) -> Option<String> {
     if table.new[0].storage() != SinkStorage::Stored {
@@ -235,7 +259,7 @@ fn old_results(input: &UpdateInput<'_>, sinks: &[Sink<'_>], past: &mut Branch) -
         let mut feeders = upstream(&input.job.graph, operator.id, |_| false).into_iter().chain([operator]);
         results.extend(match old_paths(input, operator) {
             Some(paths) => paths,
-            None if feeders.any(|feeder| input.was_partial(uid(feeder))) => {
+            None if feeders.any(|feeder| input.has_unknown_rows(uid(feeder))) => {
                 return Err(obstacle(format!(
                     "the old rows of {} are partial, so a replay cannot find them",
                     operator.name
@@ -254,15 +278,19 @@ fn check_no_reset(input: &UpdateInput<'_>, old_sinks: &[Sink<'_>]) -> Result<()>
         paths(old_graph, old.operator).is_some() || !old_graph.changelog(old.operator.id).is_inserts()
     };
     let accumulated: Vec<_> = old_sinks.iter().filter(accumulates).copied().collect();
-    for sink in Sink::all(input.graph).filter(|sink| sink.is_among(&accumulated)) {
-        for feeder in upstream(input.graph, sink.operator.id, |_| false) {
-            let Some(compared) = input.comparison.operator(uid(feeder)) else { continue };
-            if compared.from.is_none() && matches!(compared.state, StateVerdict::Partial { .. }) {
-                return Err(obstacle(format!(
-                    "{} would start empty, so {} would lose its results",
-                    feeder.name, sink.operator.name
-                )));
-            }
+    Sink::all(input.graph)
+        .filter(|sink| sink.is_among(&accumulated))
+        .try_for_each(|sink| check_no_empty_state(input, sink))
+}
+
+fn check_no_empty_state(input: &UpdateInput<'_>, sink: Sink<'_>) -> Result<()> {
+    for feeder in upstream(input.graph, sink.operator.id, |_| false) {
+        let Some(compared) = input.comparison.operator(uid(feeder)) else { continue };
+        if compared.from.is_none() && matches!(compared.state, StateVerdict::Partial { .. }) {
+            return Err(obstacle(format!(
+                "{} would start empty, so {} would lose its results",
+                feeder.name, sink.operator.name
+            )));
         }
     }
     Ok(())

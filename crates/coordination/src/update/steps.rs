@@ -111,7 +111,9 @@ fn source_effect(
     recipe: &UpdateRecipe,
 ) -> (&'static str, String) {
     if find(&input.job.graph, uid(source)).is_none() {
-        return ("added", "read from its start".to_owned());
+        let is_resumed = recipe.resumed.iter().any(|resumed| resumed.uid == uid(source));
+        let detail = if is_resumed { "read from where an earlier version stopped" } else { "read from its start" };
+        return ("added", detail.to_owned());
     }
     let uids = [ShadowRole::Replay, ShadowRole::Past].map(|role| role.uid(uid(source)));
     let shadows =

@@ -137,6 +137,8 @@ impl Job {
             Edit::RenameTables | Edit::RaiseTtl => false,
             Edit::MoveSink | Edit::RenameSinkHost | Edit::AddTopic | Edit::ResizeWindow | Edit::ChangeParameter => true,
             Edit::ChangeInput if self.setup.uses_event_time() => true,
+            // A table may return whose earlier rows only one of the sinks has.
+            Edit::ChangeInput if self.setup.is_append_only() && self.destinations.len() > 1 => true,
             _ => !is_replayable,
         }
     }

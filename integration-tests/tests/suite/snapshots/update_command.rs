@@ -234,15 +234,22 @@ async fn a_topic_is_replayed_up_to_the_offsets_of_the_old_version() {
     let id = submit(&cluster, &script(&from_topic(SUMS)), &["-p", "2"]);
     let mut job = UpdatedJob { cluster, id, rows_appended: 4, records_seen: 0 };
     job.new_output().await;
-    assert_eq!(job.update(&from_topic(MAXIMA)), ["replayed", "rebuilt", "corrected"]);
+    let counts = from_topic(&SUMS.replace("SUM", "COUNT"));
+    assert_eq!(job.update(&counts), ["replayed", "rebuilt", "corrected"]);
     assert_eq!(job.new_output().await, ["+1=4", "-1=10"]);
 
     topics.append("more", None, &[json!({ "k": 2, "v": 9 })]).await;
     job.rows_appended += 1;
-    let extended = from_topic(MAXIMA).replace("'in'", "'more;in'").replace("127.0.0.1", "localhost");
+    let extended = counts.replace("'in'", "'more;in'").replace("127.0.0.1", "localhost");
     assert_eq!(job.update(&extended), ["kept", "kept", "kept"]);
-    assert_eq!(job.new_output().await, ["+2=9"]);
-    assert_eq!(job.update_with(&from_topic(MAXIMA), &["--from-now"]), ["kept", "partial", "kept"]);
+    assert_eq!(job.new_output().await, ["+2=1"]);
+    assert_eq!(job.update_with(&counts, &["--from-now"]), ["kept", "partial", "kept"]);
+
+    // The counts already include the first record of the topic that returns.
+    topics.append("more", None, &[json!({ "k": 2, "v": 9 })]).await;
+    job.rows_appended += 1;
+    job.roll_back();
+    assert_eq!(job.new_output().await, ["+2=2", "-2=1"]);
 
     let compacted = NewTopic { settings: &[("cleanup.policy", "compact")], ..NewTopic::new("compacted", 1) };
     topics.client.create_topic(&compacted).await.expect("a topic");

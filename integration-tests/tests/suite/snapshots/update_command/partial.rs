@@ -24,6 +24,8 @@ async fn new_calls_and_filters_apply_from_now_on_beside_the_old_totals() {
         history.contains("partial from update 1 (") && history.contains("MAX(v) covers new rows only"),
         "{history}"
     );
+    let versions = job.cluster.weir(&["job", "history", &job.id]).stdout;
+    assert!(versions.contains("MAX(v) covers new rows only (column v)"), "{versions}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -51,7 +53,7 @@ async fn a_new_ttl_keeps_the_totals_and_only_an_expired_savepoint_is_deleted() {
     assert_eq!(job.update(&with_ttl(30)), ["kept", "partial", "kept"]);
     let savepoint = |job: &UpdatedJob| job.cluster.weir_json(&["update", &job.id, "--status"])["savepoint"].take();
     let young = savepoint(&job);
-    job.update_with(SUMS, &["--from-now", "--keep-savepoint", "1ms"]);
+    assert_eq!(job.update_with(SUMS, &["--keep-savepoint", "1ms"]), ["kept", "partial", "kept"]);
     let own = job.cluster.weir_json(&["savepoint", &job.id])["id"].take();
     job.append(&[(1, 4)]);
     assert_eq!(job.new_output().await, ["+1=7", "-1=3"]);

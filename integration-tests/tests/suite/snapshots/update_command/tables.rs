@@ -1,6 +1,6 @@
 //! Tests that an update takes account of the rows that a table really holds.
 
-use weir_testkit::database::{DatabaseServer, Product};
+use weir_testkit::database::{DatabaseServer, PASSWORD, Product};
 
 use super::*;
 use crate::support::capture::sink_options;
@@ -23,6 +23,12 @@ async fn a_key_that_another_statement_writes_is_not_deleted_and_a_retyped_column
     job.update(&upserts("k BIGINT, v BIGINT", &[sums]));
     assert_eq!(job.new_output().await, ["+1=2", "+2=9"]);
     job.assert_rejects(&upserts("k DOUBLE, v BIGINT", &[sums]), "another primary key");
+
+    job.update(&upserts("k BIGINT, v BIGINT", &[sums]).replace("test/out", "test/moved"));
+    job.append(&[(1, 3)]);
+    job.committed("test/moved").await;
+    job.roll_back();
+    assert_eq!(job.new_output().await, ["+1=5", "+2=9"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -60,5 +66,42 @@ async fn a_database_table_is_identified_by_its_server() {
         job.append(&[(1, 2)]);
         job.new_output().await;
         assert_eq!(server.sql("SELECT v FROM copies ORDER BY v"), ["1", "2"]);
+
+        server.sql("ALTER TABLE copies RENAME TO renamed");
+        let renamed = copied.replace("'copies'", "'renamed'");
+        if product == Product::Postgres {
+            assert_eq!(job.update(&renamed), ["kept"; 4]);
+            check_replaced_table(&server, &mut job).await;
+            assert_eq!(server.sql("SELECT v FROM renamed ORDER BY v"), ["1", "2"]);
+        } else {
+            job.assert_rejects(&renamed, "may or may not be the table that has the earlier rows");
+        }
     }
+}
+
+/// Replaces an upsert table and its password, and then tries a version whose rows the table refuses.
+async fn check_replaced_table(server: &DatabaseServer, job: &mut UpdatedJob) {
+    const CREATE: &str = "CREATE TABLE totals (k BIGINT PRIMARY KEY, v BIGINT CHECK (v > 0))";
+    let totals = |password: &str, total: &str| {
+        let options = sink_options(server, "totals").replace(&format!("'{}'", server.user()), "'writer'");
+        format!(
+            "CREATE TABLE totals (k BIGINT, v BIGINT, PRIMARY KEY (k) NOT ENFORCED) WITH ({});
+             {SUMS} INSERT INTO totals SELECT k, {total} FROM input GROUP BY k;",
+            options.replace(PASSWORD, password)
+        )
+    };
+    server.sql(&format!("{CREATE}; CREATE ROLE writer LOGIN SUPERUSER PASSWORD 'one'"));
+    job.update(&totals("one", "SUM(v)"));
+    server.sql(&format!("DROP TABLE totals; {CREATE}; ALTER ROLE writer PASSWORD 'two'"));
+    job.update(&totals("two", "SUM(ABS(v))"));
+    assert_eq!(server.sql("SELECT v FROM totals"), ["3"]);
+
+    let failed = job.cluster.weir(&["update", &job.id, &job.file(&totals("two", "-SUM(ABS(v))"))]);
+    assert!(failed.stderr.contains("has failed"), "{}", failed.stderr);
+    job.new_output().await;
+    let warnings = |job: &UpdatedJob| job.cluster.weir_json(&["update", &job.id, "--status"])["warnings"].to_string();
+    assert!(warnings(job).contains("rows of the abandoned version"), "{}", warnings(job));
+    server.sql("UPDATE totals SET v = 100");
+    job.update(&totals("two", "SUM(ABS(v))"));
+    assert_eq!((server.sql("SELECT v FROM totals"), warnings(job)), (vec!["3".to_owned()], "[]".to_owned()));
 }

@@ -15,7 +15,7 @@ impl UpdatedJob {
             .collect()
     }
 
-    fn roll_back(&self) {
+    pub(super) fn roll_back(&self) {
         assert_eq!(self.cluster.weir_json(&["update", &self.id, "--rollback"])["state"], "COMPLETED");
     }
 }
@@ -55,6 +55,22 @@ async fn a_rollback_corrects_an_updating_sink_and_repeats_no_appended_row() {
     job.roll_back();
     assert_eq!(job.history()[..3], ["5 rollback", "4 resume", "3 rollback"]);
     assert_eq!(job.committed("test/copies").await.len(), 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_append_only_sink_receives_each_row_of_a_returning_source_once() {
+    let copy = |from: &str| {
+        format!(
+            "CREATE TABLE other WITH ('stream' = 'test/other') LIKE input; INSERT INTO appended SELECT i.k, i.v FROM {from};"
+        )
+    };
+    let mut job = UpdatedJob::start(&copy("input i"), &[(1, 1)]).await;
+    job.cluster.weir_json(&["stream", "create", "test/other", "--partitions", "1"]);
+    job.assert_rejects(&copy("input i JOIN other o ON i.k = o.k"), "join table input with different tables");
+    job.update(&copy("other i"));
+    job.append(&[(1, 2)]);
+    job.roll_back();
+    assert_eq!(job.new_output().await, ["+1=2"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
