@@ -91,7 +91,8 @@ pub trait SplitEnumerator: Send + Sync {
         None
     }
 
-    /// Returns the splits that have appeared while a job runs, each at its beginning. The result may include known splits.
+    /// Returns the splits that have appeared while a job runs, each at its beginning. The result may include known splits,
+    /// and must include those that exist if they never end.
     /// It is called only for tables that have a [discovery interval](crate::discovery_interval).
     async fn new_splits(&self, source: &Reads<'_>) -> Result<Vec<SplitPosition>> {
         Err(Error::internal(format!("connector {} has no new splits", source.table.kind)))

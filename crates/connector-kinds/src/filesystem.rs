@@ -225,6 +225,10 @@ impl Connector for Files {
         &FILES
     }
 
+    fn follows_watermark(&self, table: &ConnectorSpec) -> bool {
+        table.text("sink.partition-commit.trigger") == Some("partition-time")
+    }
+
     fn identity(&self, table: &ConnectorSpec) -> TableIdentity {
         let Ok(location) = path(table).and_then(location) else { return TableIdentity::default() };
         let mut service = table.shown();

@@ -57,6 +57,11 @@ pub trait Connector: Send + Sync {
         false
     }
 
+    /// Returns whether a sink acts on the watermark, for example by marking a partition as complete.
+    fn follows_watermark(&self, _table: &ConnectorSpec) -> bool {
+        false
+    }
+
     /// Returns whether the planner may push projections and filters down into the connector.
     fn pushes_down(&self, _table: &ConnectorSpec) -> bool {
         true

@@ -200,6 +200,8 @@ pub struct SourceTime {
     pub finished_ms: Option<i64>,
     /// The number of splits that it has received.
     pub splits: u64,
+    /// The number of those splits whose logs have been deleted.
+    pub absent_splits: u64,
     /// Whether it has a split that never ends, such as a partition.
     pub has_endless_split: bool,
     /// If the subtask is idle, the age in ms of the oldest confirmation that one of its splits is empty.
@@ -225,7 +227,7 @@ pub struct PeerTime {
     pub idle_age_ms: Option<u64>,
     /// The subtask's [`SourceTime::discovery_request`] if a later check has found no new partition, or else zero.
     pub discovery_confirmed: u64,
-    /// The number of splits that the table's subtasks have received.
+    /// The number of splits that the table's subtasks have received, and that still exist.
     pub table_splits: u64,
 }
 

@@ -77,6 +77,7 @@ impl Leader {
                 self.decide(self.table_io().roll_back(record, restored, imported_writer, placements, prepared))
             }
             Effect::LookForSplits { record, sources } => self.decide(self.table_io().find_splits(record, sources)),
+            Effect::CheckPartitions { record, source } => self.decide(self.table_io().check_partitions(record, source)),
             Effect::SettleOutput(record, settlement) => self.decide(self.table_io().settle_output(record, settlement)),
             Effect::KeepPositions(record, entry) => self.decide(self.table_io().keep_positions(record, entry)),
             Effect::ReleaseGroups(record, snapshot) => spawn_cleanup(self.table_io().release_groups(record, snapshot)),

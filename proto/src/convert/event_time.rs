@@ -19,6 +19,7 @@ impl From<&SourceReport> for pb::SourceReport {
             idle_age_ms,
             awaits_confirmation,
             discovery_request,
+            absent_splits,
         } = *time;
         let subtask = Some(subtask.into());
         Self {
@@ -32,6 +33,7 @@ impl From<&SourceReport> for pb::SourceReport {
             idle_age_ms,
             awaits_confirmation,
             discovery_request,
+            absent_splits,
         }
     }
 }
@@ -51,6 +53,7 @@ impl TryFrom<pb::SourceReport> for SourceReport {
             idle_age_ms,
             awaits_confirmation,
             discovery_request,
+            absent_splits,
         } = report;
         let time = SourceTime {
             emitted_ms,
@@ -62,6 +65,7 @@ impl TryFrom<pb::SourceReport> for SourceReport {
             idle_age_ms,
             awaits_confirmation,
             discovery_request,
+            absent_splits,
         };
         Ok(Self { subtask: required("subtask", subtask)?.try_into()?, time })
     }

@@ -98,12 +98,13 @@ async fn log_ends(client: &Client, of: &Offsets) -> Result<Offsets> {
     client.offsets(&of.keys().cloned().collect::<Vec<_>>(), OffsetAt::HighWatermark).await
 }
 
-/// Returns a split at the earliest offset for each partition that the source does not have yet.
+/// Returns a split for each current partition. Those that the source does not have yet start at the earliest offset.
 pub(super) async fn new_ones(client: &Client, source: &Reads<'_>) -> Result<Vec<SplitPosition>> {
-    let mut subscribed = Subscribed::of(client, source.table).await?;
+    let subscribed = Subscribed::of(client, source.table).await?;
     let known: BTreeSet<&str> = source.source.splits.iter().map(|split| split.split.as_str()).collect();
-    subscribed.partitions.retain(|partition| !known.contains(name_of(partition).as_str()));
-    let from = look_up(client, &subscribed.partitions, OffsetAt::Earliest).await?;
+    let mut new = subscribed.partitions.clone();
+    new.retain(|partition| !known.contains(name_of(partition).as_str()));
+    let from = look_up(client, &new, OffsetAt::Earliest).await?;
     let split = |partition| subscribed.split(partition, from.get(partition).copied().unwrap_or_default());
     Ok(subscribed.partitions.iter().map(split).collect())
 }

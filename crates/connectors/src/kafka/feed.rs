@@ -29,6 +29,8 @@ use super::silence::Silence;
 
 /// How often the task checks for partitions that cannot be fetched.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest time for which a partition that is created again stays unread. The watermark waits for it meanwhile.
+const RECREATION_DELAY_MAX: Duration = Duration::from_secs(10);
 /// The key of the warning about partitions that cannot be fetched.
 const STALL_WARNING: &str = "fetch";
 /// The maximum number of partitions that the stall warning lists.
@@ -59,6 +61,8 @@ pub(super) enum Delivery {
     Stalled(TopicPartition),
     /// The partition was deleted, and the job continues without it.
     Deleted(TopicPartition),
+    /// A deleted partition exists again.
+    Recreated(TopicPartition),
 }
 
 /// The state of the task.
@@ -214,14 +218,14 @@ impl Feed {
         };
         let message = format!("{}; table {} resumes {partition} at offset {}", error.message, self.table, from.offset);
         self.warnings.raise(&partition.to_string(), Error { message, ..error });
-        self.reader.seek(partition, from);
-        Ok(None)
+        self.reader.seek(partition.clone(), from);
+        Ok(self.deleted.remove(&partition).then_some(Delivery::Recreated(partition)))
     }
 
     fn on_deleted(&mut self, partition: TopicPartition, error: Error) -> Option<Delivery> {
         // Discovery does not report a split that the job already has, so the reader watches for a new topic of this name.
         match self.discovery_interval {
-            Some(delay) => self.reader.look_again(&partition, delay),
+            Some(delay) => self.reader.look_again(&partition, delay.min(RECREATION_DELAY_MAX)),
             None => self.remove(&partition),
         }
         if !self.deleted.insert(partition.clone()) {

@@ -200,7 +200,10 @@ impl KafkaSource {
     fn accept(&mut self, delivery: Delivery) -> Result<()> {
         let partition = match &delivery {
             Delivery::Batch(batch) => &batch.partition,
-            Delivery::CaughtUp(partition, _) | Delivery::Stalled(partition) | Delivery::Deleted(partition) => partition,
+            Delivery::CaughtUp(partition, _)
+            | Delivery::Stalled(partition)
+            | Delivery::Deleted(partition)
+            | Delivery::Recreated(partition) => partition,
         };
         let Some((index, split)) = self.splits.iter_mut().enumerate().find(|(_, split)| split.partition == *partition)
         else {
@@ -212,6 +215,10 @@ impl KafkaSource {
             // The split must not turn idle: event time would pass the records that wait at the broker.
             Delivery::Stalled(_) => split.caught_up = false,
             Delivery::Deleted(_) => split.on_deleted(),
+            Delivery::Recreated(_) => {
+                split.is_absent = false;
+                split.caught_up = false;
+            }
             Delivery::CaughtUp(_, at) => split.confirmed_at = Some(at),
         }
         self.pauses.on_queue_changed(index, &split.partition, split.queue.is_empty());

@@ -1,7 +1,7 @@
 //! Split discovery, which finds the partitions and files that were added to the source tables of a running job after
 //! the job was created.
 //!
-//! The leader checks each table at the table's configured interval, and whenever a watermark waits for a check. It assigns new splits as if they had existed from
+//! The leader checks each table at the table's configured interval. It assigns new splits as if they had existed from
 //! the beginning, commits them to the log, and only then sends them to their subtasks.
 //!
 //! Invariants:
@@ -24,7 +24,6 @@ use weir_types::job::JobState;
 use weir_types::snapshot::{SnapshotKind, SplitPosition};
 use weir_types::splits::SPLITS_MAX;
 use weir_types::time::Millis;
-use weir_types::update::ShadowRole;
 
 use super::event::{Effect, Then};
 use super::turn::Turn;
@@ -35,13 +34,6 @@ use crate::scheduler::assign_splits;
 
 /// A table is not known to be empty while its check is overdue by more than this.
 const CHECK_DELAY_MAX_MS: u64 = 3_000;
-/// The average interval between requested checks of a table is at least this long.
-const REQUESTED_INTERVAL_MS: u64 = 200;
-/// The time by which checks may run ahead of that average. The subtasks of a table reach the end of a window at almost
-/// the same time, and need a few checks in quick succession.
-const BURST_MS: u64 = 3 * REQUESTED_INTERVAL_MS;
-/// The pause before a requested check if the last one has failed.
-const RETRY_MS: u64 = 1_000;
 
 /// The split discovery state of a running job.
 #[derive(Debug, Default)]
@@ -55,39 +47,17 @@ pub(super) struct Discovery {
 #[derive(Debug)]
 struct Table {
     interval_ms: u64,
-    /// The time of the next regular check.
+    /// The time of the next check.
     at: Millis,
-    /// The time of the latest request that no check has satisfied yet.
-    requested_at: Option<Millis>,
-    /// The time before which no requested check begins.
-    not_before: Millis,
     /// The start of the check that is in progress or was skipped.
     checking_since: Option<Millis>,
     /// The start of the last check, if it found no new splits.
     found_nothing_at: Option<Millis>,
     /// The start of the last check that found no new splits, whatever later checks have found.
-    last_empty_at: Option<Millis>,
+    last_empty_at: Millis,
     backoff: Backoff,
     /// A message for users that explains why new splits of the table are not being read.
     unread: Option<String>,
-}
-
-impl Table {
-    fn due_at(&self) -> Millis {
-        // A check in the same millisecond would not be known to follow the request.
-        self.requested_at.map_or(self.at, |requested_at| self.at.min(requested_at.plus(1).max(self.not_before)))
-    }
-
-    /// Charges a check to the rate limit, which allows bursts.
-    fn charge(&mut self, cost_ms: u64, now: Millis) {
-        self.not_before = self.not_before.max(Millis(now.0.saturating_sub(BURST_MS))).plus(cost_ms);
-    }
-
-    fn on_nothing_found(&mut self, checked_at: Option<Millis>) {
-        self.found_nothing_at = checked_at;
-        self.last_empty_at = checked_at.or(self.last_empty_at);
-        self.requested_at.take_if(|requested_at| Some(*requested_at) < checked_at);
-    }
 }
 
 /// The stage of the current discovery round.
@@ -122,7 +92,7 @@ impl Discovery {
         match self.hold {
             Some(Hold::Begun(at) | Hold::Ending(at)) => Some(at),
             Some(Hold::Checkpointing) => None,
-            None => self.tables.values().map(Table::due_at).min(),
+            None => self.tables.values().map(|table| table.at).min(),
         }
     }
 
@@ -141,19 +111,9 @@ impl Discovery {
         if is_overdue { None } else { table.found_nothing_at }
     }
 
-    /// Returns the start of the last check that found no new splits, or `None` if the source is not being checked.
+    /// Returns the start of the last check that found no new splits, or `None` if the source never gets any.
     pub(super) fn last_empty_at(&self, source: &OperatorUid) -> Option<Millis> {
-        Some(self.tables.get(source)?.last_empty_at.unwrap_or(Millis(0)))
-    }
-
-    /// Returns whether a check that began after `since` has found no new splits. If none has, one is scheduled.
-    pub(super) fn confirm_after(&mut self, source: &OperatorUid, since: Millis) -> bool {
-        let Some(table) = self.tables.get_mut(source) else { return false };
-        let is_confirmed = table.last_empty_at > Some(since);
-        if !is_confirmed {
-            table.requested_at = table.requested_at.max(Some(since));
-        }
-        is_confirmed
+        Some(self.tables.get(source)?.last_empty_at)
     }
 
     /// Shortens the current wait of a source that has had no new splits to `interval_ms`.
@@ -162,6 +122,13 @@ impl Discovery {
             && let Some(checked_at) = table.found_nothing_at
         {
             table.at = table.at.min(checked_at.plus(interval_ms).max(now));
+        }
+    }
+
+    /// Makes the next check of a source due, because the table is known to have new splits.
+    pub(super) fn hasten(&mut self, source: &OperatorUid, now: Millis) {
+        if let Some(table) = self.tables.get_mut(source) {
+            table.at = table.at.min(now);
         }
     }
 
@@ -176,15 +143,10 @@ impl Discovery {
         self.tables.clear();
     }
 
-    fn is_requested(&self, source: &OperatorUid) -> bool {
-        self.tables.get(source).is_some_and(|table| table.requested_at.is_some())
-    }
-
     fn due(&mut self, now: Millis) -> Vec<OperatorUid> {
-        let due = self.tables.iter_mut().filter(|(_, table)| table.due_at() <= now);
+        let due = self.tables.iter_mut().filter(|(_, table)| table.at <= now);
         let due = due.map(|(uid, table)| {
             table.at = now.plus(table.interval_ms);
-            table.charge(REQUESTED_INTERVAL_MS, now);
             if table.checking_since.replace(now).is_some() {
                 table.found_nothing_at = None;
             }
@@ -197,13 +159,13 @@ impl Discovery {
 impl Core {
     /// Returns a message for each of a job's tables whose new splits are not being read, with the reason.
     pub fn unread(&self, job: &JobId) -> Vec<String> {
-        let tables = self.jobs.get(job).into_iter().flat_map(|live| live.discovery.tables.values());
-        let effect = |table: &Table| if table.requested_at.is_some() { "; the watermark waits for them" } else { "" };
-        tables.filter_map(|table| Some(format!("{}{}", table.unread.as_ref()?, effect(table)))).collect()
+        let Some(live) = self.jobs.get(job) else { return Vec::new() };
+        let unread = live.discovery.tables.values().filter_map(|table| table.unread.clone());
+        unread.chain(live.source_times.checks.problems()).collect()
     }
 
     /// The sources of a job that may get new splits, and how often to look for them.
-    fn growing_tables(&self, record: &JobRecord) -> BTreeMap<OperatorUid, u64> {
+    pub(super) fn growing_tables(&self, record: &JobRecord) -> BTreeMap<OperatorUid, u64> {
         let sources = record.graph.operators.iter().filter_map(|operator| match &operator.spec {
             OperatorSpec::Source(spec) => {
                 Some((operator.uid.clone()?, (self.config.discovery_interval)(&spec.connector)?))
@@ -214,7 +176,7 @@ impl Core {
     }
 
     /// Starts split discovery, once all subtasks of an attempt are running.
-    pub(super) fn begin_discovery(&mut self, turn: &mut Turn<'_>, job: &JobId) {
+    pub(super) fn begin_discovery(&mut self, turn: &Turn<'_>, job: &JobId) {
         let Some(tables) = turn.job(job).map(|record| self.growing_tables(record)) else { return };
         let now = turn.now.clock;
         let table = |interval_ms: u64| {
@@ -222,11 +184,9 @@ impl Core {
             Table {
                 interval_ms,
                 at,
-                requested_at: None,
-                not_before: Millis(0),
                 checking_since: None,
                 found_nothing_at: None,
-                last_empty_at: None,
+                last_empty_at: now,
                 backoff: Backoff::default(),
                 unread: None,
             }
@@ -234,7 +194,6 @@ impl Core {
         if let Some(live) = self.jobs.get_mut(job) {
             live.discovery.tables = tables.into_iter().map(|(uid, ms)| (uid, table(ms))).collect();
         }
-        self.answer_discovery_requests(turn, job);
     }
 
     /// Takes the next step of a job's split discovery, if one is due.
@@ -269,15 +228,12 @@ impl Core {
     /// Checks the tables that are due for new splits.
     fn look_for_splits(&mut self, turn: &mut Turn<'_>, job: &JobId) {
         let Some(live) = self.jobs.get_mut(job) else { return };
-        let mut sources = live.discovery.due(turn.now.clock);
-        // An update adds no splits, but the watermark must still learn that there are none.
-        if turn.job(job).is_some_and(JobRecord::awaits_switch) {
-            sources.retain(|source| live.discovery.is_requested(source));
-        }
+        let sources = live.discovery.due(turn.now.clock);
         // A TaskManager of another release may not understand `AddSplits`, so discovery pauses while the job runs on
         // one.
-        let takes_splits =
-            self.scheduler.state(job) == Some(JobState::Running) && !self.scheduler.is_on_other_release(job);
+        let takes_splits = self.scheduler.state(job) == Some(JobState::Running)
+            && !self.scheduler.is_on_other_release(job)
+            && turn.job(job).is_some_and(|record| !record.awaits_switch());
         if let Some(record) = turn.record(job).filter(|_| takes_splits && !sources.is_empty()) {
             live.discovery.stage = Stage::Looking;
             turn.act(Effect::LookForSplits { record, sources });
@@ -307,12 +263,10 @@ impl Core {
             match found {
                 Ok(found) => {
                     table.backoff = Backoff::default();
-                    // A slow check, such as the listing of many topics, is repeated less often.
-                    let duration_ms = checked_at.map_or(0, |at| turn.now.clock.since(at));
-                    table.charge((2 * duration_ms).min(RETRY_MS), turn.now.clock);
                     let (new, left) = new_splits(source, found);
                     if new.is_empty() && left == 0 {
-                        table.on_nothing_found(checked_at);
+                        table.found_nothing_at = checked_at;
+                        table.last_empty_at = checked_at.unwrap_or(table.last_empty_at);
                     }
                     splits.extend(new);
                     if left > 0 && table.unread.is_none() {
@@ -326,7 +280,6 @@ impl Core {
                 }
                 Err(error) => {
                     table.unread = Some(format!("new splits of table {}: {}", source.table, error.message));
-                    table.not_before = turn.now.clock.plus(RETRY_MS);
                     table.backoff.failed();
                     if table.backoff.is_news() {
                         tracing::warn!(%job, table = source.table, code = %error.code, %error, "could not discover new splits");
@@ -334,13 +287,7 @@ impl Core {
                 }
             }
         }
-        if splits.is_empty() {
-            self.answer_discovery_requests(turn, &job);
-        } else if record.awaits_switch() {
-            if let Some(split) = splits.iter().find(|split| ShadowRole::parse(&split.uid).is_none()) {
-                self.fail_rebuild_for_new_split(&job, &split.position.split);
-            }
-        } else {
+        if !splits.is_empty() {
             tracing::info!(%job, %attempt, splits = splits.len(), first = splits[0].position.split, "new splits");
             live.discovery.stage = Stage::Committing;
             let command = Command::AddSplits { job: job.clone(), attempt, splits: splits.clone() };

@@ -237,6 +237,17 @@ pub enum Event {
         /// For each source, the splits that were found, or the error.
         found: Vec<(OperatorUid, Result<Vec<SplitPosition>>)>,
     },
+    /// The current partitions of one source table were listed.
+    PartitionsChecked {
+        /// The job.
+        job: JobId,
+        /// The attempt that was running when the check started.
+        attempt: Attempt,
+        /// The source that reads the table.
+        source: OperatorUid,
+        /// The partitions, or the error.
+        found: Result<Vec<SplitPosition>>,
+    },
     /// A settlement of a job's output was carried out or failed.
     OutputSettled {
         /// The job.
@@ -390,6 +401,13 @@ pub enum Effect {
         record: Box<JobRecord>,
         /// The sources that read these tables.
         sources: Vec<OperatorUid>,
+    },
+    /// Lists the current partitions of one source table. The result is [`Event::PartitionsChecked`].
+    CheckPartitions {
+        /// The job.
+        record: Box<JobRecord>,
+        /// The source that reads the table.
+        source: OperatorUid,
     },
     /// Commits or aborts the transactions of older attempts, so that a new attempt can write. The result is
     /// [`Event::RolledBack`].

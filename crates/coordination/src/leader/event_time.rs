@@ -21,6 +21,7 @@ use weir_types::time::Millis;
 
 use super::Core;
 use super::discovery::Discovery;
+use super::partition_checks::PartitionChecks;
 use super::turn::Turn;
 use crate::metadata::JobRecord;
 
@@ -37,6 +38,7 @@ pub(super) struct SourceTimes {
     peers: BTreeMap<OperatorId, SourcePeers>,
     /// The latest request of each subtask to check for new partitions.
     requests: BTreeMap<SubtaskId, DiscoveryRequest>,
+    pub(super) checks: PartitionChecks,
 }
 
 /// A subtask's request to check its table for new partitions.
@@ -84,8 +86,8 @@ impl Core {
         let times = &mut live.source_times;
         let Some(mut peers) = times.answer(record, &mut live.discovery, &subtask, turn.now.clock) else { return };
         // Discovery pauses while the job runs on another release, and event time must not pause with it.
-        let discovery = (!self.scheduler.is_on_other_release(&subtask.job)).then_some(&mut live.discovery);
-        peers.discovery_confirmed = times.confirmed_request(record, discovery, &subtask).unwrap_or(0);
+        let needs_check = !self.scheduler.is_on_other_release(&subtask.job);
+        peers.discovery_confirmed = times.confirmed_request(record, &subtask, needs_check).unwrap_or(0);
         let update = SourceUpdate { term: turn.term, subtask, peers };
         self.sessions.send(turn, to, ToTaskManager::SourceUpdate(update));
     }
@@ -121,23 +123,27 @@ impl SourceTimes {
         Some(())
     }
 
-    /// Returns the number of a subtask's request if it is confirmed. Without `discovery`, it needs no check.
-    fn confirmed_request(
-        &mut self,
-        job: &JobRecord,
-        discovery: Option<&mut Discovery>,
-        subtask: &SubtaskId,
-    ) -> Option<u64> {
-        let request = self.requests.get_mut(subtask)?;
-        if !request.is_confirmed {
-            let id = OperatorId(subtask.chain.0);
-            let uid = job.graph.operator(id)?.uid.as_ref()?;
-            let table = self.tables.get(&id)?;
-            request.is_confirmed = discovery.is_none_or(|discovery| {
-                discovery.confirm_after(uid, request.arrived_at) && table.covers(assigned_splits(job, uid))
-            });
-        }
-        request.is_confirmed.then_some(request.number)
+    /// Returns the checks of an attempt, unless the reports are those of another one.
+    pub(super) fn checks_of(&mut self, attempt: Attempt) -> Option<&mut PartitionChecks> {
+        (self.attempt == Some(attempt)).then_some(&mut self.checks)
+    }
+
+    /// Returns the number of a subtask's request if it is confirmed.
+    fn confirmed_request(&mut self, job: &JobRecord, subtask: &SubtaskId, needs_check: bool) -> Option<u64> {
+        let DiscoveryRequest { number, arrived_at, is_confirmed, .. } = *self.requests.get(subtask)?;
+        let uid = job.graph.operator(OperatorId(subtask.chain.0))?.uid.as_ref()?;
+        let is_confirmed = is_confirmed || !needs_check || self.reads_all_partitions(job, uid, arrived_at);
+        self.requests.get_mut(subtask)?.is_confirmed = is_confirmed;
+        is_confirmed.then_some(number)
+    }
+
+    /// Returns whether a source reads every partition that its table had at some time after `since`. If that is not known,
+    /// a check is scheduled. A table of files has no partitions.
+    pub(super) fn reads_all_partitions(&mut self, job: &JobRecord, uid: &OperatorUid, since: Millis) -> bool {
+        let source = job.sources.iter().find(|source| source.uid == *uid);
+        let Some(table) = source.and_then(|source| self.tables.get(&OperatorId(source.chain.0))) else { return true };
+        !table.times().any(|time| time.has_endless_split)
+            || (self.checks.confirm(uid, since, table.present_splits()) && table.covers(assigned_splits(job, uid)))
     }
 
     /// Returns the event time of a subtask's peers, according to the latest reports.
@@ -153,7 +159,7 @@ impl SourceTimes {
         let index = subtask.index.0 as usize;
         let table = self.tables.get(&source.id)?;
         let (time, _) = *table.subtasks.get(index)?;
-        let mut answer = PeerTime { table_splits: table.splits(), ..PeerTime::default() };
+        let mut answer = PeerTime { table_splits: table.present_splits(), ..PeerTime::default() };
         if time.unfinished_ms.is_none() {
             let assigned = assigned_splits(job, uid);
             let timeout_ms = idle_timeout_ms(&job.graph, source.id);
@@ -174,19 +180,19 @@ impl SourceTimes {
             answer.idle_age_ms = answer.idle_age_ms.max(table.idle_age_ms(now));
             // An idle table has no watermark that would wait for new splits, so the other tables wait instead.
             let timeout_ms = idle_timeout_ms(&job.graph, id);
-            if let Some(checked_at) = discovery.last_empty_at(&other.uid)
-                && timeout_ms > 0
-                && table.times().all(|time| time.emitted_ms.is_none())
-            {
-                answer.idle_age_ms = answer.idle_age_ms.max(Some(now.since(checked_at)));
-                if time.awaits_confirmation && table.times().any(|time| time.has_endless_split) {
-                    discovery.confirm_after(&other.uid, Millis(now.0.saturating_sub(CHECK_INTERVAL_MIN_MS)));
-                } else if time.awaits_confirmation {
-                    // A backlog fills the state quickly while the watermark waits.
-                    let wait_ms = if time.backlog_ms.is_some() { 0 } else { timeout_ms };
-                    discovery.check_within(&other.uid, wait_ms.max(CHECK_INTERVAL_MIN_MS), now);
+            let is_idle = timeout_ms > 0 && table.times().all(|time| time.emitted_ms.is_none());
+            let Some(mut checked_at) = discovery.last_empty_at(&other.uid).filter(|_| is_idle) else { continue };
+            if table.times().any(|time| time.has_endless_split) {
+                checked_at = self.checks.completed_at(&other.uid).unwrap_or_default();
+                if time.awaits_confirmation {
+                    self.checks.confirm(&other.uid, Millis(now.0.saturating_sub(CHECK_INTERVAL_MIN_MS)), u64::MAX);
                 }
+            } else if time.awaits_confirmation {
+                // A backlog fills the state quickly while the watermark waits.
+                let wait_ms = if time.backlog_ms.is_some() { 0 } else { timeout_ms };
+                discovery.check_within(&other.uid, wait_ms.max(CHECK_INTERVAL_MIN_MS), now);
             }
+            answer.idle_age_ms = answer.idle_age_ms.max(Some(now.since(checked_at)));
         }
         Some(answer)
     }
@@ -218,6 +224,10 @@ impl TableReports {
 
     fn splits(&self) -> u64 {
         self.times().map(|time| time.splits).fold(0, u64::saturating_add)
+    }
+
+    fn present_splits(&self) -> u64 {
+        self.times().map(|time| time.splits.saturating_sub(time.absent_splits)).fold(0, u64::saturating_add)
     }
 
     fn covers(&self, assigned: u64) -> bool {

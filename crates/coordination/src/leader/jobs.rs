@@ -65,7 +65,10 @@ impl LiveJob {
 
     /// Returns the job's next snapshot or discovery deadline.
     pub(super) fn next_deadline(&self) -> Option<Millis> {
-        [self.coordinator.next_deadline(), self.discovery.next_deadline()].into_iter().flatten().min()
+        [self.coordinator.next_deadline(), self.discovery.next_deadline(), self.source_times.checks.next_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 

@@ -39,6 +39,7 @@ mod jobs;
 mod log;
 mod lost_output;
 mod output;
+mod partition_checks;
 mod policies;
 mod relocations;
 mod removals;
@@ -252,6 +253,9 @@ impl Core {
                 self.on_rolled_back(turn, job, attempt, placements, prepared);
             }
             Event::SplitsFound { job, attempt, found } => self.on_splits_found(turn, job, attempt, found),
+            Event::PartitionsChecked { job, attempt, source, found } => {
+                self.on_partitions_checked(turn, &job, attempt, &source, found);
+            }
             Event::OutputSettled { job, settlement, settled } => {
                 self.on_output_settled(turn, job, settlement, settled);
             }
@@ -341,6 +345,7 @@ impl Core {
                 self.coordinate(turn, &job, checkpoint::Event::Tick);
             }
             self.advance_discovery(turn, &job);
+            self.advance_partition_checks(turn, &job);
         }
         for task in self.retry_queue.due(now) {
             match task {

@@ -445,20 +445,29 @@ fn a_watermark_waits_for_a_later_check_and_for_the_readers_of_new_splits() {
         confirmed(cluster.tell(Event::Message { from, session: SessionId(1), message }))
     };
     let begin_check = |cluster: &mut Cluster| {
-        cluster.wait_for(|effect| matches!(effect, Effect::LookForSplits { .. }).then_some(())).0
+        cluster.wait_for(|effect| matches!(effect, Effect::CheckPartitions { .. }).then_some(())).0
     };
-    let find = |cluster: &mut Cluster, names: &[&str]| {
-        let found = vec![("src".to_owned(), Ok(names.iter().map(|name| split(name)).collect()))];
-        confirmed(cluster.tell(Event::SplitsFound { job: id.clone(), attempt: Attempt(1), found }))
+    let splits = |names: &[&str]| Ok(names.iter().map(|name| split(name)).collect());
+    let find = |cluster: &mut Cluster, found| {
+        let source = "src".to_owned();
+        confirmed(cluster.tell(Event::PartitionsChecked { job: id.clone(), attempt: Attempt(1), source, found }))
     };
     assert_eq!(report(&mut cluster, 0, 1), Some(0));
-    assert_eq!((begin_check(&mut cluster), find(&mut cluster, &["a"])), (1, Some(1)));
+    assert_eq!((begin_check(&mut cluster), find(&mut cluster, splits(&["a"]))), (1, Some(1)));
 
     assert_eq!(report(&mut cluster, 0, 2), Some(0));
     begin_check(&mut cluster);
-    assert_eq!(find(&mut cluster, &["a", "b"]), None);
+    assert_eq!(find(&mut cluster, splits(&["a", "b"])), None);
+    assert!(cluster.tell(Event::Tick).iter().any(|effect| matches!(effect, Effect::LookForSplits { .. })));
+    let found = vec![("src".to_owned(), splits(&["b"]))];
+    cluster.tell(Event::SplitsFound { job: id.clone(), attempt: Attempt(1), found });
     begin_check(&mut cluster);
-    assert_eq!(find(&mut cluster, &["a", "b"]), Some(0), "the second subtask has not reported its split");
+    assert_eq!(find(&mut cluster, splits(&["a", "b"])), Some(0), "the second subtask has not reported its split");
     report(&mut cluster, 1, 0);
     assert_eq!(report(&mut cluster, 0, 2), Some(2));
+
+    begin_check(&mut cluster);
+    find(&mut cluster, Err(weir_types::Error::unavailable("away")));
+    let problem = "a check for new partitions of table t, without which its watermark cannot advance: away";
+    assert_eq!(cluster.core.unread(&id), [problem]);
 }

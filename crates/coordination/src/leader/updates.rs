@@ -11,6 +11,7 @@ use weir_types::ids::{Attempt, JobId, RequestId, SnapshotId};
 use weir_types::job::JobState;
 use weir_types::snapshot::SnapshotKind;
 use weir_types::time::Millis;
+use weir_types::update::ShadowRole;
 use weir_types::{Code, Error, Result};
 
 use super::event::{Effect, Then};
@@ -42,8 +43,8 @@ enum NextStep {
     /// Take a snapshot while the job runs.
     #[default]
     Probe,
-    /// Take a checkpoint that pauses the sources.
-    Pause,
+    /// Take a checkpoint that pauses the sources. This step has been due since the given time.
+    Pause(Millis),
     /// Propose a transition.
     Propose(UpdateChange),
 }
@@ -121,6 +122,11 @@ fn restart_loop(job: &JobId, obstacle: &str) -> Error {
         .with_hint(format!("Run `weir suspend {job}`, and then `weir resume {job} SCRIPT`."))
 }
 
+/// Returns whether a source is a shadow that reads the splits of another source.
+fn is_follower(record: &JobRecord, source: &str) -> bool {
+    ShadowRole::parse(source).is_some_and(|(_, original)| record.sources.iter().any(|other| other.uid == original))
+}
+
 fn graph_changes(record: &JobRecord) -> u32 {
     record.update.as_ref().map_or(0, |update| update.graph_changes)
 }
@@ -180,7 +186,24 @@ impl Core {
         }
     }
 
+    /// Returns whether the pause for a switch must wait for a check for new partitions. At that pause, the sources emit
+    /// their watermarks without a check of their own.
+    fn awaits_partition_check(&mut self, record: &JobRecord) -> bool {
+        let Some(&UpdateDriver { next: NextStep::Pause(since), .. }) = self.updates.get(&record.id) else {
+            return false;
+        };
+        let uses_event_time = record.graph.operators.iter().any(|operator| operator.spec.uses_event_time());
+        if record.update_state() != Some(UpdateState::Rebuilding) || !uses_event_time {
+            return false;
+        }
+        let tables = self.growing_tables(record);
+        let Some(live) = self.jobs.get_mut(&record.id) else { return false };
+        let own = tables.keys().filter(|uid| !is_follower(record, uid));
+        own.filter(|uid| !live.source_times.reads_all_partitions(record, uid, since)).count() > 0
+    }
+
     fn drive_update(&mut self, turn: &mut Turn<'_>, job: &JobId) {
+        let awaits_check = turn.job(job).is_some_and(|record| self.awaits_partition_check(record));
         let Some((driver, record)) = self.updates.get_mut(job).zip(turn.job(job)) else { return };
         let Some(update) = &record.update else { return };
         driver.not_before.take_if(|at| *at <= turn.now.clock);
@@ -192,7 +215,7 @@ impl Core {
         let is_urgent = matches!(driver.next, NextStep::Propose(UpdateChange::Fail(_) | UpdateChange::Force));
         let is_free =
             self.jobs.get(job).is_some_and(|live| live.coordinator.runs() && live.coordinator.in_flight().is_none());
-        let is_ready = is_free && driver.not_before.is_none() && record.output.pending.is_none();
+        let is_ready = is_free && !awaits_check && driver.not_before.is_none() && record.output.pending.is_none();
         if driver.is_proposing || !(is_ready || is_urgent) {
             return;
         }
@@ -206,7 +229,7 @@ impl Core {
                 (SnapshotKind::Savepoint, Trigger::Update)
             }
             NextStep::Probe => (SnapshotKind::Checkpoint, Trigger::Update),
-            NextStep::Pause => (SnapshotKind::Checkpoint, Trigger::UpdatePause),
+            NextStep::Pause(_) => (SnapshotKind::Checkpoint, Trigger::UpdatePause),
         };
         let Ok(id) = RequestId::new(format!("update-{}", self.names.next())) else { return };
         self.awaited.insert(id.clone(), Awaited::Update(job.clone(), update.number));
@@ -288,7 +311,7 @@ impl Core {
             driver.slow_checkpoints += 1;
             let is_quick = entry.ended_at.is_some_and(|at| at.since(entry.triggered_at) < QUICK_MS);
             if is_quick || driver.slow_checkpoints >= SLOW_CHECKPOINTS_MAX {
-                driver.next = NextStep::Pause;
+                driver.next = NextStep::Pause(turn.now.clock);
             }
         }
     }
@@ -312,11 +335,12 @@ impl Core {
 
     /// Fails a rebuild whose table has a new partition. The watermark waits for that partition, and only the old version
     /// can start to read it.
-    pub(super) fn fail_rebuild_for_new_split(&mut self, job: &JobId, split: &str) {
-        let driver = self.updates.get_mut(job);
+    pub(super) fn fail_rebuild_for_new_split(&mut self, record: &JobRecord, source: &str, split: &str) {
+        let driver = self.updates.get_mut(&record.id).filter(|_| !is_follower(record, source));
         if let Some(driver) = driver.filter(|driver| driver.known.update_state() == Some(UpdateState::Rebuilding)) {
-            let error = Error::new(Code::FailedPrecondition, format!("partition {split} was added during the rebuild"))
-                .with_hint("The old version reads the new partition. Start the update again.");
+            let error =
+                Error::new(Code::FailedPrecondition, format!("a rebuild cannot read the new partition {split}"))
+                    .with_hint("The old version reads the new partition. Start the update again.");
             driver.next = NextStep::Propose(UpdateChange::Fail(error));
         }
     }

@@ -71,8 +71,8 @@ mod tests {
     use super::*;
     use crate::fixtures::rows;
 
-    #[tokio::test(start_paused = true)]
-    async fn a_key_is_reported_only_while_it_is_frequent() {
+    #[test]
+    fn a_key_is_reported_only_while_it_is_frequent() {
         let meter = LoadMeter::default();
         meter.start(Attempt(1));
         meter.measure(|| ());
@@ -82,7 +82,7 @@ mod tests {
             let batch = rows(&Vec::from_iter((0..999).map(|key| (if key % period == 0 { 7 } else { key }, 0))));
             for _ in 0..SAMPLES {
                 sampler.sample(0, &batch, &meter);
-                tokio::time::advance(SAMPLE_INTERVAL).await;
+                sampler.due_at = None;
             }
             reported.push(meter.report(Instant::now()).unwrap().frequent_key);
         }

@@ -273,7 +273,7 @@ impl<'a> Run<'a> {
         let status = self.deployment.update_in("COMPLETED")?;
         if status["state"] == "FAILED" {
             // A fault may fail the update, but the old version must then continue and accept it again.
-            let has_new_partition = status["failure"].to_string().contains("was added during the rebuild");
+            let has_new_partition = status["failure"].to_string().contains("cannot read the new partition");
             return match fault {
                 Some(_) => self.update(edits, None),
                 None if has_new_partition => self.check().and_then(|()| self.update(edits, None)),
@@ -344,7 +344,7 @@ impl<'a> Run<'a> {
             return Ok(());
         }
         let letters = self.deployment.cluster.weir(&["stream", "read", DEAD_LETTERS]).stdout;
-        let count = |number| letters.matches(&(-BAD_ID_STEP * number).to_string()).count();
+        let count = |number: i64| letters.matches(&(-BAD_ID_STEP * number).to_string()).count();
         let counts: Vec<usize> = (1..=self.bad_records).map(count).collect();
         let is_exact = counts.iter().all(|count| *count == 1 || (*count > 1 && self.has_begun_update));
         if is_exact && counts.iter().sum::<usize>() == letters.lines().count() {

@@ -68,6 +68,12 @@ impl TableIo {
         Event::SplitsFound { job: record.id, attempt: record.attempt, found }
     }
 
+    pub(super) async fn check_partitions(self, record: Box<JobRecord>, source: OperatorUid) -> Event {
+        let found = sources::look_again(&self.store, &record, std::slice::from_ref(&source)).await.pop();
+        let found = found.map_or_else(|| Ok(Vec::new()), |(_, found)| found);
+        Event::PartitionsChecked { job: record.id, attempt: record.attempt, source, found }
+    }
+
     pub(super) async fn settle_output(self, record: Box<JobRecord>, settlement: Settlement) -> Event {
         let settled = output::resolve_output(&self.store, &record, &settlement).await;
         // Until the settlement is recorded, a new leader repeats this step. Otherwise the next run of the job could

@@ -36,9 +36,10 @@ pub(super) struct TimeSummary {
     oldest: Option<(i64, usize)>,
     /// The oldest confirmation of the idle splits.
     confirmed_at: Option<Instant>,
-    /// A time at which the rows existed that have caused `awaited_ms`.
+    /// A time at which all rows that have been read existed.
     written_by: Option<Instant>,
     unfinished: usize,
+    absent: u64,
     paused: usize,
 }
 
@@ -51,11 +52,10 @@ impl TimeSummary {
             return;
         }
         self.unfinished += 1;
+        self.absent += u64::from(split.is_absent());
+        self.written_by = self.written_by.max(Some(split.written_by));
         if split.is_awaited() {
-            if self.awaited_ms.is_none_or(|lowest_ms| watermark_ms < lowest_ms) {
-                self.awaited_ms = Some(watermark_ms);
-                self.written_by = Some(split.written_by);
-            }
+            self.awaited_ms = least(self.awaited_ms, Some(watermark_ms));
         } else {
             self.idle_ms = self.idle_ms.max(Some(watermark_ms));
         }
@@ -214,6 +214,7 @@ impl SourceReader {
             unfinished_ms: awaited_ms.or(idle_ms),
             finished_ms,
             splits: (self.splits.len() + self.held.len()) as u64,
+            absent_splits: self.summary.absent,
             has_endless_split: unfinished > 0 && !self.source.has_finite_splits(),
             idle_age_ms: self
                 .summary

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use weir_types::Result;
 use weir_types::event_time::{Alignment, SourcePeers, idle_timeout_ms};
-use weir_types::graph::{Operator, OperatorSpec, SourceSpec};
+use weir_types::graph::{JobGraph, Operator, OperatorSpec, SourceSpec};
 use weir_types::update::ShadowRole;
 
 use super::peers::PeerLink;
@@ -97,7 +97,7 @@ impl ReaderRules {
             idle_timeout: (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms)),
             may_have_idle_peers: has_timeout && has_peers && link.is_some(),
             lateness: Lateness::of(plan, &peers),
-            borders: if is_shadow { Borders::NONE } else { Borders::of(&plan.graph) },
+            borders: if is_shadow { Borders::NONE } else { output_borders(&plan.graph) },
             alignment: peers.alignment,
             peers: link,
             limits,
@@ -109,6 +109,12 @@ impl ReaderRules {
     pub(crate) fn handling_errors(self, errors: Option<ErrorHandler>) -> Self {
         Self { calc: self.calc.map(|calc| calc.handling_errors(errors.clone())), errors, ..self }
     }
+}
+
+/// Returns the times at which a watermark affects a job's results or its sinks.
+fn output_borders(graph: &JobGraph) -> Borders {
+    let follows_watermark = |operator: &Operator| matches!(&operator.spec, OperatorSpec::Sink(sink) if sink.connector.kind.follows_watermark(&sink.connector));
+    if graph.operators.iter().any(follows_watermark) { Borders::ALL } else { Borders::of(graph) }
 }
 
 impl Lateness {

@@ -105,6 +105,10 @@ impl Split {
         has_records && self.is_awaited()
     }
 
+    pub(super) fn is_absent(&self) -> bool {
+        self.supply == Supply::Deleted
+    }
+
     pub(super) fn is_paused(&self) -> bool {
         self.is_paused
     }
