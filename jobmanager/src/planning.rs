@@ -352,6 +352,8 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     let predecessor = origin.predecessor().cloned();
     let is_resumed = predecessor.is_some();
     let must_be_exact = matches!(origin, JobOrigin::ChangedJob(_, tolerance) if tolerance != Tolerance::FromNow);
+    let is_from_now =
+        matches!(origin, JobOrigin::ChangedJob(_, Tolerance::FromNow)) && !request.allow_non_restored_state;
     let (id, mut planned, mut restoring) = match origin {
         JobOrigin::UnchangedJob(_, mut plan) => {
             reach.confine(&mut plan.graph).await?;
@@ -363,8 +365,9 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
             if is_resumed {
                 stored::check_unmasked(request.options.iter(), &graph)?;
             }
-            let restoring = open_inputs(store, &reach, &graph, restoring).await?;
-            if let Some((_, held)) = &restoring {
+            let mut restoring = open_inputs(store, &reach, &graph, restoring).await?;
+            if let Some((_, held)) = &mut restoring {
+                held.tolerance = if is_from_now { Tolerance::FromNow } else { Tolerance::Exact };
                 let aliases = planner.uid_aliases(held, &request, &id, &graph, ended).await?;
                 (planned, graph) = planner.fitted(held, &request, (planned, graph), aliases).await?;
                 reach.confine(&mut graph).await?;
@@ -381,6 +384,10 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
         Some((_, held)) => planned.warnings.extend(planner.migrate(&request.owner, held, &mut graph).await?),
         None if is_resumed => planned.warnings.push(resumption::NO_SNAPSHOT.to_owned()),
         None => {}
+    }
+    if let Some(comparison) = restoring.as_ref().and_then(|(_, held)| held.comparison.as_ref()).filter(|_| is_from_now)
+    {
+        resumption::check_retractions(&graph, comparison)?;
     }
     for warning in &planned.warnings {
         tracing::warn!(request = %request_id, warning, "planner warning");

@@ -41,9 +41,11 @@ pub(crate) fn failure(error: ResponseError, what: String) -> Error {
         E::InvalidTransactionTimeout => {
             (Code::InvalidArgument, "Lower transaction.timeout.ms, or raise the broker's transaction.max.timeout.ms.")
         }
-        E::RecordListTooLarge | E::MessageTooLarge => {
-            (Code::InvalidArgument, "Raise max.message.bytes of the topic, or write smaller records.")
-        }
+        E::RecordListTooLarge | E::MessageTooLarge => (
+            Code::InvalidArgument,
+            "Raise max.message.bytes of the topic, or write smaller records. With an error mode, set max.request.size \
+             to the topic's limit, so that larger records become dead letters.",
+        ),
         E::UnsupportedVersion => (Code::Unsupported, ""),
         E::UnknownMemberId | E::IllegalGeneration | E::RebalanceInProgress | E::NonEmptyGroup => {
             (Code::FailedPrecondition, "The group has members: stop them, or use another group.id.")

@@ -38,8 +38,9 @@ pub fn compare_for_restore(
     old: &JobGraph,
     new: &JobGraph,
     may_discard: bool,
+    tolerance: Tolerance,
 ) -> Result<(PlanComparison, StateMigrations)> {
-    let comparison = Comparer::run(old, new, may_discard, Tolerance::Exact)?;
+    let comparison = Comparer::run(old, new, may_discard, tolerance)?;
     let mut migrations = StateMigrations::new();
     for (compared, operator) in
         comparison.operators.iter().zip(new.operators.iter().filter(|operator| operator.uid.is_some()))

@@ -1,5 +1,7 @@
 //! Evaluates scans and stateless operators symbolically.
 
+use std::collections::BTreeSet;
+
 use arrow_schema::Schema;
 use datafusion::prelude::Expr;
 use weir_functions::reads_watermark;
@@ -7,7 +9,7 @@ use weir_types::Result;
 use weir_types::dead_letters::ErrorMode;
 use weir_types::function::FunctionId;
 use weir_types::graph::{
-    CalcSpec, CallSpec, JobGraph, LookupJoinSpec, Operator, OperatorSpec, ScalarExpr, SourceSpec, UnnestSpec,
+    CalcSpec, CallSpec, JobGraph, LookupJoinSpec, Operator, OperatorSpec, Output, ScalarExpr, SourceSpec, UnnestSpec,
 };
 
 use crate::conditions::Condition;
@@ -24,10 +26,9 @@ pub(crate) fn rows_of(
     inputs: &[Vec<Branch>],
 ) -> Result<Option<Vec<Branch>>> {
     let mut rows = inputs.first().cloned().unwrap_or_default();
-    terms.has_skipped_rows = has_error_mode(old.unwrap_or(graph));
+    terms.has_skipped_rows = has_error_mode(graph, operator, old.unwrap_or(graph));
     // Without the mode, the retraction of a skipped row would fail the job, or reach state that lacks the row.
-    terms.skips_failed_changes =
-        terms.has_skipped_rows && has_error_mode(graph) && !graph.changelog(operator.id).is_inserts();
+    terms.skips_failed_rows = terms.has_skipped_rows && has_error_mode(graph, operator, graph);
     match &operator.spec {
         OperatorSpec::Source(spec) => {
             let origin = terms.named(format!("source {:?}", operator.uid), []);
@@ -56,15 +57,29 @@ pub(crate) fn rows_of(
     Ok(Some(rows))
 }
 
-fn has_error_mode(graph: &JobGraph) -> bool {
-    graph.operators.iter().any(|operator| {
-        matches!(&operator.spec, OperatorSpec::Source(scan) if scan.connector.error_mode() != ErrorMode::Fail)
-    })
+/// Returns whether a table from which an operator of `graph` derives its rows has an error mode in `version`.
+fn has_error_mode(graph: &JobGraph, operator: &Operator, version: &JobGraph) -> bool {
+    let has_mode = |table: &&Operator| matches!(&table.spec, OperatorSpec::Source(scan) if scan.connector.error_mode() != ErrorMode::Fail);
+    let tables: BTreeSet<_> = version.operators.iter().filter(has_mode).map(|table| &table.uid).collect();
+    if tables.is_empty() {
+        return false;
+    }
+    let mut upstream = BTreeSet::from([operator.id]);
+    for other in graph.operators.iter().rev() {
+        if upstream.contains(&other.id) {
+            if tables.contains(&other.uid) {
+                return true;
+            }
+            upstream
+                .extend(graph.inputs(other.id).filter(|edge| edge.output != Output::DeadLetters).map(|edge| edge.from));
+        }
+    }
+    false
 }
 
-/// Records that the rows depend on which of `values` can be computed, if failed changes are skipped.
+/// Records that the rows depend on which of `values` can be computed, if failed rows are skipped.
 fn require_success<'a>(terms: &mut Terms, rows: &mut Branch, values: impl IntoIterator<Item = &'a Value>) {
-    if terms.skips_failed_changes {
+    if terms.skips_failed_rows {
         rows.conditions.extend(values.into_iter().map(|value| Condition::of_success(terms, value)));
     }
 }

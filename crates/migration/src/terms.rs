@@ -57,8 +57,8 @@ pub(crate) struct Terms {
     old_terms: usize,
     /// Whether a column keeps its term when it passes through a stateful operator.
     traces_lineage: bool,
-    /// Whether the current operator skips the rows on which it fails, and has retractions that must be skipped alike.
-    pub(crate) skips_failed_changes: bool,
+    /// Whether the current operator skips the rows on which it fails, as the old version has done.
+    pub(crate) skips_failed_rows: bool,
     /// Whether the old version has skipped the rows on which it failed.
     pub(crate) has_skipped_rows: bool,
 }

@@ -174,6 +174,8 @@ fn tables_and_settings_affect_only_the_state_that_depends_on_them() {
     let skipping = |query| changed("'t'", "'t', 'error-handling.mode' = 'ignore'", query);
     assert_eq!(skipping(SUMS), "kept");
     assert!(skipping("SELECT SUM([CAST|TRY_CAST](CAST(v AS STRING) AS INT)) s FROM t").starts_with("rebuilt"));
+    assert!(skipping("SELECT COUNT(*) n [, SUM(10 / v) s|] FROM t").starts_with("rebuilt"));
+    assert_eq!(skipping("SELECT SUM([CAST|TRY_CAST](CAST(w AS STRING) AS INT)) s FROM u"), "kept");
     let expiring = |query| changed("", "[SET 'table.exec.state.ttl' = '1 h';|]", query);
     assert_eq!([expiring(SUMS), expiring(WINDOWS)], ["rebuilt: the state TTL has changed", "kept"]);
     let zoned = |query| changed("", "[|SET 'table.local-time-zone' = 'Asia/Kolkata';]", query);
@@ -214,7 +216,11 @@ fn a_renamed_table_keeps_its_uid_in_later_restores() {
 #[test]
 fn a_new_hint_discards_state_only_if_the_user_allows_it() {
     let [old, new] = versions(&script(TABLES, &SUMS.replace("SELECT", "SELECT [|/*+ STATE_UID('x') */]")));
-    assert_eq!([false, true].map(|may_discard| compare_for_restore(&old, &new, may_discard).unwrap().1.len()), [1, 0]);
+    assert_eq!(
+        [false, true]
+            .map(|may_discard| compare_for_restore(&old, &new, may_discard, Tolerance::Exact).unwrap().1.len()),
+        [1, 0]
+    );
 }
 
 #[test]
@@ -225,7 +231,7 @@ fn a_materializer_does_not_take_one_column_for_another() {
            WITH ('connector' = 'stream-store', 'stream' = 'o', 'changelog.mode' = 'upsert');
          INSERT INTO o SELECT COUNT(*), [UPPER|LOWER](a) FROM t GROUP BY a"
     ));
-    let (comparison, migrations) = compare_for_restore(&old, &new, true).unwrap();
+    let (comparison, migrations) = compare_for_restore(&old, &new, true, Tolerance::Exact).unwrap();
     let materializer = &comparison.operators[2];
     assert_eq!(materializer.replaced_columns, ["value0"]);
     assert_eq!(migrations[&materializer.uid].from, None);

@@ -3,6 +3,7 @@
 use weir_coordination::metadata::{JobRecord, SourceRecord};
 use weir_types::connector::{OptionEffect, Replay};
 use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec};
+use weir_types::migration::{PlanComparison, StateVerdict};
 use weir_types::snapshot::{OperatorSnapshot, SplitPosition};
 use weir_types::{Code, Error, Result};
 
@@ -49,6 +50,23 @@ pub(super) fn check_exact(differences: &[String]) -> Result<()> {
             "Resume with the old query, using TRY_CAST or dead letters to pass bad input, and then run `weir update`. \
              To apply the edit only to new rows, add --from-now.",
         ))
+}
+
+/// Rejects an edit that would retract rows which the state of an operator has never had.
+pub(super) fn check_retractions(graph: &JobGraph, comparison: &PlanComparison) -> Result<()> {
+    for operator in graph.operators.iter().filter(|operator| operator.spec.table().is_none()) {
+        let compared = operator.uid.as_ref().and_then(|uid| comparison.operator(uid));
+        if let Some(StateVerdict::Rebuilt { reason }) = compared.map(|compared| &compared.state)
+            && graph.inputs(operator.id).any(|edge| !graph.changelog(edge.from).is_inserts())
+        {
+            let message = format!("{} has updating input, so it cannot apply the edit only to new rows", operator.name);
+            return Err(Error::new(Code::FailedPrecondition, message).with_detail(reason).with_hint(
+                "Resume with the old query, and then run `weir update`, which rebuilds the state. If the old query \
+                 cannot run, -n keeps the state, but results are wrong wherever the edit changes an existing row.",
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Returns a warning if a snapshot's event time has ended.

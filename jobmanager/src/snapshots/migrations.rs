@@ -55,10 +55,10 @@ impl Planner {
         }));
         weir_migration::relocate_for_restore(&mut old, graph);
         let new = Box::new(graph.clone());
-        let may_discard = held.may_discard;
+        let OpenedSnapshot { may_discard, tolerance, .. } = *held;
         let [old_uids, new_uids] = [&old, &new]
             .map(|graph| graph.operators.iter().filter_map(|operator| operator.uid.clone()).collect::<Vec<_>>());
-        match self.run(owner, move || weir_migration::compare_for_restore(&old, &new, may_discard)).await {
+        match self.run(owner, move || weir_migration::compare_for_restore(&old, &new, may_discard, tolerance)).await {
             Ok((comparison, migrations)) => {
                 held.comparison = Some(comparison);
                 graph.options.state_migrations = migrations;

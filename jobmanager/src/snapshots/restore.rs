@@ -15,7 +15,7 @@ use weir_state::{open_directory, open_store};
 use weir_store_client::StoreClient;
 use weir_types::graph::JobGraph;
 use weir_types::ids::OperatorUid;
-use weir_types::migration::PlanComparison;
+use weir_types::migration::{PlanComparison, Tolerance};
 use weir_types::output::CommittedSink;
 use weir_types::restore::{SourcePlan, SplitFate, StateTable};
 use weir_types::snapshot::OperatorSnapshot;
@@ -53,9 +53,11 @@ pub(crate) struct OpenedSnapshot {
     pub(super) tables: BTreeMap<OperatorUid, Vec<StateTable>>,
     /// The plan of the job that took the snapshot, until it is replaced by `comparison`.
     pub(crate) plan: Option<Box<JobGraph>>,
-    pub(super) comparison: Option<PlanComparison>,
+    pub(crate) comparison: Option<PlanComparison>,
     /// Whether the user allows the restore to drop state.
     pub(crate) may_discard: bool,
+    /// How far the state may be from that of the new script.
+    pub(crate) tolerance: Tolerance,
 }
 
 impl OpenedSnapshot {
@@ -77,7 +79,7 @@ pub(crate) async fn read(restoring: &Restoring, roots: &Roots) -> Result<OpenedS
         let manifest = read_manifest(files.as_ref())?;
         let tables = held_tables(files.as_ref(), &manifest.operators, &types::name)?;
         let plan = super::migrations::read_plan(&manifest).map(Box::new);
-        Ok(OpenedSnapshot { manifest, tables, plan, comparison: None, may_discard })
+        Ok(OpenedSnapshot { manifest, tables, plan, comparison: None, may_discard, tolerance: Tolerance::Exact })
     });
     let damaged = |error| if storage::is_damage(&error) { Unprepared::Damaged(error) } else { error.into() };
     roots.within(&restoring.record.directory, read).await.map_err(damaged)

@@ -133,10 +133,11 @@ fn unconfirmed(error: Error) -> Error {
     if error.code.is_retryable() || error.code == Code::OutputLost {
         return error;
     }
-    let cause = error.hint.as_deref().map(|hint| format!("{hint} ")).unwrap_or_default();
+    // The connector's hint can end with a statement, so it comes last.
+    let cause = error.hint.as_deref().map(|hint| format!(" {hint}")).unwrap_or_default();
     error.with_hint(format!(
-        "{cause}The restored snapshot covers these rows. Correct the cause and run `weir resume`, or start without \
-         the rows after SET '{IGNORE_LOST_OUTPUT}' = 'true'."
+        "The restored snapshot covers these rows. Correct the cause and run `weir resume`, or start without \
+         the rows after SET '{IGNORE_LOST_OUTPUT}' = 'true'.{cause}"
     ))
 }
 

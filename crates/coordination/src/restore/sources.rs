@@ -159,7 +159,12 @@ pub(super) fn refusal(source: &SourcePlan) -> Option<Error> {
         return Some(
             Error::new(Code::OffsetTruncated, format!("unread records of stream {place} have been truncated"))
                 .with_detail(detail.collect::<Vec<_>>().join("; "))
-                .with_hint("Restore a newer snapshot, or start without one.")
+                .with_hint(if source.stream.is_some() {
+                    "Restore a newer snapshot, or start without one."
+                } else {
+                    "Restore a newer snapshot. To keep the state and skip the missing records, give the table the \
+                     option 'properties.auto.offset.reset' = 'earliest'."
+                })
                 .with_facts(Facts::OffsetTruncated { head: Offset(*head) }),
         );
     }

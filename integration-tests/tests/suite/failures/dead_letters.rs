@@ -193,6 +193,9 @@ async fn no_change_retracts_a_row_that_was_left_out() {
     let rejected = cluster.weir(&["resume", "sums", &repaired]);
     assert!(rejected.code != 0 && rejected.stderr.contains("error[FAILED_PRECONDITION]"), "{}", rejected.stderr);
 
+    let rejected = cluster.weir(&["resume", "sums", &repaired, "--from-now"]);
+    assert!(rejected.stderr.contains("has updating input"), "{}", rejected.stderr);
+
     let resumed = cluster.weir_json(&["resume", "sums"]);
     let job = text(&resumed["id"]);
     cluster.weir_json(&["update", job, &repaired]);

@@ -109,7 +109,11 @@ impl Timeline {
 pub(crate) fn event_times(column: &ArrayRef, name: &str) -> Result<ScalarBuffer<i64>> {
     if column.null_count() > 0 {
         return Err(Error::new(Code::MalformedRecord, format!("event time column \"{name}\" is null in a row"))
-            .with_hint(format!("Filter out such rows with WHERE {name} IS NOT NULL before the window.")));
+            .with_hint(format!(
+                "Filter out such rows with WHERE {name} IS NOT NULL before the window; a job that resumes with this \
+                 filter needs --from-now. {}",
+                crate::dead_letters::suggestion()
+            )));
     }
     let times = match column.data_type() {
         DataType::Timestamp(TimeUnit::Second, _) => {
