@@ -33,10 +33,11 @@ class Cluster:
         return sum(process_cpu_seconds(process["id"]["pid"]) for process in processes if names is None or process["name"] in names)
 
     def resident_bytes(self, name: str) -> int:
-        """Returns the resident memory of a process."""
+        """Returns the resident memory of a process, without its program's file, which the kernel evicts at will."""
         processes = json.loads((self.directory / "cluster.json").read_text())["processes"]
         pid = next(process["id"]["pid"] for process in processes if process["name"] == name)
-        return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+        _, resident, shared, *_ = Path(f"/proc/{pid}/statm").read_text().split()
+        return (int(resident) - int(shared)) * os.sysconf("SC_PAGE_SIZE")
 
     def run(self, script: str, names: tuple[str, ...] | None = ("tm-1",)) -> float:
         """Runs a script to completion and returns the CPU time that the named processes have used for it."""
