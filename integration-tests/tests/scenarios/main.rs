@@ -24,11 +24,12 @@ use model::Scenario;
 use system::servers::Servers;
 
 /// The seeds of the test suite. They are chosen to cover many pairs of features in little time.
-const FIXED_SEEDS: [u64; 17] = [2, 3, 115, 195, 443, 456, 492, 586, 596, 610, 639, 893, 922, 1094, 1174, 1365, 1401];
+const FIXED_SEEDS: [u64; 18] =
+    [2, 3, 115, 195, 443, 456, 492, 586, 596, 610, 639, 893, 922, 1094, 1174, 1365, 1401, 1824];
 
 #[test]
-fn fixed_seeds_include_every_connector_and_operation() {
-    let kinds = ["source=", "sink=", "operation="];
+fn fixed_seeds_include_every_connector_operation_and_kind_of_input() {
+    let kinds = ["source=", "sink=", "operation=", "partitions=", "watermarks=", "bad_input="];
     let features = |seed| Scenario::generate(seed).features();
     let mut absent: BTreeSet<String> = (0..500).flat_map(features).collect();
     FIXED_SEEDS.into_iter().flat_map(features).for_each(|feature| _ = absent.remove(&feature));
