@@ -167,7 +167,8 @@ impl Terms {
         {
             return Ok((*operand, data_type));
         }
-        if ignores_width {
+        // The result of a cast to a number depends only on the value of its operand.
+        if ignores_width || (calls_any(&shallow, &["$cast", "$try_cast"]) && data_type.is_numeric()) {
             types.clear();
         }
         if let Some(cast) = self.replaced_cast(&shallow, &types, &operands) {

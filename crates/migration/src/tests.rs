@@ -161,6 +161,7 @@ fn tables_and_settings_affect_only_the_state_that_depends_on_them() {
     let wide = |query| changed("v INT", "v [INT|BIGINT]", query);
     assert_eq!(wide("SELECT v FROM t WHERE v > 1 GROUP BY v"), "column v is widened from INT to BIGINT");
     assert_eq!(wide(SUMS), "kept");
+    assert_eq!(wide("SELECT SUM(CAST(v AS SMALLINT)) s FROM t"), "kept");
     assert_eq!(wide("SELECT SUM(v * v) s FROM t"), "rebuilt: SUM(v * v) is computed from other values or types");
     assert_eq!(changed("v INT", "v [BIGINT|INT]", SUMS), "rebuilt: column v of table t changed from BIGINT to INT");
     let delayed = |query| changed("AS ts)", "AS ts [|- INTERVAL '1' SECOND])", query);
