@@ -25,7 +25,7 @@ use system::servers::Servers;
 
 /// The seeds of the test suite. They are chosen to cover many pairs of features in little time.
 const FIXED_SEEDS: [u64; 18] =
-    [2, 3, 115, 195, 443, 456, 492, 586, 596, 610, 639, 893, 922, 1094, 1174, 1365, 1401, 1824];
+    [2, 3, 115, 195, 443, 456, 492, 586, 596, 610, 639, 893, 922, 1094, 1174, 1365, 1401, 1864];
 
 #[test]
 fn fixed_seeds_include_every_connector_operation_and_kind_of_input() {
