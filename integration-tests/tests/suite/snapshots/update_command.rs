@@ -195,10 +195,13 @@ async fn the_old_version_returns_until_the_new_one_has_a_checkpoint() {
 async fn without_past_input_only_updates_that_use_state_are_accepted() {
     let mut job = UpdatedJob::start(SUMS, &[(1, 1), (1, 2), (2, 5), (3, 6)]).await;
     job.cluster.weir_json(&["stream", "truncate", "test/in", "--before", "0=4", "--force"]);
-    let rejected = job.cluster.weir(&["update", &job.id, &job.file(MAXIMA)]);
-    for part in ["table input no longer has the records from offset 0 to 3 of p-0", "MAX(", "--from-now"] {
+    let rejected = job.cluster.weir(&["update", &job.id, &job.file(&SUMS.replace("(v)", "(v * 2)"))]);
+    for part in ["table input no longer has the records from offset 0 to 3 of p-0", "SUM(v * 2)", "--from-now"] {
         assert!(rejected.stderr.contains(part), "{}", rejected.stderr);
     }
+    // Empty maxima would overwrite all sums.
+    let rejected = job.cluster.weir(&["update", &job.id, &job.file(MAXIMA), "--from-now"]);
+    assert!(rejected.stderr.contains("MAX(v) cannot continue the results of column v"), "{}", rejected.stderr);
 
     assert_eq!(job.update(&SUMS.replace(';', " HAVING SUM(v) > 3;")), ["kept", "kept", "corrected"]);
     assert_eq!(job.new_output().await, ["-1=3"]);
