@@ -19,8 +19,8 @@ use crate::model::setup::{BadInput, Delivery, Ending, Memory, Setup, Watermarks}
 use crate::model::step::{Lag, Migration, Process, Step, UpdateFault, Volume};
 use crate::oracle::{Expectation, FormerVersion};
 
-/// The ids of bad records are the negative multiples of this number, so that none of the first hundred contains another.
-const BAD_ID_STEP: i64 = 1_000_001;
+/// The ids of bad records count down from this number, so that all have the same length.
+const BAD_ID_BASE: i64 = -1_000_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
@@ -215,7 +215,7 @@ impl<'a> Run<'a> {
     fn write_bad_record(&mut self) {
         let fails_in_expression = self.job.setup.uses_event_time() && self.bad_records % 2 == 1;
         self.bad_records += 1;
-        let id = -BAD_ID_STEP * self.bad_records;
+        let id = BAD_ID_BASE - self.bad_records;
         let record = if fails_in_expression { json!({"id": id}).to_string() } else { format!("{{\"id\":{id},") };
         self.origin.write_record(&self.deployment.cluster, "a", self.bad_records, &record);
     }
@@ -344,7 +344,7 @@ impl<'a> Run<'a> {
             return Ok(());
         }
         let letters = self.deployment.cluster.weir(&["stream", "read", DEAD_LETTERS]).stdout;
-        let count = |number: i64| letters.matches(&(-BAD_ID_STEP * number).to_string()).count();
+        let count = |number: i64| letters.matches(&(BAD_ID_BASE - number).to_string()).count();
         let counts: Vec<usize> = (1..=self.bad_records).map(count).collect();
         let is_exact = counts.iter().all(|count| *count == 1 || (*count > 1 && self.has_begun_update));
         if is_exact && counts.iter().sum::<usize>() == letters.lines().count() {
