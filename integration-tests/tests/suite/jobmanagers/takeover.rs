@@ -126,8 +126,9 @@ async fn a_task_manager_that_dies_with_the_leading_jobmanager_costs_one_restart(
     let victim = leader(&cluster);
     cluster.kill(&victim);
     cluster.kill(&lost);
-    append(&cluster, "test/in", rest);
     assert_eq!(runs_after(&cluster, &job, 1).await, 2);
+    // With earlier input, the surviving source could fail too, and be the first to report.
+    append(&cluster, "test/in", rest);
     // The failure is either the TaskManager's loss, or the broken exchange that a survivor reported when registering.
     let failure = asked(&cluster, &["job", "show", &job])["job"]["failure"]["message"].to_string();
     assert!(failure.contains(&format!("TaskManager {lost} ")), "{failure}");
