@@ -176,7 +176,10 @@ fn tables_and_settings_affect_only_the_state_that_depends_on_them() {
     assert_eq!(skipping(SUMS), "kept");
     assert!(skipping("SELECT SUM([CAST|TRY_CAST](CAST(v AS STRING) AS INT)) s FROM t").starts_with("rebuilt"));
     assert!(skipping("SELECT COUNT(*) n [, SUM(10 / v) s|] FROM t").starts_with("rebuilt"));
-    assert_eq!(skipping("SELECT SUM([CAST|TRY_CAST](CAST(w AS STRING) AS INT)) s FROM u"), "kept");
+    assert_eq!(
+        skipping("SELECT SUM([CAST|TRY_CAST](CAST(w AS STRING) AS INT)) s FROM u"),
+        "SUM(TRY_CAST(CAST(w AS STRING) AS INT)) continues from SUM(CAST(CAST(w AS STRING) AS INT))"
+    );
     let expiring = |query| changed("", "[SET 'table.exec.state.ttl' = '1 h';|]", query);
     assert_eq!([expiring(SUMS), expiring(WINDOWS)], ["rebuilt: the state TTL has changed", "kept"]);
     let zoned = |query| changed("", "[|SET 'table.local-time-zone' = 'Asia/Kolkata';]", query);
