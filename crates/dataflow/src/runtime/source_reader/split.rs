@@ -206,7 +206,7 @@ impl Split {
 
     /// Records that the source has delivered the rows before `offset`, and has `lag` more.
     pub(super) fn on_read_until(&mut self, offset: u64, lag: Option<u64>, now: Instant) {
-        // The offsets of a log that was truncated or created again start anew.
+        // The offset decreases if the log was truncated or re-created, and the known end is then obsolete.
         if offset > self.known_end || offset < self.position.offset {
             self.known_end = offset.saturating_add(lag.unwrap_or(0));
             self.written_by = now;
