@@ -66,6 +66,7 @@ fn operator() -> WindowAggregate {
         window_columns: vec![WindowColumn::Start],
         emit_late_rows: false,
         combined: false,
+        former_windows: Vec::new(),
     };
     let output = Arc::new(Schema::new(vec![
         Field::new("auction", DataType::Int64, false),

@@ -102,6 +102,7 @@ fn hop(criterion: &mut Criterion) {
             window_columns: vec![WindowColumn::Start],
             emit_late_rows: false,
             combined: false,
+            former_windows: Vec::new(),
         };
         let results = vec![Field::new("n", DataType::Int64, false), Field::new("window_start", time_type(), false)];
         let output = output(&[0], results);

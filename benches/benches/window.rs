@@ -47,6 +47,7 @@ fn operator(window: WindowSpec) -> WindowAggregate {
         window_columns: vec![WindowColumn::Start],
         emit_late_rows: false,
         combined: false,
+        former_windows: Vec::new(),
     };
     let output = Arc::new(Schema::new(vec![
         Field::new("auction", DataType::Int64, false),

@@ -243,6 +243,8 @@ impl<'a> Definition<'a> {
             window_columns,
             emit_late_rows: _,
             combined: _,
+            // The operator that takes the state inherits them.
+            former_windows: _,
         } = spec;
         self.clause(terms, "the window", window, &self.columns(time_column.as_slice()));
         self.keys(terms, "GROUP BY", keys);

@@ -8,7 +8,7 @@ use datafusion::prelude::Expr;
 use weir_functions::{encode_expr, types};
 use weir_state::columns::{self, Role};
 use weir_state::schema::{GROUPS, LATE, NUMBER, operator_tables, value_sets};
-use weir_types::graph::{AggregateFunction, AggregateSpec};
+use weir_types::graph::{AggregateFunction, AggregateSpec, OperatorSpec};
 use weir_types::migration::TableMigration;
 
 use crate::definition::{AggregateCall, Definition};
@@ -69,6 +69,15 @@ fn tables_of(definition: &Definition<'_>) -> Vec<(String, Schema)> {
     operator_tables(definition.graph, definition.operator).unwrap_or_default()
 }
 
+/// Returns the tables that `new` has once it has taken the state of `old`, whose former windows may need further ones.
+fn inherited_tables(old: &Definition<'_>, new: &Definition<'_>) -> Vec<(String, Schema)> {
+    let mut operator = new.operator.clone();
+    if let (OperatorSpec::WindowAggregate(spec), Some(before)) = (&mut operator.spec, old.operator.window_aggregate()) {
+        spec.former_windows.clone_from(&before.former_windows);
+    }
+    operator_tables(new.graph, &operator).unwrap_or_default()
+}
+
 /// Returns the id under which each column of an input is stored, if it is.
 pub(crate) fn stored_ids(definition: &Definition<'_>, number: usize) -> Vec<Option<String>> {
     let input = &definition.inputs[number];
@@ -98,7 +107,7 @@ impl StateLayout {
         let mut layout = Self::default();
         let calls = layout.map_calls(old, new, substitutes.for_input(new, 0))?;
         let mut stored = tables_of(old);
-        for (name, schema) in tables_of(new) {
+        for (name, schema) in inherited_tables(old, new) {
             let mut table = TableMigration { from: name.clone(), to: name.clone(), ..TableMigration::default() };
             let input = usize::from(name == JOIN_TABLES[1]);
             let kind = name.trim_end_matches(|character: char| character.is_ascii_digit());

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::connector::TableIdentity;
-use crate::graph::JobGraph;
+use crate::graph::{JobGraph, WindowSpec};
 use crate::ids::{Attempt, BarrierId, OperatorId, OperatorUid};
 use crate::snapshot::{SourcePositions, SplitPosition};
 use crate::time::Millis;
@@ -127,7 +127,16 @@ pub struct UpdateRecipe {
     /// Whether the plan's old version has newer logins than the running job, which adopts them at once.
     #[serde(default)]
     pub renews_logins: bool,
+    /// The aggregations whose windows change. The plan's graphs have their old windows, which the switch replaces.
+    #[serde(default)]
+    pub window_changes: Vec<WindowChange>,
 }
+
+/// The new windows of the aggregations that share a cut in event time, by uid.
+pub type WindowChange = BTreeMap<OperatorUid, WindowSpec>;
+
+/// The time at which the old windows of each changed aggregation end, by uid. One that has seen no rows has none.
+pub type WindowCuts = BTreeMap<OperatorUid, i64>;
 
 /// The facts with which a job returns to its old version before the new one has completed a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

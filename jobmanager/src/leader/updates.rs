@@ -14,7 +14,7 @@ use crate::access::AccessScope;
 use crate::cluster::metadata::now;
 use crate::disconnect::WaitingCalls;
 use crate::event::{Answer, Event, UpdateCaller};
-use crate::planning::updates::{UpdateOrder, partial_warnings};
+use crate::planning::updates::{UpdateOrder, cut_notices, partial_warnings};
 
 impl Leader {
     pub(super) fn update(&mut self, request: pb::UpdateJobRequest, caller: UpdateCaller, to: Answer<pb::JobUpdate>) {
@@ -126,7 +126,8 @@ impl Leader {
                 records_read,
                 records_total,
                 failure: update.failure.as_ref().map(Into::into),
-                warnings: partial_warnings(&record.graph, &update.history.output),
+                warnings: [partial_warnings(&record.graph, &update.history.output), cut_notices(&record.graph)]
+                    .concat(),
             })
         })
     }

@@ -14,7 +14,7 @@ use weir_service::units::TimeSpan;
 use weir_sql::{FileSchemas, Joins};
 use weir_store_client::StoreClient;
 use weir_types::connector::TableIdentities;
-use weir_types::graph::{JobGraph, Output};
+use weir_types::graph::{JobGraph, Operator, Output};
 use weir_types::ids::RequestId;
 use weir_types::migration::Tolerance;
 use weir_types::snapshot::OperatorSnapshot;
@@ -192,12 +192,15 @@ impl Planner {
         let number = order.number;
         let is_rollback = order.request.rollback;
         let design = move || {
+            let mut graph = graph;
+            let window_changes = update::defer_window_changes(&job.graph, &mut graph, tolerance);
             let old = weir_migration::relocated(&job.graph, &graph, &identities);
             let input = UpdateInput {
                 job: &job,
                 number,
                 is_rollback,
                 graph: &graph,
+                window_changes,
                 sources: &sources,
                 comparison: &weir_migration::compare(&old, &graph, tolerance)?,
                 tolerance,
@@ -319,6 +322,19 @@ pub(crate) fn partial_warnings(graph: &JobGraph, history: &OutputHistory) -> Vec
         Some(format!("{name} is partial from update {update}{} on: {detail}", time.unwrap_or_default()))
     };
     history.partial.iter().filter_map(describe).collect()
+}
+
+/// Describes the times at which the aggregations of a job's graph have changed, or will change, their windows.
+pub(crate) fn cut_notices(graph: &JobGraph) -> Vec<String> {
+    let describe = |operator: &Operator| {
+        let cut = DateTime::from_timestamp_millis(operator.window_aggregate()?.former_windows.last()?.until_ms)?;
+        Some(format!(
+            "{} writes its previous windows up to {}, and its new ones after that",
+            operator.name,
+            cut.naive_utc()
+        ))
+    };
+    graph.operators.iter().filter_map(describe).collect()
 }
 
 /// Returns a warning if the savepoint of the old version holds back a replication slot.

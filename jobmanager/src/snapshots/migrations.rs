@@ -6,6 +6,7 @@ use weir_proto::convert::graph::{decode_graph, encode_graph};
 use weir_state::manifest::Manifest;
 use weir_types::function;
 use weir_types::graph::JobGraph;
+use weir_types::migration::stored_uid;
 use weir_types::{Error, Result};
 
 use super::restore::OpenedSnapshot;
@@ -58,6 +59,7 @@ impl Planner {
         let OpenedSnapshot { may_discard, tolerance, .. } = *held;
         let [old_uids, new_uids] = [&old, &new]
             .map(|graph| graph.operators.iter().filter_map(|operator| operator.uid.clone()).collect::<Vec<_>>());
+        let stored = old.clone();
         match self.run(owner, move || weir_migration::compare_for_restore(&old, &new, may_discard, tolerance)).await {
             Ok((comparison, migrations)) => {
                 held.comparison = Some(comparison);
@@ -72,6 +74,8 @@ impl Planner {
             }
             Err(error) => return Err(error),
         }
+        let migrations = graph.options.state_migrations.clone();
+        graph.inherit_former_windows(&stored, |operator| stored_uid(&migrations, operator.uid.as_ref()?).cloned());
         Ok(warnings)
     }
 }

@@ -6,6 +6,7 @@ use weir_coordination::metadata::{
     Command, JobUpdate, JobVersion, NewUpdate, UpdateChange, UpdatePlan, UpdateState, UpdateStep,
 };
 use weir_types::ids::{BarrierId, JobId, RequestId, SnapshotId, StoreId};
+use weir_types::snapshot::SourcePositions;
 use weir_types::update::Handover;
 use weir_types::{Error, Result};
 
@@ -127,6 +128,13 @@ pub(super) fn change_to_pb(job: &JobId, number: u32, change: &UpdateChange) -> p
         UpdateChange::Saved(snapshot) => Change::Saved(snapshot.to_string()),
         UpdateChange::Advance(snapshot) => Change::Advance(snapshot.to_string()),
         UpdateChange::Fail(error) => Change::Fail(error.into()),
+        UpdateChange::Cut(snapshot, cuts) => {
+            Change::Cut(pb::CutWindows { checkpoint: snapshot.to_string(), cuts: cuts.clone().into_iter().collect() })
+        }
+        UpdateChange::AddSplits(SourcePositions { uid, splits }) => Change::AddSplits(pb::AddRebuildSplits {
+            source: uid.clone(),
+            splits: serde_json::to_string(splits).unwrap_or_default(),
+        }),
         UpdateChange::Force => Change::Force(true),
         UpdateChange::Cancel => Change::Cancel(true),
     };
@@ -139,6 +147,13 @@ pub(super) fn change_from_pb(command: pb::ChangeUpdate) -> Result<Command> {
         Change::Saved(snapshot) => UpdateChange::Saved(SnapshotId::new(snapshot)?),
         Change::Advance(snapshot) => UpdateChange::Advance(SnapshotId::new(snapshot)?),
         Change::Fail(error) => UpdateChange::Fail(error.into()),
+        Change::Cut(pb::CutWindows { checkpoint, cuts }) => {
+            UpdateChange::Cut(SnapshotId::new(checkpoint)?, cuts.into_iter().collect())
+        }
+        Change::AddSplits(pb::AddRebuildSplits { source, splits }) => UpdateChange::AddSplits(SourcePositions {
+            uid: source,
+            splits: serde_json::from_str(&splits).map_err(malformed)?,
+        }),
         Change::Force(_) => UpdateChange::Force,
         Change::Cancel(_) => UpdateChange::Cancel,
     };

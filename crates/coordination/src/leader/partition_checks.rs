@@ -139,14 +139,15 @@ impl Core {
         // A slow check, such as the listing of many topics, is repeated less often.
         table.charge((2 * now.since(started_at)).min(PAUSE_MS_MAX), now);
         let known: BTreeSet<&str> = source.splits.iter().map(|split| split.split.as_str()).collect();
-        match found.iter().find(|split| !known.contains(split.split.as_str())) {
-            Some(new) if record.awaits_switch() => self.fail_rebuild_for_new_split(record, uid, &new.split),
-            Some(_) => live.discovery.hasten(uid, now),
-            None => {
-                table.complete = Some((started_at, found.len() as u64));
-                table.requested_at.take_if(|requested_at| *requested_at < started_at);
-                self.answer_discovery_requests(turn, job);
-            }
+        let new: Vec<_> = found.iter().filter(|split| !known.contains(split.split.as_str())).cloned().collect();
+        if new.is_empty() {
+            table.complete = Some((started_at, found.len() as u64));
+            table.requested_at.take_if(|requested_at| *requested_at < started_at);
+            self.answer_discovery_requests(turn, job);
+        } else if record.awaits_switch() {
+            self.add_splits_to_rebuild(record, uid, new);
+        } else {
+            live.discovery.hasten(uid, now);
         }
     }
 }

@@ -9,9 +9,9 @@ use weir_types::deployment::SubtaskState;
 use weir_types::graph::OperatorSpec;
 use weir_types::ids::{Attempt, JobId, RequestId, SnapshotId};
 use weir_types::job::JobState;
-use weir_types::snapshot::SnapshotKind;
+use weir_types::snapshot::{SnapshotKind, SourcePositions, SplitPosition};
 use weir_types::time::Millis;
-use weir_types::update::ShadowRole;
+use weir_types::update::{ShadowRole, WindowCuts};
 use weir_types::{Code, Error, Result};
 
 use super::event::{Effect, Then};
@@ -20,7 +20,7 @@ use super::{Awaited, Core};
 use crate::checkpoint::{Contents, Trigger};
 use crate::metadata::{Command, JobRecord, State, UpdateChange, UpdateState};
 use crate::scheduler::{self, JobPlan};
-use crate::update::{TimeIndex, has_equal_event_times, is_caught_up};
+use crate::update::{TimeIndex, choose_cuts, has_equal_event_times, is_caught_up};
 
 /// The first pause between two checkpoints of a rebuild. It doubles up to the checkpoint interval.
 const PAUSE_MS_MIN: u64 = 100;
@@ -62,6 +62,8 @@ pub(super) struct UpdateDriver {
     slow_checkpoints: u32,
     failures: u32,
     has_equal_event_times: bool,
+    /// The cuts with which the update would switch at the newest snapshot.
+    cuts: WindowCuts,
     /// Whether the versions were not aligned when the sources last paused.
     has_missed_switch: bool,
     first_missed_at: Option<Millis>,
@@ -78,6 +80,7 @@ impl UpdateDriver {
             slow_checkpoints: 0,
             failures: 0,
             has_equal_event_times: false,
+            cuts: WindowCuts::new(),
             has_missed_switch: false,
             first_missed_at: None,
         }
@@ -157,7 +160,9 @@ impl Core {
 
     /// Acts on the transitions in the replicated state. It precedes every event, so that no attempt mixes two graphs.
     pub(super) fn follow_updates(&mut self, turn: &mut Turn<'_>) {
-        let stage = |record: &JobRecord| record.update.as_ref().map(|update| (update.number, update.state));
+        let stage = |record: &JobRecord| {
+            record.update.as_ref().map(|update| (update.number, update.state, update.graph_changes))
+        };
         let changed = self.updates.iter().filter(|(job, driver)| turn.job(job).and_then(stage) != stage(&driver.known));
         for job in changed.map(|(job, _)| job.clone()).collect::<Vec<_>>() {
             let Some((driver, record)) = self.updates.remove(&job).zip(turn.job(&job)) else { continue };
@@ -212,7 +217,10 @@ impl Core {
         {
             driver.next = NextStep::Propose(change);
         }
-        let is_urgent = matches!(driver.next, NextStep::Propose(UpdateChange::Fail(_) | UpdateChange::Force));
+        let is_urgent = matches!(
+            driver.next,
+            NextStep::Propose(UpdateChange::Fail(_) | UpdateChange::Force | UpdateChange::AddSplits(_))
+        );
         let is_free =
             self.jobs.get(job).is_some_and(|live| live.coordinator.runs() && live.coordinator.in_flight().is_none());
         let is_ready = is_free && !awaits_check && driver.not_before.is_none() && record.output.pending.is_none();
@@ -256,6 +264,7 @@ impl Core {
             let plan = driver.known.update.as_ref().and_then(|update| update.plan.as_ref());
             driver.has_equal_event_times =
                 plan.is_some_and(|plan| has_equal_event_times(&plan.recipe, &contents.operators));
+            driver.cuts = plan.map(|plan| choose_cuts(plan, &contents.operators, turn.now.machine)).unwrap_or_default();
         }
     }
 
@@ -295,7 +304,11 @@ impl Core {
             driver.has_missed_switch = !(is_aligned && (is_saving || driver.has_equal_event_times));
             if !driver.has_missed_switch {
                 turn.reach(if is_saving && plan.combined.is_some() { "update.saved" } else { "update.paused" });
-                driver.next = NextStep::Propose(UpdateChange::Advance(entry.id.clone()));
+                driver.next = NextStep::Propose(if driver.cuts.is_empty() {
+                    UpdateChange::Advance(entry.id.clone())
+                } else {
+                    UpdateChange::Cut(entry.id.clone(), driver.cuts.clone())
+                });
             } else if driver.is_overdue(turn.now.clock) {
                 let error = Error::new(
                     Code::FailedPrecondition,
@@ -333,15 +346,15 @@ impl Core {
         true
     }
 
-    /// Fails a rebuild whose table has a new partition. The watermark waits for that partition, and only the old version
-    /// can start to read it.
-    pub(super) fn fail_rebuild_for_new_split(&mut self, record: &JobRecord, source: &str, split: &str) {
-        let driver = self.updates.get_mut(&record.id).filter(|_| !is_follower(record, source));
-        if let Some(driver) = driver.filter(|driver| driver.known.update_state() == Some(UpdateState::Rebuilding)) {
-            let error =
-                Error::new(Code::FailedPrecondition, format!("a rebuild cannot read the new partition {split}"))
-                    .with_hint("The old version reads the new partition. Start the update again.");
-            driver.next = NextStep::Propose(UpdateChange::Fail(error));
+    /// Restarts a rebuild with the new partitions of a table, for which the watermark waits. A running shadow cannot gain
+    /// splits in step with the source that it follows.
+    pub(super) fn add_splits_to_rebuild(&mut self, record: &JobRecord, source: &str, splits: Vec<SplitPosition>) {
+        let Some(driver) = self.updates.get_mut(&record.id) else { return };
+        let is_rebuilding = driver.known.update_state() == Some(UpdateState::Rebuilding);
+        if is_rebuilding && !is_follower(record, source) && !matches!(driver.next, NextStep::Propose(_)) {
+            let splits = splits.into_iter().map(SplitPosition::joining).collect();
+            driver.next =
+                NextStep::Propose(UpdateChange::AddSplits(SourcePositions { uid: source.to_owned(), splits }));
         }
     }
 

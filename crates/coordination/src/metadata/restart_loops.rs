@@ -41,6 +41,9 @@ impl State {
         if plan.combined.is_some() {
             return Err("the edit needs a rebuild, during which the old version must run; --from-now needs none");
         }
+        if !plan.recipe.window_changes.is_empty() {
+            return Err("the windows change, and the time of that change is chosen at a new checkpoint");
+        }
         // A correction compares state, and would miss the rows that were in flight.
         if job.graph.options.unaligned_after_ms().is_some() {
             return Err("its checkpoints are unaligned");

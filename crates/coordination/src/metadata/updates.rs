@@ -18,15 +18,16 @@ use weir_types::graph::JobGraph;
 use weir_types::ids::{BarrierId, JobId, RequestId, SnapshotId, StoreId};
 use weir_types::job::{JobChange, JobState};
 use weir_types::output::CommittedSink;
-use weir_types::snapshot::{SnapshotKind, SnapshotState};
+use weir_types::snapshot::{SnapshotKind, SnapshotState, SourcePositions};
 use weir_types::time::Millis;
-use weir_types::update::{Reversal, UpdateHistory, UpdateRecipe};
+use weir_types::update::{Reversal, ShadowRole, UpdateHistory, UpdateRecipe, WindowCuts};
 use weir_types::{Code, Error, Result};
 
 use super::{
     Applied, JobRecord, PreviousPlan, Reply, SnapshotEntry, SourceRecord, State, Versions, next_state, no_job,
 };
 use crate::checkpoint::Trigger;
+use crate::update::apply_cuts;
 
 /// The progress of an update.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -94,6 +95,40 @@ pub struct UpdatePlan {
     pub recipe: UpdateRecipe,
 }
 
+impl UpdatePlan {
+    /// Adds the new splits of a table to its sources in the combined graph and in the new version.
+    fn add_splits(&mut self, added: &SourcePositions) {
+        let original = |uid: &str| ShadowRole::parse(uid).map_or(uid, |(_, original)| original).to_owned();
+        let sources = self.combined.iter_mut().chain([&mut self.new]).flat_map(|version| &mut version.sources);
+        for source in sources.filter(|source| original(&source.uid) == original(&added.uid)) {
+            for split in &added.splits {
+                // The new version may no longer read the topic.
+                let is_removed = |new: &SourceRecord| {
+                    let has_log = |source: &SourceRecord| {
+                        source.splits.iter().any(|known| known.context.log_id == split.context.log_id)
+                    };
+                    !has_log(new) && self.old.sources.iter().any(|old| old.uid == new.uid && has_log(old))
+                };
+                if !source.has(&split.split) && !is_removed(source) {
+                    source.splits.push(split.clone());
+                }
+            }
+        }
+    }
+
+    /// Returns the old version, with the splits that it has gained during the rebuild.
+    fn old_with_added_splits(&self) -> JobVersion {
+        let mut old = self.old.clone();
+        for source in &mut old.sources {
+            let mut combined = self.combined.iter().flat_map(|combined| &combined.sources);
+            if let Some(current) = combined.find(|current| current.uid == source.uid) {
+                source.splits.clone_from(&current.splits);
+            }
+        }
+        old
+    }
+}
+
 /// The effect of an update on one operator, for display.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateStep {
@@ -152,6 +187,10 @@ pub enum UpdateChange {
     Saved(SnapshotId),
     /// The job restarts from this checkpoint with its next graph.
     Advance(SnapshotId),
+    /// As [`Self::Advance`], for an update that changes windows at these cuts.
+    Cut(SnapshotId, WindowCuts),
+    /// A table has new partitions, and the rebuild restarts with them.
+    AddSplits(SourcePositions),
     /// The job keeps restarting, and switches at its newest snapshot.
     Force,
     /// The old version runs on because of an error.
@@ -269,7 +308,7 @@ impl JobRecord {
         self.update.as_ref()?.plan.as_ref()?.recipe.reversal.as_ref()
     }
 
-    fn advance_update(&mut self, plan: &UpdatePlan, update: &mut JobUpdate, paused_at: Millis) {
+    fn advance_update(&mut self, plan: &UpdatePlan, update: &mut JobUpdate, paused_at: Millis, cuts: &WindowCuts) {
         update.handover_barrier = self.last_barrier;
         if update.state == UpdateState::Saving
             && let Some(combined) = &plan.combined
@@ -277,10 +316,10 @@ impl JobRecord {
             update.state = UpdateState::Rebuilding;
             return self.restart_with(combined, update);
         }
-        self.switch(plan, update, paused_at);
+        self.switch(plan, update, paused_at, cuts);
     }
 
-    fn switch(&mut self, plan: &UpdatePlan, update: &mut JobUpdate, at: Millis) {
+    fn switch(&mut self, plan: &UpdatePlan, update: &mut JobUpdate, at: Millis, cuts: &WindowCuts) {
         if let Some(cause) = plan.recipe.cause {
             let current = self.current_version();
             self.versions.begin(current, cause, at);
@@ -294,6 +333,7 @@ impl JobRecord {
         }
         update.state = UpdateState::Switching;
         self.restart_with(&plan.new, update);
+        apply_cuts(&mut self.graph, &plan.recipe.window_changes, cuts);
     }
 
     fn abandon_update(&mut self, plan: &UpdatePlan, update: &mut JobUpdate, failure: Option<Error>) {
@@ -309,7 +349,7 @@ impl JobRecord {
         }
         // Once the savepoint exists, the sources may be paused, so the job restarts even if its graph is unchanged.
         if update.savepoint.is_some() || update.state != UpdateState::Saving {
-            self.restart_with(&plan.old, update);
+            self.restart_with(&plan.old_with_added_splits(), update);
         }
         update.state = if failure.is_some() { UpdateState::Failed } else { UpdateState::Cancelled };
         update.failure = failure;
@@ -424,9 +464,21 @@ impl State {
             )
             .with_hint("`weir update JOB --rollback` returns to the previous version."));
         };
+        let cuts = match &change {
+            UpdateChange::Cut(_, cuts) => cuts.clone(),
+            _ => WindowCuts::new(),
+        };
         match change {
             UpdateChange::Saved(savepoint) => update.savepoint = Some(savepoint),
-            UpdateChange::Advance(checkpoint) => {
+            UpdateChange::AddSplits(added) => {
+                let mut extended = UpdatePlan::clone(&plan);
+                extended.add_splits(&added);
+                let combined = extended.combined.as_ref().filter(|_| update.state == UpdateState::Rebuilding);
+                let combined = combined.ok_or_else(|| Error::fenced(format!("job {job} is not rebuilding state")))?;
+                record.restart_with(combined, &mut update);
+                update.plan = Some(Arc::new(extended));
+            }
+            UpdateChange::Advance(checkpoint) | UpdateChange::Cut(checkpoint, _) => {
                 let is_paused = self.snapshots.get(&checkpoint).is_some_and(|entry| {
                     entry.trigger == Trigger::UpdatePause
                         && entry.is_complete_and_whole()
@@ -437,14 +489,14 @@ impl State {
                     return Err(Error::fenced(format!("job {job} is no longer paused at checkpoint {checkpoint}")));
                 }
                 let paused_at = self.snapshots.get(&checkpoint).map_or(now, |entry| entry.triggered_at);
-                record.advance_update(&plan, &mut update, paused_at);
+                record.advance_update(&plan, &mut update, paused_at, &cuts);
             }
             UpdateChange::Force => {
                 update.handover_barrier = forced_at
                     .ok_or_else(|| Error::fenced(format!("job {job} can no longer switch at its snapshot")))?;
                 // The attempt may still be running, and must not complete a snapshot of the old graph.
                 update.history.abandoned_attempt = Some(record.attempt);
-                record.switch(&plan, &mut update, now);
+                record.switch(&plan, &mut update, now, &cuts);
             }
             UpdateChange::Fail(error) => record.abandon_update(&plan, &mut update, Some(error)),
             UpdateChange::Cancel => record.abandon_update(&plan, &mut update, None),

@@ -103,6 +103,7 @@ fn graph(source: &str, window: &str, parallelism: u32) -> JobGraph {
         window_columns: Vec::new(),
         emit_late_rows: false,
         combined: false,
+        former_windows: Vec::new(),
     });
     let sink = OperatorSpec::Sink(SinkSpec {
         table: "out".to_owned(),

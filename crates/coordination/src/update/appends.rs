@@ -3,13 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::Result;
-use weir_types::connector::TableRelation;
+use weir_types::connector::{SinkStorage, TableRelation};
 use weir_types::graph::{JobGraph, JoinKind, Operator, OperatorSpec, OverMode, TimeBounds};
 use weir_types::snapshot::SplitPosition;
 use weir_types::update::{ShadowRole, UpdateRecipe};
 
 use super::operators::{find, is_timed, uid, upstream};
+use super::shadow::Branch;
+use super::sink_table::Sink;
+use super::sinks::{SinkEffect, SinkPlan};
 use super::sources::scan;
+use super::window_cuts::origin;
 use super::{UpdateInput, obstacle};
 use crate::metadata::SourceRecord;
 
@@ -44,6 +48,43 @@ pub(super) fn check(input: &UpdateInput<'_>, old: &Operator, new: &Operator) -> 
                  partner arrives after the switch",
                 source.table
             )));
+        }
+    }
+    Ok(())
+}
+
+/// Rejects an edit from now on that would lose the rows which an old operator holds back, such as those of open windows, or
+/// that would write past rows again.
+pub(super) fn check_pending_results(input: &UpdateInput<'_>, next: &Branch, sinks: &SinkPlan) -> Result<()> {
+    let old_graph = &input.job.graph;
+    for Sink { operator: sink, .. } in Sink::all(input.graph).filter(|sink| sink.storage() != SinkStorage::Discarded) {
+        let is_corrected = matches!(sinks.effect(sink.id), SinkEffect::Corrected | SinkEffect::Rewritten);
+        let Some(old_sink) = find(old_graph, uid(sink)).filter(|_| input.is_from_now() && !is_corrected) else {
+            continue;
+        };
+        let mut waiting = upstream(input.graph, sink.id, |_| false);
+        waiting.retain(|operator| delays(operator));
+        let is_retimed = input.timings.get(uid(sink)).is_some_and(|timing| timing.is_changed);
+        let is_rebuilt = |operator: &&Operator| next.rebuilt.contains(&operator.id);
+        if is_retimed && let Some(rebuilt) = waiting.iter().copied().find(is_rebuilt) {
+            return Err(obstacle(format!(
+                "{} writes its results at other event times, so {} would miss or repeat rows",
+                rebuilt.name, sink.name
+            )));
+        }
+        let origins: Vec<_> = waiting.iter().map(|operator| origin(input, &next.rebuilt, operator)).collect();
+        let starts_empty = waiting.iter().zip(&origins).any(|(operator, from)| from.is_none() && !is_rebuilt(operator));
+        for old in upstream(old_graph, old_sink.id, |_| false).into_iter().filter(|old| delays(old)) {
+            // The rows of a table that the sink no longer receives are not expected there.
+            let is_still_read =
+                |source: &SourceRecord| reads(old_graph, old, source) && reads(input.graph, sink, source);
+            let is_dropped = is_retimed && input.sources.iter().any(is_still_read);
+            if (starts_empty || is_dropped) && !origins.contains(&old.uid.as_ref()) {
+                return Err(obstacle(format!(
+                    "{} would lose the rows that {} holds back; `weir stop --drain` writes them",
+                    sink.name, old.name
+                )));
+            }
         }
     }
     Ok(())
@@ -135,14 +176,18 @@ fn reads(graph: &JobGraph, operator: &Operator, source: &SourceRecord) -> bool {
 
 /// Returns whether an operator between a source and a sink holds rows back until the watermark passes them.
 fn is_delayed(graph: &JobGraph, sink: &Operator, source: &SourceRecord) -> bool {
-    let delays = |operator: &Operator| match &operator.spec {
+    upstream(graph, sink.id, |_| false).into_iter().any(|operator| delays(operator) && reads(graph, operator, source))
+}
+
+/// Returns whether an operator holds rows back until time has passed them.
+fn delays(operator: &Operator) -> bool {
+    match &operator.spec {
         OperatorSpec::Over(over) => matches!(over.mode, OverMode::EventTime),
         OperatorSpec::Join(join) if join.kind == JoinKind::Inner => {
             matches!(join.bounds, Some(TimeBounds::Window { .. } | TimeBounds::Version { .. }))
         }
         _ => is_timed(operator),
-    };
-    upstream(graph, sink.id, |_| false).into_iter().any(|operator| delays(operator) && reads(graph, operator, source))
+    }
 }
 
 /// Returns whether the splits of two tables belong to the same log, or to files with the same size and time.

@@ -20,6 +20,7 @@ mod sinks;
 mod sources;
 mod steps;
 mod time_index;
+mod window_cuts;
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,7 @@ use weir_types::graph::{ConnectorSpec, JobGraph, ScalarExpr};
 use weir_types::ids::OperatorUid;
 use weir_types::migration::{PlanComparison, SinkTiming, StateMigrations, StateVerdict, Tolerance};
 use weir_types::output::CommittedSink;
-use weir_types::update::{OutputHistory, PartialResult, ShadowRole, UpdateRecipe};
+use weir_types::update::{OutputHistory, PartialResult, ShadowRole, UpdateRecipe, WindowChange};
 use weir_types::{Code, Error, Result};
 
 use crate::metadata::{JobRecord, JobVersion, SourceRecord, UpdateStep};
@@ -43,6 +44,8 @@ use sink_table::{Sink, SinkTable};
 use sinks::{SinkEffect, SinkPlan};
 pub use sources::{Compaction, SourceHistory, source_histories};
 pub use time_index::TimeIndex;
+pub use window_cuts::defer_window_changes;
+pub(crate) use window_cuts::{apply_cuts, choose_cuts};
 
 /// The facts from which an update is planned.
 #[derive(Debug)]
@@ -53,8 +56,10 @@ pub struct UpdateInput<'a> {
     pub number: u32,
     /// Whether the new version is the one that preceded the running one.
     pub is_rollback: bool,
-    /// The graph of the new script.
+    /// The graph of the new script, after [`defer_window_changes`].
     pub graph: &'a JobGraph,
+    /// The result of [`defer_window_changes`].
+    pub window_changes: Vec<WindowChange>,
     /// The sources that a new job with that graph would have.
     pub sources: &'a [SourceRecord],
     /// The comparison of both graphs.
@@ -200,8 +205,11 @@ fn design(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
         }
         combined = Some(sources::combine(input, both, &mut recipe)?);
     }
+    appends::check_pending_results(input, &next, &sinks)?;
+    window_cuts::inherit(input, &mut graph, &next.rebuilt);
     let new = continuation::carry_over(input, graph)?;
     recipe.output = history::extend(input, &tables, &next, &sinks);
+    window_cuts::plan(input, &next, &mut sinks, &mut recipe)?;
     let former_sources = FormerSources { input, next: &next, sinks: &sinks };
     former_sources.resume(&new, combined.as_ref(), &mut recipe)?;
     recipe.output.former_sources = former_sources.after_switch(&new);

@@ -22,7 +22,7 @@ use weir_types::migration::JOB_PARAMETERS;
 use weir_types::update::{ResultPath, SHADOW_SUFFIX, ShadowRole, UpdateRecipe};
 
 use super::operators::{expressions, has_ttl, holds_results, is_stateful, is_timed, needs_history, uid, upstream};
-use super::{UpdateInput, obstacle};
+use super::{UpdateInput, obstacle, window_cuts};
 
 /// The prefix of the job options that permit a job to run user-defined functions.
 const WORKER_IDENTITY: &str = "$functions.";
@@ -131,6 +131,7 @@ impl Branch {
                 .collect();
         } else {
             self.extend_rebuild();
+            window_cuts::inherit(input, &mut self.graph, &self.rebuilt);
         }
         for (original, demand) in self.variants() {
             let Some(operator) = self.graph.operator(original) else { continue };

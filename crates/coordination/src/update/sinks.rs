@@ -48,6 +48,13 @@ impl SinkPlan {
         self.effects.extend(sinks.iter().map(|sink| (sink.operator.id, effect)));
     }
 
+    /// Records that an append-only sink receives other rows, although the comparison has found no difference.
+    pub(super) fn mark_continued(&mut self, sink: Sink<'_>) {
+        if self.effect(sink.operator.id) == SinkEffect::Kept {
+            self.set_effect(&[sink], SinkEffect::Continued);
+        }
+    }
+
     /// Plans one table, and adds the collectors that it needs to the branches.
     pub(super) fn add(
         &mut self,

@@ -1,6 +1,6 @@
 //! Describes the plan of an update for users.
 
-use weir_types::graph::{Operator, OperatorSpec};
+use weir_types::graph::{Operator, OperatorSpec, WindowSpec};
 use weir_types::migration::StateVerdict;
 use weir_types::update::{ShadowRole, UpdateRecipe};
 
@@ -8,6 +8,7 @@ use super::operators::{find, is_stateful, uid, upstream};
 use super::shadow::Branch;
 use super::sinks::{SinkEffect, SinkPlan};
 use super::sources::{Compaction, records_to_read};
+use super::window_cuts::new_window;
 use super::{UpdateInput, copies};
 use crate::metadata::{JobVersion, UpdateStep};
 
@@ -26,6 +27,7 @@ pub(super) fn changes(input: &UpdateInput<'_>) -> String {
             (_, StateVerdict::Partial { changes }) => changes.first().map(String::as_str),
             _ => None,
         };
+        let reason = reason.or(new_window(input, operator).map(|_| "the window has changed"));
         changes.extend(reason.map(|reason| format!("{}: {reason}", operator.name)));
     }
     if changes.is_empty() { "the query itself is unchanged".to_owned() } else { changes.join("; ") }
@@ -66,7 +68,7 @@ pub(super) fn describe(
             (_, StateVerdict::Partial { changes }) => ("partial", changes.join("; ")),
             (_, StateVerdict::Kept) => ("kept", String::new()),
         };
-        steps.push(step(operator, effect));
+        steps.push(step(operator, with_window_change(input, operator, effect)));
     }
     for old in input.job.graph.operators.iter().filter(|old| old.uid.is_some() && find(input.graph, uid(old)).is_none())
     {
@@ -80,6 +82,26 @@ pub(super) fn describe(
         }
     }
     steps
+}
+
+/// Adds the change of an aggregation's windows to the effect on its state.
+fn with_window_change(
+    input: &UpdateInput<'_>,
+    operator: &Operator,
+    (action, detail): (&'static str, String),
+) -> (&'static str, String) {
+    let (changed_action, change) = match new_window(input, operator) {
+        None => return (action, detail),
+        Some(WindowSpec::Session { .. }) => ("partial", "the open sessions continue, and new rows have the new gap"),
+        Some(_) => {
+            ("migrated", "the old windows continue up to a boundary that both versions share, and the new ones follow")
+        }
+    };
+    match action {
+        "kept" => (changed_action, change.to_owned()),
+        "migrated" => (changed_action, format!("{change}; {detail}")),
+        _ => (action, format!("{detail}; {change}")),
+    }
 }
 
 /// Returns whether the sink of an unchanged statement is compared with state that is rebuilt for another statement.

@@ -77,7 +77,7 @@ impl LocalAggregate {
         let groups: &[(i64, Vec<u32>)] = match &self.slices {
             None => &all,
             Some(Slices { column, name, timeline }) => {
-                self.groups.fill(timeline, &event_times(rows.column(*column), name)?);
+                self.groups.fill(|time| timeline.slice_bounds(time), &event_times(rows.column(*column), name)?);
                 self.groups.used()
             }
         };

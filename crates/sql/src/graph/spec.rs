@@ -114,6 +114,7 @@ pub(super) fn window_spec(window: &WindowNode) -> OperatorSpec {
         window_columns: window_columns.clone(),
         emit_late_rows: *late,
         combined: false,
+        former_windows: Vec::new(),
     })
 }
 

@@ -119,12 +119,7 @@ pub fn window_tables(spec: &WindowAggregateSpec, input: &Schema, output: &Schema
         tables
     };
     let mut all = tables(GROUPS, "distinct", None);
-    let overlap = match spec.window {
-        WindowSpec::Hop { size_ms, slide_ms, .. } => size_ms != slide_ms,
-        WindowSpec::Cumulate { size_ms, step_ms, .. } => size_ms != step_ms,
-        WindowSpec::Tumble { .. } | WindowSpec::Session { .. } => false,
-    };
-    if overlap {
+    if spec.windows().any(|window| window.overlaps()) {
         all.extend(tables(LATE, "late_distinct", Some(first_end_field())));
     }
     all

@@ -47,7 +47,7 @@ pub use phases::Phases;
 pub use rank::{RankFunction, RankSpec, RowChanges, SortColumn};
 pub use sink::SinkSpec;
 pub use source::{ConnectorSpec, PushedFilter, SourceSpec, WatermarkSpec};
-pub use window::{WindowAggregateSpec, WindowColumn, WindowSpec};
+pub use window::{FormerWindow, WindowAggregateSpec, WindowColumn, WindowSpec};
 
 /// A planned job.
 #[derive(Clone, Debug, PartialEq, Serialize)]

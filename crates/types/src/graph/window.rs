@@ -2,9 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::AggregateSpec;
 use super::validate::Columns;
+use super::{AggregateSpec, JobGraph, Operator, OperatorSpec};
 use crate::error::Result;
+use crate::ids::{OperatorId, OperatorUid};
 
 /// The assignment of times to windows. All times are in milliseconds, and windows are `[start, start + size)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +55,25 @@ impl WindowSpec {
             Self::Session { .. } => None,
         }
     }
+
+    /// Returns whether a row can belong to several windows.
+    pub fn overlaps(&self) -> bool {
+        match *self {
+            Self::Hop { size_ms, slide_ms: step_ms, .. } | Self::Cumulate { size_ms, step_ms, .. } => {
+                size_ms != step_ms
+            }
+            Self::Tumble { .. } | Self::Session { .. } => false,
+        }
+    }
+}
+
+/// The windows that an aggregation had before an update changed them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerWindow {
+    /// The window definition, which is never a session.
+    pub window: WindowSpec,
+    /// The cut. The last former window ends at this time, and the windows of the next definition end after it.
+    pub until_ms: i64,
 }
 
 fn gcd(a: i64, b: i64) -> i64 {
@@ -82,6 +102,9 @@ pub struct WindowAggregateSpec {
     /// [`LocalAggregateSpec`]: super::LocalAggregateSpec
     /// [`GroupAggregateSpec`]: super::GroupAggregateSpec
     pub combined: bool,
+    /// The definitions that apply before `window`, in the order of their cuts. No script yields any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_windows: Vec<FormerWindow>,
 }
 
 /// A column that a window aggregate adds.
@@ -96,6 +119,11 @@ pub enum WindowColumn {
 }
 
 impl WindowAggregateSpec {
+    /// Returns the former definitions and the current one.
+    pub fn windows(&self) -> impl Iterator<Item = WindowSpec> {
+        self.former_windows.iter().map(|former| former.window).chain([self.window])
+    }
+
     pub(super) fn validate(&self, columns: &Columns) -> Result<()> {
         let read = self.time_column.into_iter().chain(self.keys.iter().copied());
         columns.reads(0, read.chain(AggregateSpec::reads(&self.aggregates)))?;
@@ -103,5 +131,56 @@ impl WindowAggregateSpec {
         let combined = counts.into_iter().chain(AggregateSpec::reads_combined(&self.aggregates));
         columns.reads(0, combined.filter(|_| self.combined))?;
         columns.produces(self.keys.len() + self.aggregates.len() + self.window_columns.len())
+    }
+}
+
+impl Operator {
+    /// Returns the operator's specification if it is a window aggregation.
+    pub fn window_aggregate(&self) -> Option<&WindowAggregateSpec> {
+        match &self.spec {
+            OperatorSpec::WindowAggregate(spec) => Some(spec),
+            _ => None,
+        }
+    }
+}
+
+impl JobGraph {
+    /// Replaces the windows of an aggregation. Its first phase, if it has one, then combines no rows that any of these
+    /// windows separate.
+    pub fn set_windows(&mut self, id: OperatorId, window: WindowSpec, former_windows: Vec<FormerWindow>) {
+        let feeders: Vec<OperatorId> = self.inputs(id).map(|edge| edge.from).collect();
+        let windows = former_windows.iter().map(|former| former.window).chain([window]);
+        let grids: Vec<(i64, i64)> = windows.filter_map(|window| window.slices_ms()).collect();
+        for operator in &mut self.operators {
+            match &mut operator.spec {
+                OperatorSpec::WindowAggregate(spec) if operator.id == id => {
+                    spec.window = window;
+                    spec.former_windows.clone_from(&former_windows);
+                }
+                OperatorSpec::LocalAggregate(local) if feeders.contains(&operator.id) => {
+                    let Some(slices) = &mut local.slices else { continue };
+                    for (size_ms, offset_ms) in &grids {
+                        let shift_ms = offset_ms.saturating_sub(slices.offset_ms).saturating_abs();
+                        slices.size_ms = gcd(gcd(slices.size_ms, *size_ms), shift_ms);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Gives each window aggregation the former windows of the operator of `old` whose state it takes, because these
+    /// determine the meaning of that state. `origin` returns the uid of that operator.
+    pub fn inherit_former_windows(&mut self, old: &JobGraph, origin: impl Fn(&Operator) -> Option<OperatorUid>) {
+        let inherit = |operator: &Operator| {
+            let window = operator.window_aggregate()?.window;
+            let before = origin(operator)
+                .and_then(|uid| old.operators.iter().find(|old| old.uid.as_ref() == Some(&uid))?.window_aggregate())
+                .filter(|before| before.window == window);
+            Some((operator.id, window, before.map(|before| before.former_windows.clone()).unwrap_or_default()))
+        };
+        for (id, window, former_windows) in self.operators.iter().filter_map(inherit).collect::<Vec<_>>() {
+            self.set_windows(id, window, former_windows);
+        }
     }
 }

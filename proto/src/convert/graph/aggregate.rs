@@ -4,8 +4,8 @@ use std::num::NonZeroU64;
 
 use weir_types::function::FunctionId;
 use weir_types::graph::{
-    AggregateFunction, AggregateSpec, GroupAggregateSpec, LocalAggregateSpec, Positional, Slices, WindowAggregateSpec,
-    WindowColumn, WindowSpec,
+    AggregateFunction, AggregateSpec, FormerWindow, GroupAggregateSpec, LocalAggregateSpec, Positional, Slices,
+    WindowAggregateSpec, WindowColumn, WindowSpec,
 };
 use weir_types::{Error, Result};
 
@@ -14,8 +14,16 @@ use crate::pb::graph::v1 as pb;
 
 impl From<&WindowAggregateSpec> for pb::WindowAggregate {
     fn from(spec: &WindowAggregateSpec) -> Self {
-        let WindowAggregateSpec { window, time_column, keys, aggregates, window_columns, emit_late_rows, combined } =
-            spec;
+        let WindowAggregateSpec {
+            window,
+            time_column,
+            keys,
+            aggregates,
+            window_columns,
+            emit_late_rows,
+            combined,
+            former_windows,
+        } = spec;
         let window = match *window {
             WindowSpec::Tumble { size_ms, offset_ms } => {
                 pb::window_aggregate::Window::Tumble(pb::Tumble { size_ms, offset_ms })
@@ -41,6 +49,7 @@ impl From<&WindowAggregateSpec> for pb::WindowAggregate {
             aggregates: aggregates.iter().map(Into::into).collect(),
             window_columns: window_columns.iter().map(|column| window_column(column).into()).collect(),
             emit_late_rows: *emit_late_rows,
+            former_windows: former_windows.iter().map(Into::into).collect(),
             combined: *combined,
         }
     }
@@ -59,6 +68,7 @@ impl TryFrom<pb::WindowAggregate> for WindowAggregateSpec {
             emit_late_rows,
             processing_time,
             combined,
+            former_windows,
         } = spec;
         let window = match required(window, "window")? {
             pb::window_aggregate::Window::Tumble(pb::Tumble { size_ms, offset_ms }) => {
@@ -86,7 +96,42 @@ impl TryFrom<pb::WindowAggregate> for WindowAggregateSpec {
             window_columns: window_columns.into_iter().map(window_column).collect::<Result<_>>()?,
             emit_late_rows,
             combined,
+            former_windows: former_windows.into_iter().map(TryInto::try_into).collect::<Result<_>>()?,
         })
+    }
+}
+
+impl From<&FormerWindow> for pb::FormerWindow {
+    fn from(former: &FormerWindow) -> Self {
+        use pb::former_window::Window;
+        let window = match former.window {
+            WindowSpec::Tumble { size_ms, offset_ms } => Some(Window::Tumble(pb::Tumble { size_ms, offset_ms })),
+            WindowSpec::Hop { size_ms, slide_ms, offset_ms } => {
+                Some(Window::Hop(pb::Hop { size_ms, slide_ms, offset_ms }))
+            }
+            WindowSpec::Cumulate { size_ms, step_ms, offset_ms } => {
+                Some(Window::Cumulate(pb::Cumulate { size_ms, step_ms, offset_ms }))
+            }
+            WindowSpec::Session { .. } => None,
+        };
+        Self { window, until_ms: former.until_ms }
+    }
+}
+
+impl TryFrom<pb::FormerWindow> for FormerWindow {
+    type Error = Error;
+
+    fn try_from(former: pb::FormerWindow) -> Result<Self> {
+        use pb::former_window::Window;
+        let pb::FormerWindow { window, until_ms } = former;
+        let window = match required(window, "former window")? {
+            Window::Tumble(pb::Tumble { size_ms, offset_ms }) => WindowSpec::Tumble { size_ms, offset_ms },
+            Window::Hop(pb::Hop { size_ms, slide_ms, offset_ms }) => WindowSpec::Hop { size_ms, slide_ms, offset_ms },
+            Window::Cumulate(pb::Cumulate { size_ms, step_ms, offset_ms }) => {
+                WindowSpec::Cumulate { size_ms, step_ms, offset_ms }
+            }
+        };
+        Ok(Self { window, until_ms })
     }
 }
 

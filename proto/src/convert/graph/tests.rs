@@ -7,9 +7,9 @@ use prost::Message;
 use weir_connector_kinds::{nexmark, print};
 use weir_types::connector::ConnectorKind;
 use weir_types::graph::{
-    AggregateFunction, AggregateSpec, CheckpointRetention, ConnectorSpec, GroupAggregateSpec, JobOptions, JoinInput,
-    JoinKind, JoinSpec, LocalAggregateSpec, LookupJoinSpec, PushedFilter, SinkSpec, Slices, SourceSpec, TimeBounds,
-    UnnestSpec, WatermarkSpec, WindowAggregateSpec, WindowColumn, WindowSpec,
+    AggregateFunction, AggregateSpec, CheckpointRetention, ConnectorSpec, FormerWindow, GroupAggregateSpec, JobOptions,
+    JoinInput, JoinKind, JoinSpec, LocalAggregateSpec, LookupJoinSpec, PushedFilter, SinkSpec, Slices, SourceSpec,
+    TimeBounds, UnnestSpec, WatermarkSpec, WindowAggregateSpec, WindowColumn, WindowSpec,
 };
 use weir_types::restart::RestartStrategy;
 
@@ -79,6 +79,7 @@ fn window(window: WindowSpec, function: AggregateFunction) -> OperatorSpec {
         window_columns: vec![WindowColumn::Start, WindowColumn::End, WindowColumn::Time],
         emit_late_rows: true,
         combined: false,
+        former_windows: Vec::new(),
     })
 }
 
@@ -164,7 +165,9 @@ fn every_kind_of_window_survives_the_wire() {
     for spec in [cumulate, WindowSpec::Session { gap_ms: 7 }] {
         for time_column in [None, Some(0), Some(2)] {
             let OperatorSpec::WindowAggregate(window) = window(spec, AggregateFunction::Max) else { unreachable!() };
-            let window = WindowAggregateSpec { time_column, combined: time_column.is_some(), ..window };
+            let former_windows =
+                time_column.map(|_| FormerWindow { window: cumulate, until_ms: -5 }).into_iter().collect();
+            let window = WindowAggregateSpec { time_column, combined: time_column.is_some(), former_windows, ..window };
             assert_eq!(WindowAggregateSpec::try_from(pb::WindowAggregate::from(&window)).unwrap(), window);
         }
     }

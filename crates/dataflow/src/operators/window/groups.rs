@@ -2,8 +2,6 @@
 
 use hashbrown::HashMap;
 
-use super::time::Timeline;
-
 /// The rows of a batch by slice.
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
@@ -14,16 +12,15 @@ pub(crate) struct Groups {
 
 impl Groups {
     /// Groups rows by the slices of their times. Optimised for consecutive rows in the same slice, which is the common
-    /// case.
-    pub(crate) fn fill(&mut self, timeline: &Timeline, times: &[i64]) {
+    /// case. `slice_of` returns the start and the end of the slice that contains a time.
+    pub(crate) fn fill(&mut self, slice_of: impl Fn(i64) -> (i64, i64), times: &[i64]) {
         self.by_start.clear();
         let mut current = 0;
         let mut start = 0;
         let mut end = 0;
         for (row, &time) in times.iter().enumerate() {
             if time < start || time >= end {
-                start = timeline.slice_of(time);
-                end = start + timeline.slice_size();
+                (start, end) = slice_of(time);
                 current = self.group(start);
             }
             self.list[current].1.push(row as u32);

@@ -15,6 +15,7 @@
 //!   processes no barrier while a watermark has output pending. The state then consists of exactly the slices of the
 //!   windows that have not fired, and the watermark identifies those that have.
 
+mod cuts;
 pub(crate) mod groups;
 mod held;
 mod plan;
@@ -45,12 +46,12 @@ use crate::operators::aggregate::plan::Plan;
 use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column, key_column};
 use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 use crate::operators::portion::Room;
+use cuts::CutTimeline;
 use groups::Groups;
 use held::OpenSlices;
 use plan::{WindowPlan, slice_field};
 use premerged::{Premerged, Slices};
 use start_end_columns::{Rows, window_column};
-use time::Timeline;
 
 /// The maximum initial key capacity of a new slice.
 const CAPACITY_MAX: usize = 1 << 20;
@@ -63,7 +64,7 @@ const SLICES_FEW: usize = 16;
 pub struct WindowAggregate {
     plan: Plan,
     window: WindowPlan,
-    timeline: Timeline,
+    timeline: CutTimeline,
     /// The field of the slice start column in snapshots.
     slice_field: Field,
     clock: Clock,
@@ -140,7 +141,7 @@ impl WindowAggregate {
         range: KeyRange,
         batch_rows: usize,
     ) -> Result<Self> {
-        let timeline = Timeline::new(&spec.window)?;
+        let timeline = CutTimeline::new(spec)?;
         let plan = Plan::new(&spec.keys, &spec.aggregates, false, &input, &output)?;
         let row_counts = spec.time_column.filter(|_| spec.combined).map(|time| time + 1);
         if row_counts.is_some_and(|column| *input.field(column).data_type() != DataType::Int64) {
@@ -150,8 +151,8 @@ impl WindowAggregate {
             window: WindowPlan::new(spec, &input, &output)?,
             plan: if spec.combined { plan.over_combined() } else { plan },
             row_counts,
-            slice_field: slice_field(&spec.window, &timeline, spec.time_column.is_none()),
-            premerged: Premerged::new(&timeline),
+            slice_field: slice_field(&spec.window, timeline.current(), spec.time_column.is_none()),
+            premerged: Premerged::new(timeline.current()),
             timeline,
             clock: Clock::default(),
             output,
@@ -236,7 +237,7 @@ impl WindowAggregate {
         let lone = starts.next();
         let more = starts.next();
         drop(starts);
-        let grows_on = self.timeline.grows() && self.timeline.last_end(first) > end;
+        let grows_on = self.timeline.grows(end) && self.timeline.last_end(first) > end;
         let lone = lone.filter(|&slice| more.is_none() && self.timeline.last_end(slice) <= end);
         let lone = lone.filter(|_| self.grown.is_none());
         let slice = match lone.and_then(|slice| self.slices.remove(&slice)) {
@@ -395,7 +396,7 @@ impl Operator for WindowAggregate {
         if strays > 0 {
             return Err(Error::internal(format!("received {strays} rows outside key range {}", self.range)));
         }
-        self.groups.fill(&self.timeline, &times);
+        self.groups.fill(|time| self.timeline.slice_bounds(time), &times);
         let groups = std::mem::take(&mut self.groups);
         let passed = if self.window.by_clock() { i64::MIN } else { out.passed().0 };
         let mut late = Vec::new();

@@ -87,7 +87,7 @@ impl Premerged {
                 }
             }
             table.merge(of.plan, own, of.scratch)?;
-            (bytes, next) = (bytes + own.bytes(), slice + self.slices.1);
+            (bytes, next) = (bytes + own.bytes(), slice + 1);
         }
         Ok(bytes)
     }

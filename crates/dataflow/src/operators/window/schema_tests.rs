@@ -67,6 +67,7 @@ fn written_state_tables_match_the_restore_plan_schemas() {
         window_columns: Vec::new(),
         emit_late_rows: false,
         combined: false,
+        former_windows: Vec::new(),
     };
     let window = WindowAggregate::new(&spec, input.clone(), output.clone(), KeyRange::FULL, 100).unwrap();
     check(&window_tables(&spec, &input, &output), &window.state_schemas());

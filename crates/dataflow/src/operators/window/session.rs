@@ -193,12 +193,16 @@ impl SessionAggregate {
         if self.sessions.get(found).end.max(end) <= self.passed {
             return Ok(None);
         }
-        // A row merges at most two sessions, because a session between them would have to be shorter than the gap.
+        // A row merges more than two sessions only if an update has lengthened the gap.
         let start = self.sessions.get(found).start;
         if time < start {
-            let mut first = time;
-            let before = self.earlier_until(key, time);
-            if before != NONE && self.sessions.get(before).end >= time {
+            let mut first = start;
+            while first > time {
+                let before = self.earlier_until(key, first - 1);
+                if before == NONE || self.sessions.get(before).end < time {
+                    first = time;
+                    break;
+                }
                 self.fold(input)?;
                 self.table.absorb(&self.plan, before, found, &mut self.scratch)?;
                 first = std::mem::replace(self.sessions.get_mut(before), VACANT).start;

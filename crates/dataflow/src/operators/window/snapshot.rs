@@ -180,7 +180,7 @@ impl WindowAggregate {
             return Ok((input, slices.into_iter().collect()));
         }
         let mut groups = Groups::default();
-        groups.fill(&self.timeline, &starts);
+        groups.fill(|start| (start, start + 1), &starts);
         Ok((input, groups.used().iter().map(|(start, rows)| ((0, *start), rows.clone())).collect()))
     }
 }

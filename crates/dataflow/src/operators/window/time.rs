@@ -63,6 +63,13 @@ impl Timeline {
         time - (time - self.offset).rem_euclid(self.slice)
     }
 
+    /// Returns the start and the end of the slice that contains `time`.
+    #[inline]
+    pub(crate) fn slice_bounds(&self, time: i64) -> (i64, i64) {
+        let start = self.slice_of(time);
+        (start, start + self.slice)
+    }
+
     /// Returns whether a row can belong to several windows.
     pub(super) fn overlaps(&self) -> bool {
         self.size != self.slide
@@ -92,7 +99,7 @@ impl Timeline {
 
     /// Returns the end of the first window that contains a slice and whose last instant is after `fired`.
     pub(super) fn next_end(&self, slice: i64, fired: i64) -> i64 {
-        let bound = (slice + self.slice).max(fired.saturating_add(2));
+        let bound = (slice + 1).max(fired.saturating_add(2));
         bound.saturating_add((self.offset + self.size).wrapping_sub(bound).rem_euclid(self.slide))
     }
 

@@ -57,6 +57,7 @@ fn windows(window: WindowSpec) -> Operator {
         window_columns: vec![WindowColumn::Start, WindowColumn::End],
         emit_late_rows: true,
         combined: false,
+        former_windows: Vec::new(),
     };
     operator(OperatorSpec::WindowAggregate(spec), vec![number("key"), number("count"), time("start"), time("end")])
 }

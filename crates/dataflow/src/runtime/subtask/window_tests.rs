@@ -55,6 +55,7 @@ fn job(parallelism: u32, attempt: u32, splits: Vec<SplitPosition>) -> Deployment
             window_columns: vec![WindowColumn::Start],
             emit_late_rows: true,
             combined: false,
+            former_windows: Vec::new(),
         }),
         schema: counts_schema(),
         parallelism_max: None,

@@ -140,6 +140,7 @@ fn spec(window: WindowSpec, keys: &[usize]) -> WindowAggregateSpec {
         window_columns: vec![WindowColumn::Start, WindowColumn::End, WindowColumn::Time],
         emit_late_rows: true,
         combined: false,
+        former_windows: Vec::new(),
     }
 }
 
@@ -622,6 +623,7 @@ fn a_decimal_sum_beyond_38_digits_is_null_for_good() {
         window_columns: Vec::new(),
         emit_late_rows: false,
         combined: false,
+        former_windows: Vec::new(),
     };
     let output = Arc::new(Schema::new(vec![
         Field::new("sum", DataType::Decimal128(38, 0), true),

@@ -1,0 +1,377 @@
+//! Changes the windows of an aggregation at a cut in event time, so that no row is lost or counted twice.
+//!
+//! The update is planned as if the aggregation kept its old windows, so it keeps its state and needs no past input. At the
+//! switch, the leader chooses a cut after all rows in that state. The old definition yields the windows that end at or
+//! before the cut, and the new one those that end after it. For example, hourly windows that become windows of ten minutes
+//! at 11:45 are cut at 12:00.
+//!
+//! Invariant: no window of the new definition contains a row that was read before the switch, unless its timestamp lies
+//! more than a day in the future.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use weir_types::Result;
+use weir_types::connector::SinkStorage;
+use weir_types::graph::{FormerWindow, JobGraph, Operator, WindowAggregateSpec, WindowSpec};
+use weir_types::ids::{OperatorId, OperatorUid};
+use weir_types::migration::{Tolerance, stored_uid};
+use weir_types::snapshot::OperatorSnapshot;
+use weir_types::time::Millis;
+use weir_types::update::{PartialResult, ShadowRole, UpdateRecipe, WindowChange, WindowCuts};
+
+use super::operators::{downstream, find, uid, upstream};
+use super::results::is_correctable;
+use super::shadow::Branch;
+use super::sink_table::Sink;
+use super::sinks::SinkPlan;
+use super::{UpdateInput, obstacle};
+use crate::metadata::UpdatePlan;
+
+/// How far a row may be ahead of both the clock and the watermark, and still defer a cut.
+const AHEAD_MS_MAX: i64 = 24 * 60 * 60 * 1000;
+/// The longest distance between the common boundaries of two definitions, which is a century.
+const PERIOD_MS_MAX: i128 = 36_525 * AHEAD_MS_MAX as i128;
+
+/// The times `phase + n * period`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Boundaries {
+    period: i128,
+    phase: i128,
+}
+
+impl Boundaries {
+    /// Returns the times at which a definition can be cut, or `None` for sessions.
+    fn of(window: WindowSpec) -> Option<Self> {
+        let (period, phase) = match window {
+            WindowSpec::Tumble { size_ms, offset_ms } | WindowSpec::Cumulate { size_ms, offset_ms, .. } => {
+                (size_ms, offset_ms)
+            }
+            WindowSpec::Hop { size_ms, slide_ms, offset_ms } => (slide_ms, offset_ms.saturating_add(size_ms)),
+            WindowSpec::Session { .. } => return None,
+        };
+        Some(Self { period: period.max(1).into(), phase: phase.into() })
+    }
+
+    /// Returns the boundaries that all fixed windows share, if there are any.
+    fn common(windows: impl IntoIterator<Item = WindowSpec>) -> Option<Self> {
+        windows.into_iter().filter_map(Self::of).try_fold(Self { period: 1, phase: 0 }, Self::intersect)
+    }
+
+    /// Applies the Chinese remainder theorem.
+    fn intersect(self, other: Self) -> Option<Self> {
+        let (divisor, inverse, _) = extended_gcd(self.period, other.period);
+        let steps = other.period / divisor;
+        let period = self.period * steps;
+        let shift = other.phase - self.phase;
+        if shift % divisor != 0 || period > PERIOD_MS_MAX {
+            return None;
+        }
+        let step = ((shift / divisor).rem_euclid(steps) * inverse).rem_euclid(steps);
+        Some(Self { period, phase: (self.phase + step * self.period).rem_euclid(period) })
+    }
+
+    fn at_or_after(self, time: i64) -> Option<i64> {
+        let time = i128::from(time);
+        (time + (self.phase - time).rem_euclid(self.period)).try_into().ok()
+    }
+}
+
+/// Returns the greatest common divisor `d`, and `x` and `y` with `a * x + b * y = d`.
+fn extended_gcd(a: i128, b: i128) -> (i128, i128, i128) {
+    if b == 0 {
+        return (a, 1, 0);
+    }
+    let (divisor, x, y) = extended_gcd(b, a % b);
+    (divisor, y, x - a / b * y)
+}
+
+fn sinks_of<'g>(graph: &'g JobGraph, operator: &Operator) -> Vec<Sink<'g>> {
+    let consumers = downstream(graph, operator.id);
+    Sink::all(graph).filter(|sink| consumers.iter().any(|consumer| consumer.id == sink.operator.id)).collect()
+}
+
+/// Groups the window aggregations of `graph` by the sinks of `other` that they feed.
+fn by_sinks<'g>(
+    graph: &'g JobGraph,
+    other: &JobGraph,
+) -> BTreeMap<BTreeSet<&'g str>, Vec<(&'g Operator, &'g WindowAggregateSpec)>> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for operator in &graph.operators {
+        let Some(spec) = operator.window_aggregate() else { continue };
+        let sinks = sinks_of(graph, operator).into_iter().map(Sink::uid);
+        let sinks: BTreeSet<_> = sinks.filter(|sink| find(other, sink).is_some()).collect();
+        groups.entry(sinks).or_default().push((operator, spec));
+    }
+    groups.retain(|sinks, _| !sinks.is_empty());
+    groups
+}
+
+/// Gives the aggregations of `new` that need a cut the windows that they have in `old`, and returns their new windows.
+///
+/// The comparison of the graphs checks the state and the sinks afterwards, so a wrong pairing cannot cause wrong rows.
+pub fn defer_window_changes(old: &JobGraph, new: &mut JobGraph, tolerance: Tolerance) -> Vec<WindowChange> {
+    // The stored plan of a rollback has the cuts of its own time.
+    new.inherit_former_windows(old, |_| None);
+    let old_groups = by_sinks(old, new);
+    let mut deferred = Vec::new();
+    let mut changes: Vec<(BTreeSet<&str>, WindowChange)> = Vec::new();
+    for (sinks, after) in by_sinks(new, old) {
+        let Some(before) = old_groups.get(&sinks).filter(|before| before.len() == after.len()) else { continue };
+        // An exact update replaces the closed windows of an updating sink too.
+        let keeps_rows = |sink: Sink<'_>| {
+            sinks.contains(sink.uid())
+                && sink.storage() != SinkStorage::Discarded
+                && !is_correctable(new, sink.operator)
+        };
+        let is_reordered = |(_, spec): &(_, &WindowAggregateSpec)| {
+            let count =
+                |all: &[(_, &WindowAggregateSpec)]| all.iter().filter(|(_, other)| other.window == spec.window).count();
+            count(before) == count(&after)
+        };
+        if after.iter().all(is_reordered) || !(tolerance == Tolerance::FromNow || Sink::all(new).any(keeps_rows)) {
+            continue;
+        }
+        let mut change = WindowChange::new();
+        for ((_, from), (operator, to)) in before.iter().zip(&after) {
+            let kind = |spec: &WindowAggregateSpec| (spec.window.slices_ms().is_some(), spec.time_column.is_some());
+            if from.window != to.window && kind(from) == kind(to) {
+                change.insert(uid(operator).to_owned(), to.window);
+                deferred.push((operator.id, from.window));
+            }
+        }
+        // Windows that are joined or aggregated again must change at the same time.
+        let mut sinks = sinks.clone();
+        for (shared, other) in changes.extract_if(.., |(shared, _)| !shared.is_disjoint(&sinks)).collect::<Vec<_>>() {
+            sinks.extend(shared);
+            change.extend(other);
+        }
+        changes.push((sinks, change));
+    }
+    let changes = changes.into_iter().map(|(_, change)| change).filter(|change| !change.is_empty()).collect();
+    for (id, window) in deferred {
+        new.set_windows(id, window, Vec::new());
+    }
+    changes
+}
+
+/// Returns the window that an operator of the new graph receives at the switch, if it changes.
+pub(super) fn new_window(input: &UpdateInput<'_>, operator: &Operator) -> Option<WindowSpec> {
+    input.window_changes.iter().find_map(|change| change.get(uid(operator)).copied())
+}
+
+/// Returns the uid of the old operator whose state a new one keeps.
+pub(super) fn origin<'i>(
+    input: &'i UpdateInput<'_>,
+    rebuilt: &BTreeSet<OperatorId>,
+    operator: &Operator,
+) -> Option<&'i OperatorUid> {
+    if rebuilt.contains(&operator.id) {
+        return None;
+    }
+    input.comparison.operator(uid(operator))?.from.as_ref()
+}
+
+/// Gives the aggregations that keep their state the cuts of earlier updates.
+pub(super) fn inherit(input: &UpdateInput<'_>, graph: &mut JobGraph, rebuilt: &BTreeSet<OperatorId>) {
+    graph.inherit_former_windows(&input.job.graph, |operator| origin(input, rebuilt, operator).cloned());
+}
+
+/// Returns whether an old aggregation may still emit windows from before its last cut.
+fn awaits_cut(input: &UpdateInput<'_>, old: &Operator) -> bool {
+    let in_event_time = old.window_aggregate().filter(|spec| spec.time_column.is_some());
+    let Some(last) = in_event_time.and_then(|spec| spec.former_windows.last()) else { return false };
+    let of_sources = || {
+        let feeders = upstream(&input.job.graph, old.id, |_| false);
+        let histories = feeders.into_iter().filter_map(|feeder| input.histories.get(uid(feeder)));
+        histories.flat_map(|history| history.positions.values()).map(|split| split.event_time_ms()).min()
+    };
+    input.time_index.event_time_ms(uid(old)).or_else(of_sources).is_none_or(|time| time < last.until_ms - 1)
+}
+
+/// Checks the edits of the aggregations that have a cut ahead of them, and adds the new cuts to the recipe.
+pub(super) fn plan(
+    input: &UpdateInput<'_>,
+    next: &Branch,
+    sinks: &mut SinkPlan,
+    recipe: &mut UpdateRecipe,
+) -> Result<()> {
+    let old_graph = &input.job.graph;
+    let origin_of = |operator: &Operator| find(old_graph, origin(input, &next.rebuilt, operator)?);
+    for old in old_graph.operators.iter().filter(|old| awaits_cut(input, old)) {
+        let has_successor =
+            input.graph.operators.iter().any(|new| origin_of(new).is_some_and(|from| from.id == old.id));
+        if !has_successor && sinks_of(old_graph, old).iter().any(|sink| find(input.graph, sink.uid()).is_some()) {
+            return Err(obstacle(format!(
+                "{} still has windows from before the last change of its windows; try again when they have closed",
+                old.name
+            )));
+        }
+    }
+    for change in &input.window_changes {
+        let operators: Vec<_> = change.keys().filter_map(|uid| find(input.graph, uid)).collect();
+        let old_windows = operators.iter().filter_map(|operator| Some(operator.window_aggregate()?.window));
+        if Boundaries::common(old_windows.chain(change.values().copied())).is_none() {
+            return Err(obstacle(format!(
+                "the old and the new windows of {} never end at the same time, so its sinks would miss or repeat rows",
+                operators.first().map_or("an aggregation", |operator| &operator.name)
+            )));
+        }
+    }
+    for operator in &input.graph.operators {
+        let window = new_window(input, operator);
+        if window.is_none() && !origin_of(operator).is_some_and(|old| awaits_cut(input, old)) {
+            continue;
+        }
+        let fed = sinks_of(input.graph, operator);
+        if let Some(detail) = inexactness(input, window, &fed) {
+            if !input.is_from_now() {
+                return Err(obstacle(format!("{} changes its windows at a cut, and {detail}", operator.name)));
+            }
+            let uid = uid(operator).to_owned();
+            recipe.output.partial.push(PartialResult {
+                uid,
+                detail,
+                update: input.number,
+                since: None,
+                has_known_keys: false,
+            });
+        }
+        if window.is_some() {
+            fed.into_iter()
+                .filter(|sink| !is_correctable(input.graph, sink.operator))
+                .for_each(|sink| sinks.mark_continued(sink));
+        }
+    }
+    recipe.window_changes.clone_from(&input.window_changes);
+    Ok(())
+}
+
+/// Returns why the results around a cut are those of neither version.
+fn inexactness(input: &UpdateInput<'_>, window: Option<WindowSpec>, sinks: &[Sink<'_>]) -> Option<String> {
+    if matches!(window, Some(WindowSpec::Session { .. })) {
+        return Some("the rows before the switch keep the old gap".to_owned());
+    }
+    if let Some(sink) = sinks.iter().find(|sink| window.is_some() && is_correctable(input.graph, sink.operator)) {
+        return Some(format!("{} keeps the old windows before the cut", sink.operator.name));
+    }
+    // An expression can depend on the length of the window, as a rate per minute does.
+    let changed = sinks.iter().find(|sink| input.has_other_results(sink.uid()))?;
+    Some(format!("the other edits of {} apply to the old windows before the cut too", changed.operator.name))
+}
+
+/// Chooses the cuts of an update that switches at the checkpoint with these `parts`.
+pub(crate) fn choose_cuts(plan: &UpdatePlan, parts: &[OperatorSnapshot], now: Millis) -> WindowCuts {
+    let graph = &plan.new.graph;
+    let mut cuts = WindowCuts::new();
+    for change in &plan.recipe.window_changes {
+        let mut windows: Vec<WindowSpec> = change.values().copied().collect();
+        let mut earliest = None;
+        for (own, window) in change {
+            let Some(spec) = find(graph, own).and_then(Operator::window_aggregate) else { continue };
+            let stored = match plan.combined {
+                Some(_) => Some(ShadowRole::Next.uid(own)),
+                None => stored_uid(&graph.options.state_migrations, own).cloned(),
+            };
+            let parts: Vec<_> = parts.iter().filter(|part| Some(&part.uid) == stored.as_ref()).collect();
+            windows.push(spec.window);
+            earliest = earliest.max(earliest_cut(spec, *window, &parts, now));
+        }
+        let cut = earliest.and_then(|earliest| Boundaries::common(windows)?.at_or_after(earliest));
+        cuts.extend(cut.into_iter().flat_map(|cut| change.keys().map(move |uid| (uid.clone(), cut))));
+    }
+    cuts
+}
+
+/// Returns the earliest time after which all windows of the definition `new` follow the rows that an operator has seen.
+fn earliest_cut(spec: &WindowAggregateSpec, new: WindowSpec, parts: &[&OperatorSnapshot], now: Millis) -> Option<i64> {
+    spec.window.slices_ms()?;
+    let times =
+        parts.iter().flat_map(|part| part.released.iter().map(|released| released.until_ms).chain([part.watermark_ms]));
+    let closed = times.filter(|time| ![i64::MIN, i64::MAX].contains(time)).max().map(|time| time + 1);
+    let plausible = closed.max(i64::try_from(now.0).ok())?.saturating_add(AHEAD_MS_MAX);
+    let slice_end = |start: i64| {
+        let former = spec.former_windows.iter().find(|former| former.until_ms > start);
+        let (size_ms, _) = former.map_or(spec.window, |former| former.window).slices_ms()?;
+        Some(start.min(plausible).saturating_add(size_ms))
+    };
+    let files = parts.iter().flat_map(|part| &part.files);
+    let seen = files.filter_map(|file| slice_end(file.segments?.last)).max().max(closed);
+    let overlap_ms = match new {
+        WindowSpec::Hop { size_ms, slide_ms, .. } => size_ms - slide_ms,
+        _ => 0,
+    };
+    seen.map(|seen| seen.saturating_add(overlap_ms)).max(spec.former_windows.last().map(|former| former.until_ms))
+}
+
+/// Gives the aggregations of a job that switches their new windows.
+pub(crate) fn apply_cuts(graph: &mut JobGraph, changes: &[WindowChange], cuts: &WindowCuts) {
+    for (uid, window) in changes.iter().flatten() {
+        let Some((id, spec)) = find(graph, uid).and_then(|operator| Some((operator.id, operator.window_aggregate()?)))
+        else {
+            continue;
+        };
+        let mut former = spec.former_windows.clone();
+        // Windows that an earlier update has defined may be replaced before they begin.
+        let cut = cuts.get(uid).filter(|cut| former.last().is_none_or(|last| last.until_ms < **cut));
+        if let Some(&until_ms) = cut.filter(|_| window.slices_ms().is_some()) {
+            former.push(FormerWindow { window: spec.window, until_ms });
+        }
+        graph.set_windows(id, *window, former);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_types::snapshot::{Segments, StateFile};
+
+    use super::*;
+
+    const MINUTE: i64 = 60_000;
+
+    fn tumble(minutes: i64, offset: i64) -> WindowSpec {
+        WindowSpec::Tumble { size_ms: minutes * MINUTE, offset_ms: offset * MINUTE }
+    }
+
+    #[test]
+    fn the_common_boundaries_are_those_that_both_definitions_have() {
+        let all = || (1..=6).flat_map(|period| (-2..4).map(move |phase| Boundaries { period, phase }));
+        let has = |of: Boundaries, time: i64| of.at_or_after(time) == Some(time);
+        for (one, other) in all().flat_map(|one| all().map(move |other| (one, other))) {
+            let common = one.intersect(other);
+            for time in -40..40 {
+                assert_eq!(common.is_some_and(|common| has(common, time)), has(one, time) && has(other, time));
+            }
+        }
+    }
+
+    #[test]
+    fn a_cut_follows_every_plausible_row_and_the_first_hopping_window_does_too() {
+        let spec = WindowAggregateSpec {
+            window: tumble(10, 0),
+            time_column: Some(0),
+            keys: Vec::new(),
+            aggregates: Vec::new(),
+            window_columns: Vec::new(),
+            emit_late_rows: false,
+            combined: false,
+            former_windows: Vec::new(),
+        };
+        let cut = |new: WindowSpec, watermark_ms: i64, slice: Option<i64>| {
+            let segments = slice.map(|minute| Segments { first: 0, last: minute * MINUTE });
+            let files = vec![StateFile { segments, ..StateFile::default() }];
+            let part = OperatorSnapshot { watermark_ms, files, ..OperatorSnapshot::default() };
+            let earliest = earliest_cut(&spec, new, &[&part], Millis(0))?;
+            Some(Boundaries::common([spec.window, new])?.at_or_after(earliest)? / MINUTE)
+        };
+        assert_eq!(cut(tumble(60, 0), 45 * MINUTE, Some(50)), Some(60));
+        assert_eq!(cut(tumble(60, 0), 45 * MINUTE, Some(60)), Some(120));
+        assert_eq!(cut(tumble(5, 0), 45 * MINUTE, None), Some(50));
+        assert_eq!(cut(tumble(5, 0), i64::MIN, None), None);
+        assert_eq!(cut(tumble(60, 0), i64::MIN, Some(1_000_000)), Some(25 * 60));
+        assert_eq!(
+            cut(WindowSpec::Hop { size_ms: 30 * MINUTE, slide_ms: 5 * MINUTE, offset_ms: 0 }, 0, Some(40)),
+            Some(80)
+        );
+        assert_eq!(Boundaries::common([tumble(10, 0), tumble(60, 5)]), None);
+    }
+}
