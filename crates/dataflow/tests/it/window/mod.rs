@@ -24,7 +24,9 @@ use weir_state::key_hash::hash_keys;
 use weir_state::memory::uncounted;
 use weir_state::store::LocalDirectory;
 use weir_state::{Horizon, Since, StateReader, write_tables};
-use weir_types::graph::{AggregateFunction, AggregateSpec, Output, WindowAggregateSpec, WindowColumn, WindowSpec};
+use weir_types::graph::{
+    AggregateFunction, AggregateSpec, FormerWindow, Output, WindowAggregateSpec, WindowColumn, WindowSpec,
+};
 use weir_types::ids::{Parallelism, SubtaskIndex};
 use weir_types::key_range::{KeyRange, subtask_of};
 use weir_types::snapshot::OperatorSnapshot;
@@ -313,6 +315,8 @@ enum Event {
     Checkpoint(bool),
     /// A savepoint or an incremental checkpoint, and a restore with this parallelism.
     Restore(u32, bool),
+    /// An update to other windows. Later rows lie around its cut.
+    Change(WindowSpec),
 }
 
 fn row() -> impl Strategy<Value = Row> {
@@ -344,6 +348,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
         3 => (0i64..60).prop_map(Event::Watermark),
         1 => (1u32..4, any::<bool>()).prop_map(|(p, incremental)| Event::Restore(p, incremental)),
         2 => any::<bool>().prop_map(Event::Checkpoint),
+        1 => window().prop_map(Event::Change),
     ];
     prop::collection::vec(event, 1..25).prop_map(|mut events| {
         let mut id = 0;
@@ -388,6 +393,8 @@ fn check(window: WindowSpec, keys: &[usize], events: &[Event], p: u32, batch_row
         let mut out = Emitted::default();
         match event {
             Event::Rows(rows) => {
+                let shift = oracle.former_windows.last().map_or(0, |former| former.until_ms - 60);
+                let rows = &rows.iter().map(|row| Row { ts: row.ts + shift, ..row.clone() }).collect::<Vec<_>>();
                 late.extend(rows.iter().filter(|row| oracle.add(row)).map(|row| row.id));
                 subtasks.process(rows, &mut out);
                 let mut expected = late.split_off(0);
@@ -405,6 +412,15 @@ fn check(window: WindowSpec, keys: &[usize], events: &[Event], p: u32, batch_row
                 assert_eq!(out.rows, expected);
             }
             Event::Checkpoint(completes) => subtasks.checkpoint(*completes),
+            Event::Change(window) if oracle.change(*window) => {
+                subtasks.spec.window = *window;
+                subtasks.spec.former_windows.clone_from(&oracle.former_windows);
+                watermark =
+                    oracle.former_windows.last().map_or(watermark, |former| watermark.max(former.until_ms - 200));
+                counted -= subtasks.late_rows();
+                subtasks = subtasks.rescale_incrementally(p);
+            }
+            Event::Change(_) => {}
             Event::Restore(p, incremental) => {
                 let before = subtasks.late_rows();
                 // Without keys there is one subtask.

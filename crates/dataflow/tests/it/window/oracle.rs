@@ -2,9 +2,13 @@
 
 use super::*;
 
+/// An upper bound for the length of a slice of the generated windows.
+const SLICE_MAX: i64 = 40;
+
 /// The naive computation: every window keeps its rows.
 pub(super) struct Oracle {
     window: WindowSpec,
+    pub(super) former_windows: Vec<FormerWindow>,
     keys: Vec<usize>,
     watermark: i64,
     /// The rows of open windows, by start, end and key.
@@ -13,16 +17,55 @@ pub(super) struct Oracle {
 
 impl Oracle {
     pub(super) fn new(window: WindowSpec, keys: &[usize]) -> Self {
-        Self { window, keys: keys.to_vec(), watermark: i64::MIN, open: BTreeMap::new() }
+        Self { window, former_windows: Vec::new(), keys: keys.to_vec(), watermark: i64::MIN, open: BTreeMap::new() }
     }
 
-    /// Returns the windows that contain `ts`, by trying every start.
+    /// Changes the windows as an update would, and returns whether that is possible.
+    pub(super) fn change(&mut self, window: WindowSpec) -> bool {
+        if window.slices_ms().is_some() || self.window.slices_ms().is_some() {
+            let Some(until_ms) = self.next_cut(window) else { return false };
+            self.former_windows.push(FormerWindow { window: self.window, until_ms });
+        }
+        self.window = window;
+        true
+    }
+
+    /// Returns a time at which the longest windows of both definitions end, and after which no new window has a known row.
+    fn next_cut(&self, window: WindowSpec) -> Option<i64> {
+        let rows = self.open.values().flatten().map(|row| row.ts);
+        let seen = rows
+            .chain(self.former_windows.iter().map(|former| former.until_ms))
+            .fold(self.watermark.max(-70), i64::max);
+        let ends_at = |window, time: i64| {
+            let windows = Self::windows_in(window, time - 1);
+            let longest = windows.iter().map(|(start, end)| end - start).max();
+            windows.iter().any(|(start, end)| *end == time && Some(end - start) == longest)
+        };
+        let is_new = |time: i64| Self::windows_in(window, time).iter().all(|(start, _)| *start > seen + SLICE_MAX);
+        window.slices_ms().and(self.window.slices_ms())?;
+        (seen..seen + 1000).find(|time| ends_at(window, *time) && ends_at(self.window, *time) && is_new(*time))
+    }
+
+    /// Returns the windows that contain `ts`.
     pub(super) fn windows_of(&self, ts: i64) -> Vec<(i64, i64)> {
+        let mut windows = Vec::new();
+        let mut after = i64::MIN;
+        let current = FormerWindow { window: self.window, until_ms: i64::MAX };
+        for FormerWindow { window, until_ms } in self.former_windows.iter().copied().chain([current]) {
+            windows
+                .extend(Self::windows_in(window, ts).into_iter().filter(|(_, end)| after < *end && *end <= until_ms));
+            after = until_ms;
+        }
+        windows
+    }
+
+    /// Returns the windows of one definition that contain `ts`, by trying every start.
+    fn windows_in(window: WindowSpec, ts: i64) -> Vec<(i64, i64)> {
         let every = |size: i64, distance: i64, offset: i64| {
             let starts = (ts - size + 1..=ts).filter(move |start| (start - offset) % distance == 0);
             starts.map(move |start| (start, start + size)).collect::<Vec<_>>()
         };
-        match self.window {
+        match window {
             WindowSpec::Tumble { size_ms, offset_ms } => every(size_ms, size_ms, offset_ms),
             WindowSpec::Hop { size_ms, slide_ms, offset_ms } => every(size_ms, slide_ms, offset_ms),
             WindowSpec::Cumulate { size_ms, step_ms, offset_ms } => {

@@ -101,7 +101,7 @@ proptest! {
                     ways.advance(watermark);
                 }
                 Event::Restore(..) => ways.swap(watermark),
-                Event::Checkpoint(_) => {}
+                Event::Checkpoint(_) | Event::Change(_) => {}
             }
         }
         ways.advance(i64::MAX);
