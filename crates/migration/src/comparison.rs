@@ -13,6 +13,7 @@ use weir_types::migration::{
 use crate::definition::Definition;
 use crate::layout::Substitutes;
 use crate::matching::{MatchOutcome, StateMatch, match_state};
+use crate::replaced_inputs::{as_received, input_tables, shares_table};
 use crate::rows::{Branch, aligned, other_input};
 use crate::stateless;
 use crate::tables::{changed_option, changed_scan};
@@ -68,6 +69,10 @@ struct Comparer<'a> {
     tolerance: Tolerance,
     /// The new operators that are, or are downstream of, an operator whose uid the old version lacks.
     after_new_uid: BTreeSet<OperatorId>,
+    /// The new operators that are, or are downstream of, a stateful operator that must be rebuilt.
+    after_rebuild: BTreeSet<OperatorId>,
+    /// The indexes of the old operators whose state a new one uses.
+    continued: BTreeSet<usize>,
 }
 
 /// An old operator whose state a new one can use.
@@ -118,8 +123,11 @@ pub(crate) fn inputs_of(graph: &JobGraph, outputs: &Outputs, operator: &Operator
 
 /// Returns the sinks that an operator feeds.
 fn sinks_of<'a>(definition: &Definition<'a>) -> Vec<&'a Operator> {
-    let graph = definition.graph;
-    let mut reached = BTreeSet::from([definition.operator.id]);
+    sinks_after(definition.graph, definition.operator)
+}
+
+fn sinks_after<'a>(graph: &'a JobGraph, start: &Operator) -> Vec<&'a Operator> {
+    let mut reached = BTreeSet::from([start.id]);
     let mut sinks = Vec::new();
     for operator in &graph.operators {
         if graph.inputs(operator.id).any(|edge| edge.output != Output::DeadLetters && reached.contains(&edge.from)) {
@@ -160,6 +168,8 @@ impl<'a> Comparer<'a> {
             may_discard,
             tolerance,
             after_new_uid: BTreeSet::new(),
+            after_rebuild: BTreeSet::new(),
+            continued: BTreeSet::new(),
         };
         comparer.describe_old()?;
         comparer.terms.begin_new_version();
@@ -230,6 +240,9 @@ impl<'a> Comparer<'a> {
         if has_new_uid || follows_new_uid {
             self.after_new_uid.insert(operator.id);
         }
+        if graph.inputs(operator.id).any(|edge| self.after_rebuild.contains(&edge.from)) {
+            self.after_rebuild.insert(operator.id);
+        }
         if let Some(mut rows) = stateless::rows_of(&mut self.terms, graph, Some(self.old), operator, &inputs)? {
             match (&operator.spec, rows.as_mut_slice()) {
                 (OperatorSpec::Source(spec), [rows]) => {
@@ -269,6 +282,7 @@ impl<'a> Comparer<'a> {
                     None => StateVerdict::Migrated { changes: found.changes().to_vec() },
                 };
                 compared.changed_results = changed_results;
+                self.continued.insert(old);
                 compared.migration = Some(found.migration(&self.old_definitions[old]));
                 self.emit(outputs, operator, found.output, input_columns);
             }
@@ -290,8 +304,40 @@ impl<'a> Comparer<'a> {
                 self.emit(outputs, operator, results, definition.inputs[0].columns.clone());
             }
         }
+        if matches!(compared.state, StateVerdict::Rebuilt { .. }) {
+            self.after_rebuild.insert(operator.id);
+        }
         compared.from = compared.migration.as_ref().and_then(|migration| migration.from.clone());
         Ok(Some(compared))
+    }
+
+    /// Returns the old operators, each with the swap of its inputs, whose state a new one may keep although their inputs have
+    /// other origins. They feed the same sinks, and no other operator has a better claim to them.
+    fn predecessors(&self, graph: &JobGraph, operator: &Operator) -> BTreeSet<(usize, usize)> {
+        if self.tolerance != Tolerance::FromNow || self.after_rebuild.contains(&operator.id) {
+            return BTreeSet::new();
+        }
+        let sinks = sinks_after(graph, operator);
+        let is_free = |(index, old): &(usize, &Definition<'_>)| {
+            discriminant(&old.operator.spec) == discriminant(&operator.spec)
+                && !self.continued.contains(index)
+                && graph.operators.iter().all(|new| new.id == operator.id || new.uid != old.operator.uid)
+                && sinks_of(old).iter().any(|old| sinks.iter().any(|new| new.uid == old.uid))
+        };
+        let free: Vec<_> = self.old_definitions.iter().enumerate().filter(is_free).collect();
+        let tables = input_tables(graph, operator);
+        let related = |swap: usize| {
+            let related =
+                free.iter().filter(|(_, old)| shares_table(&input_tables(self.old, old.operator), &tables, swap));
+            Some(related.map(|(index, _)| (*index, swap)).collect::<BTreeSet<_>>())
+                .filter(|related| !related.is_empty())
+        };
+        // The state of a table that the sinks still receive belongs to the operator that reads this table.
+        let still_read: BTreeSet<&str> = sinks.iter().flat_map(|sink| input_tables(graph, sink)).flatten().collect();
+        let is_orphan =
+            |old: &Definition<'_>| input_tables(self.old, old.operator).iter().all(|old| old.is_disjoint(&still_read));
+        let orphans = || free.iter().filter(|(_, old)| is_orphan(old)).map(|(index, _)| (*index, 0)).collect();
+        (0..tables.len()).find_map(related).unwrap_or_else(orphans)
     }
 
     /// Finds the old operator whose state needs the fewest changes, or else the reason why the most similar one does not
@@ -310,9 +356,12 @@ impl<'a> Comparer<'a> {
         let reason =
             if olds.is_empty() { format!("{} is new", operator.name) } else { other_input(inputs.iter().flatten()) };
         let mut closest = (MismatchLevel::Input, reason);
+        let predecessors = self.predecessors(graph, operator);
         for ((index, old), swap) in olds.into_iter().flat_map(|old| (0..inputs.len()).map(move |swap| (old, swap))) {
-            let ordered =
-                inputs.iter().enumerate().map(|(number, new)| aligned(&old.inputs[number ^ swap].branches, new));
+            let ordered = inputs.iter().enumerate().map(|(number, new)| {
+                let old = &old.inputs[number ^ swap].branches;
+                aligned(old, new).or_else(|| predecessors.contains(&(index, swap)).then(|| as_received(old, new))?)
+            });
             let Some(ordered) = ordered.collect::<Option<Vec<_>>>() else { continue };
             let old_results = old.output();
             let new = Definition::new(&mut self.terms, graph, operator, old_results.origin, ordered, swap == 1)?;

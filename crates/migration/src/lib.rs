@@ -16,6 +16,7 @@ mod continuity;
 mod definition;
 mod layout;
 mod matching;
+mod replaced_inputs;
 mod restored_tables;
 mod rows;
 mod sink_columns;

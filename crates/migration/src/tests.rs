@@ -309,6 +309,32 @@ fn an_edit_applies_from_now_on_only_to_append_only_input() {
 }
 
 #[test]
+fn state_outlasts_another_input_from_now_on() {
+    let partial = |change: &str| format!("partial: {change}, which applies to new rows only");
+    let replaced = partial("the input was replaced");
+    let moved = format!("{TABLES} CREATE TABLE t2 WITH ('stream' = 't2') LIKE t;");
+    for (query, expected) in [
+        (
+            "SELECT SUM(v) s FROM (SELECT k, v FROM t [|UNION ALL SELECT k, w FROM u]) GROUP BY k",
+            partial("an operand of UNION ALL was added"),
+        ),
+        (
+            "SELECT SUM(v) s FROM ([SELECT k, w v FROM u UNION ALL|] SELECT k, v FROM t) GROUP BY k",
+            partial("an operand of UNION ALL was removed"),
+        ),
+        ("SELECT SUM(v) s FROM [t|t2] WHERE v > 1 GROUP BY k", replaced.clone()),
+        ("SELECT a, w FROM [t|t2] x JOIN u ON x.k = u.k", replaced),
+        (
+            "[|SELECT SUM(v) s FROM t2 GROUP BY k UNION ALL] SELECT SUM(v) [+ COUNT(*)|] s FROM t GROUP BY k",
+            "partial: the state starts empty, because table t2 was not read before; COUNT(*) is removed".to_owned(),
+        ),
+    ] {
+        assert_eq!(tolerant_verdicts(&moved, query, Tolerance::FromNow).replace("; other results", ""), expected);
+        assert!(verdicts(&moved, query).starts_with("rebuilt"), "{query}");
+    }
+}
+
+#[test]
 fn the_timing_of_a_sink_changes_only_with_the_rules_by_which_rows_wait() {
     let top = "SELECT k FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY window_start, window_end ORDER BY v) n
         FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR))) WHERE n <= 2";
