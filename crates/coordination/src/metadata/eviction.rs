@@ -1,5 +1,5 @@
 //! Savepoint eviction. A savepoint that is requested with eviction replaces the oldest savepoints that are no longer
-//! needed.
+//! needed. Any other one replaces only the savepoints that updates have taken, so that these never block a user's request.
 //!
 //! Invariant: eviction is atomic. Either enough savepoints are marked for deletion to satisfy the limits and the new
 //! savepoint is admitted, or none is marked. A request that is still queued has not evicted anything.
@@ -13,17 +13,34 @@ use weir_types::{Error, Result};
 
 use super::deletion::{Care, Deleter, Deletion};
 use super::{SnapshotEntry, State};
+use crate::checkpoint::Trigger;
+
+/// The version of the rules from which the savepoints of updates are evicted first, and without a request.
+const AUTOMATIC_EVICTION_RULES: u32 = 6;
+
+/// The savepoints that a request may evict.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Evictable {
+    /// Those that updates have taken in the namespace of the request.
+    Automatic,
+    All,
+}
 
 impl State {
     /// Marks the oldest unneeded savepoints of each exceeded level for deletion, until `entry` fits within the limits.
     ///
     /// # Errors
     /// The first quota error that eviction cannot resolve. Nothing is marked in that case.
-    pub(super) fn make_room(&mut self, now: Millis, entry: &SnapshotEntry) -> Result<Vec<SnapshotId>> {
+    pub(super) fn make_room(
+        &mut self,
+        now: Millis,
+        entry: &SnapshotEntry,
+        scope: Evictable,
+    ) -> Result<Vec<SnapshotId>> {
         let mut evicted = Vec::new();
         loop {
             let Err(refusal) = self.check_limits(now, entry, &evicted) else { return Ok(evicted) };
-            let Some(oldest) = self.oldest_evictable(entry, &refusal) else {
+            let Some(oldest) = self.oldest_evictable(entry, &refusal, scope) else {
                 evicted.iter().for_each(|snapshot| self.unmark(snapshot));
                 return Err(refusal);
             };
@@ -36,8 +53,8 @@ impl State {
     ///
     /// # Errors
     /// As [`State::make_room`]. Queueing would not help in that case.
-    pub(super) fn check_room(&mut self, now: Millis, entry: &SnapshotEntry) -> Result<()> {
-        let evicted = self.make_room(now, entry)?;
+    pub(super) fn check_room(&mut self, now: Millis, entry: &SnapshotEntry, scope: Evictable) -> Result<()> {
+        let evicted = self.make_room(now, entry, scope)?;
         evicted.iter().for_each(|snapshot| self.unmark(snapshot));
         Ok(())
     }
@@ -48,7 +65,7 @@ impl State {
     }
 
     /// Returns the oldest savepoint of the exceeded level that may be deleted automatically.
-    fn oldest_evictable(&self, entry: &SnapshotEntry, refusal: &Error) -> Option<SnapshotId> {
+    fn oldest_evictable(&self, entry: &SnapshotEntry, refusal: &Error, scope: Evictable) -> Option<SnapshotId> {
         let Some(Facts::QuotaExceeded(QuotaExceeded { level, dimension, .. })) = refusal.facts.as_deref() else {
             return None;
         };
@@ -57,11 +74,22 @@ impl State {
             return None;
         }
         let savepoints = self.snapshots.at_level(level)?.savepoints.iter();
-        let mut savepoints = savepoints.filter_map(|(_, id)| self.snapshots.get(id));
+        let savepoints = savepoints.filter_map(|(_, id)| self.snapshots.get(id));
         let evictable = |entry: &&SnapshotEntry| {
             entry.state == SnapshotState::Completed && self.check_deletable(entry, Care::Automatic).is_ok()
         };
-        savepoints.find(evictable).map(|entry| entry.id.clone())
+        let namespace = &entry.namespace;
+        let is_automatic = |entry: &&SnapshotEntry| {
+            let update = self.jobs.get(&entry.job).and_then(|job| job.update.as_ref());
+            let is_in_use =
+                update.is_some_and(|update| update.plan.is_some() && update.savepoint.as_ref() == Some(&entry.id));
+            self.rules >= AUTOMATIC_EVICTION_RULES
+                && entry.trigger == Trigger::Update
+                && entry.namespace == *namespace
+                && !is_in_use
+        };
+        let requested = savepoints.clone().filter(|_| scope == Evictable::All);
+        savepoints.filter(is_automatic).chain(requested).find(evictable).map(|entry| entry.id.clone())
     }
 
     fn unmark(&mut self, snapshot: &SnapshotId) {
@@ -127,6 +155,22 @@ mod tests {
         state.apply(Millis(7), Command::Deleted { snapshot: savepoint(1, 2) }).unwrap();
         let record = state.retention.deleted.back().unwrap();
         assert_eq!(record.deletion.by, Deleter::Eviction(savepoint(1, 5)));
+    }
+
+    #[test]
+    fn any_savepoint_evicts_those_of_updates_and_no_others() {
+        let mut state = State::default();
+        run(&mut state, 1, "clicks", None);
+        take(&mut state, 1, 1, 1);
+        let automatic = reserve(&mut state, 2, 1, 2, Trigger::Update);
+        let completion = Completion::new(automatic.clone(), Nonce("2".to_owned()), Contents::default());
+        state.apply(Millis(2), Command::Complete(Box::new(completion))).unwrap();
+        take(&mut state, 3, 1, 3);
+        limit(&mut state, "cluster", QuotaLimits { savepoints: Some(3), ..QuotaLimits::default() });
+        assert_eq!(ask(&mut state, 4, 1, 4, false).unwrap_err().code, Code::QuotaExceeded, "under the old rules");
+        state.apply(Millis(4), Command::UseRules { rules: RULES }).unwrap();
+        assert_eq!(ask(&mut state, 5, 1, 5, false).unwrap().retired, [automatic]);
+        assert_eq!(ask(&mut state, 6, 1, 6, false).unwrap_err().code, Code::QuotaExceeded);
     }
 
     #[test]

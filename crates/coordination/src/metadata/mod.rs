@@ -95,7 +95,8 @@ pub use weir_types::quota::Quotas;
 ///   length.
 /// - 4: an owner name may have 255 bytes and any ASCII punctuation.
 /// - 5: a pinned checkpoint is not deleted when it is superseded or its job ends.
-pub const RULES: u32 = 5;
+/// - 6: a savepoint that exceeds a quota evicts the savepoints that updates have taken.
+pub const RULES: u32 = 6;
 
 /// The number of ended jobs that are kept. Beyond it, the oldest jobs without snapshots are dropped.
 const ENDED_JOBS_MAX: usize = 256;

@@ -9,6 +9,7 @@ use weir_types::quota::{QuotaDimension, QuotaExceeded, QuotaLevel};
 use weir_types::snapshot::{SnapshotKind, SnapshotState};
 use weir_types::time::Millis;
 
+use super::eviction::Evictable;
 use super::{Applied, Moment, SnapshotEntry, State};
 
 impl State {
@@ -92,14 +93,9 @@ impl State {
             if self.full_level(entry).is_some() {
                 continue;
             }
-            let room = match entry.evicts {
-                false => self.check_running(entry).and_then(|()| self.check_limits(now, entry, &[])),
-                true => {
-                    let entry = entry.clone();
-                    self.check_running(&entry).and_then(|()| self.make_room(now, &entry).map(drop))
-                }
-            };
-            match room {
+            let entry = entry.clone();
+            let scope = if entry.evicts { Evictable::All } else { Evictable::Automatic };
+            match self.check_running(&entry).and_then(|()| self.make_room(now, &entry, scope).map(drop)) {
                 Ok(()) => self.begin(now, &id),
                 Err(error) => self.fail(now, &id, error),
             }

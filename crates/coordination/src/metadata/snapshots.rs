@@ -10,6 +10,7 @@ use weir_types::{Code, Error};
 
 use super::command::{Applied, Command, Completion, Evict, Reply, Reserve};
 use super::deletion::no_snapshot;
+use super::eviction::Evictable;
 use super::{CommitStatus, JobRecord, SnapshotEntry, State};
 use crate::checkpoint::Trigger;
 
@@ -82,10 +83,11 @@ impl State {
         };
         let id = entry.id.clone();
         let queued = self.full_level(&entry).is_some();
-        let room = match evict {
-            Evict::OnAdmission if queued => self.check_room(now, &entry).map(|()| Vec::new()),
-            Evict::OnAdmission | Evict::AtOnce => self.make_room(now, &entry),
-            Evict::Never => self.check_limits(now, &entry, &[]).map(|()| Vec::new()),
+        let scope = if evict == Evict::Never { Evictable::Automatic } else { Evictable::All };
+        let room = if queued && evict != Evict::AtOnce {
+            self.check_room(now, &entry, scope).map(|()| Vec::new())
+        } else {
+            self.make_room(now, &entry, scope)
         };
         self.snapshots.insert(entry);
         match room {
