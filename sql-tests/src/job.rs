@@ -393,7 +393,7 @@ impl Job {
         let restore = self.completed.as_ref().map(|completed| Restore {
             directory: completed.directory.clone(),
             operators: completed.operators.clone(),
-            migrations: Default::default(),
+            ..Restore::default()
         });
         Ok(Deployment {
             term: Term(1),

@@ -361,6 +361,12 @@ pub trait OutputCommitter: Send + Sync {
         Err(Error::internal("the connector has no commit groups"))
     }
 
+    /// Checks that the destination would accept the transactions of sinks that commit together, and changes nothing. Only
+    /// a connector whose destination first sees the rows during the commit needs this.
+    async fn try_commit(&self, _sinks: &[(&CommittedSink, Vec<PreparedTransaction>)]) -> Result<()> {
+        Ok(())
+    }
+
     /// Returns a warning if [`OutputCommitter::commit_restored`] would find no trace of these transactions, although they may be
     /// uncommitted in a destination that is not visible at the moment.
     async fn restore_warning(&self, sink: &CommittedSink, transactions: &[PreparedTransaction]) -> Option<String>;

@@ -1,5 +1,6 @@
 //! The deployment of a job attempt to a TaskManager: subtask placements, split assignments and the state to restore.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -73,7 +74,7 @@ pub struct SplitAssignment {
 }
 
 /// State that an attempt starts from.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
     /// Directory of the snapshot; the files' paths are relative to it.
     pub directory: String,
@@ -82,6 +83,16 @@ pub struct Restore {
     pub operators: Vec<OperatorSnapshot>,
     /// The conversions of state that another version of the job wrote.
     pub migrations: StateMigrations,
+    /// The directories of the operators whose state comes from another snapshot, by uid.
+    #[serde(default)]
+    pub other_directories: BTreeMap<OperatorUid, String>,
+}
+
+impl Restore {
+    /// Returns the directory to which the paths of an operator's files are relative.
+    pub fn directory_of(&self, uid: &str) -> &str {
+        self.other_directories.get(uid).unwrap_or(&self.directory)
+    }
 }
 
 /// One channel of an exchange between two subtasks of an attempt.

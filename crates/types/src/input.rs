@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::graph::ConnectorSpec;
 use crate::time::Millis;
 
@@ -20,7 +22,7 @@ pub struct InputStatus {
 }
 
 /// Identifies a replication slot.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ReplicationSlotId {
     /// The database, as `host:port/name`.
     pub database: String,

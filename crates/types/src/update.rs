@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::connector::TableIdentity;
 use crate::graph::{JobGraph, WindowSpec};
-use crate::ids::{Attempt, BarrierId, OperatorId, OperatorUid};
+use crate::ids::{Attempt, BarrierId, OperatorId, OperatorUid, SnapshotId};
+use crate::input::ReplicationSlotId;
 use crate::snapshot::{SourcePositions, SplitPosition};
 use crate::time::Millis;
 use crate::version::VersionCause;
@@ -130,6 +131,23 @@ pub struct UpdateRecipe {
     /// The aggregations whose windows change. The plan's graphs have their old windows, which the switch replaces.
     #[serde(default)]
     pub window_changes: Vec<WindowChange>,
+    /// The state with which the shadows of a rollback start, if they do not start empty.
+    #[serde(default)]
+    pub saved_state: Option<SavedState>,
+    /// See [`UpdateHistory::slots`]. These sources are removed by this update.
+    #[serde(default)]
+    pub removed_slots: BTreeMap<OperatorUid, ReplicationSlotId>,
+}
+
+/// The state that a rollback takes from the savepoint of the version to which it returns.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedState {
+    /// The savepoint.
+    pub savepoint: SnapshotId,
+    /// The savepoint's directory.
+    pub directory: String,
+    /// The operators whose shadows take their state from it.
+    pub operators: BTreeSet<OperatorUid>,
 }
 
 /// The new windows of the aggregations that share a cut in event time, by uid.
@@ -160,6 +178,9 @@ pub struct UpdateHistory {
     pub abandoned_attempt: Option<Attempt>,
     /// The stream of each source that any version has had. Snapshots pin it even after the source is gone.
     pub streams: BTreeMap<OperatorUid, String>,
+    /// The replication slot of each source that an update has removed. Snapshots hold it even after the source is gone.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub slots: BTreeMap<OperatorUid, ReplicationSlotId>,
 }
 
 /// The ways in which a job's output differs from that of its current script alone.
@@ -175,9 +196,40 @@ pub struct OutputHistory {
     pub former_sources: Vec<FormerSource>,
     /// The edits that were applied only to new rows.
     pub partial: Vec<PartialResult>,
+    /// The facts about the version that the last update has replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<ReplacedVersion>,
+}
+
+/// The facts with which a rollback continues the version that an update has replaced.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplacedVersion {
+    /// The number that the job's version has after the update. The facts are void for any other.
+    pub successor: u32,
+    /// The savepoint that the update took, or `None` before the switch.
+    pub savepoint: Option<SnapshotId>,
+    /// Whether its state or sinks reflected the records of former sources.
+    pub had_former_sources: bool,
+    /// Its partial results.
+    pub partial: Vec<PartialResult>,
+    /// The append-only tables whose statements had no state and were removed.
+    pub interrupted_sinks: Vec<TableIdentity>,
+    /// The positions at the switch of the sources that fed those tables. They have no splits before the switch.
+    pub positions: Vec<SourcePositions>,
 }
 
 impl OutputHistory {
+    /// Records where a switch has left the old version.
+    pub fn record_replaced_version(&mut self, savepoint: Option<&SnapshotId>, sources: &[SourcePositions]) {
+        let Some(previous) = &mut self.previous else { return };
+        previous.savepoint = savepoint.cloned();
+        for wanted in &mut previous.positions {
+            if let Some(source) = sources.iter().find(|source| source.uid == wanted.uid) {
+                wanted.splits.clone_from(&source.splits);
+            }
+        }
+    }
+
     /// Records the positions at which a switch has left the splits that the new version does not read.
     pub fn record_final_positions(&mut self, sources: &[SourcePositions]) {
         for former in &mut self.former_sources {

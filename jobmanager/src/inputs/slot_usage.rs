@@ -1,9 +1,9 @@
 //! Derives from the metadata which jobs and snapshots need each replication slot, and decides its next step. Does no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_connector_control::{SlotState, SlotStatus, sources};
-use weir_coordination::metadata::State;
+use weir_coordination::metadata::{JobRecord, SnapshotEntry, State};
 use weir_store_client::StoreClient;
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::{JobId, OperatorUid, SnapshotId};
@@ -24,6 +24,10 @@ pub(crate) enum SlotUser {
 }
 
 impl SlotUser {
+    fn of(job: &JobRecord, entry: &SnapshotEntry) -> Self {
+        if is_transient(job, entry) { Self::Checkpoint } else { Self::Snapshot(entry.id.clone()) }
+    }
+
     /// Returns the id of the job or snapshot, or `None` for a transient checkpoint.
     pub(crate) fn lasting_id(&self) -> Option<String> {
         match self {
@@ -80,6 +84,15 @@ pub(super) enum SlotAction {
 }
 
 impl SlotUsage {
+    fn add(&mut self, user: SlotUser, namespace: &str, splits: Vec<SplitPosition>) {
+        self.positions.extend(splits.into_iter().map(|split| SlotPosition {
+            user: user.clone(),
+            namespace: namespace.to_owned(),
+            offset: split.offset,
+            log_id: split.context.log_id,
+        }));
+    }
+
     /// Decides the next step. The metadata must have been read after `status`.
     pub(super) fn action(&self, status: &SlotStatus) -> SlotAction {
         let has_reader = self.positions.iter().any(|position| matches!(position.user, SlotUser::Source(..)));
@@ -122,36 +135,43 @@ pub(super) fn collect(store: &StoreClient, state: &State) -> BTreeMap<Replicatio
     let mut jobs: Vec<_> = state.jobs.values().collect();
     jobs.sort_by_key(|job| std::cmp::Reverse(job.submitted_at));
     for job in jobs {
-        for (manager, reads) in sources(store, &job.graph, &job.sources, |connector| connector.slots) {
-            for source in reads {
+        // During an update, the job may yet start with either version.
+        let plan = job.update.as_ref().and_then(|update| update.plan.as_ref());
+        let planned =
+            plan.into_iter().flat_map(|plan| [&plan.old, &plan.new]).map(|version| (&version.graph, &version.sources));
+        let versions = [(&job.graph, &job.sources)].into_iter().chain(planned);
+        let mut seen = BTreeSet::new();
+        for (manager, reads) in
+            versions.flat_map(|(graph, records)| sources(store, graph, records, |connector| connector.slots))
+        {
+            for source in reads.into_iter().filter(|reads| seen.insert(reads.source.uid.clone())) {
                 let Some(slot) = manager.slot(source.table) else { continue };
                 let usage = slots.entry(slot).or_insert_with(|| SlotUsage {
                     table: source.table.clone(),
                     ownership: None,
                     positions: Vec::new(),
                 });
-                let mut add = |user: SlotUser, namespace: &str, splits: Vec<SplitPosition>| {
-                    usage.positions.extend(splits.into_iter().map(|split| SlotPosition {
-                        user: user.clone(),
-                        namespace: namespace.to_owned(),
-                        offset: split.offset,
-                        log_id: split.context.log_id,
-                    }));
-                };
                 if !job.state.is_terminal() {
                     let restart = state.recovery_point(&job.id).map(|entry| source.unfinished_splits(&entry.sources));
                     let splits =
                         restart.filter(|splits| !splits.is_empty()).unwrap_or_else(|| source.source.splits.clone());
-                    add(SlotUser::Source(job.id.clone(), source.source.uid.clone()), &job.namespace, splits);
+                    usage.add(SlotUser::Source(job.id.clone(), source.source.uid.clone()), &job.namespace, splits);
                 }
                 for entry in state.snapshots_of(&job.id).into_iter().filter(|entry| holds_input(entry)) {
-                    let user = if is_transient(job, entry) {
-                        SlotUser::Checkpoint
-                    } else {
-                        SlotUser::Snapshot(entry.id.clone())
-                    };
-                    add(user, &entry.namespace, source.unfinished_splits(&entry.sources));
+                    usage.add(SlotUser::of(job, entry), &entry.namespace, source.unfinished_splits(&entry.sources));
                 }
+            }
+        }
+        let removed = job.update.iter().flat_map(|update| &update.history.slots);
+        for (uid, slot) in removed.filter(|(uid, _)| !seen.contains(*uid)) {
+            let Some(usage) = slots.get_mut(slot) else { continue };
+            for entry in state.snapshots_of(&job.id).into_iter().filter(|entry| holds_input(entry)) {
+                let splits = entry.sources.iter().filter(|source| source.uid == *uid).flat_map(|source| &source.splits);
+                usage.add(
+                    SlotUser::of(job, entry),
+                    &entry.namespace,
+                    splits.filter(|split| !split.finished).cloned().collect(),
+                );
             }
         }
     }

@@ -108,12 +108,17 @@ impl SlotLocks {
 impl SlotReservation {
     /// Keeps the locks until the job is in the metadata, which protects its slots from then on.
     pub(crate) fn hold_until_created(self, node: Node<Machine>, job: JobId) {
+        self.hold_until(node, move |state| state.jobs.contains_key(&job));
+    }
+
+    /// Keeps the locks until the metadata protects the slots.
+    pub(crate) fn hold_until(self, node: Node<Machine>, is_protected: impl Fn(&State) -> bool + Send + Sync + 'static) {
         if self.0.is_empty() {
             return;
         }
         tokio::spawn(async move {
             let deadline = Instant::now() + CREATION_TIMEOUT;
-            while Instant::now() < deadline && !node.read(|machine| machine.0.jobs.contains_key(&job)) {
+            while Instant::now() < deadline && !node.read(|machine| is_protected(&machine.0)) {
                 tokio::time::sleep(CREATION_POLL_INTERVAL).await;
             }
             drop(self);

@@ -12,12 +12,13 @@ use weir_service::failpoint;
 use weir_state::manifest::Manifest;
 use weir_types::deployment::Placement;
 use weir_types::ids::{JobId, SnapshotId};
+use weir_types::transaction::SinkTransaction;
 use weir_types::{Code, Result};
 
 use super::{Leader, Then};
 use crate::event::Event;
 use crate::snapshots::storage;
-use crate::tables::sources;
+use crate::tables::{output, sources};
 use snapshot_io::SnapshotIo;
 use table_io::TableIo;
 
@@ -133,7 +134,16 @@ impl Leader {
         let Some(manifest) = self.drafts.remove(&snapshot) else { return };
         let roots = self.roots();
         let node = self.node.clone();
+        let store = self.store.clone();
+        let switching = self.state(|state| state.jobs.get(&job).filter(|record| record.reversal().is_some()).cloned());
         self.decide(async move {
+            // A complete snapshot ends the way back of an update, and its commit can then only be repeated.
+            if let Some(record) = switching {
+                let prepared = SinkTransaction::in_snapshot(&manifest.operators);
+                if let Err(error) = output::try_commit(&store, &record, &prepared).await {
+                    return Decide::TrialCommitFailed { job, attempt: record.attempt, snapshot, error };
+                }
+            }
             let ready = async {
                 roots.check_usable(&directory).await?;
                 // Check before the root gets its marker. If the wrong directory were marked, the right one would lack

@@ -11,6 +11,7 @@ use weir_types::deployment::SplitAssignment;
 use weir_types::ids::Attempt;
 use weir_types::output::CommittedSink;
 use weir_types::snapshot::{OperatorSnapshot, SourcePositions};
+use weir_types::update::{SavedState, ShadowRole};
 
 use crate::snapshots::roots::Roots;
 use crate::snapshots::{in_flight, storage};
@@ -30,8 +31,17 @@ pub(super) async fn read_snapshot(
     let mut manifest = roots.within(&directory, storage::read_named(point)).await?;
     if !is_own {
         in_flight::reassign(&mut manifest, &record.graph)?;
+    } else if let Some(saved) = record.saved_state(manifest.barrier) {
+        manifest.operators.extend(read_saved_state(roots, saved).await?);
     }
     Ok(manifest.operators)
+}
+
+/// Reads the state with which the shadows of a rollback start. Damage fails the rollback, and not the job's checkpoint.
+async fn read_saved_state(roots: &Roots, saved: &SavedState) -> Result<Vec<OperatorSnapshot>> {
+    let manifest = roots.within(&saved.directory, storage::read_savepoint(saved)).await?;
+    let parts = manifest.operators.into_iter().filter(|part| saved.operators.contains(&part.uid));
+    Ok(parts.map(|part| OperatorSnapshot { uid: ShadowRole::Next.uid(&part.uid), ..part }).collect())
 }
 
 /// Checks that the sources still contain the restored positions, and assigns their splits to the attempt's readers.

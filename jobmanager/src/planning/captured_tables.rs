@@ -1,20 +1,26 @@
 //! Checks and prepares the edits that an update makes to the tables that read a database's log.
 //!
-//! Invariant: an update leaves the job's replication slots as they are, because a slot belongs to a job from its
-//! submission on, and the old version needs its slots until the update has completed.
+//! Invariant: a table that continues keeps its replication slot. A new slot is locked until the update is in the log, whose
+//! plan then holds the slots of both versions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_connector_control::{Names, NewSource, of};
-use weir_coordination::metadata::{JobRecord, SourceRecord};
+use weir_coordination::metadata::{JobRecord, SourceRecord, State};
+use weir_coordination::update::UpdateDesign;
 use weir_store_client::StoreClient;
 use weir_types::connector::OptionEffect::{Key, Location, Range, Rows};
 use weir_types::graph::{JobGraph, Operator, OperatorSpec, SourceSpec};
+use weir_types::ids::OperatorUid;
+use weir_types::input::ReplicationSlotId;
+use weir_types::update::{ShadowRole, UpdateRecipe};
 use weir_types::{Code, Error, Result};
+
+use super::Planner;
 
 const RESTORE_HINT: &str = "Use `weir stop` and `weir run -s SAVEPOINT`.";
 
-/// Rejects other data for a table that continues, and any change to the set of replication slots.
+/// Rejects other data or another replication slot for a table that continues.
 pub(super) fn check_edits(store: &StoreClient, old: &JobGraph, new: &JobGraph) -> Result<()> {
     for (operator, after) in captured(new) {
         let Some((_, before)) = captured(old).find(|(other, _)| other.uid == operator.uid) else { continue };
@@ -24,18 +30,10 @@ pub(super) fn check_edits(store: &StoreClient, old: &JobGraph, new: &JobGraph) -
             let message = format!("an update cannot change option '{key}' of the CDC table {}", after.table);
             return Err(Error::new(Code::FailedPrecondition, message).with_hint(RESTORE_HINT));
         }
-    }
-    let slot = |(_, spec): (_, &SourceSpec)| of(store, spec.connector.kind).slots?.slot(&spec.connector);
-    let [before, after] = [old, new].map(|graph| captured(graph).filter_map(slot).collect::<BTreeSet<_>>());
-    if let Some(slot) = after.difference(&before).next() {
-        return Err(Error::new(Code::FailedPrecondition, format!("an update cannot start to read {slot}")).with_hint(
-            "Give the new table the 'hostname', 'port', 'database-name' and 'slot.name' of a table that the job reads, \
-             or use `weir stop` and `weir run -s SAVEPOINT`.",
-        ));
-    }
-    if let Some(slot) = before.difference(&after).next() {
-        let message = format!("an update cannot remove the last table of {slot}");
-        return Err(Error::new(Code::FailedPrecondition, message).with_hint(RESTORE_HINT));
+        if slot(store, before) != slot(store, after) {
+            let message = format!("an update cannot move the CDC table {} to another replication slot", after.table);
+            return Err(Error::new(Code::FailedPrecondition, message).with_hint(RESTORE_HINT));
+        }
     }
     Ok(())
 }
@@ -52,17 +50,76 @@ pub(super) fn check_added(old: &JobGraph, new: &JobGraph, sources: &[SourceRecor
     Ok(())
 }
 
-/// Lets the database send the changes of the added tables, as a restore would.
-pub(super) async fn prepare_added(store: &StoreClient, job: &JobRecord, new: &JobGraph) -> Result<()> {
-    let own = BTreeSet::from([job.id.clone()]);
-    let tables: Vec<_> = added(&job.graph, new).collect();
-    for (operator, spec) in tables {
-        let Some(connector) = of(store, spec.connector.kind).splits else { continue };
-        let names = Names::TakeOver(&own);
-        let source = NewSource { job: &job.id, operator, spec, names, is_restored: true, restored_splits: None };
-        connector.splits(&source).await?;
+impl Planner {
+    /// Lets the database send the changes of the added tables, and creates the slots that the job does not have yet.
+    pub(super) async fn prepare_captured_tables(
+        &self,
+        store: &StoreClient,
+        job: &JobRecord,
+        number: u32,
+        design: &mut UpdateDesign,
+    ) -> Result<()> {
+        let graph = design.new.graph.clone();
+        let known = slots(store, &job.graph);
+        let has_new_slot = |spec: &SourceSpec| slot(store, spec).is_some_and(|slot| !known.contains(&slot));
+        let mut starting = graph.clone();
+        starting.operators = added(&job.graph, &graph)
+            .filter(|(_, spec)| has_new_slot(spec))
+            .map(|(operator, _)| operator.clone())
+            .collect();
+        let reservation = self.slot_locks.reserve(&self.node, store, &starting, &job.namespace, None).await?;
+        let own = BTreeSet::from([job.id.clone()]);
+        for (operator, spec) in added(&job.graph, &graph).collect::<Vec<_>>() {
+            let Some(connector) = of(store, spec.connector.kind).splits else { continue };
+            // The job itself is reading the slots that it has.
+            let is_restored = !has_new_slot(spec);
+            let names = Names::TakeOver(&own);
+            let source = NewSource { job: &job.id, operator, spec, names, is_restored, restored_splits: None };
+            let splits = connector.splits(&source).await?.splits;
+            // The position that was planned precedes the creation of the slot.
+            let versions = design.combined.iter_mut().chain([&mut design.new]);
+            for record in versions.flat_map(|version| &mut version.sources).filter(|_| !is_restored) {
+                let original = ShadowRole::parse(&record.uid).map_or(record.uid.as_str(), |(_, original)| original);
+                if operator.uid.as_deref() == Some(original) {
+                    record.splits.clone_from(&splits);
+                }
+            }
+        }
+        let id = job.id.clone();
+        reservation.hold_until(self.node.clone(), move |state| {
+            state.jobs.get(&id).and_then(|job| job.update.as_ref()).is_some_and(|update| update.number >= number)
+        });
+        Ok(())
     }
-    Ok(())
+}
+
+/// Returns the sources of `old` whose slots `new` does not read, with these slots.
+pub(super) fn removed_slots(
+    store: &StoreClient,
+    old: &JobGraph,
+    new: &JobGraph,
+) -> BTreeMap<OperatorUid, ReplicationSlotId> {
+    let kept = slots(store, new);
+    let removed = |(operator, spec): (&Operator, _)| {
+        Some((operator.uid.clone()?, slot(store, spec).filter(|slot| !kept.contains(slot))?))
+    };
+    captured(old).filter_map(removed).collect()
+}
+
+/// Returns a warning for each slot that loses its reader, and that Weir will not drop.
+pub(super) fn unread_slot_warnings(state: &State, recipe: &UpdateRecipe) -> BTreeSet<String> {
+    let is_foreign =
+        |slot: &&ReplicationSlotId| state.owned_slots.get(*slot).is_none_or(|ownership| !ownership.owns_slot);
+    let foreign = recipe.removed_slots.values().filter(is_foreign);
+    foreign.map(|slot| format!("the new version does not read {slot}, which retains WAL until you drop it")).collect()
+}
+
+fn slot(store: &StoreClient, spec: &SourceSpec) -> Option<ReplicationSlotId> {
+    of(store, spec.connector.kind).slots?.slot(&spec.connector)
+}
+
+fn slots(store: &StoreClient, graph: &JobGraph) -> BTreeSet<ReplicationSlotId> {
+    captured(graph).filter_map(|(_, spec)| slot(store, spec)).collect()
 }
 
 fn captured(graph: &JobGraph) -> impl Iterator<Item = (&Operator, &SourceSpec)> {

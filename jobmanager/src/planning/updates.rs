@@ -6,7 +6,9 @@ use std::sync::Arc;
 use chrono::{DateTime, SecondsFormat};
 use weir_access::Caller;
 use weir_connector_control::Names;
-use weir_coordination::metadata::{JobRecord, JobVersion, NewUpdate, SourceRecord, State, UpdatePlan, slots_needed};
+use weir_coordination::metadata::{
+    JobRecord, JobVersion, NewUpdate, SnapshotEntry, SourceRecord, State, UpdatePlan, slots_needed,
+};
 use weir_coordination::update::{self, TimeIndex, UpdateDesign, UpdateInput, output_history, source_histories};
 use weir_functions::codec::decode_logical;
 use weir_proto::pb::client::v1 as pb;
@@ -128,10 +130,13 @@ impl Planner {
             }
             designed => designed,
         };
-        let (UpdateDesign { combined, mut new, mut recipe, steps }, explain) = designed?;
+        let (mut design, explain) = designed?;
         if !request.plan_only {
-            captured_tables::prepare_added(store, job, &new.graph).await?;
+            Box::pin(self.prepare_captured_tables(store, job, *number, &mut design)).await?;
         }
+        let UpdateDesign { combined, mut new, mut recipe, steps } = design;
+        recipe.removed_slots = captured_tables::removed_slots(store, &job.graph, &new.graph);
+        warnings.extend(self.node.read(|machine| captured_tables::unread_slot_warnings(&machine.0, &recipe)));
         if let Some((submission, _)) = &script.submission {
             new.graph.options.overrides = stored::shown_overrides(super::settings(submission));
         }
@@ -187,6 +192,7 @@ impl Planner {
         extents.extend(extents::extents(store, &graph, &sources).await?);
         let (histories, output) =
             self.node.read(|machine| (source_histories(&machine.0, &job), output_history(&machine.0, &job)));
+        let savepoint = self.node.read(|machine| rollback_savepoint(&machine.0, order, &output));
         let time_index = order.time_index.clone();
         let identities = script.identities.clone();
         let number = order.number;
@@ -195,14 +201,16 @@ impl Planner {
             let mut graph = graph;
             let window_changes = update::defer_window_changes(&job.graph, &mut graph, tolerance);
             let old = weir_migration::relocated(&job.graph, &graph, &identities);
+            let comparison = &weir_migration::compare(&old, &graph, tolerance)?;
             let input = UpdateInput {
                 job: &job,
                 number,
                 is_rollback,
+                savepoint: None,
                 graph: &graph,
                 window_changes,
                 sources: &sources,
-                comparison: &weir_migration::compare(&old, &graph, tolerance)?,
+                comparison,
                 tolerance,
                 timings: weir_migration::sink_timings(&old, &graph)?,
                 identities: &identities,
@@ -219,10 +227,14 @@ impl Planner {
                 return exact;
             }
             // A TTL or a watermark applies only to new rows, unless another edit needs a rebuild that can include it.
-            let comparison = &weir_migration::compare(&old, &graph, Tolerance::Settings)?;
-            match update::plan(&UpdateInput { comparison, tolerance: Tolerance::Settings, ..input }) {
-                Ok(design) if design.combined.is_none() || exact.is_err() => Ok(design),
-                _ => exact,
+            let tolerant = &weir_migration::compare(&old, &graph, Tolerance::Settings)?;
+            let input = UpdateInput { comparison: tolerant, tolerance: Tolerance::Settings, ..input };
+            match (update::plan(&input), exact) {
+                (Ok(design), exact) if design.combined.is_none() || exact.is_err() => Ok(design),
+                (_, Err(error)) if savepoint.is_some() => {
+                    update::plan(&UpdateInput { comparison, tolerance, savepoint, ..input }).map_err(|_| error)
+                }
+                (_, exact) => exact,
             }
         };
         let design = self.run(&order.request.owner, design).await?;
@@ -257,6 +269,12 @@ impl Planner {
         checks::couple_related_sinks(&self.store, &mut graph).await;
         Ok((graph, planned.explain))
     }
+}
+
+/// Returns the savepoint of the version to which a rollback returns, if it can still be restored.
+fn rollback_savepoint(state: &State, order: &UpdateOrder, history: &OutputHistory) -> Option<SnapshotEntry> {
+    let entry = state.snapshots.get(history.previous.as_ref()?.savepoint.as_ref()?)?;
+    (order.request.rollback && entry.job == order.job.id && entry.is_complete_and_whole()).then(|| entry.clone())
 }
 
 /// Returns a request that submits the new script with the job's name and parallelism.

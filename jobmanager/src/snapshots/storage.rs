@@ -21,6 +21,7 @@ use weir_types::graph::JobGraph;
 use weir_types::ids::{ChainId, ClusterId, JobId, OperatorUid, SnapshotId, SubtaskIndex};
 use weir_types::location::Location;
 use weir_types::snapshot::{SnapshotKind, StateFile, shared_file_writer};
+use weir_types::update::SavedState;
 use weir_types::{Code, Error, Result};
 
 use crate::cluster::metadata::now;
@@ -224,6 +225,17 @@ pub(crate) async fn read_named(point: RecoveryPoint) -> Result<Manifest, Unprepa
         Ok(manifest)
     });
     read.await.map_err(|error| if is_damage(&error) { Unprepared::Damaged(error) } else { error.into() })
+}
+
+/// Reads the manifest of the savepoint from which a rollback takes state.
+pub(crate) async fn read_savepoint(saved: &SavedState) -> Result<Manifest> {
+    let SavedState { savepoint, directory, .. } = saved.clone();
+    blocking(move || {
+        let manifest = read_manifest(open_store(&directory)?.as_ref())?;
+        check_named(&manifest, Some(&savepoint), &directory)?;
+        Ok(manifest)
+    })
+    .await
 }
 
 /// Returns whether an error from reading a manifest means that the manifest is missing or damaged.

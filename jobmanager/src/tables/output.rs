@@ -30,6 +30,16 @@ pub(crate) async fn resolve_output(store: &StoreClient, record: &JobRecord, sett
     combine(futures::future::join_all(settled).await)
 }
 
+/// Checks that the sinks of a job would accept the transactions of a snapshot that is not complete yet.
+pub(crate) async fn try_commit(store: &StoreClient, record: &JobRecord, prepared: &[SinkTransaction]) -> Result<()> {
+    let sinks = record.committed_sinks();
+    for group in commit_groups(store, &sinks)? {
+        let members: Vec<_> = group.iter().map(|sink| (*sink, transactions_of(&sink.uid, prepared))).collect();
+        connector(store, group[0])?.try_commit(&members).await.map_err(|error| naming(record, group[0], error))?;
+    }
+    Ok(())
+}
+
 /// Divides sinks into groups whose output becomes visible at once.
 fn commit_groups<'a>(store: &StoreClient, sinks: &'a [CommittedSink]) -> Result<Vec<Vec<&'a CommittedSink>>> {
     let mut groups = Vec::new();

@@ -58,9 +58,14 @@ impl TryFrom<pb::SplitAssignment> for SplitAssignment {
 
 impl From<&Restore> for pb::Restore {
     fn from(restore: &Restore) -> Self {
-        let Restore { directory, operators, migrations } = restore;
+        let Restore { directory, operators, migrations, other_directories } = restore;
         let migrations = migrations.iter().map(|(uid, migration)| (uid.clone(), migration.into())).collect();
-        Self { directory: directory.clone(), operators: operators.iter().map(Into::into).collect(), migrations }
+        Self {
+            directory: directory.clone(),
+            operators: operators.iter().map(Into::into).collect(),
+            migrations,
+            other_directories: other_directories.clone().into_iter().collect(),
+        }
     }
 }
 
@@ -68,9 +73,14 @@ impl TryFrom<pb::Restore> for Restore {
     type Error = Error;
 
     fn try_from(restore: pb::Restore) -> Result<Self> {
-        let pb::Restore { directory, operators, migrations } = restore;
+        let pb::Restore { directory, operators, migrations, other_directories } = restore;
         let migrations = migrations.into_iter().map(|(uid, migration)| (uid, migration.into())).collect();
-        Ok(Self { directory, operators: all(operators)?, migrations })
+        Ok(Self {
+            directory,
+            operators: all(operators)?,
+            migrations,
+            other_directories: other_directories.into_iter().collect(),
+        })
     }
 }
 
@@ -237,6 +247,7 @@ mod tests {
                 directory: "d".into(),
                 operators: vec![operator],
                 migrations: [("u".into(), Default::default())].into(),
+                other_directories: [("u".into(), "e".into())].into(),
             }),
             checkpoint_root: "r".into(),
             store_address: StoreAddress {

@@ -72,7 +72,7 @@ impl OutputCommitter for Jdbc {
                 }
                 ranges.retain(|range| targets.contains(&range.target_table()));
             }
-            let outcome = commit(&mut session, &ranges).await?;
+            let outcome = commit(&mut session, &ranges, "COMMIT").await?;
             session.close();
             lost.extend(outcome.lost);
             untraceable.extend(outcome.untraceable);
@@ -81,6 +81,20 @@ impl OutputCommitter for Jdbc {
             lost.extend(untraceable);
         }
         check_lost(first, lost)
+    }
+
+    async fn try_commit(&self, sinks: &[(&CommittedSink, Vec<PreparedTransaction>)]) -> Result<()> {
+        let ranges = Handles::decode(sinks.iter().flat_map(|(_, transactions)| transactions)).ranges;
+        let Some((first, _)) = sinks.first().filter(|_| !ranges.is_empty()) else { return Ok(()) };
+        let mut session = open(first).await?;
+        let ending = match session.dialect() {
+            Dialect::Postgres => "SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK",
+            Dialect::MySql => "ROLLBACK",
+        };
+        // The hints advise on a commit that has been decided.
+        commit(&mut session, &ranges, ending).await.map_err(|error| Error { hint: None, ..error })?;
+        session.close();
+        Ok(())
     }
 
     async fn restore_warning(&self, sink: &CommittedSink, transactions: &[PreparedTransaction]) -> Option<String> {
@@ -173,7 +187,8 @@ async fn staged_columns(
     Ok(tables)
 }
 
-async fn commit(session: &mut Session, ranges: &[StagedRange]) -> Result<CommitOutcome> {
+/// Applies the ranges in a transaction, which the statement `ending` ends.
+async fn commit(session: &mut Session, ranges: &[StagedRange], ending: &str) -> Result<CommitOutcome> {
     let dialect = session.dialect();
     let columns = staged_columns(session, ranges).await?;
     let mut tables = Vec::<StagedChanges<'_>>::new();
@@ -212,7 +227,7 @@ async fn commit(session: &mut Session, ranges: &[StagedRange]) -> Result<CommitO
     for table in &tables {
         session.execute(&format!("DELETE FROM {}", table.rows())).await?;
     }
-    session.execute("COMMIT").await.map_err(|error| explain_deferred(error, &tables))?;
+    session.execute(ending).await.map_err(|error| explain_deferred(error, &tables))?;
     Ok(outcome)
 }
 

@@ -161,6 +161,17 @@ pub enum Event {
     Schedule(scheduler::Event),
     /// A request for a job's snapshot coordinator, or the result of a snapshot step.
     Step(JobId, checkpoint::Event),
+    /// The sinks would not commit the first snapshot of a job's new version, so that snapshot was not published.
+    TrialCommitFailed {
+        /// The job.
+        job: JobId,
+        /// The attempt that took the snapshot.
+        attempt: Attempt,
+        /// The snapshot.
+        snapshot: SnapshotId,
+        /// The reason.
+        error: Error,
+    },
     /// A retention policy was set.
     PoliciesChanged,
     /// A rescale was requested. The response is [`Effect::Rescaled`].

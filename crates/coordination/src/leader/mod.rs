@@ -235,6 +235,10 @@ impl Core {
             Event::Submitted(job) => self.enter_job(turn, &job, None),
             Event::Schedule(event) => self.schedule(turn, event),
             Event::Step(job, event) => self.coordinate(turn, &job, event),
+            Event::TrialCommitFailed { job, attempt, snapshot, error } => {
+                self.fail_rebuild(turn, &job, attempt, &error);
+                self.coordinate(turn, &job, checkpoint::Event::Unpublished(snapshot, error));
+            }
             Event::PoliciesChanged => self.keep_policies(turn),
             Event::Rescale(wanted) => self.rescale(turn, wanted),
             Event::UpdateRequested(job) => self.enter_update(turn, &job),

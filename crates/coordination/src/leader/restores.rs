@@ -77,7 +77,7 @@ impl Core {
         let pins_start = point.is_none_or(|point| !point.own);
         let restore = point.map(|point| {
             let migrations = if point.own { Default::default() } else { record.graph.options.state_migrations.clone() };
-            Restore { directory: point.directory.clone(), operators, migrations }
+            Restore { directory: point.directory.clone(), operators, migrations, ..Restore::default() }
         });
         let barrier = point
             .filter(|point| point.own)

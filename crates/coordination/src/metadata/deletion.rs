@@ -178,6 +178,11 @@ impl State {
             return Err(refused(format!("snapshot {id} belongs to job {}, which has claimed it", job.id))
                 .with_hint("That job deletes it once its checkpoints supersede it, or when it ends."));
         }
+        let plan = self.jobs.get(&entry.job).and_then(|job| job.update.as_ref()?.plan.as_ref());
+        if plan.and_then(|plan| plan.recipe.saved_state.as_ref()).is_some_and(|saved| saved.savepoint == *id) {
+            return Err(refused(format!("a rollback of job {} reads snapshot {id}", entry.job))
+                .with_hint("Wait for the rollback, or end it with `weir update JOB --cancel`."));
+        }
         let holders = self.holders(id);
         if !holders.is_empty() {
             return Err(refused(format!("snapshot {id} is still needed"))

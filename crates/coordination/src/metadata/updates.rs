@@ -20,7 +20,7 @@ use weir_types::job::{JobChange, JobState};
 use weir_types::output::CommittedSink;
 use weir_types::snapshot::{SnapshotKind, SnapshotState, SourcePositions};
 use weir_types::time::Millis;
-use weir_types::update::{Reversal, ShadowRole, UpdateHistory, UpdateRecipe, WindowCuts};
+use weir_types::update::{Reversal, SavedState, ShadowRole, UpdateHistory, UpdateRecipe, WindowCuts};
 use weir_types::{Code, Error, Result};
 
 use super::{
@@ -301,11 +301,17 @@ impl JobRecord {
     }
 
     /// Returns the way back, if an update has switched but the new version has committed nothing.
-    pub(crate) fn reversal(&self) -> Option<&Reversal> {
+    pub fn reversal(&self) -> Option<&Reversal> {
         if self.update_state() != Some(UpdateState::Switching) || self.output.ending.is_some() {
             return None;
         }
         self.update.as_ref()?.plan.as_ref()?.recipe.reversal.as_ref()
+    }
+
+    /// Returns the savepoint whose state an attempt needs together with the job's own snapshot of this barrier.
+    pub fn saved_state(&self, barrier: BarrierId) -> Option<&SavedState> {
+        let update = self.update.as_ref().filter(|update| update.state == UpdateState::Rebuilding)?;
+        update.plan.as_ref()?.recipe.saved_state.as_ref().filter(|_| update.handover_barrier == barrier)
     }
 
     fn advance_update(&mut self, plan: &UpdatePlan, update: &mut JobUpdate, paused_at: Millis, cuts: &WindowCuts) {
@@ -429,6 +435,7 @@ impl State {
         for source in [&plan.old, &plan.new].into_iter().chain(&plan.combined).flat_map(|version| &version.sources) {
             history.streams.extend(source.group.as_ref().map(|group| (source.uid.clone(), group.stream.to_string())));
         }
+        history.slots.extend(plan.recipe.removed_slots.clone());
         record.update = Some(JobUpdate {
             number,
             steps,
@@ -503,6 +510,7 @@ impl State {
         }
         if update.state == UpdateState::Switching {
             update.history.output.record_final_positions(&positions);
+            update.history.output.record_replaced_version(update.savepoint.as_ref(), &positions);
         }
         record.update = Some(update);
         Ok(Applied { job: Some(job), ..Applied::default() })

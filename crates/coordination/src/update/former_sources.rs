@@ -198,7 +198,7 @@ impl FormerSources<'_> {
             OperatorSpec::Sink(sink) => {
                 let effect = self.sinks.effect(operator.id);
                 let has_returned = compared.from.is_none() && self.input.is_former_sink(&sink.connector);
-                matches!(effect, SinkEffect::Kept | SinkEffect::Continued | SinkEffect::Partial)
+                matches!(effect, SinkEffect::Kept | SinkEffect::Continued | SinkEffect::Resumed | SinkEffect::Partial)
                     && (has_returned || former.consumers.contains(&compared.uid))
             }
             _ => {

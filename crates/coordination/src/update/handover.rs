@@ -83,6 +83,10 @@ pub(crate) fn lay_out_handover(job: &JobRecord, plan: &UpdatePlan, mut restore: 
     let mut handover = Handover { previous: plan.old.graph.clone(), seeded_edges: Vec::new(), corrections: Vec::new() };
     if job.update_state() == Some(UpdateState::Rebuilding) {
         handover.seeded_edges.clone_from(&plan.recipe.seeded_edges);
+        if let Some(saved) = &plan.recipe.saved_state {
+            let shadows = saved.operators.iter().map(|uid| ShadowRole::Next.uid(uid));
+            restore.other_directories = shadows.map(|shadow| (shadow, saved.directory.clone())).collect();
+        }
         for source in &plan.old.sources {
             restore.operators.extend(renamed(&parts, &source.uid, &ShadowRole::Next.uid(&source.uid)));
         }

@@ -36,7 +36,8 @@ pub(super) fn extend(
         partial: partial_results(input, tables, next, sinks),
         ..OutputHistory::default()
     };
-    for filled in Sink::all(input.graph).filter(|sink| matches!(sinks.effect(sink.operator.id), SinkEffect::Filled(_)))
+    for filled in Sink::all(input.graph)
+        .filter(|sink| matches!(sinks.effect(sink.operator.id), SinkEffect::Filled(_) | SinkEffect::Resumed))
     {
         let identity = input.identities.of(&filled.spec.connector);
         history.former_sinks.retain(|former| former.relation(&identity) != TableRelation::Same);

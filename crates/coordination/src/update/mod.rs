@@ -14,6 +14,7 @@ mod history;
 mod open_windows;
 mod operators;
 mod results;
+mod rollback;
 mod shadow;
 mod sink_table;
 mod sinks;
@@ -32,7 +33,7 @@ use weir_types::output::CommittedSink;
 use weir_types::update::{OutputHistory, PartialResult, ShadowRole, UpdateRecipe, WindowChange};
 use weir_types::{Code, Error, Result};
 
-use crate::metadata::{JobRecord, JobVersion, SourceRecord, UpdateStep};
+use crate::metadata::{JobRecord, JobVersion, SnapshotEntry, SourceRecord, UpdateStep};
 use crate::restore::Extent;
 use dead_letters::DeadLetterWriters;
 use former_sources::FormerSources;
@@ -56,6 +57,8 @@ pub struct UpdateInput<'a> {
     pub number: u32,
     /// Whether the new version is the one that preceded the running one.
     pub is_rollback: bool,
+    /// The savepoint of that version, if the state that must be rebuilt starts from it instead of the first input.
+    pub savepoint: Option<SnapshotEntry>,
     /// The graph of the new script, after [`defer_window_changes`].
     pub graph: &'a JobGraph,
     /// The result of [`defer_window_changes`].
@@ -203,12 +206,16 @@ fn design(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
             let is_corrected = matches!(sinks.effect(operator.id), SinkEffect::Corrected | SinkEffect::Rewritten);
             appends::align_event_time(input, operator, is_corrected, &mut recipe)?;
         }
-        combined = Some(sources::combine(input, both, &mut recipe)?);
+        recipe.saved_state = rollback::saved_state(input, &next)?;
+        let starts = rollback::replay_starts(input, &next, &sinks)?;
+        combined = Some(sources::combine(input, both, &starts, &mut recipe)?);
     }
     appends::check_pending_results(input, &next, &sinks)?;
     window_cuts::inherit(input, &mut graph, &next.rebuilt);
     let new = continuation::carry_over(input, graph)?;
     recipe.output = history::extend(input, &tables, &next, &sinks);
+    recipe.output.partial.extend(rollback::returning_partial_results(input, recipe.saved_state.as_ref(), &sinks));
+    recipe.output.previous = Some(rollback::describe_replaced(input));
     window_cuts::plan(input, &next, &mut sinks, &mut recipe)?;
     let former_sources = FormerSources { input, next: &next, sinks: &sinks };
     former_sources.resume(&new, combined.as_ref(), &mut recipe)?;

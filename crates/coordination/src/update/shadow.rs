@@ -60,7 +60,8 @@ impl Branch {
     }
 
     /// Also rebuilds the operators that cannot fill a rebuilt one from state, and all that are downstream of a rebuilt one.
-    fn extend_rebuild(&mut self) {
+    /// Saved state already includes the past results of its feeders, so these start from the savepoint too.
+    fn extend_rebuild(&mut self, is_saved: bool) {
         loop {
             let before = self.rebuilt.len();
             for operator in self.graph.operators.iter().filter(|operator| is_stateful(operator)) {
@@ -74,7 +75,8 @@ impl Branch {
                 // A collector of upserts receives one row per key, whereas one of inserts must find the last.
                 let has_inserts =
                     matches!(&operator.spec, OperatorSpec::Rank(rank) if rank.input == RowChanges::Inserts);
-                let is_ordered = needs_history(operator) && (has_inserts || !self.collectors.contains(&operator.id));
+                let is_ordered =
+                    is_saved || (needs_history(operator) && (has_inserts || !self.collectors.contains(&operator.id)));
                 let feeders = if is_ordered { upstream(&self.graph, operator.id, |_| false) } else { feeders };
                 for feeder in feeders.into_iter().filter(|feeder| is_stateful(feeder)) {
                     if is_ordered || !holds_results(&self.graph, feeder) {
@@ -130,7 +132,7 @@ impl Branch {
                 .map(|operator| operator.id)
                 .collect();
         } else {
-            self.extend_rebuild();
+            self.extend_rebuild(input.savepoint.is_some());
             window_cuts::inherit(input, &mut self.graph, &self.rebuilt);
         }
         for (original, demand) in self.variants() {

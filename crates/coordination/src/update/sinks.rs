@@ -13,6 +13,7 @@ use weir_types::update::{ResultPath, SinkCorrection};
 use super::dead_letters::new_failures;
 use super::operators::{uid, upstream};
 use super::results::{collect, is_correctable, is_volatile, new_paths, old_paths, paths};
+use super::rollback::{Resumption, resumption};
 use super::shadow::Branch;
 use super::sink_table::{Sink, SinkTable};
 use super::{UpdateInput, appends, obstacle};
@@ -26,6 +27,8 @@ pub(super) enum SinkEffect {
     Rewritten,
     /// The statement is new, and writes its past results in the order of this column.
     Filled(Option<usize>),
+    /// The statement returns to an append-only table, and writes the results that the table has missed.
+    Resumed,
     /// The sink is append-only, and its results change.
     Continued,
     /// The sink should be corrected or filled, but receives only the results of new rows.
@@ -91,6 +94,15 @@ impl SinkPlan {
     /// Plans the past results of new statements of one table.
     fn fill(&mut self, input: &UpdateInput<'_>, sinks: &[Sink<'_>], next: &mut Branch) -> Result<()> {
         let Some(first) = sinks.first() else { return Ok(()) };
+        if let Some(way) = resumption(input, sinks) {
+            if way == Resumption::Replay {
+                let order = input.timings.get(first.uid()).and_then(|timing| timing.time_column);
+                let new = new_results(input, sinks, next);
+                self.corrections.push(SinkCorrection { order, new, ..correction(*first, *first) });
+            }
+            self.set_effect(sinks, SinkEffect::Resumed);
+            return Ok(());
+        }
         let identity = input.identities.of(&first.spec.connector);
         let is_refilled = input.is_rollback
             && !input.is_from_now()

@@ -11,6 +11,7 @@ use weir_types::{Error, Result};
 
 use super::open_windows::OpenWindows;
 use super::operators::{downstream, find, needs_versions, uid};
+use super::rollback::ReplayStarts;
 use super::{UpdateInput, copies, obstacle};
 use crate::checkpoint::short;
 use crate::metadata::{JobRecord, JobVersion, SourceRecord, State};
@@ -77,7 +78,12 @@ pub(super) fn scan(operator: &Operator) -> Option<&SourceSpec> {
 }
 
 /// Completes the combined graph with the records of its shadow sources.
-pub(super) fn combine(input: &UpdateInput<'_>, mut graph: JobGraph, recipe: &mut UpdateRecipe) -> Result<JobVersion> {
+pub(super) fn combine(
+    input: &UpdateInput<'_>,
+    mut graph: JobGraph,
+    starts: &ReplayStarts<'_>,
+    recipe: &mut UpdateRecipe,
+) -> Result<JobVersion> {
     let mut sources = input.job.sources.clone();
     let old_graph = &input.job.graph;
     let limit = |graph: &JobGraph, id| graph.parallelism_max(&graph.chain_of(id)?.operators);
@@ -109,6 +115,9 @@ pub(super) fn combine(input: &UpdateInput<'_>, mut graph: JobGraph, recipe: &mut
             if role != ShadowRole::Next && copies::is_copyable(spec) {
                 let newest = input.histories.get(original).map(|history| history.positions.values().cloned().collect());
                 source.splits = copies::start(&graph, &shadow, spec, role, &newest.unwrap_or(source.splits))?;
+            } else if let Some(start) = starts.get(original).filter(|_| role == ShadowRole::Replay) {
+                check_compaction(input, &graph, &shadow, &source)?;
+                rewind_to(input, spec, start, &mut source)?;
             } else if role != ShadowRole::Next {
                 check_compaction(input, &graph, &shadow, &source)?;
                 let windows = OpenWindows::of(input, &graph, recipe, &shadow);
@@ -162,8 +171,7 @@ fn rewind(
     let mode = spec.connector.text("scan.startup.mode");
     let starts_at_head =
         mode.map_or(!spec.connector.options.contains_key("properties.group.id"), |mode| mode.starts_with("earliest"));
-    let listed: Option<BTreeMap<&String, &SplitPosition>> = record(input.sources, &source.uid)
-        .map(|listed| listed.splits.iter().map(|split| (&split.split, split)).collect());
+    let listed = listed_splits(input, source);
     let advice = if windows.is_some() { "; try again when the open windows have closed" } else { "" };
     let mut skips_input = false;
     for split in &mut source.splits {
@@ -186,16 +194,53 @@ fn rewind(
             let context = OffsetContext { epoch: None, is_epoch_inferred: false, ..split.context.clone() };
             *split = SplitPosition { context, ..SplitPosition::new(name.clone(), start, split.end) };
         }
-        if split.finished || spec.connector.kind.generator().is_some() {
-            continue;
+    }
+    check_available(input, spec, source, advice)?;
+    Ok(skips_input)
+}
+
+/// Moves each split to its position in `start`. A split that the job has found since then stays at its beginning.
+fn rewind_to(
+    input: &UpdateInput<'_>,
+    spec: &SourceSpec,
+    start: &[SplitPosition],
+    source: &mut SourceRecord,
+) -> Result<()> {
+    let mut positions: BTreeMap<_, _> = start.iter().map(|position| (&position.split, position)).collect();
+    for split in &mut source.splits {
+        if let Some(position) = positions.remove(&split.split) {
+            split.clone_from(position);
         }
+    }
+    if let Some(name) = positions.keys().next() {
+        return Err(obstacle(format!("the job no longer reads split {name} of table {}", spec.table)));
+    }
+    check_available(input, spec, source, "")
+}
+
+/// Returns the splits that a table has now, by name, if the new version reads it.
+fn listed_splits<'a>(
+    input: &UpdateInput<'a>,
+    source: &SourceRecord,
+) -> Option<BTreeMap<&'a String, &'a SplitPosition>> {
+    Some(record(input.sources, &source.uid)?.splits.iter().map(|split| (&split.split, split)).collect())
+}
+
+/// Checks that the input after the positions of `source` still exists. `advice` ends the error.
+fn check_available(input: &UpdateInput<'_>, spec: &SourceSpec, source: &SourceRecord, advice: &str) -> Result<()> {
+    let table = &spec.table;
+    let extents = input.extents.get(&source.uid);
+    let listed = listed_splits(input, source);
+    for split in source.splits.iter().filter(|split| !split.finished && spec.connector.kind.generator().is_none()) {
+        let name = &split.split;
+        let fresh = listed.as_ref().and_then(|listed| listed.get(name));
         if listed.is_some() && fresh.is_none() {
             return Err(obstacle(format!("split {name} of table {table} no longer exists{advice}")));
         }
         if fresh.is_some_and(|fresh| is_replaced(&split.context, &fresh.context)) {
             return Err(obstacle(format!("split {name} of table {table} has changed since the job found it{advice}")));
         }
-        if let Some(extent) = extents.and_then(|extents| extents.get(&name)).filter(|extent| extent.head > split.offset)
+        if let Some(extent) = extents.and_then(|extents| extents.get(name)).filter(|extent| extent.head > split.offset)
         {
             return Err(obstacle(format!(
                 "table {table} no longer has the records from offset {} to {} of {name}{advice}",
@@ -204,7 +249,7 @@ fn rewind(
             )));
         }
     }
-    Ok(skips_input)
+    Ok(())
 }
 
 /// Returns whether a log was created again or a file was rewritten. The state of a file's split identifies its version.

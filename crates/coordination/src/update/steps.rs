@@ -59,10 +59,12 @@ pub(super) fn describe(
                 sink_effect(operator, SinkEffect::Corrected)
             }
             (OperatorSpec::Sink(_), _) => sink_effect(operator, sinks.effect(operator.id)),
-            (_, StateVerdict::Rebuilt { reason }) => ("rebuilt", format!("from {}: {reason}", origins(next, operator))),
+            (_, StateVerdict::Rebuilt { reason }) => {
+                ("rebuilt", format!("from {}: {reason}", origins(input, next, operator)))
+            }
             _ if next.rebuilt.contains(&operator.id) => (
                 "rebuilt",
-                format!("from {}: it is connected to an operator that needs past rows", origins(next, operator)),
+                format!("from {}: it is connected to an operator that needs past rows", origins(input, next, operator)),
             ),
             (_, StateVerdict::Migrated { changes }) => ("migrated", changes.join("; ")),
             (_, StateVerdict::Partial { changes }) => ("partial", changes.join("; ")),
@@ -120,6 +122,7 @@ fn sink_effect(sink: &Operator, effect: SinkEffect) -> (&'static str, String) {
         SinkEffect::Filled(Some(column)) => {
             return ("filled", format!("receives all results so far, ordered by {}", sink.schema.field(column).name()));
         }
+        SinkEffect::Resumed => ("filled", "receives the results that it has missed since its statement was removed"),
         SinkEffect::Continued => ("continued", "append-only: the rows written before the switch stay as they are"),
         SinkEffect::Partial => ("partial", PARTIAL_SINK),
     };
@@ -145,7 +148,7 @@ fn source_effect(
     {
         Some(_) if copies::connector(input.graph, uid(source)).is_some() => "its current rows are copied".to_owned(),
         Some(records) if skips_input => format!("about {records} records, for the open windows"),
-        Some(0) => "from its start".to_owned(),
+        Some(0) if input.savepoint.is_none() => "from its start".to_owned(),
         Some(records) => format!("about {records} records"),
         None => return ("kept", String::new()),
     };
@@ -156,11 +159,13 @@ fn source_effect(
 }
 
 /// Names the tables and the state from which an operator is rebuilt.
-fn origins(next: &Branch, operator: &Operator) -> String {
+fn origins(input: &UpdateInput<'_>, next: &Branch, operator: &Operator) -> String {
     let is_copied = |operator: &Operator| is_stateful(operator) && !next.rebuilt.contains(&operator.id);
     let origin = |operator: &Operator| match &operator.spec {
         OperatorSpec::Source(source) => Some(format!("table {}", source.table)),
         _ => is_copied(operator).then(|| format!("the state of {}", operator.name)),
     };
-    upstream(&next.graph, operator.id, is_copied).into_iter().rev().filter_map(origin).collect::<Vec<_>>().join(" and ")
+    let saved = input.savepoint.iter().map(|savepoint| format!("savepoint {}", savepoint.id));
+    let feeders = upstream(&next.graph, operator.id, is_copied).into_iter().rev().filter_map(origin);
+    saved.chain(feeders).collect::<Vec<_>>().join(" and ")
 }

@@ -106,7 +106,7 @@ impl ResultScan {
             };
             steps.push((step, Arc::clone(schema)));
         }
-        let stored = Arc::new(StoredState { directory: restore.directory.clone(), uid, parts, range });
+        let stored = Arc::new(StoredState { directory: restore.directory_of(&uid).to_owned(), uid, parts, range });
         Ok(Self {
             plan: plan.clone(),
             path: path.clone(),

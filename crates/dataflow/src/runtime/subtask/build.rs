@@ -367,7 +367,7 @@ impl<'a> Builder<'a> {
         if parts.is_empty() {
             return Ok(None);
         }
-        let directory = restore.directory.clone();
+        let directory = restore.directory_of(&uid).to_owned();
         let roots = Arc::clone(&self.plan.roots);
         let checking = tokio::task::spawn_blocking(move || check_roots(&directory, &roots).map(|()| directory));
         let directory = checking.await.unwrap_or_else(|error| Err(cut_short(&error)))?;

@@ -174,7 +174,7 @@ async fn run_job(judge: &Operator, splits: &Splits, way: &Way) -> BTreeMap<Strin
             let positions: Vec<SplitPosition> = operators.iter().flat_map(|operator| operator.splits.clone()).collect();
             deployment = job(judge, splits.len(), way.parallelism % 3 + 1, Some(&positions));
             deployment.attempt = deployment.attempt.next();
-            deployment.restore = Some(Restore { directory: path, operators, migrations: Default::default() });
+            deployment.restore = Some(Restore { directory: path, operators, ..Restore::default() });
             local = LocalJob::start(&deployment, &connectors, 1 << 20).await.unwrap();
         }
         if let Some((split, more)) = way.steps.get(step) {

@@ -144,7 +144,7 @@ fn restored(acks: &[SubtaskSnapshot], directory: &str, parallelism: u32) -> Depl
     let operators: Vec<_> = acks.iter().flat_map(|ack| ack.operators.clone()).collect();
     let positions = operators.iter().flat_map(|operator| operator.splits.clone()).collect();
     let mut deployment = job(parallelism, 2, positions);
-    deployment.restore = Some(Restore { directory: directory.to_owned(), operators, migrations: Default::default() });
+    deployment.restore = Some(Restore { directory: directory.to_owned(), operators, ..Restore::default() });
     deployment
 }
 
