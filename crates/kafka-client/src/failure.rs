@@ -43,8 +43,8 @@ pub(crate) fn failure(error: ResponseError, what: String) -> Error {
         }
         E::RecordListTooLarge | E::MessageTooLarge => (
             Code::InvalidArgument,
-            "Raise max.message.bytes of the topic, or write smaller records. With an error mode, set max.request.size \
-             to the topic's limit, so that larger records become dead letters.",
+            "Raise max.message.bytes of the topic, or write smaller records. With 'error-handling.mode' = 'log', such \
+             records become dead letters.",
         ),
         E::UnsupportedVersion => (Code::Unsupported, ""),
         E::UnknownMemberId | E::IllegalGeneration | E::RebalanceInProgress | E::NonEmptyGroup => {

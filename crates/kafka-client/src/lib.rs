@@ -56,7 +56,7 @@ mod wire;
 
 pub use client::Client;
 pub use config::Config;
-pub use producer::{NewRecord, Producer, partition_of};
+pub use producer::{NewRecord, Producer, RejectedRecord, partition_of};
 pub use reader::{Batch, Ends, Loss, LossKind, Position, Reader};
 pub use records::{Headers, Record, TimestampType};
 pub use topic::{NewTopic, OffsetAt, Topic, TopicId, TopicPartition};

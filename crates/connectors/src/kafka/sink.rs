@@ -24,7 +24,7 @@ use weir_connector_kinds::kafka::{
 use weir_dataflow::dead_letters::{DeadLetter, Rejections};
 use weir_dataflow::element::Batch;
 use weir_dataflow::sink::{Prepared, Sink, SinkContext};
-use weir_kafka_client::{Client, NewRecord, Producer, partition_of};
+use weir_kafka_client::{Client, NewRecord, Producer, RejectedRecord, partition_of};
 use weir_types::backoff::Backoff;
 use weir_types::connector::KEY_FIELDS;
 use weir_types::debloat::DebloatTarget;
@@ -371,10 +371,19 @@ impl Sender {
             }
         }
         if let Some(rejections) = &self.rejections {
-            rejections.record(piece.values.iter().len() - letters.len(), letters)?;
+            letters.extend(broker_rejections(producer));
+            rejections.record(piece.values.iter().len().saturating_sub(letters.len()), letters)?;
         }
         send(producer, &run).await
     }
+}
+
+/// Takes the dead letters of the records that brokers have rejected since the last call.
+fn broker_rejections(producer: &Producer) -> Vec<DeadLetter> {
+    let letter = |RejectedRecord { error, value }| {
+        DeadLetter::of_rejected_record(error, value.as_deref().unwrap_or_default(), value.is_none())
+    };
+    producer.take_rejected().into_iter().map(letter).collect()
 }
 
 /// Queues records, retrying for as long as the brokers are unavailable. Any other error is returned immediately.
@@ -415,6 +424,9 @@ impl Output for Sender {
             }
         };
         producer.debloat(self.debloat);
+        if self.rejections.is_some() {
+            producer.skip_rejected();
+        }
         self.producer = Some(producer);
         Ok(())
     }
@@ -431,6 +443,15 @@ impl Output for Sender {
         match &self.transactions {
             Some(transactions) => sent.map_err(|error| transactions.explain(&self.client, error)),
             None => sent,
+        }
+    }
+
+    async fn flush(&mut self) -> Result<()> {
+        self.on_due().await?;
+        let Some((producer, rejections)) = self.producer.as_mut().zip(self.rejections.as_ref()) else { return Ok(()) };
+        match (producer.flush().await, &self.transactions) {
+            (Err(error), Some(transactions)) => Err(transactions.explain(&self.client, error)),
+            (flushed, _) => flushed.and_then(|()| rejections.record(0, broker_rejections(producer))),
         }
     }
 

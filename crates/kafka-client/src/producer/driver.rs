@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info, warn};
 use weir_types::{Code, Error};
 
+use super::RejectedRecord;
 use super::deliver::{Delivered, Outcome, Sent, deliver};
 use super::lanes::{Lane, Parcel, Shared, State, following};
 use crate::client::Client;
@@ -129,26 +130,30 @@ impl Driver {
             lane.is_under_way = false;
             match outcome {
                 Outcome::Written(offset) => {
-                    lane.not_before = None;
-                    lane.failures = 0;
                     lane.written = Some(lane.written.flatten().or(offset));
-                    state.buffered_bytes = state.buffered_bytes.saturating_sub(sent.parcel.filled.len());
+                    lane.accepted_bytes_max = lane.accepted_bytes_max.max(sent.parcel.filled.len());
                     state.debloater.record(sent.parcel.filled.len(), None, Instant::now().into_std());
-                    if lane.is_empty() {
-                        // Free the buffer, so that idle partitions do not each retain the memory of a batch.
-                        lane.filling = Filling::default();
-                        state.busy.remove(&sent.lane);
-                    }
+                    release(state, &sent);
                 }
                 Outcome::LeaderFound => lane.waiting.push_front(sent.parcel),
                 Outcome::Refused(error, kind) => {
-                    let halves = match kind {
-                        Some(ResponseError::MessageTooLarge | ResponseError::RecordListTooLarge) => split(&sent.parcel),
-                        _ => None,
-                    };
-                    if let Some(halves) = halves {
-                        info!(partition = %sent.partition, "splitting a batch that kafka rejected as too large");
-                        lane.batch_bytes_max = (lane.batch_bytes_max / 2).max(1024);
+                    let is_too_large =
+                        matches!(kind, Some(ResponseError::MessageTooLarge | ResponseError::RecordListTooLarge));
+                    let is_invalid =
+                        matches!(kind, Some(ResponseError::InvalidRecord | ResponseError::InvalidTimestamp));
+                    let is_skippable = state.skips_rejected && (is_too_large || is_invalid);
+                    if is_skippable && sent.parcel.filled.count() == 1 {
+                        // The broker has not counted the record, so the next one takes its sequence number.
+                        lane.renumber_from(sent.parcel.sequence);
+                        state.rejected.push(RejectedRecord { error, value: sent.parcel.filled.first_value() });
+                        release(state, &sent);
+                        continue;
+                    }
+                    if let Some(halves) = (is_too_large || is_skippable).then(|| split(&sent.parcel)).flatten() {
+                        if is_too_large {
+                            info!(partition = %sent.partition, "splitting a batch that kafka rejected as too large");
+                            lane.batch_bytes_max = (lane.batch_bytes_max / 2).max(lane.accepted_bytes_max);
+                        }
                         state.buffered_bytes += halves.iter().map(|half| half.filled.len()).sum::<usize>();
                         state.buffered_bytes = state.buffered_bytes.saturating_sub(sent.parcel.filled.len());
                         halves.into_iter().rev().for_each(|half| lane.waiting.push_front(half));
@@ -186,6 +191,19 @@ impl Driver {
             Some(Instant::now() + backoff_min.saturating_mul(2_u32.saturating_pow(lane.failures)).min(backoff_max));
         lane.failures = lane.failures.saturating_add(1);
         None
+    }
+}
+
+/// Frees the buffer of a batch that will not be sent again.
+fn release(state: &mut State, sent: &Sent) {
+    let lane = &mut state.lanes[sent.lane];
+    lane.not_before = None;
+    lane.failures = 0;
+    state.buffered_bytes = state.buffered_bytes.saturating_sub(sent.parcel.filled.len());
+    if lane.is_empty() {
+        // Idle partitions must not each retain the memory of a batch.
+        lane.filling = Filling::default();
+        state.busy.remove(&sent.lane);
     }
 }
 

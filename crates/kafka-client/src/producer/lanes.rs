@@ -9,10 +9,13 @@ use tokio::time::Instant;
 use weir_types::debloat::{CLIENT_BYTES_MIN, Debloater};
 use weir_types::{Error, Result};
 
-use super::NewRecord;
+use super::{NewRecord, RejectedRecord};
 use crate::config::Produce;
 use crate::records::{Filled, Filling, Stamp};
 use crate::topic::TopicPartition;
+
+/// The size that a batch may always reach.
+const BATCH_BYTES_MIN: usize = 1024;
 
 /// The state of a producer.
 #[derive(Default)]
@@ -42,6 +45,9 @@ pub(super) struct State {
     /// Whether sending has been stopped.
     pub(super) is_stopped: bool,
     pub(super) failure: Option<Error>,
+    /// Whether a record that a broker rejects is added to `rejected` instead of failing the producer.
+    pub(super) skips_rejected: bool,
+    pub(super) rejected: Vec<RejectedRecord>,
 }
 
 /// The producer id, epoch and transactional id under which batches are written.
@@ -75,6 +81,8 @@ pub(super) struct Lane {
     sequence: i32,
     /// The maximum size of a batch.
     pub(super) batch_bytes_max: usize,
+    /// The size of the largest batch that the broker has accepted. Oversized records must not shrink batches below it.
+    pub(super) accepted_bytes_max: usize,
     /// Whether the transaction has written here, and the offset of its first record if that is known.
     pub(super) written: Option<Option<i64>>,
 }
@@ -99,7 +107,12 @@ impl Lane {
     /// Only a producer without transactions may choose its epoch, and no batch of the lane may be in flight.
     pub(super) fn restart_sequences(&mut self) {
         self.epoch_bumps += 1;
-        self.sequence = 0;
+        self.renumber_from(0);
+    }
+
+    /// Numbers the waiting batches without a gap. No batch of the lane may be in flight.
+    pub(super) fn renumber_from(&mut self, sequence: i32) {
+        self.sequence = sequence;
         for parcel in &mut self.waiting {
             parcel.sequence = self.sequence;
             self.sequence = following(self.sequence, parcel.filled.count());
@@ -161,6 +174,7 @@ impl Shared {
             epoch_bumps: 0,
             sequence: 0,
             batch_bytes_max,
+            accepted_bytes_max: BATCH_BYTES_MIN,
             written: None,
         });
         state.lanes.len() - 1

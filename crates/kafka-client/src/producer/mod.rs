@@ -57,6 +57,15 @@ impl NewRecord<'_> {
     }
 }
 
+/// A record that a broker has rejected because of its size or its contents.
+#[derive(Clone, Debug)]
+pub struct RejectedRecord {
+    /// The broker's reason.
+    pub error: Error,
+    /// The record value, or `None` for a tombstone.
+    pub value: Option<Vec<u8>>,
+}
+
 /// A producer that writes records to any number of topics, batched per partition, without duplicates and in call order.
 ///
 /// Buffered data is limited by `buffer.memory`. Dropping the producer discards unflushed records and leaves its
@@ -143,6 +152,17 @@ impl Producer {
     /// `buffer.memory` remains the upper bound.
     pub fn debloat(&self, target: DebloatTarget) {
         self.shared.state.lock().debloater = target.for_client();
+    }
+
+    /// Makes the producer skip the records that a broker rejects, instead of failing. The caller must collect them
+    /// regularly with [`Producer::take_rejected`].
+    pub fn skip_rejected(&self) {
+        self.shared.state.lock().skips_rejected = true;
+    }
+
+    /// Takes the skipped records. After a flush, they include all that were queued before it.
+    pub fn take_rejected(&self) -> Vec<RejectedRecord> {
+        std::mem::take(&mut self.shared.state.lock().rejected)
     }
 
     /// Returns a topic's partition count, for use by a custom partitioner. The count is cached for

@@ -152,9 +152,7 @@ impl Filled {
 
     /// Splits the batch in half. Returns `None` if it has only one record.
     pub(crate) fn split(&self) -> Option<[Self; 2]> {
-        let sealed = Bytes::from(self.seal(Stamp::NOBODY, 0, Compression::None).ok()?.concat());
-        let header = Header::parse(&sealed).ok()??;
-        let records = Records::parse(&sealed, header, 0, false).ok()?;
+        let records = self.records()?;
         let middle = records.len() / 2;
         let part = |from, count| {
             let mut filling = Filling::default();
@@ -167,6 +165,17 @@ impl Filled {
             filling.take()
         };
         (middle > 0).then(|| [part(0, middle), part(middle, records.len())])
+    }
+
+    /// Returns the value of the first record, or `None` for a tombstone.
+    pub(crate) fn first_value(&self) -> Option<Vec<u8>> {
+        self.records()?.iter().next()?.value.map(<[u8]>::to_vec)
+    }
+
+    fn records(&self) -> Option<Records> {
+        let sealed = Bytes::from(self.seal(Stamp::NOBODY, 0, Compression::None).ok()?.concat());
+        let header = Header::parse(&sealed).ok()??;
+        Records::parse(&sealed, header, 0, false).ok()
     }
 }
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::{job_in_state, job_until};
 use weir_integration_tests::kafka::Topics;
-use weir_kafka_client::{NewRecord, Producer};
+use weir_kafka_client::{NewRecord, NewTopic, Producer};
 use weir_proto::pb::client::v1::JobState;
 use weir_testkit::functions::has_python;
 
@@ -299,6 +299,9 @@ async fn a_kafka_record_with_a_malformed_key_or_value_is_a_dead_letter() {
 async fn a_row_that_is_too_large_for_a_topic_or_a_stream_is_a_dead_letter() {
     let Some(topics) = Topics::start(&[("out", 1)]).await else { return };
     let cluster = Cluster::start(1, 1);
+    for guarantee in ["at-least-once", "exactly-once"] {
+        the_broker_rejects_records(&topics, &cluster, guarantee).await;
+    }
     let script = format!(
         "CREATE TABLE errors (error_reason STRING, affected_name STRING) WITH ('connector' = 'stream-store', 'stream' = 'test/errors');
          CREATE TABLE topic (s STRING) WITH ({}, 'topic' = 'out', 'format' = 'json'{LOG});
@@ -318,6 +321,27 @@ async fn a_row_that_is_too_large_for_a_topic_or_a_stream_is_a_dead_letter() {
         letters,
         ["stream", "topic"].map(|name| json!({"error_reason": "SINK_REJECTED", "affected_name": name}))
     );
+}
+
+/// The topic has a lower limit than the producer, and is compacted, so that it rejects records without a key.
+async fn the_broker_rejects_records(topics: &Topics, cluster: &Cluster, guarantee: &str) {
+    let settings = [("max.message.bytes", "2000"), ("cleanup.policy", "compact")];
+    let topic = NewTopic { settings: &settings, ..NewTopic::new(guarantee, 1) };
+    topics.client.create_topic(&topic).await.expect("a topic");
+    let script = format!(
+        "CREATE TEMPORARY TABLE errors (source_text STRING) WITH ('connector' = 'stream-store', 'stream' = 'test/{guarantee}');
+         CREATE TEMPORARY TABLE topic (k STRING, s STRING) WITH ({}, 'topic' = '{guarantee}', 'format' = 'json',
+            'key.format' = 'raw', 'key.fields' = 'k', 'value.fields-include' = 'EXCEPT_KEY',
+            'sink.delivery-guarantee' = '{guarantee}'{LOG});
+         INSERT INTO topic SELECT k, REPEAT('x', n)
+         FROM (VALUES ('a', 3000), ('b', 1), (CAST(NULL AS STRING), 2), ('c', 3), ('d', 4000)) AS sizes (k, n);",
+        topics.connector()
+    );
+    job_in_state(cluster, &submit(cluster, &script, &[]), JobState::Finished).await;
+    let value = |length| json!({"s": "x".repeat(length)});
+    assert_eq!(topics.read(guarantee).await, [1, 3].map(value));
+    let letters = [3000, 2, 4000].map(|length| json!({"source_text": value(length).to_string()}));
+    assert_eq!(read(cluster, &format!("test/{guarantee}")), letters);
 }
 
 #[test]
