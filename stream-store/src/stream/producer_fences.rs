@@ -26,9 +26,9 @@ const VERSION: u32 = 1;
 const PART: char = '.';
 
 #[derive(Serialize, Deserialize)]
-struct FencesFile {
+struct FencesFile<F> {
     version: u32,
-    fences: Vec<Fence>,
+    fences: Vec<F>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +55,7 @@ impl Fences {
         let raised = match read_file(&path)? {
             None => BTreeMap::new(),
             Some(bytes) => {
-                let FencesFile { version, fences } = from_json(&path, &bytes)?;
+                let FencesFile::<Fence> { version, fences } = from_json(&path, &bytes)?;
                 if version != VERSION {
                     return Err(corrupt(&path, 0, "the file has a version unknown to this build"));
                 }
@@ -71,27 +71,28 @@ impl Fences {
     /// `FENCED` if a fence with a higher epoch covers the name, or an I/O error.
     pub(crate) fn raise(&self, name: &ProducerId, epoch: Epoch, now: Millis) -> Result<()> {
         let _raising = self.raising.lock();
-        let mut changed = {
-            let raised = self.raised.read();
-            check(&raised, name, epoch)?;
-            if raised.get(name.as_str()).is_some_and(|fence| fence.epoch == epoch) {
-                return Ok(());
-            }
-            raised.clone()
-        };
-        // Drop the narrower fences that the new one makes redundant.
-        changed.retain(|_, fence| !(covers(name, &fence.name) && fence.epoch <= epoch));
-        changed.insert(name.to_string(), Fence { name: name.clone(), epoch, raised_at_ms: now.0 });
-        while changed.len() > self.max {
-            let others = changed.values().filter(|fence| fence.name != *name);
-            let Some(oldest) = others.min_by_key(|fence| fence.raised_at_ms).map(|fence| fence.name.to_string()) else {
-                break;
-            };
-            changed.remove(&oldest);
+        let raised = self.raised.read();
+        check(&raised, name, epoch)?;
+        if raised.get(name.as_str()).is_some_and(|fence| fence.epoch == epoch) {
+            return Ok(());
         }
-        let file = FencesFile { version: VERSION, fences: changed.values().cloned().collect() };
-        replace_file(&self.path, &to_json(&file)?)?;
-        *self.raised.write() = changed;
+        // The new fence replaces the narrower ones that it makes redundant, and the oldest ones beyond the limit.
+        let (mut dropped, mut kept): (Vec<&Fence>, Vec<&Fence>) =
+            raised.values().partition(|fence| covers(name, &fence.name) && fence.epoch <= epoch);
+        kept.sort_by_key(|fence| fence.raised_at_ms);
+        let excess = (kept.len() + 1).saturating_sub(self.max).min(kept.len());
+        dropped.extend(kept.drain(..excess));
+        let dropped: Vec<String> = dropped.into_iter().map(|fence| fence.name.to_string()).collect();
+        let fence = Fence { name: name.clone(), epoch, raised_at_ms: now.0 };
+        kept.push(&fence);
+        replace_file(&self.path, &to_json(&FencesFile { version: VERSION, fences: kept })?)?;
+        drop(raised);
+        let mut raised = self.raised.write();
+        for name in &dropped {
+            raised.remove(name);
+        }
+        raised.insert(name.to_string(), fence);
+        drop(raised);
         info!(file = %self.path.display(), producer = %name, %epoch, "fenced lower epochs");
         Ok(())
     }
