@@ -9,6 +9,8 @@ use weir_types::Error;
 use weir_types::connector::DELETED_COLUMN;
 
 /// The number of records after which a column counts as absent.
+const RECORDS_AWAITED: usize = 20;
+/// The number of records in which names are searched. Afterwards, only a value ends an absence.
 const RECORDS_SEARCHED: usize = 1_000;
 
 /// The columns that no record has had so far.
@@ -34,17 +36,20 @@ impl AbsentColumns {
     /// Examines a batch of records and the rows that they have yielded.
     pub(super) fn observe(&mut self, records: &[&[u8]], rows: &RecordBatch) -> Vec<Absence> {
         let has_value = |(index, _): &mut (usize, String)| rows.column(*index).null_count() < rows.num_rows();
-        let found: Vec<_> = self.columns.extract_if(.., has_value).collect();
-        if self.records >= RECORDS_SEARCHED {
+        let mut found: Vec<_> = self.columns.extract_if(.., has_value).collect();
+        if self.records < RECORDS_SEARCHED {
+            // A field whose value is null is not absent.
+            found.extend(self.columns.extract_if(.., |(_, name)| {
+                let quoted = format!("\"{name}\"");
+                records.iter().any(|record| String::from_utf8_lossy(record).contains(&quoted))
+            }));
+        }
+        let was_reported = self.records >= RECORDS_AWAITED;
+        self.records = self.records.saturating_add(rows.num_rows());
+        if was_reported {
             return found.into_iter().map(|(_, name)| Absence::Ends(name)).collect();
         }
-        // A field whose value is null is not absent.
-        self.columns.retain(|(_, name)| {
-            let quoted = format!("\"{name}\"");
-            !records.iter().any(|record| String::from_utf8_lossy(record).contains(&quoted))
-        });
-        self.records += rows.num_rows();
-        if self.records < RECORDS_SEARCHED {
+        if self.records < RECORDS_AWAITED {
             return Vec::new();
         }
         self.columns.iter().map(|(_, name)| Absence::Begins(name.clone())).collect()
@@ -81,9 +86,14 @@ mod tests {
         };
         let record: &[u8] = br#"{"userId": 1, "note": null}"#;
         let mut absent = AbsentColumns::new(&rows(0, None).schema());
-        assert_eq!(absent.observe(&[record; 999], &rows(999, None)), []);
+        assert_eq!(absent.observe(&[record; 19], &rows(19, None)), []);
         assert_eq!(absent.observe(&[record], &rows(1, None)), [Absence::Begins("userid".to_owned())]);
         assert_eq!(absent.observe(&[record], &rows(1, None)), []);
         assert_eq!(absent.observe(&[br#"{"userid": 1}"#], &rows(1, Some(1))), [Absence::Ends("userid".to_owned())]);
+
+        let mut absent = AbsentColumns::new(&rows(0, None).schema());
+        assert_eq!(absent.observe(&[record; 20], &rows(20, None)), [Absence::Begins("userid".to_owned())]);
+        let null: &[u8] = br#"{"userid": null}"#;
+        assert_eq!(absent.observe(&[null], &rows(1, None)), [Absence::Ends("userid".to_owned())]);
     }
 }
