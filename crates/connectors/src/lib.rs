@@ -18,6 +18,7 @@ mod format;
 mod jdbc;
 mod kafka;
 mod lookup;
+mod misfits;
 mod mysql_cdc;
 pub mod nexmark;
 mod not_null;

@@ -39,6 +39,16 @@ impl Row {
         }
     }
 
+    /// Returns the approximate size of the values.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Postgres(row) => row.len(),
+            Self::MySql(row) => {
+                (0..row.len()).map(|index| mysql_field(row, index).map_or(size_of::<u64>(), <[u8]>::len)).sum()
+            }
+        }
+    }
+
     /// Returns a checksum of the values. `hash` receives bytes and a seed.
     pub fn checksum(&self, hash: fn(&[u8], u64) -> u64) -> u64 {
         match self {

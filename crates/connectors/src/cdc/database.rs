@@ -29,6 +29,8 @@ use weir_dataflow::warnings::SourceWarnings;
 use weir_types::graph::SourceSpec;
 use weir_types::{Error, Result};
 
+use crate::misfits::{DecodedRows, TextValues};
+
 /// A batch ends when its rows have about this size.
 pub(crate) const BATCH_BYTES: usize = 1 << 20;
 
@@ -85,6 +87,14 @@ pub(crate) trait Database: Sized + Send + Sync + 'static {
 
     /// Converts rows to the table's `scan_schema`. `ops` has the change kind of each row.
     fn decode(&self, table: usize, rows: &[Self::Row], ops: &[u8]) -> Result<RecordBatch>;
+
+    /// Returns the values of a row for its dead letter.
+    fn text_values(&self, row: &Self::Row) -> TextValues;
+
+    /// Returns a row with NULL outside its declared key. It is called only for upsert tables.
+    fn key_image(&self, row: &Self::Row) -> Self::Row {
+        row.clone()
+    }
 }
 
 /// A stream of committed transactions in commit order.
@@ -174,8 +184,8 @@ pub(crate) struct Chunk {
 /// A batch of a snapshot's rows.
 #[derive(Debug)]
 pub(crate) struct CopiedRows {
-    /// The rows, in the table's `scan_schema`.
-    pub(crate) rows: RecordBatch,
+    /// The rows.
+    pub(crate) rows: DecodedRows,
     /// The key of the last row. All later rows have greater keys.
     pub(crate) last_key: Vec<u8>,
 }

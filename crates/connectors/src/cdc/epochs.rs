@@ -150,7 +150,7 @@ impl FeedReceiver {
         if state.barriers.range(self.next_barrier..).next().is_some_and(|(_, epoch)| *epoch < delivery.epoch) {
             return false;
         }
-        if delivery.batch.is_some() || delivery.ends_copy {
+        if delivery.rows.is_some() || delivery.ends_copy {
             state.emitted = state.emitted.max(delivery.epoch);
         }
         true

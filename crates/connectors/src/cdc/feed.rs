@@ -13,13 +13,13 @@ use weir_connector_kinds::cdc::{CopyProgress, TablePosition};
 use weir_connector_kinds::unlogged::{TableAudit, UnloggedChange};
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::delivery::OutputNeeds;
-use weir_dataflow::element::Batch;
 use weir_dataflow::warnings::SourceWarnings;
 use weir_types::graph::SourceSpec;
 use weir_types::{Error, Result};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::database::CapturedTable;
+use super::decoding::TableRows;
 use super::epochs::{Epoch, Epochs, FeedReceiver};
 
 const QUEUED_BATCHES: usize = 4;
@@ -29,7 +29,7 @@ const CONNECTION_WARNING: &str = "connection";
 
 /// An entry of the queue.
 pub(super) struct Delivery {
-    pub(super) batch: Option<Batch>,
+    pub(super) rows: Option<TableRows>,
     pub(super) position: TablePosition,
     pub(super) has_backlog: bool,
     /// Whether the table's copy ends here, so that the absence of further rows is part of the delivery's epoch.
@@ -182,30 +182,30 @@ impl Feed {
     }
 
     /// Queues rows and the position after them. It is cancel safe, and does nothing if the source is gone.
-    pub(super) async fn send(&self, batch: Option<Batch>, position: TablePosition) {
+    pub(super) async fn send(&self, rows: Option<TableRows>, position: TablePosition) {
         self.warnings.clear(CONNECTION_WARNING);
         let Ok(permit) = self.queue.reserve().await else { return };
         let mut progress = self.progress.lock();
         let has_backlog =
             position.copy != CopyProgress::Complete || progress.log_end.is_none_or(|end| position.log.offset < end);
-        if batch.is_none() && position == progress.position && has_backlog == progress.has_backlog {
+        if rows.is_none() && position == progress.position && has_backlog == progress.has_backlog {
             return;
         }
-        let rows = batch.as_ref().map_or(0, Batch::len) as u64;
+        let count = rows.as_ref().map_or(0, |rows| rows.batch.len()) as u64;
         if position.copy == progress.position.copy {
             let step = position.log.offset.saturating_sub(progress.position.log.offset);
             if step < LOG_STEP_MAX {
-                progress.log_rows += rows;
+                progress.log_rows += count;
                 progress.log_length += step;
             }
         } else {
-            progress.rows_to_copy = progress.rows_to_copy.map(|left| left.saturating_sub(rows));
+            progress.rows_to_copy = progress.rows_to_copy.map(|left| left.saturating_sub(count));
         }
         let ends_copy = position.copy == CopyProgress::Complete && progress.position.copy != CopyProgress::Complete;
-        progress.rows_queued += rows;
+        progress.rows_queued += count;
         progress.has_backlog = has_backlog;
         progress.position = position.clone();
-        permit.send(Ok(Delivery { batch, position, has_backlog, ends_copy, epoch: self.epochs.open() }));
+        permit.send(Ok(Delivery { rows, position, has_backlog, ends_copy, epoch: self.epochs.open() }));
     }
 
     /// Reports a lost connection. The table does not become idle while changes may be waiting in the database.
@@ -215,7 +215,7 @@ impl Feed {
         let mut progress = self.progress.lock();
         progress.has_backlog = true;
         permit.send(Ok(Delivery {
-            batch: None,
+            rows: None,
             position: progress.position.clone(),
             has_backlog: true,
             ends_copy: false,

@@ -4,6 +4,7 @@
 
 mod cursor;
 pub(crate) mod database;
+mod decoding;
 mod epochs;
 mod feed;
 #[cfg(test)]
@@ -19,6 +20,7 @@ use std::sync::atomic::Ordering;
 use async_trait::async_trait;
 use tokio::time::Instant;
 use weir_connector_kinds::cdc::{CopyProgress, TablePosition};
+use weir_dataflow::dead_letters::DeadLetter;
 use weir_dataflow::element::Batch;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
@@ -27,6 +29,7 @@ use weir_types::snapshot::OffsetContext;
 use weir_types::{Error, Result};
 
 use self::database::{CapturedTable, Database};
+use self::decoding::TableRows;
 use self::epochs::FeedReceiver;
 use self::feed::Feed;
 use self::reader::Membership;
@@ -53,6 +56,7 @@ pub(crate) fn source<D: Database>(context: SourceContext, group: String) -> Resu
         has_backlog: true,
         reported_backlog: None,
         rows_emitted: 0,
+        letters: Vec::new(),
     }))
 }
 
@@ -67,6 +71,8 @@ struct CdcSource {
     has_backlog: bool,
     reported_backlog: Option<bool>,
     rows_emitted: u64,
+    /// The dead letters of the last delivery.
+    letters: Vec<DeadLetter>,
 }
 
 impl CdcSource {
@@ -93,7 +99,8 @@ impl Source for CdcSource {
             self.context = self.encode(&delivery.position)?;
             self.position = delivery.position;
             self.has_backlog = delivery.has_backlog;
-            if let Some(Batch { rows, ops }) = delivery.batch {
+            if let Some(TableRows { batch: Batch { rows, ops }, letters }) = delivery.rows {
+                self.letters = letters;
                 self.rows_emitted += rows.num_rows() as u64;
                 return Ok(SourceEvent::Rows {
                     split: 0,
@@ -108,6 +115,10 @@ impl Source for CdcSource {
                 self.reported_backlog = None;
             }
         }
+    }
+
+    fn take_dead_letters(&mut self) -> Vec<DeadLetter> {
+        std::mem::take(&mut self.letters)
     }
 
     fn lag(&self, _split: usize) -> Option<u64> {

@@ -14,11 +14,12 @@ use tokio::time::{Instant, sleep, timeout};
 use weir_connector_kinds::cdc::{CopyProgress, LogPosition, TablePosition};
 use weir_database_client::parents_first;
 use weir_dataflow::delivery::Leftovers;
-use weir_dataflow::element::{Batch, RowOp};
+use weir_dataflow::element::RowOp;
 use weir_types::{Code, Error, Result};
 
 use super::cursor::{self, TableCursor};
 use super::database::{Chunk, Database, Log, LogEvent, RowChange, Snapshot};
+use super::decoding::TableRows;
 use super::feed::Feed;
 
 /// The interval at which the end of the log is queried and its beginning is released.
@@ -205,7 +206,7 @@ impl<D: Database> Session<'_, D> {
             let Some((connection, mut batches, outcome)) = running.pop_front() else { break };
             while let Some(copied) = batches.recv().await {
                 position.copy = CopyProgress::Through(copied.last_key);
-                feed.send(Some(Batch::inserts(copied.rows)), position.clone()).await;
+                feed.send(Some(TableRows::copied(copied.rows)), position.clone()).await;
                 self.close_epoch();
             }
             outcome.await.map_err(|_| Error::internal("the reader of a snapshot chunk panicked"))??;
@@ -333,15 +334,11 @@ impl<D: Database> Session<'_, D> {
                 |row: &D::Row| self.database.decode(table, std::slice::from_ref(row), &[RowOp::Insert as u8]).is_ok();
             changes = cursor::restrict(changes, &are_copied, feed.needs.leftovers, is_readable);
         }
-        let mut batch = None;
+        let mut rows = None;
         if !changes.is_empty() {
-            let connector = &feed.spec.connector;
-            let (rows, ops) = cursor::changelog(changes, connector.is_upsert());
-            let rows = self.database.decode(table, &rows, &ops)?;
-            let has_ops = !connector.brings().is_inserts() && ops.iter().any(|op| *op != RowOp::Insert as u8);
-            batch = Some(Batch { rows, ops: has_ops.then(|| ops.into()) });
+            rows = Some(TableRows::changed(&self.database, table, &feed.spec, changes, position.log.offset)?);
         }
-        feed.send(batch, position).await;
+        feed.send(rows, position).await;
         Ok(())
     }
 }

@@ -17,10 +17,12 @@ use weir_types::ids::BarrierId;
 use weir_types::{Error, Result};
 
 use super::database::{CapturedTable, Chunk, CopiedRows, Database, Log, LogEvent, RowChange, Snapshot};
+use super::decoding::TableRows;
 use super::epochs::{Epochs, FeedReceiver};
 use super::feed::{Delivery, Feed};
 use super::session;
 use crate::deferred_deletes::is_retraction;
+use crate::misfits::TextValues;
 use crate::testing::Table;
 
 /// A key and a value that no other row version has.
@@ -129,6 +131,10 @@ impl Database for ModelDatabase {
         Ok(rows.iter().map(|row| row.0 <= through[0]).collect())
     }
 
+    fn text_values(&self, _row: &Row) -> TextValues {
+        Vec::new()
+    }
+
     fn decode(&self, _table: usize, rows: &[Row], _ops: &[u8]) -> Result<RecordBatch> {
         Ok(batch(rows))
     }
@@ -187,7 +193,7 @@ impl Snapshot for ModelSnapshot {
         rows.retain(|row| chunk.through.as_ref().is_none_or(|key| row.0 <= key[0]));
         for rows in rows.chunks(2) {
             round_trip().await?;
-            drop(output.send(CopiedRows { rows: batch(rows), last_key: vec![rows.last().unwrap().0] }).await);
+            drop(output.send(CopiedRows { rows: batch(rows).into(), last_key: vec![rows.last().unwrap().0] }).await);
         }
         Ok(())
     }
@@ -195,7 +201,7 @@ impl Snapshot for ModelSnapshot {
 
 /// Returns the rows of a delivery, and for each whether it is retracted.
 fn changes(delivery: &Delivery) -> Vec<(bool, Row)> {
-    let Some(batch) = &delivery.batch else { return Vec::new() };
+    let Some(TableRows { batch, .. }) = &delivery.rows else { return Vec::new() };
     let value = |column, row| batch.rows.column(column).as_primitive::<UInt64Type>().value(row);
     (0..batch.len()).map(|row| (is_retraction(batch, row), (value(0, row) as u8, value(1, row)))).collect()
 }

@@ -4,9 +4,10 @@
 //! other table is read again from its start. The rows that were already delivered are skipped, and a checksum verifies
 //! that they are the same.
 
+use std::cell::Cell;
+use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
 use async_trait::async_trait;
 use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::link::Request;
 use super::{internal, select};
+use crate::misfits::{self, DecodedRows};
 
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
@@ -30,7 +32,7 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 const OVERLONG_BATCH_BYTES: usize = 16 * BATCH_BYTES_MAX;
 
 pub(super) enum Chunk {
-    Rows { split: usize, rows: RecordBatch, nulled: u64, cursor: SplitState },
+    Rows { split: usize, decoded: DecodedRows, nulled: u64, cursor: SplitState },
     End { split: usize },
 }
 
@@ -119,13 +121,27 @@ impl<'a> PartitionScan<'a> {
         Cursor { key: key.collect(), checksum }
     }
 
-    async fn deliver(&mut self, decoder: &mut RowDecoder, cursor: Cursor) -> Result<()> {
+    /// Returns the decoded rows, and the number of them in which a value has become NULL.
+    fn decode(&self, rows: &[Row]) -> Result<(DecodedRows, u64)> {
+        let spec = &self.context.spec;
+        let nulled = Cell::new(0);
+        let decode_range = |range: Range<usize>| {
+            let mut decoder = RowDecoder::new(Arc::clone(&spec.scan_schema), self.table)?;
+            rows[range].iter().try_for_each(|row| decoder.append(row))?;
+            let more = decoder.nulled_rows();
+            decoder.finish().inspect(|_| nulled.set(nulled.get() + more))
+        };
+        let position = format!("split {}", self.context.splits[self.split].split);
+        let decoded = misfits::decode(spec, rows.len(), &position, decode_range, |row| rows[row].fields())?;
+        Ok((decoded, nulled.get()))
+    }
+
+    async fn deliver(&mut self, rows: Vec<Row>, cursor: Cursor) -> Result<()> {
         let state = encode(&cursor)?;
-        let nulled = decoder.nulled_rows();
-        let rows = decoder.finish()?;
-        self.delivered += rows.num_rows() as u64;
+        let (decoded, nulled) = self.decode(&rows)?;
+        self.delivered += rows.len() as u64;
         self.cursor = cursor;
-        self.sender.send(Ok(Chunk::Rows { split: self.split, rows, nulled, cursor: state })).await.map_err(internal)
+        self.sender.send(Ok(Chunk::Rows { split: self.split, decoded, nulled, cursor: state })).await.map_err(internal)
     }
 }
 
@@ -154,22 +170,24 @@ impl Request for PartitionScan<'_> {
             }
         }
         let fetch_size = usize::try_from(signed(&context.spec.connector, FETCH_SIZE)?).unwrap_or(0);
-        let mut decoder = RowDecoder::new(Arc::clone(&context.spec.scan_schema), self.table)?;
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         let mut next = rows.try_next().await?;
         while let Some(row) = next {
-            decoder.append(&row)?;
+            bytes += row.bytes();
             if self.key.is_empty() {
                 checksum = checksum.wrapping_add(row.checksum(xxh3_64_with_seed));
             }
             next = rows.try_next().await?;
-            let is_full = decoder.rows() >= context.batch_size.rows()
-                || decoder.rows() == fetch_size
-                || decoder.bytes() >= BATCH_BYTES_MAX;
-            if is_full || next.is_none() {
-                let cursor = self.cursor_after(&row, checksum);
-                if next.is_none() || decoder.bytes() >= OVERLONG_BATCH_BYTES || encode(&cursor).is_ok() {
-                    self.deliver(&mut decoder, cursor).await?;
-                }
+            let count = batch.len() + 1;
+            let is_full = count >= context.batch_size.rows() || count == fetch_size || bytes >= BATCH_BYTES_MAX;
+            let cursor = (is_full || next.is_none()).then(|| self.cursor_after(&row, checksum));
+            batch.push(row);
+            if let Some(cursor) = cursor
+                && (next.is_none() || bytes >= OVERLONG_BATCH_BYTES || encode(&cursor).is_ok())
+            {
+                self.deliver(std::mem::take(&mut batch), cursor).await?;
+                bytes = 0;
             }
         }
         self.sender.send(Ok(Chunk::End { split: self.split })).await.map_err(internal)

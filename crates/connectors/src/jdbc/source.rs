@@ -7,6 +7,7 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use weir_connector_kinds::jdbc::partitions;
 use weir_connector_kinds::jdbc::pushdown::Pushdown;
+use weir_dataflow::dead_letters::DeadLetter;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_types::snapshot::{OffsetContext, SplitPosition};
@@ -15,6 +16,7 @@ use weir_types::{Error, Result};
 use super::internal;
 use super::link::{DescribeRequest, Link, RETRIES_DEFAULT};
 use super::partition::{Chunk, PartitionScan};
+use crate::misfits::DecodedRows;
 use crate::nulled_rows;
 
 const CHUNKS_AHEAD: usize = 2;
@@ -28,6 +30,8 @@ pub(super) struct JdbcSource {
     /// The estimated number of rows in each split.
     split_rows: Arc<OnceLock<u64>>,
     warnings: SourceWarnings,
+    /// The dead letters of the last chunk.
+    letters: Vec<DeadLetter>,
     _reader: AbortOnDropHandle<()>,
 }
 
@@ -46,7 +50,16 @@ impl JdbcSource {
                 let _source_dropped = sender.send(Err(Error { message, ..error })).await;
             }
         });
-        Ok(Self { table, splits, announced: 0, chunks, split_rows, warnings, _reader: AbortOnDropHandle::new(reader) })
+        Ok(Self {
+            table,
+            splits,
+            announced: 0,
+            chunks,
+            split_rows,
+            warnings,
+            letters: Vec::new(),
+            _reader: AbortOnDropHandle::new(reader),
+        })
     }
 }
 
@@ -84,10 +97,11 @@ impl Source for JdbcSource {
             return Ok(SourceEvent::End);
         }
         Ok(match self.chunks.recv().await.ok_or_else(|| internal("the reader has stopped"))?? {
-            Chunk::Rows { split, rows, nulled, cursor } => {
+            Chunk::Rows { split, decoded: DecodedRows { rows, letters, .. }, nulled, cursor } => {
                 nulled_rows::report(&self.table, nulled, &self.warnings);
                 let position = &mut self.splits[split];
-                position.offset += rows.num_rows() as u64;
+                position.offset += (rows.num_rows() + letters.len()) as u64;
+                self.letters = letters;
                 position.context.state = cursor;
                 SourceEvent::Rows { split, rows, ops: None, next_offset: position.offset, event_time_max_ms: None }
             }
@@ -96,6 +110,10 @@ impl Source for JdbcSource {
                 SourceEvent::SplitFinished { split }
             }
         })
+    }
+
+    fn take_dead_letters(&mut self) -> Vec<DeadLetter> {
+        std::mem::take(&mut self.letters)
     }
 
     fn is_in_write_order(&self, _split: usize) -> bool {

@@ -42,6 +42,7 @@ use self::rows::Row;
 use self::snapshot::TableSnapshot;
 use crate::Runtime;
 use crate::cdc::database::{CapturedTable, Database, Log, Snapshot};
+use crate::misfits::TextValues;
 
 const RESTART_HINT: &str = "To copy the table again, empty the job's targets and submit it without a snapshot.";
 
@@ -158,5 +159,9 @@ impl Database for MySql {
 
     fn decode(&self, table: usize, rows: &[Row], ops: &[u8]) -> Result<RecordBatch> {
         rows::decode(&self.captures[table].table, rows, ops)
+    }
+
+    fn text_values(&self, row: &Row) -> TextValues {
+        row.text_values()
     }
 }

@@ -14,6 +14,7 @@ use weir_types::{Error, Result};
 
 use super::keys::{EXPRESSIONS_MAX, hex_literal};
 use crate::cdc::database::CapturedTable;
+use crate::misfits::TextValues;
 use crate::nulled_rows;
 
 /// The image of a row.
@@ -31,6 +32,16 @@ impl Row {
     pub(super) fn bytes(&self) -> usize {
         let heap = |value: &Value| if let Value::Bytes(bytes) = value { bytes.len() } else { 0 };
         size_of::<Self>() + self.values.iter().map(|value| size_of::<Value>() + heap(value)).sum::<usize>()
+    }
+
+    /// Returns the values as a client would display them.
+    pub(super) fn text_values(&self) -> TextValues {
+        let text = |value: &Value| match value {
+            Value::NULL => None,
+            Value::Bytes(bytes) => Some(bytes.clone()),
+            other => Some(other.as_sql(true).trim_matches('\'').as_bytes().to_vec()),
+        };
+        self.values.iter().map(text).collect()
     }
 }
 
@@ -79,8 +90,9 @@ fn decode_run(CapturedTable { spec, warnings, .. }: &CapturedTable, rows: &[Row]
             decoder.append_mysql(value)?;
         }
     }
-    nulled_rows::report(&spec.table, ColumnDecoder::nulled_rows(&decoders), warnings);
+    let nulled = ColumnDecoder::nulled_rows(&decoders);
     let mut columns = decoders.iter_mut().map(|decoder| decoder.finish()).collect::<Result<Vec<_>>>()?;
+    nulled_rows::report(&spec.table, nulled, warnings);
     for (index, key) in &spec.metadata {
         let names = rows.iter().map(|row| &row.table.name);
         let column: ArrayRef = match key.as_str() {

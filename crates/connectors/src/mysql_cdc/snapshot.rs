@@ -33,6 +33,7 @@ use super::binlog::BinlogReader;
 use super::keys::{CopyKey, key_names};
 use super::rows::{self, Row};
 use crate::cdc::database::{BATCH_BYTES, Chunk, CopiedRows, Log, LogEvent, RowChange, Snapshot};
+use crate::misfits::{self, INITIAL_SNAPSHOT};
 
 /// The limits for the rows that change between `low` and `high`. Beyond them, the snapshot is attempted again.
 const CHANGED_ROWS_MAX: usize = 20_000;
@@ -145,7 +146,15 @@ impl TableSnapshot {
         if batch.is_empty() {
             return Ok(());
         }
-        let rows = rows::decode(&self.capture.table, &batch, &vec![RowOp::Insert as u8; batch.len()])?;
+        let table = &self.capture.table;
+        let ops = vec![RowOp::Insert as u8; batch.len()];
+        let rows = misfits::decode(
+            &table.spec,
+            batch.len(),
+            INITIAL_SNAPSHOT,
+            |range| rows::decode(table, &batch[range.clone()], &ops[range]),
+            |row| batch[row].text_values(),
+        )?;
         let copied = CopiedRows { rows, last_key: last_key.encode() };
         output.send(copied).await.map_err(|_| Error::unavailable("the initial snapshot was interrupted"))
     }

@@ -19,6 +19,7 @@ use super::continuity::{self, START_AGAIN};
 use super::key_order::key_changed;
 use super::rows::{BatchBuilder, RowMetadata, TableScan};
 use crate::cdc::database::{Log, LogEvent, RowChange};
+use crate::misfits::TextValues;
 
 /// The OIDs of types between which a column can change without changing its values: integers, and `text` and `varchar`.
 const EQUIVALENT_TYPES: [&[u32]; 2] = [&[20, 21, 23], &[25, 1043]];
@@ -154,6 +155,7 @@ struct Subscriber {
 }
 
 /// The indexes of columns in the tuples of a database table.
+#[derive(Clone)]
 struct Layout {
     relation: usize,
     /// The scanned columns. `None` stands for a column that was added later.
@@ -273,6 +275,24 @@ impl LogRow {
             Some(Value::Unchanged) | None => Err(malformed()),
         };
         self.layout.order_key.as_ref().ok_or_else(key_changed)?.iter().map(text).collect()
+    }
+
+    /// Returns the values of the scanned columns.
+    pub(super) fn text_values(&self) -> TextValues {
+        let text = |index: &Option<usize>| match self.tuple.values().nth((*index)?)? {
+            Value::Text(text) => Some(text.to_vec()),
+            Value::Null | Value::Unchanged => None,
+        };
+        self.layout.columns.iter().map(text).collect()
+    }
+
+    /// Returns the row with NULL in all columns but those of the declared key.
+    pub(super) fn key_image(&self) -> Self {
+        let mut layout = Layout::clone(&self.layout);
+        for column in &mut layout.columns {
+            column.take_if(|index| !layout.declared_key.contains(index));
+        }
+        Self { layout: Arc::new(layout), ..self.clone() }
     }
 
     /// Appends the row to a batch. `values` is a buffer that the rows of a batch reuse.

@@ -29,6 +29,7 @@ use self::rows::{BatchBuilder, TableScan};
 use self::snapshot::TableSnapshot;
 use crate::Runtime;
 use crate::cdc::database::{CapturedTable, Database, Log, Snapshot};
+use crate::misfits::TextValues;
 
 pub(crate) struct PostgresCdc;
 
@@ -151,5 +152,13 @@ impl Database for PostgresDatabase {
             row.append_to(&mut builder, *op, &mut values)?;
         }
         builder.finish()
+    }
+
+    fn text_values(&self, row: &LogRow) -> TextValues {
+        row.text_values()
+    }
+
+    fn key_image(&self, row: &LogRow) -> LogRow {
+        row.key_image()
     }
 }

@@ -84,8 +84,9 @@ impl<'a> BatchBuilder<'a> {
 
     pub(super) fn finish(mut self) -> Result<RecordBatch> {
         let spec = &self.scan.spec;
-        nulled_rows::report(&spec.table, ColumnDecoder::nulled_rows(&self.decoders), &self.scan.warnings);
+        let nulled = ColumnDecoder::nulled_rows(&self.decoders);
         let mut columns = self.decoders.iter_mut().map(ColumnDecoder::finish).collect::<Result<Vec<_>>>()?;
+        nulled_rows::report(&spec.table, nulled, &self.scan.warnings);
         for (index, field) in spec.scan_schema.fields().iter().enumerate() {
             if let Some(key) = spec.metadata.get(&index) {
                 columns.insert(index, self.metadata(key, field)?);

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
 use async_trait::async_trait;
 use futures::future::try_join_all;
 use tokio::sync::{Mutex, mpsc};
@@ -22,6 +23,7 @@ use super::continuity;
 use super::key_order::{self, KeyBound, KeyOrder};
 use super::rows::{BatchBuilder, RowMetadata, TableScan};
 use crate::cdc::database::{BATCH_BYTES, Chunk, CopiedRows, Snapshot};
+use crate::misfits::{self, INITIAL_SNAPSHOT, TextValues};
 
 const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
 
@@ -78,6 +80,18 @@ impl TableSnapshot {
 
     /// Decodes rows that consist of `width` scanned columns and the key.
     fn decode(&self, relation: usize, width: usize, rows: &[DataRow]) -> Result<CopiedRows> {
+        let last_key = key_of(&self.scan.orders[relation], width, rows.last().ok_or_else(malformed)?)?;
+        let decoded = misfits::decode(
+            &self.scan.spec,
+            rows.len(),
+            INITIAL_SNAPSHOT,
+            |range| self.build_batch(relation, width, &rows[range]),
+            |row| text_values(&rows[row]),
+        );
+        Ok(CopiedRows { rows: decoded?, last_key })
+    }
+
+    fn build_batch(&self, relation: usize, width: usize, rows: &[DataRow]) -> Result<RecordBatch> {
         let mut builder = BatchBuilder::new(&self.scan)?;
         let mut values = Vec::new();
         for row in rows {
@@ -87,8 +101,7 @@ impl TableSnapshot {
             }
             builder.end_row(RowMetadata { relation, commit_time_ms: 0, op: RowOp::Insert as u8 });
         }
-        let last_key = key_of(&self.scan.orders[relation], width, rows.last().ok_or_else(malformed)?)?;
-        Ok(CopiedRows { rows: builder.finish()?, last_key })
+        builder.finish()
     }
 }
 
@@ -224,6 +237,11 @@ async fn check_storage(connection: &mut WireConnection, relation: &SourceRelatio
 fn table_reference(relation: &SourceRelation) -> String {
     let name = Dialect::Postgres.quote_table(&relation.description.name);
     if relation.is_partitioned { name } else { format!("ONLY {name}") }
+}
+
+fn text_values(row: &DataRow) -> TextValues {
+    let mut values = Vec::new();
+    row.split(&mut values).map(|()| values.iter().map(|value| value.map(<[u8]>::to_vec)).collect()).unwrap_or_default()
 }
 
 fn key_of(order: &KeyOrder, width: usize, row: &DataRow) -> Result<Vec<u8>> {

@@ -1,6 +1,7 @@
 //! Tests the `jdbc` connector against real servers. The scenarios of one test share a server and a cluster.
 
 mod access;
+mod misfits;
 mod reading;
 mod recovery;
 mod rejections;
@@ -150,6 +151,7 @@ fn reads_and_writes(product: Product) {
     writing::mismatched_tables_are_rejected_at_submission(site);
     reading::pushed_filters_do_not_change_results(site);
     reading::lookups_match_exactly_and_keep_their_filter(site);
+    misfits::rows_that_do_not_fit_become_dead_letters(site);
     access::tls_and_allowed_hosts_are_enforced(site);
     if product == Product::Postgres {
         writing::the_risk_of_obsolete_rows_is_reported(site);
