@@ -15,6 +15,7 @@ use weir_types::output::{OVERWRITE, OutputTarget};
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
 
+use crate::file_selection;
 use crate::formats::{
     AVRO_CONFLUENT, AVRO_FILES, CANAL, CSV, DEBEZIUM, DEBEZIUM_AVRO, JSON, JSON_MULTI_LINE, MAXWELL, NAMES, OGG,
     PARQUET, PROTOBUF, RAW, UPSERTS,
@@ -88,6 +89,7 @@ const OPTIONS: &[OptionSpec] = &[
         "source: how often to check for new files, which makes the source unbounded; default never",
     )
     .affects(Operation),
+    file_selection::PATH_PATTERN_OPTION,
     OptionSpec::optional(
         "lookup.cache",
         OptionKind::Choice(&["FULL"]),
@@ -270,6 +272,7 @@ impl Connector for Files {
 
     fn check_usable(&self, table: &ConnectorSpec) -> Result<(), Refusal> {
         check_scheme(table.text("path").unwrap_or_default()).map_err(|error| Refusal::of_option("path", error))?;
+        file_selection::check(table)?;
         check_charset(table).map_err(|error| Refusal::of_option(RAW_CHARSET, error))
     }
 
@@ -433,8 +436,7 @@ pub fn parse_file(split: &str) -> Result<String> {
 /// files are read in the order in which it wrote them.
 pub fn files(relative: impl IntoIterator<Item = String>) -> Vec<SplitPosition> {
     let mut paths: Vec<String> = relative.into_iter().collect();
-    paths.sort_unstable();
-    paths.sort_by_cached_key(|path| numbers_by_value(path));
+    paths.sort_by_cached_key(|path| reading_order(path));
     paths
         .iter()
         .map(|path| SplitPosition {
@@ -469,7 +471,7 @@ pub fn parts(file: SplitPosition, bytes: u64) -> Vec<SplitPosition> {
 
 /// Returns the size of the ranges into which a table's text files are divided, or `None` if they are read as a whole.
 pub fn text_split_bytes(table: &ConnectorSpec) -> Option<u64> {
-    // Splits count towards a limit for the lifetime of a job, which a monitored directory must not reach sooner.
+    // One subtask reads the whole of a file that it has found itself.
     if !matches!(table.text("format"), Some("csv" | "json")) || monitor_interval(table).is_some() {
         return None;
     }
@@ -496,18 +498,21 @@ pub fn parse_text_range(split: &str) -> Option<Range<u64>> {
     Some(start.parse().ok()?..if end.is_empty() { u64::MAX } else { end.parse().ok()? })
 }
 
-/// Returns a natural sort key that alternates the text and numbers of a path. Numbers compare by length first.
-fn numbers_by_value(path: &str) -> Vec<(String, usize, String)> {
-    let mut parts = Vec::new();
+/// Returns the key by which a table's files are sorted for reading. Numbers in a path compare by length first.
+pub fn reading_order(path: &str) -> Vec<u8> {
+    let mut key = Vec::with_capacity(3 * path.len());
     let mut rest = path;
     while !rest.is_empty() {
         let (text, behind) = rest.split_at(rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len()));
         let (number, behind) = behind.split_at(behind.find(|c: char| !c.is_ascii_digit()).unwrap_or(behind.len()));
         let number = number.trim_start_matches('0');
-        parts.push((text.to_owned(), number.len(), number.to_owned()));
+        key.extend(text.bytes().chain([0, u8::try_from(number.len()).unwrap_or(u8::MAX)]).chain(number.bytes()));
         rest = behind;
     }
-    parts
+    // The path itself orders numbers that differ only in leading zeros.
+    key.push(0);
+    key.extend(path.bytes());
+    key
 }
 
 #[cfg(test)]

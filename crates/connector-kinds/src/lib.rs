@@ -6,6 +6,7 @@
 
 pub mod cdc;
 pub mod file_schema;
+pub mod file_selection;
 pub mod formats;
 pub mod generated;
 pub mod glob;

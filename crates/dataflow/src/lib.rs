@@ -13,6 +13,7 @@ pub mod delivery;
 pub mod element;
 #[cfg(test)]
 mod fixtures;
+pub mod listing;
 pub mod operator;
 mod operators;
 pub mod read_schedule;

@@ -13,6 +13,7 @@ use weir_types::{Error, Result};
 use crate::batch_size::BatchSize;
 use crate::dead_letters::DeadLetter;
 use crate::delivery::OutputNeeds;
+use crate::listing::{FileLister, FileVersion, ListedFile};
 use crate::read_schedule::ReadSchedule;
 use crate::warnings::SourceWarnings;
 
@@ -219,5 +220,23 @@ pub trait Source {
     /// Returns an error if the source cannot read the splits.
     fn add_splits(&mut self, _splits: Vec<SplitPosition>) -> Result<()> {
         Err(Error::internal("the splits of this source are fixed"))
+    }
+
+    /// Returns the lister of a table that has a [listing split](weir_types::listing). That split is not among
+    /// [`SourceContext::splits`].
+    ///
+    /// # Errors
+    /// Returns an error if the source cannot list files.
+    fn lister(&self) -> Result<Box<dyn FileLister>> {
+        Err(Error::internal("this source has no files to list"))
+    }
+
+    /// Makes a split read a listed file from an offset, or with `None` finishes it without an event. The index is that
+    /// of an earlier file that is finished or has been sampled, or else the next one.
+    fn assign_file(&mut self, _split: usize, _file: Option<(ListedFile, u64)>) {}
+
+    /// Returns the version of an assigned file that its rows are from, once the file has been opened.
+    fn opened_version(&self, _split: usize) -> Option<FileVersion> {
+        None
     }
 }

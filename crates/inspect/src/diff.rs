@@ -148,10 +148,16 @@ fn operators(from: &Snapshot, to: &Snapshot) -> Vec<OperatorDiff> {
 
 fn sources(from: &Snapshot, to: &Snapshot) -> Vec<SplitDiff> {
     let splits = |snapshot: &Snapshot| -> BTreeMap<_, _> {
-        let parts = snapshot.manifest().operators.iter();
-        parts
-            .flat_map(|part| part.splits.iter().map(|split| ((part.uid.clone(), split.split.clone()), split.clone())))
-            .collect()
+        let mut reported = BTreeMap::<&OperatorUid, Vec<_>>::new();
+        for part in &snapshot.manifest().operators {
+            reported.entry(&part.uid).or_default().extend(&part.splits);
+        }
+        let mut positions = BTreeMap::new();
+        for (uid, splits) in reported {
+            let splits = weir_types::listing::combine(splits).into_iter();
+            positions.extend(splits.map(|split| ((uid.clone(), split.split.clone()), split)));
+        }
+        positions
     };
     let old = splits(from);
     let new = splits(to);

@@ -149,6 +149,7 @@ pub fn summarise(snapshot: &Snapshot, depth: Depth) -> Result<Summary> {
         operator.splits.extend(part.splits.iter().cloned());
     }
     for operator in operators.values_mut() {
+        operator.splits = weir_types::listing::combine(&operator.splits);
         operator.splits.sort_by(|a, b| a.split.cmp(&b.split));
     }
     let mut rows = 0_u64;

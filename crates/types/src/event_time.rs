@@ -198,7 +198,7 @@ pub struct SourceTime {
     pub unfinished_ms: Option<i64>,
     /// The greatest watermark of its finished splits.
     pub finished_ms: Option<i64>,
-    /// The number of splits that it has received.
+    /// The number of splits that it has received, and of files that it has found itself.
     pub splits: u64,
     /// The number of those splits whose logs have been deleted.
     pub absent_splits: u64,
@@ -229,6 +229,8 @@ pub struct PeerTime {
     pub discovery_confirmed: u64,
     /// The number of splits that the table's subtasks have received, and that still exist.
     pub table_splits: u64,
+    /// The interval at which an idle subtask must list its files, because a watermark waits for its confirmation.
+    pub listing_interval_ms: Option<u64>,
 }
 
 /// The message with which a source subtask reports its event time.

@@ -25,6 +25,7 @@ pub mod ids;
 pub mod input;
 pub mod job;
 pub mod key_range;
+pub mod listing;
 pub mod load;
 pub mod location;
 pub mod migration;

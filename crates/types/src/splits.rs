@@ -1,7 +1,7 @@
 //! Names of source splits. A split is a partition, a file, or a part of a generator's rows.
 //!
 //! Snapshots store a job's splits, so a rescaled job assigns the same splits to other subtasks. Connectors that
-//! discover splits can add new ones while the job runs.
+//! discover splits can add new ones while the job runs. A table with many files has a [listing split](crate::listing).
 //!
 //! Each connector names its own splits. This module defines the common names for partitions in any system, because
 //! restores refer to partitions by number.

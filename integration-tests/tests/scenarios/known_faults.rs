@@ -4,8 +4,6 @@
 //! those scenarios too, and attributes a failure to an entry if the symptom matches.
 
 use crate::model::Scenario;
-use crate::model::setup::Layout;
-use crate::model::step::{Step, Volume};
 use crate::system::Symptom;
 
 pub(crate) struct KnownFault {
@@ -14,17 +12,4 @@ pub(crate) struct KnownFault {
     pub(crate) affects: fn(&Scenario) -> bool,
 }
 
-pub(crate) const KNOWN_FAULTS: &[KnownFault] = &[KnownFault {
-    description: "A job stops reading a monitored directory after 4,096 files.",
-    symptoms: &[Symptom::WrongRows, Symptom::CommandFailed],
-    affects: has_thousands_of_files,
-}];
-
-fn has_thousands_of_files(scenario: &Scenario) -> bool {
-    let feeds = |volume: Volume| {
-        let steps = scenario.steps.iter().filter(|step| matches!(step, Step::Feed(fed, _) if *fed == volume));
-        steps.count() + usize::from(scenario.backlog == volume)
-    };
-    let fills_two_tables = scenario.setup.input.reads_both_tables() && feeds(Volume::Medium) >= 3;
-    scenario.setup.layout == Layout::FilePerRow && (feeds(Volume::Large) > 0 || fills_two_tables)
-}
+pub(crate) const KNOWN_FAULTS: &[KnownFault] = &[];

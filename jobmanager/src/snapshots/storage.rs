@@ -192,7 +192,10 @@ pub(crate) fn contents(manifest: Manifest) -> Contents {
         }
     }
     // Each subtask reported only its own splits, so sort the merged list.
-    contents.sources.iter_mut().for_each(|source| source.splits.sort_by(|a, b| a.split.cmp(&b.split)));
+    for source in &mut contents.sources {
+        source.splits = weir_types::listing::combine(&source.splits);
+        source.splits.sort_by(|a, b| a.split.cmp(&b.split));
+    }
     contents
 }
 

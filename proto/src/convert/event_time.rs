@@ -81,6 +81,7 @@ impl From<&SourceUpdate> for pb::SourceUpdate {
             idle_age_ms,
             discovery_confirmed,
             table_splits,
+            listing_interval_ms,
         } = *peers;
         Self {
             term: term.0,
@@ -92,6 +93,7 @@ impl From<&SourceUpdate> for pb::SourceUpdate {
             idle_age_ms,
             discovery_confirmed,
             table_splits,
+            listing_interval_ms,
         }
     }
 }
@@ -110,6 +112,7 @@ impl TryFrom<pb::SourceUpdate> for SourceUpdate {
             idle_age_ms,
             discovery_confirmed,
             table_splits,
+            listing_interval_ms,
         } = update;
         let peers = PeerTime {
             slowest_ms,
@@ -119,6 +122,7 @@ impl TryFrom<pb::SourceUpdate> for SourceUpdate {
             idle_age_ms,
             discovery_confirmed,
             table_splits,
+            listing_interval_ms,
         };
         Ok(Self { term: Term(term), subtask: required("subtask", subtask)?.try_into()?, peers })
     }

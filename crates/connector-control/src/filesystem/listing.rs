@@ -4,15 +4,45 @@ use std::io;
 use std::ops::ControlFlow;
 use std::path::Path;
 
+use weir_connector_kinds::file_selection::{Regex, path_pattern};
 use weir_connector_kinds::filesystem::{is_visible_directory, is_visible_file, location, monitor_interval, path};
 use weir_connector_kinds::glob::{self, Glob};
-use weir_storage::{FileInfo, FileReader, Location, Storage};
+use weir_storage::{FileInfo, FileReader, Listing, Location, Storage, concurrently};
 use weir_types::graph::ConnectorSpec;
 use weir_types::location::ObjectUrl;
 use weir_types::{Code, Error, Result};
 
 use super::directory::storage_of;
 use crate::bounds::Bounds;
+
+/// The part of a directory that a listing needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Descent {
+    /// No file below the directory is needed.
+    None,
+    /// It depends on the names of the subdirectories.
+    Some,
+    /// All files below the directory are needed.
+    All,
+}
+
+/// The result of a listing.
+#[derive(Debug, Default)]
+pub struct FoundFiles {
+    /// The files, by relative path.
+    pub files: Vec<FileInfo>,
+    /// Whether the table's root is a directory.
+    pub is_directory: bool,
+    /// Whether a directory was not listed.
+    pub has_skipped: bool,
+}
+
+impl FoundFiles {
+    /// Returns whether the whole table has no files.
+    pub fn is_empty(&self) -> bool {
+        self.files.is_empty() && !self.has_skipped
+    }
+}
 
 /// The files that a table reads. All calls block.
 #[derive(Clone, Debug)]
@@ -24,6 +54,8 @@ pub struct TableFiles {
     /// The table's path, including its wildcards.
     path: Location,
     glob: Glob,
+    /// The regular expression for the absolute paths of the files, and the absolute path of the root.
+    pattern: Option<(Regex, String)>,
     bounds: Bounds,
     is_monitored: bool,
 }
@@ -44,6 +76,7 @@ impl TableFiles {
         };
         Ok(Self {
             storage: storage_of(table)?,
+            pattern: path_pattern(table)?.map(|pattern| (pattern, absolute_path(&root))),
             root,
             path,
             glob,
@@ -59,30 +92,60 @@ impl TableFiles {
     /// `NOT_FOUND` if a local root is missing, or if nothing matches a pattern or URL of a table that is not monitored;
     /// `PERMISSION_DENIED` if a symbolic link leads out of the permitted roots; and see [`Storage`].
     pub fn list(&self, max: u64) -> Result<Vec<FileInfo>> {
-        self.bounds.check_location(&self.root)?;
-        if self.glob.is_empty() {
-            match self.storage.stat(&self.root) {
-                // Opening a device or a named pipe could block forever.
-                Ok(Some(_)) if self.root.as_local().is_some_and(|root| !root.is_file()) => {}
-                // Some stores represent a directory by an empty object.
-                Ok(Some(file)) if file.bytes > 0 || !self.storage.is_directory(&self.root)? => return Ok(vec![file]),
-                // The permission may cover only the objects below the root.
-                Err(error) if error.code != Code::PermissionDenied => return Err(error),
-                _ => {}
-            }
+        if let Some(file) = self.root_file()? {
+            return Ok(vec![file]);
         }
-        let files = match &self.root {
-            Location::Object(root) => self.list_objects(root, max)?,
-            Location::Local(root) => self.list_local(root, max).map_err(|error| match error.downcast::<Error>() {
-                Ok(outside) => outside,
-                Err(error) if error.kind() == io::ErrorKind::NotFound => self.not_found(&error.to_string()),
-                Err(error) => Error::io(format!("could not read {}", self.path), &error),
-            })?,
-        };
+        let files = self.walk(max, &|_| Descent::All)?.files;
         if files.is_empty() && !self.is_monitored && !(self.glob.is_empty() && self.storage.is_directory(&self.root)?) {
             return Err(self.not_found("no file matches this path"));
         }
         Ok(files)
+    }
+
+    /// Returns the table's only file, if its path names one.
+    ///
+    /// # Errors
+    /// As [`TableFiles::list`].
+    pub fn root_file(&self) -> Result<Option<FileInfo>> {
+        self.bounds.check_location(&self.root)?;
+        if !self.glob.is_empty() {
+            return Ok(None);
+        }
+        Ok(match self.storage.stat(&self.root) {
+            // Opening a device or a named pipe could block forever.
+            Ok(Some(_)) if self.root.as_local().is_some_and(|root| !root.is_file()) => None,
+            // Some stores represent a directory by an empty object.
+            Ok(Some(file)) if file.bytes > 0 || !self.storage.is_directory(&self.root)? => Some(file),
+            // The permission may cover only the objects below the root.
+            Err(error) if error.code != Code::PermissionDenied => return Err(error),
+            _ => None,
+        })
+    }
+
+    /// Lists the files below the root, in the directories that `descent` allows. It stops after more than `max` files.
+    ///
+    /// # Errors
+    /// As [`TableFiles::list`].
+    pub fn walk(&self, max: u64, descent: &dyn Fn(&str) -> Descent) -> Result<FoundFiles> {
+        self.bounds.check_location(&self.root)?;
+        let mut found = FoundFiles { is_directory: true, ..FoundFiles::default() };
+        match &self.root {
+            Location::Object(root) => self.list_objects(root, max, descent, &mut found)?,
+            Location::Local(root) => {
+                self.list_local(root, max, descent, &mut found).map_err(|error| match error.downcast::<Error>() {
+                    Ok(outside) => outside,
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => self.not_found(&error.to_string()),
+                    Err(error) => Error::io(format!("could not read {}", self.path), &error),
+                })?;
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns whether the table's wildcards and its regular expression match a path below the root.
+    pub fn includes(&self, relative: &str) -> bool {
+        let is_match = |(pattern, root): &(Regex, String)| pattern.is_match(&format!("{root}/{relative}"));
+        self.glob.matches(relative) && self.pattern.as_ref().is_none_or(is_match)
     }
 
     /// Returns the location of a listed file.
@@ -130,21 +193,60 @@ impl TableFiles {
             .with_hint("The option 'path' must name a file or directory that the JobManager can read.")
     }
 
-    /// Omits empty objects, which have no rows and may stand for directories.
-    fn list_objects(&self, root: &ObjectUrl, max: u64) -> Result<Vec<FileInfo>> {
-        let mut found = Vec::new();
-        self.storage.visit_objects(root, self.glob.prefix(), |file| {
-            if file.bytes > 0 && is_visible_file(&file.name) && self.glob.matches(&file.name) {
-                found.push(file);
+    /// Lists one level of directories at a time, until `descent` allows a flat listing of all their objects.
+    fn list_objects(
+        &self,
+        root: &ObjectUrl,
+        max: u64,
+        descent: &dyn Fn(&str) -> Descent,
+        found: &mut FoundFiles,
+    ) -> Result<()> {
+        let mut directories = vec![String::new()];
+        while !directories.is_empty() {
+            let mut level: Vec<_> = directories.drain(..).map(|directory| (descent(&directory), directory)).collect();
+            found.has_skipped |= level.iter().any(|(descent, _)| *descent == Descent::None);
+            level.retain(|(descent, _)| *descent != Descent::None);
+            for listing in concurrently(&level, |(descent, directory)| self.list_prefix(root, directory, *descent, max))
+            {
+                let listing = listing?;
+                found.files.extend(listing.files);
+                directories.extend(listing.directories);
             }
-            if found.len() as u64 > max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        }
+        Ok(())
+    }
+
+    /// Returns paths relative to the root. Omits empty objects, which have no rows and may stand for directories.
+    fn list_prefix(&self, root: &ObjectUrl, directory: &str, descent: Descent, max: u64) -> Result<Listing> {
+        let is_wanted = |file: &FileInfo| file.bytes > 0 && is_visible_file(&file.name) && self.includes(&file.name);
+        let prefix = if directory.is_empty() { String::new() } else { format!("{directory}/") };
+        if descent == Descent::Some {
+            let location = if directory.is_empty() { self.root.clone() } else { self.root.join(directory) };
+            let Listing { files, directories } = self.storage.list(&location)?;
+            let files = files.into_iter().map(|file| FileInfo { name: format!("{prefix}{}", file.name), ..file });
+            let directories = directories.iter().filter(|name| is_visible_directory(name));
+            let directories = directories.map(|name| format!("{prefix}{name}"));
+            return Ok(Listing {
+                files: files.filter(is_wanted).collect(),
+                directories: directories.filter(|directory| self.glob.may_match_below(directory)).collect(),
+            });
+        }
+        let mut files = Vec::new();
+        self.storage.visit_objects(root, if prefix.is_empty() { self.glob.prefix() } else { &prefix }, |file| {
+            files.extend(Some(file).filter(is_wanted));
+            if files.len() as u64 > max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
-        Ok(found)
+        Ok(Listing { files, directories: Vec::new() })
     }
 
     /// Follows symbolic links within the permitted roots. Files that are deleted during the listing are skipped.
-    fn list_local(&self, root: &Path, max: u64) -> io::Result<Vec<FileInfo>> {
-        let mut found = Vec::new();
+    fn list_local(
+        &self,
+        root: &Path,
+        max: u64,
+        descent: &dyn Fn(&str) -> Descent,
+        found: &mut FoundFiles,
+    ) -> io::Result<()> {
         let mut directories = vec![root.to_path_buf()];
         while let Some(directory) = directories.pop() {
             let entries = match std::fs::read_dir(&directory) {
@@ -163,20 +265,32 @@ impl TableFiles {
                     self.bounds.check(&path).map_err(io::Error::other)?;
                 }
                 match std::fs::metadata(&path) {
+                    Ok(entry) if entry.is_dir() && descent(&relative) == Descent::None => found.has_skipped = true,
                     Ok(entry) if entry.is_dir() => directories.push(path),
-                    Ok(entry) if self.glob.matches(&relative) => found.push(FileInfo::from_metadata(relative, &entry)),
+                    Ok(entry) if self.includes(&relative) => {
+                        found.files.push(FileInfo::from_metadata(relative, &entry))
+                    }
                     Ok(_) => {}
                     // Skip a file that was just deleted, but report a dangling symlink, which was meant to supply data.
                     Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => {}
                     Err(error) => return Err(error),
                 }
-            }
-            if found.len() as u64 > max {
-                break;
+                if found.files.len() as u64 > max {
+                    return Ok(());
+                }
             }
         }
-        Ok(found)
+        Ok(())
     }
+}
+
+/// Returns the absolute path of a directory without a trailing slash. As in Flink, that of an object omits the bucket.
+fn absolute_path(directory: &Location) -> String {
+    let path = match directory {
+        Location::Local(path) => std::path::absolute(path).as_ref().unwrap_or(path).display().to_string(),
+        Location::Object(url) => format!("/{}", url.prefix()),
+    };
+    path.trim_end_matches('/').to_owned()
 }
 
 /// Returns the length of the longest prefix of `path` that names an existing local file or directory.

@@ -11,7 +11,7 @@ pub mod input;
 pub mod listing;
 mod looks;
 pub mod marker;
-mod order;
+pub mod order;
 mod overwrite;
 mod overwrite_lock;
 pub mod partition_names;
@@ -81,7 +81,7 @@ impl SplitEnumerator for Files {
         let split_bytes = if source.spec.watermark.is_some() { None } else { text_split_bytes(&connector) };
         let restored = source.restored_splits.unwrap_or_default().to_vec();
         blocking(move || {
-            let splits = splits::list(&connector, &table, split_bytes, &restored)?;
+            let splits = splits::initial(&connector, &table, split_bytes, &restored)?;
             if restored.is_empty() {
                 table_formats::check_plain_files(&connector)?;
             }
@@ -102,11 +102,12 @@ impl SplitEnumerator for Files {
         Some(rows).filter(|rows| monitor_interval(table).is_none() || *rows >= TELLING_ROWS)
     }
 
+    /// Only a running job of a release that had no listing split needs this.
     async fn new_splits(&self, source: &Reads<'_>) -> Result<Vec<SplitPosition>> {
         let root = PathBuf::from(path(source.table)?);
         let connector = source.table.clone();
         let table = source.source.table.clone();
-        let found = looks::look(root, LOOK_WITHIN, move || splits::list(&connector, &table, None, &[])).await?;
+        let found = looks::look(root, LOOK_WITHIN, move || splits::of_each_file(&connector, &table)).await?;
         Ok(of_new_files(found, &source.source.splits))
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// path. Every other file keeps its position.
 ///
 /// `modified_ms` returns the modification time of a path.
-pub(super) fn by_job<T: Clone>(files: &[(String, T)], modified_ms: impl Fn(&str) -> i64) -> Vec<T> {
+pub fn by_job<T: Clone>(files: &[(String, T)], modified_ms: impl Fn(&str) -> i64) -> Vec<T> {
     let mut directories = BTreeMap::<&str, BTreeMap<&str, Vec<usize>>>::new();
     for (index, (path, _)) in files.iter().enumerate() {
         let (directory, name) = path.rsplit_once('/').unwrap_or(("", path));

@@ -11,7 +11,6 @@ use weir_coordination::metadata::JobRecord;
 use weir_storage::Location;
 use weir_types::graph::{ConnectorSpec, OperatorSpec};
 use weir_types::output::{CommittedSink, END_OF_INPUT, Settlement};
-use weir_types::splits::SPLITS_MAX;
 use weir_types::{Code, Error, Result, partition};
 
 use super::directory::Directory;
@@ -53,7 +52,7 @@ pub(super) fn check_inputs(table: &Directory, inputs: &[ConnectorSpec]) -> Resul
     let target = resolve_links(table.location.clone());
     for input in inputs.iter().filter(|input| input.kind == KIND) {
         let files = TableFiles::of(input)?;
-        for file in files.list(SPLITS_MAX)? {
+        for file in files.list(u64::MAX)? {
             let location = files.location(&file.name)?;
             if resolve_links(location.clone()).starts_with(&target) {
                 return Err(Error::invalid(format!("the job overwrites {table}, but also reads its file {location}"))

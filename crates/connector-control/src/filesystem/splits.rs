@@ -2,11 +2,14 @@
 //!
 //! Invariant: a file keeps the splits that it has in a snapshot, because a position has a meaning only in its own split.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use weir_connector_kinds::filesystem::{files, parse_file, parse_text_range, parts, text_ranges, whole_file};
-use weir_storage::concurrently;
+use weir_connector_kinds::filesystem::{
+    files, monitor_interval, parse_file, parse_text_range, parts, text_ranges, whole_file,
+};
+use weir_storage::{FileInfo, concurrently};
 use weir_types::graph::ConnectorSpec;
+use weir_types::listing::ListingState;
 use weir_types::snapshot::SplitPosition;
 use weir_types::splits::SPLITS_MAX;
 use weir_types::{Code, Error, Result};
@@ -14,23 +17,66 @@ use weir_types::{Code, Error, Result};
 use super::listing::TableFiles;
 use super::{input, order, version};
 
-/// Lists the table's current splits: one per file, or several for a large Avro file and for a text file above
-/// `text_split_bytes`.
-pub(super) fn list(
+/// Returns the splits with which a job starts, given those of its snapshot. A bounded table with few files has a split
+/// for each, so that they are spread evenly and large ones can be divided. Any other table has a listing split.
+pub(super) fn initial(
     connector: &ConnectorSpec,
     table: &str,
     text_split_bytes: Option<u64>,
     restored: &[SplitPosition],
 ) -> Result<Vec<SplitPosition>> {
     let table_files = TableFiles::of(connector)?;
-    let found = table_files.list(SPLITS_MAX).map_err(|error| match error.code {
+    let needs_listing = monitor_interval(connector).is_some() || restored.iter().any(SplitPosition::is_listing);
+    // Even the shortest listing reports a wrong path or wrong credentials.
+    let found = list(&table_files, table, if needs_listing { 0 } else { SPLITS_MAX })?;
+    if !needs_listing && let Some(splits) = divide(connector, &table_files, found, text_split_bytes, restored)? {
+        return Ok(splits);
+    }
+    let names = restored.iter().filter(|split| !split.is_listing()).map(|split| parse_file(&split.split));
+    let names: BTreeSet<String> = names.collect::<Result<_>>()?;
+    let names: Vec<String> = names.into_iter().filter(|name| table_files.includes(name)).collect();
+    let stat = |name: &String| -> Result<Option<FileInfo>> {
+        let info = table_files.storage.stat(&table_files.location(name)?)?;
+        Ok(info.map(|info| FileInfo { name: name.clone(), ..info }))
+    };
+    let kept = concurrently(&names, stat).into_iter().filter_map(Result::transpose).collect::<Result<_>>()?;
+    let mut splits = divide(connector, &table_files, kept, None, restored)?.ok_or_else(|| too_many(&table_files))?;
+    let root = table_files.root.as_local().and_then(|root| root.canonicalize().ok());
+    let root = root.map_or_else(|| table_files.root.to_string(), |root| root.display().to_string());
+    splits.push(ListingState::start(&format!("{}/", root.trim_end_matches('/'))));
+    Ok(splits)
+}
+
+/// Returns the splits of all current files of a table.
+pub(super) fn of_each_file(connector: &ConnectorSpec, table: &str) -> Result<Vec<SplitPosition>> {
+    let table_files = TableFiles::of(connector)?;
+    let found = list(&table_files, table, SPLITS_MAX)?;
+    divide(connector, &table_files, found, None, &[])?.ok_or_else(|| too_many(&table_files))
+}
+
+fn list(table_files: &TableFiles, table: &str, max: u64) -> Result<Vec<FileInfo>> {
+    table_files.list(max).map_err(|error| match error.code {
         Code::NotFound | Code::Io => Error { message: format!("{} of table {table}", error.message), ..error },
         _ => error,
-    })?;
-    let too_many = |what: &str| {
-        Err(Error::new(Code::ResourceExhausted, format!("{} contains more than {SPLITS_MAX} {what}", table_files.root)))
-    };
-    let Some(spare_splits) = SPLITS_MAX.checked_sub(found.len() as u64) else { return too_many("files") };
+    })
+}
+
+fn too_many(table_files: &TableFiles) -> Error {
+    let root = &table_files.root;
+    let remedy = "which the job reads only after it has been restored from a savepoint";
+    Error::new(Code::ResourceExhausted, format!("{root} contains more than {SPLITS_MAX} files, {remedy}"))
+}
+
+/// Returns one split per file, or several for a large Avro file and for a text file above `text_split_bytes`. Returns
+/// `None` if those are more than [`SPLITS_MAX`].
+fn divide(
+    connector: &ConnectorSpec,
+    table_files: &TableFiles,
+    found: Vec<FileInfo>,
+    text_split_bytes: Option<u64>,
+    restored: &[SplitPosition],
+) -> Result<Option<Vec<SplitPosition>>> {
+    let Some(spare_splits) = SPLITS_MAX.checked_sub(found.len() as u64) else { return Ok(None) };
     let found: BTreeMap<_, _> = found.into_iter().map(|file| (file.name.clone(), file)).collect();
     let named = |split: SplitPosition| Ok((parse_file(&split.split)?, split));
     let whole = files(found.keys().cloned()).into_iter().map(named).collect::<Result<Vec<_>>>()?;
@@ -41,7 +87,7 @@ pub(super) fn list(
         Ok(splits)
     };
     if connector.has_change_format() {
-        return with_versions(order::by_job(&whole, |name| found[name].modified_ms));
+        return with_versions(order::by_job(&whole, |name| found[name].modified_ms)).map(Some);
     }
     let mut known = BTreeMap::<&str, Vec<SplitPosition>>::new();
     for split in restored {
@@ -68,7 +114,7 @@ pub(super) fn list(
     let opens_files = found.values().any(|file| file.bytes > range_bytes);
     let divided = if opens_files { concurrently(&whole, divide) } else { whole.iter().map(divide).collect() };
     let all = divided.into_iter().collect::<Result<Vec<_>>>()?.concat();
-    if all.len() as u64 > SPLITS_MAX { too_many("file splits") } else { with_versions(all) }
+    if all.len() as u64 > SPLITS_MAX { Ok(None) } else { with_versions(all).map(Some) }
 }
 
 #[cfg(test)]
@@ -87,12 +133,29 @@ mod tests {
         }
         let table =
             ConnectorSpec { kind: KIND, options: [("path".to_owned(), directory.path().display().to_string())].into() };
-        let divided = list(&table, "t", Some(4), &[]).unwrap();
+        let divided = initial(&table, "t", Some(4), &[]).unwrap();
         let names: Vec<_> = divided.iter().map(|split| split.split.as_str()).collect();
         assert_eq!(names, ["file-a@0-3", "file-a@3-", "file-cr", "file-gz", "file-utf16"]);
-        assert_eq!(list(&table, "t", None, &divided).unwrap(), divided);
-        let whole = list(&table, "t", None, &[]).unwrap();
+        assert_eq!(initial(&table, "t", None, &divided).unwrap(), divided);
+        let whole = initial(&table, "t", None, &[]).unwrap();
         assert_eq!(whole.len(), 4);
-        assert_eq!(list(&table, "t", Some(4), &whole).unwrap(), whole);
+        assert_eq!(initial(&table, "t", Some(4), &whole).unwrap(), whole);
+    }
+
+    #[test]
+    fn a_monitored_table_has_a_listing_split_and_keeps_the_splits_of_its_snapshot() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut table =
+            ConnectorSpec { kind: KIND, options: [("path".to_owned(), directory.path().display().to_string())].into() };
+        let names = |splits: &[SplitPosition]| splits.iter().map(|split| split.split.clone()).collect::<Vec<_>>();
+        std::fs::write(directory.path().join("a"), "1\n").unwrap();
+        let bounded = initial(&table, "t", None, &[]).unwrap();
+        std::fs::write(directory.path().join("b"), "2\n").unwrap();
+        table.options.insert("source.monitor-interval".to_owned(), "1 s".to_owned());
+        assert_eq!(names(&initial(&table, "t", None, &[]).unwrap()), ["files"]);
+        let monitored = initial(&table, "t", None, &bounded).unwrap();
+        assert_eq!(names(&monitored), ["file-a", "files"]);
+        table.options.remove("source.monitor-interval");
+        assert_eq!(initial(&table, "t", None, &monitored).unwrap(), monitored);
     }
 }

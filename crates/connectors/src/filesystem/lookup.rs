@@ -8,7 +8,6 @@ use weir_connector_control::filesystem::listing::TableFiles;
 use weir_connector_kinds::filesystem::{LOOKUP_RELOAD_INTERVAL, files as splits};
 use weir_dataflow::lookup::{Change, LookupContext};
 use weir_types::backoff::Backoff;
-use weir_types::splits::SPLITS_MAX;
 use weir_types::{Code, Error, Result};
 
 use crate::lookup::{Sender, load};
@@ -23,7 +22,7 @@ pub(super) async fn files(context: &LookupContext, sender: &Sender) -> Result<()
         let begun = Instant::now();
         let table = &context.spec.table.table;
         let connector = spec.clone();
-        let listed = tokio::task::spawn_blocking(move || TableFiles::of(&connector)?.list(SPLITS_MAX)).await;
+        let listed = tokio::task::spawn_blocking(move || TableFiles::of(&connector)?.list(u64::MAX)).await;
         let loaded = match listed.unwrap_or_else(|_| Err(Error::internal("a file operation was interrupted"))) {
             Ok(found) => load(context, splits(found.into_iter().map(|file| file.name))).await,
             // The directory may not be mounted yet.

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};
+use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray, new_null_array};
 use arrow::compute::cast;
 use arrow_schema::{Schema, SchemaRef};
+use weir_connector_control::filesystem::listing::Descent;
 use weir_connector_control::filesystem::partition_names::{DEFAULT_NAME, is_null_partition};
 use weir_dataflow::calc::Expr;
 use weir_storage::{FileInfo, Location};
@@ -74,6 +75,30 @@ impl Metadata {
             Some(holds.as_boolean_opt()?.true_count() > 0)
         };
         holds().unwrap_or(true)
+    }
+
+    /// Returns which files below a directory can match the split filter, according to the partitions in its path.
+    pub(super) fn descent(&self, directory: &str) -> Descent {
+        let Some(filter) = &self.filter else { return Descent::All };
+        let path = format!("{directory}/");
+        let mut columns = Vec::new();
+        let mut unknown = Vec::new();
+        for (index, (key, field)) in self.keys.iter().zip(self.schema.fields()).enumerate() {
+            let value = partition::parse_key(key).and_then(|(_, column)| value_in(&path, column).ok());
+            let column = value.and_then(|value| {
+                let value = Some(value).filter(|value| !is_null_partition(value, &self.default_partition));
+                cast(&StringArray::from(vec![value]), field.data_type()).ok()
+            });
+            unknown.extend(column.is_none().then_some(index));
+            columns.push((field.name(), column.unwrap_or_else(|| new_null_array(field.data_type(), 1))));
+        }
+        let is_undecided =
+            |index: &usize| unknown.contains(index) && partition::parse_key(&self.keys[*index]).is_some();
+        match RecordBatch::try_from_iter(columns) {
+            Ok(row) if filter.rules_out(&row, &unknown) => Descent::None,
+            _ if filter.columns().iter().any(is_undecided) => Descent::Some,
+            _ => Descent::All,
+        }
     }
 
     /// Returns a column that repeats a file's value of the metadata `key` for `rows` rows.

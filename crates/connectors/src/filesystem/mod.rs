@@ -7,6 +7,7 @@ mod folders;
 #[cfg(test)]
 mod forms;
 mod lines;
+mod lister;
 mod lookup;
 mod metadata;
 mod part_files;

@@ -1,5 +1,5 @@
 //! The filesystem source. A split is a file or a byte range of one. Its position is a record count, or a byte offset in
-//! an Avro container.
+//! an Avro container. The source reader adds the files that [`Lister`] finds as further splits.
 //!
 //! Files are read one at a time, unless watermark alignment is on. The source then samples the beginning of each file,
 //! and alternates between the files whose event times overlap.
@@ -22,13 +22,14 @@ use async_trait::async_trait;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tracing::{info, warn};
+use tracing::{debug, warn};
 use weir_connector_control::filesystem::listing::TableFiles;
 use weir_connector_control::filesystem::version;
 use weir_connector_kinds::filesystem as kind;
 use weir_connector_kinds::formats::JSON_MULTI_LINE;
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::dead_letters::DeadLetter;
+use weir_dataflow::listing::{FileLister, FileVersion, ListedFile};
 use weir_dataflow::source::{REPLAY_OPTION, Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_storage::{FileReader, Location};
@@ -38,6 +39,7 @@ use weir_types::split_state::SplitState;
 use weir_types::{Code, Error, Result};
 
 use super::lines::Chunk;
+use super::lister::{self, Lister};
 use super::metadata::{LocatedFile, Metadata};
 use super::texts::Texts;
 use super::{Reading, binary, folders, in_file};
@@ -71,12 +73,16 @@ pub(super) struct FilesystemSource {
     decoder: Option<Decoder>,
     connector: ConnectorSpec,
     io: Handle,
-    metadata: Metadata,
+    metadata: Arc<Metadata>,
+    /// Identifies the scan, whose subtasks list the same files.
+    scan: String,
     layout: Layout,
     batch_size: BatchSize,
     /// Whether new files may be discovered.
     is_monitored: bool,
     files: Vec<SplitFile>,
+    /// The splits before this index are finished.
+    first_unfinished: usize,
     /// The lookup of the next file, which may need a request.
     locating: Option<(usize, JoinHandle<Result<LocatedFile>>)>,
     /// The files that are being read, by split.
@@ -101,6 +107,8 @@ struct SplitFile {
     range: Option<Range<u64>>,
     finished: bool,
     version: SplitState,
+    /// The version of a file that the subtask has listed, and whether it is that of the opened file.
+    listed: Option<(FileVersion, bool)>,
 }
 
 impl SplitFile {
@@ -113,7 +121,20 @@ impl SplitFile {
             range: kind::parse_text_range(&split.split),
             finished: split.finished,
             version: split.context.state.clone(),
+            listed: None,
         })
+    }
+
+    fn listed(ListedFile { path, version }: ListedFile, position: u64) -> Self {
+        Self {
+            relative: path,
+            position,
+            end: None,
+            range: None,
+            finished: false,
+            version: version::encode(version.bytes, version.modified_ms),
+            listed: Some((version, false)),
+        }
     }
 
     /// Returns the split's initial event. A queued file reports a backlog, so that it is not considered idle.
@@ -133,6 +154,8 @@ struct Open {
     chunk: Option<Read>,
     /// The file's decoder, unless its thread has it.
     decoder: Option<Decoder>,
+    /// The version of a listed file, once its thread has opened it.
+    version: Option<FileVersion>,
 }
 
 impl Open {
@@ -146,6 +169,7 @@ impl Open {
                 decoder.prepare(&chunk.records().collect::<Vec<_>>()).await?;
             }
             match self.chunk.take() {
+                Some(Read::Opened(version)) => self.version = Some(version),
                 Some(Read::Decoder(decoder)) => self.decoder = Some(*decoder),
                 Some(Read::Rows(decoded, records)) => return Ok(Some((decoded, position + records as u64))),
                 Some(Read::Records(chunk)) => {
@@ -174,6 +198,8 @@ impl Open {
 
 /// A message from a file's reader thread.
 enum Read {
+    /// The version of a listed file, before its records.
+    Opened(FileVersion),
     Records(Chunk),
     /// Decoded rows, and the number of records that they came from.
     Rows(Decoded, usize),
@@ -183,7 +209,8 @@ enum Read {
 
 impl FilesystemSource {
     pub(super) fn new(context: SourceContext) -> Result<Self> {
-        let SourceContext { spec, splits, batch_size, io, .. } = context;
+        let SourceContext { spec, splits, batch_size, io, name, .. } = context;
+        let source = name.rsplit_once('-').map_or(name.as_str(), |(source, _subtask)| source);
         let layout = Layout::new(&spec.scan_schema, &spec.metadata);
         let files = splits.iter().map(SplitFile::new).collect::<Result<Vec<_>>>()?;
         let reading = Reading::new(&spec.connector, layout.physical.fields().len())?;
@@ -194,7 +221,9 @@ impl FilesystemSource {
         Ok(Self {
             table_files: Arc::new(TableFiles::of(&spec.connector)?),
             row_group_filter: RowGroupFilter::of(&spec),
-            metadata: Metadata::new(&spec)?,
+            metadata: Arc::new(Metadata::new(&spec)?),
+            scan: format!("{source} {}", spec.split_filter.as_ref().map_or("", |filter| &filter.text)),
+            first_unfinished: 0,
             reading,
             decoder,
             io,
@@ -235,14 +264,16 @@ impl FilesystemSource {
         located.unwrap_or_else(|_| Err(Error::internal("a file operation was interrupted")))
     }
 
-    /// Starts to read a file.
-    async fn open(&mut self, split: usize, batch_size: BatchSize) -> Result<Open> {
+    /// Starts to read a file, or only a sample of it.
+    async fn open(&mut self, split: usize, is_sample: bool) -> Result<Open> {
+        let is_full_size = !is_sample && self.open.len() < FULL_SIZE_FILES_MAX;
+        let batch_size = if is_full_size { self.batch_size.clone() } else { BatchSize::fixed(SAMPLE_ROWS) };
         let located = Arc::new(self.locate(split).await?);
         let file = &self.files[split];
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
         if !self.metadata.is_wanted(&located) {
             // Dropping the sender makes the pruned file end immediately.
-            return Ok(Open { split, file: located, chunks, chunk: None, decoder: None });
+            return Ok(Open { split, file: located, chunks, chunk: None, decoder: None, version: None });
         }
         let path = located.location.clone();
         let range = file.range.clone();
@@ -264,12 +295,25 @@ impl FilesystemSource {
         // A file in a monitored directory may be deleted before it is read. Tolerate that only for whole files, because
         // other splits of a divided file may have been read.
         let may_be_gone = self.is_monitored && file.position == 0 && file.end.is_none() && range.is_none();
+        let expected = if is_sample || is_replay { None } else { file.listed.map(|(version, _)| version) };
+        let is_monitored = self.is_monitored;
         let table = self.table.clone();
         let files = Arc::clone(&self.table_files);
         thread::spawn("file", move || {
-            let take = |chunk| sender.blocking_send(Ok(Read::Records(chunk))).is_ok();
-            let take_rows = |rows, records| sender.blocking_send(Ok(Read::Rows(rows, records))).is_ok();
             let read = |file: &FileReader| {
+                // The reader of text has a guard of its own.
+                let guard = (!matches!(reading, Reading::Texts(..))).then(|| version::RewriteGuard::new(file));
+                let send = |read: Read| {
+                    let checked = guard.as_ref().map_or(Ok(()), version::RewriteGuard::check);
+                    let is_intact = checked.is_ok();
+                    sender.blocking_send(checked.map(|()| read)).is_ok() && is_intact
+                };
+                let take = |chunk| send(Read::Records(chunk));
+                let take_rows = |rows, records| send(Read::Rows(rows, records));
+                if let Some(expected) = expected {
+                    let opened = lister::opened_version(file, expected, is_monitored)?;
+                    let _cancelled = sender.blocking_send(Ok(Read::Opened(opened)));
+                }
                 thread::guarded(|| match reading {
                     Reading::Texts(framing, header) => {
                         let names = columns.fields().iter().map(|field| field.name().clone()).collect();
@@ -306,18 +350,19 @@ impl FilesystemSource {
                 let _ = sender.blocking_send(Err(error));
             }
         })?;
-        Ok(Open { split, file: located, chunks, chunk: None, decoder })
+        Ok(Open { split, file: located, chunks, chunk: None, decoder, version: None })
     }
 
     /// Selects the split to read next.
-    fn select(&self) -> Option<usize> {
+    fn select(&mut self) -> Option<usize> {
+        self.first_unfinished += self.files[self.first_unfinished..].iter().take_while(|file| file.finished).count();
         let is_light = matches!(self.reading, Reading::Texts(..)) && self.table_files.root.is_local();
         let may_open = self.open.len() < if is_light { OPEN_TEXTS_MAX } else { OPEN_FILES_MAX };
         let is_readable = |split: &usize| !self.files[*split].finished && (may_open || self.open.contains_key(split));
         self.preferred
             .filter(is_readable)
             .or_else(|| self.open.keys().next().copied())
-            .or_else(|| self.files.iter().position(|file| !file.finished))
+            .or_else(|| (self.first_unfinished < self.files.len()).then_some(self.first_unfinished))
     }
 
     /// Returns the next sample that was requested. A file without rows has none.
@@ -326,7 +371,7 @@ impl FilesystemSource {
             while self.sampling.len() < SAMPLES_AHEAD
                 && let Some(&split) = self.unsampled.front()
             {
-                let open = self.open(split, BatchSize::fixed(SAMPLE_ROWS)).await?;
+                let open = self.open(split, true).await?;
                 self.sampling.push_back(open);
                 self.unsampled.pop_front();
             }
@@ -387,17 +432,19 @@ impl Source for FilesystemSource {
             }
             let Some(split) = self.select() else { return Ok(SourceEvent::End) };
             let Some(open) = self.open.get_mut(&split) else {
-                let is_full_size = self.open.len() < FULL_SIZE_FILES_MAX;
-                let batch_size = if is_full_size { self.batch_size.clone() } else { BatchSize::fixed(SAMPLE_ROWS) };
-                let open = self.open(split, batch_size).await?;
+                let open = self.open(split, false).await?;
                 self.open.insert(split, open);
                 continue;
             };
             let file = Arc::clone(&open.file);
-            if let Some((decoded, next_offset)) = open.next(self.reading, self.files[split].position).await? {
+            let next = open.next(self.reading, self.files[split].position).await?;
+            if let Some(opened) = open.version.take() {
+                self.files[split].listed = Some((opened, true));
+            }
+            if let Some((decoded, next_offset)) = next {
                 return self.rows(split, &file, decoded, next_offset);
             }
-            info!(table = %self.table, file = %file.location, records = self.files[split].position, "file read");
+            debug!(table = %self.table, file = %file.location, records = self.files[split].position, "file read");
             self.decoder = self.open.remove(&split).and_then(|open| open.decoder).or(self.decoder.take());
             self.files[split].finished = true;
             return Ok(SourceEvent::SplitFinished { split });
@@ -434,6 +481,29 @@ impl Source for FilesystemSource {
             self.files.push(file);
         }
         Ok(())
+    }
+
+    fn lister(&self) -> Result<Box<dyn FileLister>> {
+        Ok(Box::new(Lister {
+            files: Arc::clone(&self.table_files),
+            metadata: Arc::clone(&self.metadata),
+            connector: self.connector.clone(),
+            warnings: self.warnings.clone(),
+            last: lister::shared_listing(&self.scan),
+        }))
+    }
+
+    fn assign_file(&mut self, split: usize, file: Option<(ListedFile, u64)>) {
+        self.first_unfinished = self.first_unfinished.min(split);
+        match (self.files.get_mut(split), file.map(|(file, position)| SplitFile::listed(file, position))) {
+            (Some(earlier), Some(file)) => *earlier = file,
+            (Some(earlier), None) => earlier.finished = true,
+            (None, file) => self.files.extend(file),
+        }
+    }
+
+    fn opened_version(&self, split: usize) -> Option<FileVersion> {
+        self.files.get(split)?.listed.and_then(|(version, is_opened)| is_opened.then_some(version))
     }
 }
 

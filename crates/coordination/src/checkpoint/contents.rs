@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use weir_types::ids::OperatorUid;
 use weir_types::snapshot::{SourcePositions, SplitPosition, SubtaskSnapshot};
-use weir_types::{Error, Result};
+use weir_types::{Error, Result, listing};
 
 use super::{Contents, Positions, RunningAttempt, SubtaskKey, SubtaskShare};
 
@@ -56,14 +56,19 @@ impl Acks {
         for ((chain, index), ack) in self.acks {
             let mut bytes = 0;
             for operator in ack.operators {
-                for split in &operator.splits {
-                    positions.insert((operator.uid.clone(), split.split.clone()), split.clone());
-                }
                 let written = operator.files.iter().filter(|file| file.is_written_by(&ack.snapshot));
                 bytes = written.fold(bytes, |sum: u64, file| sum.saturating_add(file.bytes));
                 operators.push(operator);
             }
             shares.push(SubtaskShare { chain, index, timings: ack.timings, bytes });
+        }
+        let mut reported = BTreeMap::<&OperatorUid, Vec<&SplitPosition>>::new();
+        for operator in &operators {
+            reported.entry(&operator.uid).or_default().extend(&operator.splits);
+        }
+        for (uid, splits) in reported {
+            let splits = listing::combine(splits).into_iter();
+            positions.extend(splits.map(|split| ((uid.clone(), split.split.clone()), split)));
         }
         let mut contents = Contents { shares, ..Contents::of(operators) };
         for source in &attempt.sources {

@@ -1,5 +1,5 @@
-//! Split discovery, which finds the partitions and files that were added to the source tables of a running job after
-//! the job was created.
+//! Split discovery, which finds the partitions that were added to the source tables of a running job after the job was
+//! created. It also finds the files of a job from a release that had no [listing split](weir_types::listing).
 //!
 //! The leader checks each table at the table's configured interval. It assigns new splits as if they had existed from
 //! the beginning, commits them to the log, and only then sends them to their subtasks.
@@ -172,6 +172,9 @@ impl Core {
             }
             _ => None,
         });
+        let lists_itself =
+            |uid: &OperatorUid| record.sources.iter().any(|source| source.uid == *uid && source.has_listing_split());
+        let sources = sources.filter(|(uid, _)| !lists_itself(uid));
         sources.map(|(uid, interval)| (uid, u64::try_from(interval.as_millis()).unwrap_or(u64::MAX).max(1))).collect()
     }
 

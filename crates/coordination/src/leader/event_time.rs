@@ -164,9 +164,12 @@ impl SourceTimes {
             let assigned = assigned_splits(job, uid);
             let timeout_ms = idle_timeout_ms(&job.graph, source.id);
             answer.table_ms = table.watermark_ms(assigned);
+            // A subtask that lists its own files does so once more before it uses the permission to become idle.
+            let lists_itself = job.sources.iter().any(|source| source.uid == *uid && source.has_listing_split());
+            let found_nothing_at = if lists_itself { Some(now) } else { discovery.found_nothing_at(uid, now) };
             // A split that never ends holds back the watermark on behalf of the whole table.
             answer.may_idle = table.times().any(|time| time.has_endless_split)
-                || table.is_idle(assigned, timeout_ms, discovery.found_nothing_at(uid, now));
+                || table.is_idle(assigned, timeout_ms, found_nothing_at);
         }
         let peers = self.peers.entry(source.id).or_insert_with(|| SourcePeers::of(&job.graph, source));
         let slowest = |id: &OperatorId| {
@@ -176,8 +179,13 @@ impl SourceTimes {
         for other in job.sources.iter().filter(|other| peers.merged_with.contains(&OperatorId(other.chain.0))) {
             let id = OperatorId(other.chain.0);
             let table = self.tables.get(&id)?;
-            answer.has_several_splits |= other.splits.len() > 1;
+            answer.has_several_splits |= other.splits.len() > 1 || other.has_listing_split();
             answer.idle_age_ms = answer.idle_age_ms.max(table.idle_age_ms(now));
+            if time.idle_age_ms.is_some() {
+                let waiting = table.times().filter(|time| time.awaits_confirmation);
+                let intervals = waiting.map(|time| check_interval_ms(time, idle_timeout_ms(&job.graph, source.id)));
+                answer.listing_interval_ms = intervals.chain(answer.listing_interval_ms).min();
+            }
             // An idle table has no watermark that would wait for new splits, so the other tables wait instead.
             let timeout_ms = idle_timeout_ms(&job.graph, id);
             let is_idle = timeout_ms > 0 && table.times().all(|time| time.emitted_ms.is_none());
@@ -188,14 +196,18 @@ impl SourceTimes {
                     self.checks.confirm(&other.uid, Millis(now.0.saturating_sub(CHECK_INTERVAL_MIN_MS)), u64::MAX);
                 }
             } else if time.awaits_confirmation {
-                // A backlog fills the state quickly while the watermark waits.
-                let wait_ms = if time.backlog_ms.is_some() { 0 } else { timeout_ms };
-                discovery.check_within(&other.uid, wait_ms.max(CHECK_INTERVAL_MIN_MS), now);
+                discovery.check_within(&other.uid, check_interval_ms(&time, timeout_ms), now);
             }
             answer.idle_age_ms = answer.idle_age_ms.max(Some(now.since(checked_at)));
         }
         Some(answer)
     }
+}
+
+/// Returns how often an idle table with the timeout `timeout_ms` is checked for files while a subtask waits for it.
+fn check_interval_ms(waiting: &SourceTime, timeout_ms: u64) -> u64 {
+    // A backlog fills the state quickly while the watermark waits.
+    if waiting.backlog_ms.is_some() { CHECK_INTERVAL_MIN_MS } else { timeout_ms.max(CHECK_INTERVAL_MIN_MS) }
 }
 
 fn assigned_splits(job: &JobRecord, source: &OperatorUid) -> u64 {

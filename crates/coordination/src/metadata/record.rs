@@ -162,6 +162,11 @@ impl SourceRecord {
     pub fn has(&self, split: &str) -> bool {
         self.splits.iter().any(|known| known.split == split)
     }
+
+    /// Returns whether the source's subtasks find its files themselves.
+    pub fn has_listing_split(&self) -> bool {
+        self.splits.iter().any(SplitPosition::is_listing)
+    }
 }
 
 /// A managed reader group that belongs to a job.

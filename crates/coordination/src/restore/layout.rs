@@ -12,7 +12,7 @@ use weir_types::migration::stored_uid;
 use weir_types::snapshot::SplitPosition;
 use weir_types::transaction::SinkTransaction;
 use weir_types::update::Handover;
-use weir_types::{Error, Result};
+use weir_types::{Error, Result, listing};
 
 use crate::metadata::JobRecord;
 use crate::scheduler::assign_splits;
@@ -37,20 +37,24 @@ pub struct Prepared {
 /// # Errors
 /// `INVALID_ARGUMENT` if the job's own snapshot has a position for a split that the job does not have.
 pub(crate) fn lay_out(job: &JobRecord, mut restore: Option<Restore>, is_own: bool) -> Result<Prepared> {
-    let mut left_off: BTreeMap<&OperatorUid, BTreeMap<&str, &SplitPosition>> = BTreeMap::new();
+    let mut left_off: BTreeMap<&OperatorUid, Vec<&SplitPosition>> = BTreeMap::new();
     for part in restore.iter().flat_map(|restore| &restore.operators) {
-        left_off.entry(&part.uid).or_default().extend(part.splits.iter().map(|at| (at.split.as_str(), at)));
+        left_off.entry(&part.uid).or_default().extend(&part.splits);
     }
     let mut splits = Vec::new();
     for source in &job.sources {
-        let mut positions = left_off.remove(&source.uid).unwrap_or_default();
+        let reported = left_off.remove(&source.uid).unwrap_or_default();
+        let combined = listing::combine(reported.iter().copied());
+        let mut positions: BTreeMap<_, _> = combined.iter().map(|at| (at.split.as_str(), at)).collect();
         let go_on = |split: &SplitPosition| match positions.remove(split.split.as_str()) {
             // The plan of the restore has restarted this split in a new log.
             Some(position) if !is_own && position.context.is_other_log(&split.context) => split.clone(),
             Some(position) => position.clone().until(split.end),
             None => split.clone(),
         };
-        splits.extend(assign_splits(&source.uid, source.parallelism, source.splits.iter().map(go_on)));
+        let mut assigned = assign_splits(&source.uid, source.parallelism, source.splits.iter().map(go_on));
+        share_listing_offset(&mut assigned, &reported, source.parallelism.get() as usize);
+        splits.extend(assigned);
         if is_own && let Some((split, _)) = positions.pop_first() {
             let table = &source.table;
             return Err(Error::invalid(format!(
@@ -73,4 +77,14 @@ pub(crate) fn lay_out(job: &JobRecord, mut restore: Option<Restore>, is_own: boo
         super::watermarks::reset_future(job, &mut prepared);
     }
     Ok(prepared)
+}
+
+/// Divides the offset of a listing split among its subtasks, whose offsets are added up again in the next snapshot. At
+/// the same parallelism each gets its own share, because some subtasks may keep running.
+fn share_listing_offset(assigned: &mut [SplitAssignment], reported: &[&SplitPosition], subtasks: usize) {
+    let offsets: Vec<u64> = reported.iter().filter(|at| at.is_listing()).map(|at| at.offset).collect();
+    for SplitAssignment { index, position, .. } in assigned.iter_mut().filter(|split| split.position.is_listing()) {
+        let own = offsets.iter().skip(index.0 as usize).step_by(subtasks);
+        position.offset = own.fold(0, |sum, offset| sum.saturating_add(*offset));
+    }
 }

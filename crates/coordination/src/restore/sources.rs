@@ -10,7 +10,7 @@ use weir_types::restore::{SourcePlan, SplitFate, SplitPlan};
 use weir_types::snapshot::{OperatorSnapshot, SplitPosition};
 use weir_types::stream::Offset;
 use weir_types::subscription::SubscriptionLookup;
-use weir_types::{Code, Error};
+use weir_types::{Code, Error, listing};
 
 use super::Extent;
 use crate::metadata::SourceRecord;
@@ -96,7 +96,8 @@ fn join_at_head(split: &mut SplitPosition, extents: Option<&BTreeMap<String, Ext
 
 fn positions(held: &[OperatorSnapshot], uid: &OperatorUid) -> BTreeMap<String, SplitPosition> {
     let parts = held.iter().filter(|part| part.uid == *uid);
-    parts.flat_map(|part| &part.splits).map(|position| (position.split.clone(), position.clone())).collect()
+    let positions = listing::combine(parts.flat_map(|part| &part.splits));
+    positions.into_iter().map(|position| (position.split.clone(), position)).collect()
 }
 
 fn fate(position: &SplitPosition, extents: Option<&BTreeMap<String, Extent>>, goes_on: bool) -> SplitFate {

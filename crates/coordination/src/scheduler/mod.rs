@@ -474,15 +474,21 @@ impl Scheduler {
     }
 }
 
-/// Assigns the splits of a source round-robin: split i goes to subtask `i % parallelism`.
+/// Assigns the splits of a source round-robin: split i goes to subtask `i % parallelism`. Every subtask gets the
+/// [listing split](weir_types::listing).
 pub fn assign_splits(
     uid: &OperatorUid,
     parallelism: Parallelism,
     splits: impl IntoIterator<Item = SplitPosition>,
 ) -> Vec<SplitAssignment> {
     let owner = |index: usize| SubtaskIndex((index % parallelism.get() as usize) as u32);
-    let assign = |(index, position)| SplitAssignment { uid: uid.clone(), index: owner(index), position };
-    splits.into_iter().enumerate().map(assign).collect()
+    let mut assigned = Vec::new();
+    for (index, position) in splits.into_iter().enumerate() {
+        let readers = if position.is_listing() { 0..parallelism.get() as usize } else { index..index + 1 };
+        let assign = |index| SplitAssignment { uid: uid.clone(), index: owner(index), position: position.clone() };
+        assigned.extend(readers.map(assign));
+    }
+    assigned
 }
 
 /// Returns whether an error would recur after a restart.

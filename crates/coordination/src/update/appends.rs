@@ -14,7 +14,7 @@ use super::sink_table::Sink;
 use super::sinks::{SinkEffect, SinkPlan};
 use super::sources::scan;
 use super::window_cuts::origin;
-use super::{UpdateInput, obstacle};
+use super::{UpdateInput, listings, obstacle};
 use crate::metadata::SourceRecord;
 
 /// Checks a sink that continues the output of `old` with other results.
@@ -167,7 +167,10 @@ fn shares_data(input: &UpdateInput<'_>, old: &SourceRecord, new: &SourceRecord) 
     let table = |graph, source: &SourceRecord| Some(find(graph, &source.uid)?.spec.table()?.1);
     let tables = table(&input.job.graph, old).zip(table(input.graph, new));
     tables.is_some_and(|(old, new)| input.identities.relation(old, new) != TableRelation::Different)
-        || new.splits.iter().any(|split| old.splits.iter().any(|old| is_same(old, split)))
+        || new
+            .splits
+            .iter()
+            .any(|split| old.splits.iter().any(|old| is_same(old, split) || listings::may_share_files(old, split)))
 }
 
 fn reads(graph: &JobGraph, operator: &Operator, source: &SourceRecord) -> bool {

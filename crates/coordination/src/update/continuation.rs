@@ -11,7 +11,7 @@ use super::appends::is_same;
 use super::operators::{downstream, find, is_timed};
 use super::sink_table::Sink;
 use super::sources::{record, rename_group, scan};
-use super::{UpdateInput, copies, obstacle};
+use super::{UpdateInput, copies, listings, obstacle};
 use crate::metadata::{JobVersion, SourceRecord};
 
 /// A source in one version.
@@ -57,6 +57,9 @@ fn continued_splits(input: &UpdateInput<'_>, old: Source<'_>, new: Source<'_>) -
     let table = &new.spec.table;
     if old.spec.connector.changed_option(&new.spec.connector, OptionEffect::Range).is_some() {
         return Err(obstacle(format!("table {table} starts or ends at another position")));
+    }
+    if old.record.has_listing_split() {
+        listings::check_partitions(old.spec, new.spec)?;
     }
     let mut splits = old.record.splits.clone();
     let relation = input.identities.relation(&old.spec.connector, &new.spec.connector);
@@ -107,6 +110,10 @@ fn check_start(input: &UpdateInput<'_>, new: Source<'_>) -> Result<()> {
     if !Sink::all(&input.job.graph).any(|sink| consumers.iter().any(|consumer| consumer.uid == sink.operator.uid)) {
         return Ok(());
     }
+    // A new table reads all files that exist.
+    if new.record.has_listing_split() {
+        return Ok(());
+    }
     let listed = new.splits();
     for old in input.job.sources.iter().filter_map(|source| Source::new(&input.job.graph, source)) {
         let relation = input.identities.relation(&old.spec.connector, &new.spec.connector);
@@ -114,7 +121,7 @@ fn check_start(input: &UpdateInput<'_>, new: Source<'_>) -> Result<()> {
             continue;
         }
         let starts = input.histories.get(&old.record.uid).and_then(|history| history.starts.as_ref());
-        for name in old.splits().into_keys() {
+        for (name, _) in old.splits().into_iter().filter(|(_, split)| !split.is_listing()) {
             let start = starts.and_then(|starts| starts.get(name)).copied().unwrap_or(0);
             if listed.get(name).map_or(relation == TableRelation::Same, |split| split.offset > start) {
                 return Err(obstacle(format!(

@@ -16,7 +16,7 @@ use super::operators::{downstream, find, is_stateful, uid, upstream};
 use super::shadow::Branch;
 use super::sinks::{SinkEffect, SinkPlan};
 use super::sources::{record, scan};
-use super::{UpdateInput, copies, obstacle};
+use super::{UpdateInput, copies, listings, obstacle};
 use crate::metadata::{JobVersion, SourceRecord};
 
 /// The decisions of an update that determine which operators still reflect the records of former sources.
@@ -90,6 +90,19 @@ impl FormerSources<'_> {
             };
         }
         if consumers.is_empty() {
+            return Ok(Vec::new());
+        }
+        // Positions cannot be continued by a listing split, nor from one, whose files are in the source's state.
+        let is_listed = source.has_listing_split() || former.splits.iter().any(SplitPosition::is_listing);
+        if is_listed {
+            let overlaps = |left| source.splits.iter().any(|start| listings::may_share_files(left, start));
+            let has_read = former.splits.iter().any(|left| left.offset > 0 && (is_related || overlaps(left)));
+            if has_read && running.is_none() {
+                return Err(obstacle(format!(
+                    "table {} would be read again, so {} would repeat the rows of an earlier version",
+                    spec.table, consumers[0].name
+                )));
+            }
             return Ok(Vec::new());
         }
         let known: BTreeMap<_, _> = former.splits.iter().map(|split| (&split.split, split)).collect();

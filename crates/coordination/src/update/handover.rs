@@ -10,8 +10,8 @@ use weir_types::ids::OperatorUid;
 use weir_types::snapshot::{OperatorSnapshot, SourcePositions, SplitPosition};
 use weir_types::update::{Handover, ShadowRole, UpdateRecipe, previous_uid};
 
-use super::copies;
 use super::operators::uid;
+use super::{copies, listings};
 use crate::metadata::{JobRecord, State, UpdatePlan, UpdateState};
 use crate::restore::{Prepared, lay_out};
 
@@ -35,8 +35,11 @@ pub(crate) fn is_caught_up(plan: &UpdatePlan, sources: &[SourcePositions]) -> bo
             .all(|(name, old)| own.get(name).is_some_and(|own| own.offset == old.offset));
         let mut goals = plan.recipe.goals.iter().filter(|(uid, ..)| *uid == source.uid);
         follows
-            && goals
-                .all(|(_, name, goal)| own.get(name.as_str()).is_some_and(|own| own.finished || own.offset >= *goal))
+            && goals.all(|(_, name, goal)| {
+                own.get(name.as_str()).is_some_and(|own| {
+                    own.finished || own.offset >= *goal || (*goal == u64::MAX && listings::has_caught_up(own))
+                })
+            })
     })
 }
 

@@ -11,6 +11,7 @@ mod dead_letters;
 mod former_sources;
 mod handover;
 mod history;
+mod listings;
 mod open_windows;
 mod operators;
 mod results;

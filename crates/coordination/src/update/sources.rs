@@ -12,7 +12,7 @@ use weir_types::{Error, Result};
 use super::open_windows::OpenWindows;
 use super::operators::{downstream, find, needs_versions, uid};
 use super::rollback::ReplayStarts;
-use super::{UpdateInput, copies, obstacle};
+use super::{UpdateInput, copies, listings, obstacle};
 use crate::checkpoint::short;
 use crate::metadata::{JobRecord, JobVersion, SourceRecord, State};
 
@@ -178,7 +178,14 @@ fn rewind(
         let name = split.split.clone();
         let fresh = listed.as_ref().and_then(|listed| listed.get(&name));
         let mut samples = input.time_index.samples(&source.uid, &name).iter();
-        if let Some(sample) = windows.and_then(|windows| samples.rfind(|sample| windows.can_start_at(sample))) {
+        let sample = windows.and_then(|windows| samples.rfind(|sample| windows.can_start_at(sample)));
+        if split.is_listing() {
+            let newest = input.histories.get(&source.uid).and_then(|history| history.positions.get(&name));
+            *split = listings::replay_start(table, newest.unwrap_or(split), sample, advice)?;
+            skips_input |= sample.is_some();
+            continue;
+        }
+        if let Some(sample) = sample {
             split.clone_from(sample);
             skips_input = true;
         } else if starts.is_none() && !starts_at_head {
@@ -206,6 +213,9 @@ fn rewind_to(
     start: &[SplitPosition],
     source: &mut SourceRecord,
 ) -> Result<()> {
+    if source.has_listing_split() {
+        return Err(obstacle(format!("the files that table {} has gained since then are not known", spec.table)));
+    }
     let mut positions: BTreeMap<_, _> = start.iter().map(|position| (&position.split, position)).collect();
     for split in &mut source.splits {
         if let Some(position) = positions.remove(&split.split) {
@@ -232,6 +242,9 @@ fn check_available(input: &UpdateInput<'_>, spec: &SourceSpec, source: &SourceRe
     let extents = input.extents.get(&source.uid);
     let listed = listed_splits(input, source);
     for split in source.splits.iter().filter(|split| !split.finished && spec.connector.kind.generator().is_none()) {
+        if split.is_listing() {
+            continue;
+        }
         let name = &split.split;
         let fresh = listed.as_ref().and_then(|listed| listed.get(name));
         if listed.is_some() && fresh.is_none() {

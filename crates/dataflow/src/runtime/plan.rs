@@ -58,8 +58,8 @@ pub struct SubtaskPlan {
     pub key_range: KeyRange,
     /// Splits of its source operator, if it has one.
     pub splits: Vec<SplitPosition>,
-    /// The number of splits of each source of the job, over all subtasks.
-    pub split_counts: Arc<BTreeMap<OperatorUid, usize>>,
+    /// The splits of each source of the job, over all subtasks.
+    pub source_splits: Arc<BTreeMap<OperatorUid, Vec<SplitPosition>>>,
     /// Whether a JobManager answers the reports of sources. Otherwise each subtask aligns only its own splits.
     pub has_job_manager: bool,
     /// State to start from.
@@ -109,7 +109,7 @@ struct Planner<'a> {
     restore: Option<Arc<Restore>>,
     handover: Option<Arc<Handover>>,
     source_marks: SourceMarks,
-    split_counts: Arc<BTreeMap<OperatorUid, usize>>,
+    source_splits: Arc<BTreeMap<OperatorUid, Vec<SplitPosition>>>,
     chains: Vec<Chain>,
     placements: BTreeMap<(ChainId, SubtaskIndex), &'a Placement>,
 }
@@ -124,9 +124,9 @@ impl<'a> Planner<'a> {
             }
         }
         let chains = deployment.graph.chains();
-        let mut split_counts = BTreeMap::new();
+        let mut source_splits = BTreeMap::<_, Vec<_>>::new();
         for assignment in &deployment.splits {
-            *split_counts.entry(assignment.uid.clone()).or_default() += 1;
+            source_splits.entry(assignment.uid.clone()).or_default().push(assignment.position.clone());
             let source = deployment.graph.operators.iter().find(|operator| {
                 operator.uid.as_ref() == Some(&assignment.uid)
                     && chains
@@ -147,7 +147,7 @@ impl<'a> Planner<'a> {
             restore: deployment.restore.clone().map(Arc::new),
             handover: deployment.handover.clone().map(Arc::from),
             source_marks: SourceMarks::default(),
-            split_counts: Arc::new(split_counts),
+            source_splits: Arc::new(source_splits),
             chains,
             placements,
         })
@@ -173,7 +173,7 @@ impl<'a> Planner<'a> {
             chain: chain.clone(),
             key_range: KeyRange::of_subtask(index, chain.parallelism)?,
             splits: mine.map(|split| split.position.clone()).collect(),
-            split_counts: Arc::clone(&self.split_counts),
+            source_splits: Arc::clone(&self.source_splits),
             has_job_manager: true,
             restore: self.restore.clone(),
             handover: self.handover.clone(),

@@ -9,11 +9,13 @@
 //! - If its own split decides whether a row is late, the row carries the watermark that the split had reached before it
 //!   ([`crate::runtime::late`]). The subtask's watermark is advanced as far as possible before such rows are emitted.
 //!
-//! Splits can be added at run time ([`SourceReader::add`]). While that is possible, the reader does not end.
+//! Splits can be added at run time ([`SourceReader::add`]), or stem from a listing ([`files`]). While that is possible,
+//! the reader does not end.
 
 mod alignment;
 mod discovery_guard;
 mod event_time;
+mod files;
 mod following;
 mod idle_guard;
 mod idleness;
@@ -44,6 +46,8 @@ use crate::source::{Source, SourceEvent};
 use alignment::Aligner;
 use discovery_guard::DiscoveryGuard;
 use event_time::TimeSummary;
+use files::ListingEvent;
+pub(crate) use files::{FileTable, Files};
 pub(crate) use following::Pairing;
 pub use following::SourceMarks;
 use idle_guard::IdleGuard;
@@ -56,6 +60,8 @@ pub struct SourceReader {
     source: Box<dyn Source>,
     rules: ReaderRules,
     splits: Vec<Split>,
+    /// The listing split, which is not among `splits`.
+    files: Option<Files>,
     /// Splits that are not read yet but already hold back the watermark.
     held: Vec<SplitPosition>,
     /// Whether more splits may be added.
@@ -112,6 +118,8 @@ pub enum ReaderEvent {
     Pause,
     /// The source that this one follows has published its positions.
     Mark,
+    /// A step of a listing has ended.
+    Listing(ListingEvent),
 }
 
 impl SourceReader {
@@ -122,7 +130,7 @@ impl SourceReader {
         }
         let guarded = rules.watermark.as_ref().filter(|_| rules.idle_timeout.is_some() || rules.may_have_idle_peers);
         let mut splits: Vec<Split> = splits.into_iter().map(|position| Split::new(position, now)).collect();
-        if rules.restored_ms <= plausible_until_ms() && !matches!(rules.lateness, Lateness::Partition(_)) {
+        if rules.doubts_restored_watermarks() {
             splits.iter_mut().for_each(|split| split.delay_restored_jump(now));
         }
         let initial_ms =
@@ -136,6 +144,7 @@ impl SourceReader {
             outliers: 0,
             is_open: source.awaits_splits(),
             is_exhausted: false,
+            files: None,
             held: Vec::new(),
             summary: TimeSummary::default(),
             aligner: Aligner::new(rules.alignment),
@@ -158,6 +167,16 @@ impl SourceReader {
             total_load: Duration::ZERO,
             pairing: Pairing::default(),
         }
+    }
+
+    /// Adds the listing split, if the source has one.
+    pub(crate) fn with_files(self, files: Option<Files>) -> Self {
+        Self { files, ..self }
+    }
+
+    /// Returns the number of splits that snapshots store. The others are the temporary splits of listed files.
+    fn stored_splits(&self) -> usize {
+        self.files.as_ref().map_or(self.splits.len(), Files::first_index)
     }
 
     /// Emits the initial watermark, which is derived from the splits' positions.
@@ -186,7 +205,8 @@ impl SourceReader {
     pub fn report(&mut self, metrics: &SubtaskMetrics) {
         let mut total = None;
         let clock = self.rules.watermark.as_ref().map_or(EventClock::UTC, |generator| generator.clock);
-        for (index, split) in self.splits.iter_mut().enumerate() {
+        let stored = self.stored_splits();
+        for (index, split) in self.splits[..stored].iter_mut().enumerate() {
             let lag = self.source.lag(index);
             total = lag.map(|lag| lag + total.unwrap_or(0)).or(total);
             // A shadow is silent whenever it waits for the source that it follows.
@@ -212,12 +232,13 @@ impl SourceReader {
             }
             _ => split.position.clone(),
         };
-        self.splits.iter().enumerate().map(position).chain(self.held.iter().cloned()).collect()
+        let stored = self.splits[..self.stored_splits()].iter().enumerate().map(position);
+        stored.chain(self.held.iter().cloned()).chain(self.files.as_ref().map(Files::position)).collect()
     }
 
     /// See [`Source::try_pass_barrier`].
     pub(crate) fn try_pass_barrier(&mut self, barrier: BarrierId) -> bool {
-        self.source.try_pass_barrier(barrier)
+        !self.files.as_ref().is_some_and(Files::is_listing_once) && self.source.try_pass_barrier(barrier)
     }
 
     /// See [`Source::abandon_barrier`].
@@ -274,13 +295,22 @@ impl SourceReader {
         if self.pairing.awaits_mark() {
             return Ok(if self.waiting.is_empty() { self.pairing.next_mark().await } else { ReaderEvent::Pause });
         }
-        if self.is_exhausted || self.summary.are_all_paused() {
-            return if self.waiting.is_empty() { std::future::pending().await } else { Ok(ReaderEvent::Pause) };
+        let is_reading = !self.is_exhausted && !self.summary.are_all_paused();
+        if !self.waiting.is_empty() {
+            let event = if is_reading { self.source.next().now_or_never() } else { None };
+            return event.map_or(Ok(ReaderEvent::Pause), |event| event.map(ReaderEvent::Event));
         }
-        if self.waiting.is_empty() {
-            return self.source.next().await.map(ReaderEvent::Event);
+        let listing = async {
+            match &mut self.files {
+                Some(files) => files.next().await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            event = self.source.next(), if is_reading => event.map(ReaderEvent::Event),
+            event = listing => Ok(ReaderEvent::Listing(event)),
         }
-        self.source.next().now_or_never().map_or(Ok(ReaderEvent::Pause), |event| event.map(ReaderEvent::Event))
     }
 
     /// Handles an event from [`SourceReader::next`].
@@ -289,12 +319,13 @@ impl SourceReader {
     /// If a row cannot be computed, or the source refers to a split that it was not given.
     pub fn on_found(&mut self, found: ReaderEvent, now: Instant, work: &mut VecDeque<Work>) -> Result<()> {
         if let ReaderEvent::Event(event) = &found
-            && self.on_round_event(event, now, work)
+            && (self.on_file_event(event, now, work)? || self.on_round_event(event, now, work))
         {
             return Ok(());
         }
         match found {
             ReaderEvent::Mark => self.begin_round(now, work)?,
+            ReaderEvent::Listing(event) => self.on_listing(event, now, work)?,
             ReaderEvent::Pause => self.flush(work),
             ReaderEvent::Event(SourceEvent::Rows { split, rows, ops, next_offset, event_time_max_ms }) => {
                 self.rows_read += rows.num_rows() as u64;
@@ -369,6 +400,7 @@ impl SourceReader {
         if read.rest.is_empty() {
             self.on_rows(read.split, batch, read.event_time_max_ms, now, work)?;
             self.split(read.split)?.position.offset = read.next_offset;
+            self.record_progress(read.split);
         } else {
             self.on_rows(read.split, batch, None, now, work)?;
             self.read = Some(read);
@@ -509,7 +541,8 @@ impl SourceReader {
     }
 
     fn end_if_finished(&mut self, work: &mut VecDeque<Work>) {
-        if !self.ended && !self.is_open && self.splits.iter().all(|split| split.position.finished) {
+        let is_complete = !self.is_open && self.files.as_ref().is_none_or(Files::is_finished);
+        if !self.ended && is_complete && self.splits.iter().all(|split| split.position.finished) {
             self.ended = true;
             self.watermark = Watermark::MAX;
             self.watermark_due = true;

@@ -12,6 +12,7 @@ use weir_types::graph::{
     OverSpec, RankSpec, WindowAggregateSpec, WindowSpec,
 };
 use weir_types::ids::OperatorUid;
+use weir_types::listing::FILES_TABLE;
 use weir_types::restore::{StateColumn, StateTable};
 use weir_types::snapshot::OperatorSnapshot;
 
@@ -43,8 +44,8 @@ pub fn held_tables(
     let mut seen = BTreeSet::new();
     let mut samples = Vec::new();
     for operator in operators.iter().filter(|operator| !operator.is_in_flight()) {
-        // Skip tombstone files, which have only the key columns.
-        for file in operator.files.iter().filter(|file| !file.deletes) {
+        // Skip tombstone files, which have only the key columns, and a source's files, which no query affects.
+        for file in operator.files.iter().filter(|file| !file.deletes && file.table != FILES_TABLE) {
             if seen.insert((&operator.uid, &file.table)) {
                 prefetch_file(store, file, None);
                 samples.push((&operator.uid, file));

@@ -132,6 +132,11 @@ async fn discovered_partitions_and_topics_are_read_once_from_the_start() {
     topics.create("in-c", 1).await;
     rows.extend(numbered(&topics, "in-a", 2, 4).await);
     rows.extend(numbered(&topics, "in-c", 0, 5).await);
+    // Crash after the new splits are committed to the log, but before their readers are notified.
+    let reached = cluster.path("splits.committed");
+    cluster.restart_with("jobmanager", &[("WEIR_FAIL_POINT", format!("splits.committed={reached}"))]);
+    cluster.ended("jobmanager");
+    assert!(std::path::Path::new(&reached).exists(), "it ended there");
     cluster.restart("jobmanager");
     goes_on(&cluster, &job, 1).await;
     has_read(&cluster, &job, rows.len() as u64).await;

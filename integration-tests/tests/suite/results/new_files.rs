@@ -2,8 +2,12 @@
 
 use serde_json::Value;
 use weir_integration_tests::cluster::Cluster;
+use weir_types::splits::SPLITS_MAX;
 
-use crate::support::{covering, ends_exactly, goes_on, has_read, lines, readings, runs_after, submit, totals_script};
+use crate::support::capture::becomes;
+use crate::support::{
+    covering, ends_exactly, goes_on, has_read, lines, read, readings, runs_after, submit, totals_script,
+};
 
 /// The number of rows per file.
 const ROWS: usize = 1_000;
@@ -40,13 +44,9 @@ async fn discovered_files_are_read_once_across_process_crashes() {
     put(&cluster, &rows, 1..3);
     has_read(&cluster, &job, 3 * ROWS as u64).await;
 
-    // Crash after the new splits are committed to the log, but before their readers are notified.
-    let reached = cluster.path("splits.committed");
-    cluster.terminate("jobmanager");
-    cluster.restart_with("jobmanager", &[("WEIR_FAIL_POINT", format!("splits.committed={reached}"))]);
+    // Files appear while the job has no JobManager.
+    cluster.kill("jobmanager");
     put(&cluster, &rows, 3..5);
-    cluster.ended("jobmanager");
-    assert!(std::path::Path::new(&reached).exists(), "it ended there");
     cluster.restart("jobmanager");
     goes_on(&cluster, &job, 1).await;
     covering(&cluster, &job, 5 * ROWS).await;
@@ -65,23 +65,149 @@ async fn discovered_files_are_read_once_across_process_crashes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rejected_checkpoint_for_discovered_files_restarts_an_intolerant_job_only_once() {
-    let mut cluster = Cluster::start(1, 2);
-    let rows = readings(0, 3 * ROWS as u64);
+async fn files_that_appear_together_are_not_late_and_need_no_checkpoint() {
+    let cluster = Cluster::start(3, 1);
+    let rows = readings(0, 12 * ROWS as u64);
     put(&cluster, &rows, 0..1);
-    let options = ["-p", "2", "-Dexecution.checkpointing.tolerable-failed-checkpoints=0"];
+    let options = ["-p", "3", "-Dexecution.checkpointing.tolerable-failed-checkpoints=0"];
     let job = submit(&cluster, &script(&cluster), &options);
     has_read(&cluster, &job, ROWS as u64).await;
     cluster.weir_json(&["quota", "set", "cluster", "--in-flight", "0"]);
 
-    // Files that appear while no JobManager runs are discovered together.
-    cluster.terminate("jobmanager");
-    put(&cluster, &rows, 1..3);
-    cluster.restart("jobmanager");
-    has_read(&cluster, &job, 3 * ROWS as u64).await;
-    goes_on(&cluster, &job, 2).await;
+    // Each TaskManager lists at its own times, and the names of the files contradict their event times.
+    std::fs::create_dir(cluster.path("staged")).expect("a directory");
+    for (number, rows) in rows[ROWS..].chunks(ROWS / 4).rev().enumerate() {
+        cluster.write(&format!("staged/{number}.json"), &lines(rows));
+    }
+    std::fs::rename(cluster.path("staged"), cluster.path("files/more")).expect("one file system");
+    has_read(&cluster, &job, 12 * ROWS as u64).await;
+    goes_on(&cluster, &job, 1).await;
     cluster.weir_json(&["quota", "set", "cluster", "--in-flight", "1"]);
     ends_exactly(&cluster, &job, &rows).await;
+}
+
+/// Returns a script that copies the ids of the directory `in` to the stream `test/out`.
+fn copy_script(cluster: &Cluster, options: &str) -> String {
+    std::fs::create_dir_all(cluster.path("in")).expect("a directory");
+    format!(
+        "SET 'execution.checkpointing.interval' = '1 h';
+         CREATE TABLE ins (id BIGINT) WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'csv'{options});
+         CREATE TABLE outs WITH ('connector' = 'stream-store', 'stream' = 'test/out',
+            'sink.delivery-guarantee' = 'exactly-once') AS SELECT id FROM ins;",
+        cluster.path("in")
+    )
+}
+
+fn copied_ids(cluster: &Cluster) -> Vec<u64> {
+    let mut ids: Vec<_> = read(cluster, "test/out").iter().map(|row| row["id"].as_u64().expect("an id")).collect();
+    ids.sort_unstable();
+    ids
+}
+
+/// Creates or replaces a file of the directory `in` atomically.
+fn replace(cluster: &Cluster, name: &str, text: &str) {
+    std::fs::rename(cluster.write("new", text), cluster.path(&format!("in/{name}"))).expect("one file system");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reused_name_is_read_again_but_a_copied_or_extended_file_is_not() {
+    let cluster = Cluster::start(1, 2);
+    let script = copy_script(&cluster, ", 'source.monitor-interval' = '100 ms'");
+    for (name, text) in [("reused", "1\n"), ("copied", "2\n"), ("extended", "3\n")] {
+        replace(&cluster, name, text);
+    }
+    let job = submit(&cluster, &script, &["-p", "2"]);
+    covering(&cluster, &job, 3).await;
+    replace(&cluster, "reused", "40\n");
+    covering(&cluster, &job, 4).await;
+    let savepoint = cluster.weir_json(&["stop", &job]);
+
+    for (name, text) in [("reused", "500\n"), ("copied", "2\n"), ("extended", "3\n6\n")] {
+        replace(&cluster, name, text);
+    }
+    let job = submit(&cluster, &script, &["-s", savepoint["id"].as_str().expect("an id")]);
+    covering(&cluster, &job, 5).await;
+    becomes(true, || cluster.weir(&["job", "show", &job]).stdout.contains("is not read again"));
+    cluster.weir_json(&["stop", &job]);
+    assert_eq!(copied_ids(&cluster), [1, 2, 3, 40, 500]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_files_that_have_splits_in_a_savepoint_are_not_listed_as_new() {
+    let cluster = Cluster::start(1, 2);
+    // A second input keeps the bounded job running.
+    let endless = "CREATE TABLE other (id BIGINT) WITH ('connector' = 'stream-store', 'stream' = 'test/in');";
+    let script = |options| {
+        let union = "SELECT id FROM ins UNION ALL SELECT id FROM other";
+        endless.to_owned() + &copy_script(&cluster, options).replace("SELECT id FROM ins", union)
+    };
+    cluster.weir_json(&["stream", "create", "test/in", "--partitions", "1"]);
+    let bounded = script("");
+    (0..4).for_each(|id| replace(&cluster, &id.to_string(), &format!("{id}\n")));
+    let job = submit(&cluster, &bounded, &[]);
+    covering(&cluster, &job, 4).await;
+    let savepoint = cluster.weir_json(&["stop", &job]);
+
+    replace(&cluster, "4", "4\n");
+    let monitored = script(", 'source.monitor-interval' = '100 ms'");
+    let job = submit(&cluster, &monitored, &["-p", "2", "-s", savepoint["id"].as_str().expect("an id")]);
+    covering(&cluster, &job, 5).await;
+    cluster.weir_json(&["rescale", &job, "-p", "1"]);
+    replace(&cluster, "5", "5\n");
+    covering(&cluster, &job, 6).await;
+    cluster.weir_json(&["stop", &job]);
+    assert_eq!(copied_ids(&cluster), [0, 1, 2, 3, 4, 5]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_monitored_table_does_not_list_the_partitions_that_its_query_excludes() {
+    let cluster = Cluster::start(1, 1);
+    let script = copy_script(&cluster, ", 'source.monitor-interval' = '100 ms'")
+        .replace("(id BIGINT) WITH", "(id BIGINT, d INT, h INT) PARTITIONED BY (d, h) WITH")
+        .replace("FROM ins", "FROM ins WHERE (d = 1 AND h > 1) OR d IS NULL");
+    let job = submit(&cluster, &script, &[]);
+    // A dangling link fails the listing of its directory.
+    for partition in ["d=2", "d=1/h=1"] {
+        std::fs::create_dir_all(cluster.path(&format!("in/{partition}"))).expect("a directory");
+        std::os::unix::fs::symlink("nothing", cluster.path(&format!("in/{partition}/link"))).expect("a link");
+    }
+    for (id, partition) in ["d=1/h=2", "d=__DEFAULT_PARTITION__/h=1"].into_iter().enumerate() {
+        std::fs::create_dir_all(cluster.path(&format!("in/{partition}"))).expect("a directory");
+        replace(&cluster, &format!("{partition}/file"), &format!("{id}\n"));
+    }
+    covering(&cluster, &job, 2).await;
+    std::os::unix::fs::symlink("nothing", cluster.path("in/d=1/h=2/link")).expect("a link");
+    becomes(true, || cluster.weir(&["job", "show", &job]).stdout.contains("new files of table ins are not read"));
+    cluster.weir_json(&["stop", &job]);
+    assert_eq!(copied_ids(&cluster), [0, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_of_more_files_than_splits_is_read_and_pruned() {
+    let cluster = Cluster::start(1, 2);
+    let mut id = 0;
+    for (day, hour) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
+        std::fs::create_dir_all(cluster.path(&format!("in/d={day}/h={hour}"))).expect("a directory");
+        for _ in 0..SPLITS_MAX / 4 + 1 {
+            id += 1;
+            cluster.write(&format!("in/d={day}/h={hour}/{id}"), &format!("{id}\n"));
+        }
+    }
+    let query = |options: &str, condition: &str| {
+        let script = format!(
+            "SET 'execution.runtime-mode' = 'batch'; SET 'parallelism.default' = '2';
+             CREATE TEMPORARY TABLE t (id BIGINT, d INT, h INT) PARTITIONED BY (d, h)
+               WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'csv'{options});
+             SELECT COUNT(*) AS n, MIN(id) AS low, MAX(id) AS high FROM t WHERE {condition};",
+            cluster.path("in")
+        );
+        let ran = cluster.weir(&["sql", "--format", "csv", "-e", &script]);
+        ran.stdout.lines().last().map_or(ran.stderr, str::to_owned)
+    };
+    assert_eq!(query("", "id > 0"), "4100,1,4100");
+    assert_eq!(query("", "d = 2 AND h IS NOT NULL AND h < 2"), "1025,2051,3075");
+    assert_eq!(query("", "d = 3"), "0,,");
+    assert_eq!(query(", 'source.path.regex-pattern' = '/.*/h=2/.*77'", "id > 0"), "21,1077,4077");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -94,6 +94,8 @@ async fn a_job_whose_checkpoints_keep_failing_is_unhealthy_until_one_completes()
 }
 
 const KEYS: u64 = 30_000;
+/// The number of input files, each of which is a row in the state of the source.
+const FILES: u64 = 1;
 
 /// Starts a TaskManager with little memory, and a job that has spilled the aggregates of `KEYS` keys and waits for more input.
 async fn spilled_job(settings: &[&str], aggregates: &str) -> (Cluster, String) {
@@ -122,14 +124,14 @@ async fn spilled_job(settings: &[&str], aggregates: &str) -> (Cluster, String) {
 async fn a_budget_of_a_few_megabytes_allows_snapshots_of_many_tables() {
     let distinct: Vec<_> = (0..20).map(|number| format!("COUNT(DISTINCT k + {number}) AS c{number}")).collect();
     let (cluster, job) = spilled_job(&["memory_budget=8MiB"], &distinct.join(", ")).await;
-    assert_eq!(cluster.weir_json(&["checkpoint", &job])["rows"], 21 * KEYS);
-    assert_eq!(cluster.weir_json(&["stop", &job])["rows"], 21 * KEYS);
+    assert_eq!(cluster.weir_json(&["checkpoint", &job])["rows"], 21 * KEYS + FILES);
+    assert_eq!(cluster.weir_json(&["stop", &job])["rows"], 21 * KEYS + FILES);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_spill_file_that_only_a_savepoint_reads_restarts_the_job_from_its_checkpoint() {
     let (cluster, job) = spilled_job(&["state.memory=1MiB"], "COUNT(*) AS n").await;
-    assert_eq!(cluster.weir_json(&["checkpoint", &job])["rows"], KEYS);
+    assert_eq!(cluster.weir_json(&["checkpoint", &job])["rows"], KEYS + FILES);
     // Spill files have no names, so they are reached through the descriptors of the TaskManager.
     let spill = std::fs::canonicalize(cluster.path("spill")).expect("a directory");
     for descriptor in std::fs::read_dir(format!("/proc/{}/fd", cluster.pid("tm"))).expect("a process").flatten() {
@@ -147,5 +149,5 @@ async fn a_damaged_spill_file_that_only_a_savepoint_reads_restarts_the_job_from_
         failure["message"].as_str().expect("a message").ends_with("differs from the data that was written"),
         "{failure}"
     );
-    assert_eq!(cluster.weir_json(&["stop", &job])["rows"], KEYS);
+    assert_eq!(cluster.weir_json(&["stop", &job])["rows"], KEYS + FILES);
 }

@@ -92,6 +92,17 @@ impl UpdatedJob {
         read(&self.cluster, stream)
     }
 
+    /// Like [`Self::new_output`], but waits for a change. The watermark of a directory can follow its rows later.
+    async fn next_output(&mut self) -> Vec<String> {
+        let deadline = Instant::now() + DEADLINE;
+        loop {
+            let changes = self.new_output().await;
+            if !changes.is_empty() || Instant::now() > deadline {
+                return changes;
+            }
+        }
+    }
+
     /// Returns the changes that were committed since the last call, sorted, as `+k=v` and `-k=v`.
     async fn new_output(&mut self) -> Vec<String> {
         let records = self.committed("test/out").await;
@@ -293,7 +304,45 @@ async fn a_rewritten_file_is_not_replayed() {
     assert_eq!(job.new_output().await, ["+1=2"]);
     assert_eq!(job.update(&from_file(MAXIMA)), ["replayed", "rebuilt", "corrected"]);
     job.cluster.write("input.csv", "1,20\n");
+    // The job has not listed the file again, so only the replay notices the change.
+    let failed = job.cluster.weir(&["update", &job.id, &job.file(&from_file(SUMS))]);
+    assert!(failed.code != 0 && failed.stderr.contains("has changed since the job found it"), "{}", failed.stderr);
+    // The restart after that failure has read it as a new file.
+    job.rows_appended += 1;
+    assert_eq!(job.new_output().await, ["+1=2", "-1=2"]);
     job.assert_rejects(&from_file(SUMS), "has changed since the job found it");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn windows_need_only_the_files_of_those_that_are_open() {
+    let cluster = Cluster::start(1, 2);
+    let directory = cluster.path("in");
+    std::fs::create_dir(&directory).expect("a directory");
+    let from_files = |call: &str| {
+        format!(
+            "CREATE TABLE lines (k BIGINT, v BIGINT, t AS TO_TIMESTAMP_LTZ(v, 0), WATERMARK FOR t AS t)
+               WITH ('connector' = 'filesystem', 'path' = '{directory}', 'format' = 'csv', 'source.monitor-interval' = '100 ms');
+             {}",
+            windows("appended", call).replace("input", "lines")
+        )
+    };
+    let put = |job: &mut UpdatedJob, second: i64| {
+        let file = job.cluster.write("new.csv", &format!("1,{second}\n"));
+        std::fs::rename(file, format!("{directory}/{second}")).expect("one file system");
+        job.rows_appended += 1;
+    };
+    let id = submit(&cluster, &script(&from_files("COUNT(*)")), &["-p", "2"]);
+    let mut job = UpdatedJob { cluster, id, rows_appended: 0, records_seen: 0 };
+    put(&mut job, 1);
+    assert!(job.new_output().await.is_empty());
+    std::fs::remove_file(format!("{directory}/1")).expect("a file");
+    put(&mut job, 11);
+    put(&mut job, 12);
+    assert_eq!(job.next_output().await, ["+1=1"]);
+    assert_eq!(job.update(&from_files("SUM(v)")), ["replayed", "rebuilt", "continued"]);
+    put(&mut job, 13);
+    put(&mut job, 25);
+    assert_eq!(job.next_output().await, ["+1=36"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

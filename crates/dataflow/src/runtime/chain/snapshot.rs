@@ -108,6 +108,14 @@ impl OperatorChain {
         self.root.defers_watermarks()
     }
 
+    /// Charges the state of the chain's source to the memory budget.
+    ///
+    /// # Errors
+    /// `RESOURCE_EXHAUSTED` if it has grown beyond the budget.
+    pub fn account_source_state(&mut self, bytes: u64) -> Result<()> {
+        self.root.account.set(bytes)
+    }
+
     /// Performs one step of removing expired state and spilling before a snapshot. While it returns [`Progress::More`],
     /// the caller must hold the barrier, wait for capacity and call it again.
     ///

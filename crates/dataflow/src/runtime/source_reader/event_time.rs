@@ -17,6 +17,7 @@ use weir_types::event_time::{Alignment, PeerTime, SourceTime};
 use super::SourceReader;
 use super::alignment::BACKLOG_RECORDS_MIN;
 use super::discovery_guard::DiscoveryGuard;
+use super::files::Files;
 use super::idle_guard::WRITE_SKEW;
 use super::idleness::CHECK_INTERVAL;
 use super::split::{Split, plausible_until_ms};
@@ -74,12 +75,17 @@ fn least<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
 }
 
 impl SourceReader {
-    /// Updates the watermark and the paused splits. To be called after every change of a split.
+    /// Updates the watermark, the paused splits and the files that are read. To be called after every change of a split.
     pub(super) fn advance_event_time(&mut self, now: Instant, work: &mut VecDeque<Work>) {
+        self.assign_files(now);
         if self.rules.watermark.is_none() || self.ended {
             return;
         }
-        self.summary = TimeSummary { awaited_ms: self.held.first().map(|_| i64::MIN), ..TimeSummary::default() };
+        self.summary = TimeSummary {
+            awaited_ms: least(self.held.first().map(|_| i64::MIN), self.files.as_ref().and_then(Files::awaited_ms)),
+            finished_ms: self.files.as_ref().map(Files::finished_ms),
+            ..TimeSummary::default()
+        };
         for (index, split) in self.splits.iter_mut().enumerate() {
             if !split.position.finished {
                 split.lag = if self.pairing.is_reading(index) { self.source.readable_lag(index) } else { Some(0) };
@@ -94,10 +100,12 @@ impl SourceReader {
             (None, None, _) if !self.is_open => return self.align(now),
             (None, None, None) => (finished_ms, false),
             (None, None, Some(peers)) => {
-                let PeerTime { table_ms, may_idle, .. } = peers.answer(now);
+                let answer = peers.answer(now);
+                let limited = self.files.as_mut().map(|files| files.limit(answer, now));
+                let (table_ms, may_idle) = limited.unwrap_or((answer.table_ms, answer.may_idle));
                 // The table's watermark is not guarded, and a new partition may be assigned to this subtask.
                 let table_ms = table_ms.filter(|_| self.discovery_guard.is_none());
-                // The idleness of a directory depends on listings, which only the JobManager makes.
+                // The idleness of a directory depends on the files of all subtasks, which only the JobManager knows.
                 (table_ms, may_idle && (peers.is_current(now) || !self.source.has_finite_splits()))
             }
         };
@@ -191,8 +199,9 @@ impl SourceReader {
 
     /// Requests samples of the unread splits from the index `first`, if the source has to choose among several.
     pub(super) fn request_samples(&mut self, first: usize) {
-        let unfinished = self.splits.iter().enumerate().filter(|(_, split)| !split.position.finished);
-        if self.aligner.rule() != Alignment::Off && unfinished.clone().count() > 1 {
+        let stored = self.splits[..self.stored_splits()].iter().enumerate();
+        let unfinished = stored.filter(|(_, split)| !split.position.finished);
+        if self.aligner.rule() != Alignment::Off && (unfinished.clone().count() > 1 || self.files.is_some()) {
             let unread =
                 unfinished.filter(|(index, split)| *index >= first && split.position.event_time_ms() == i64::MIN);
             unread.for_each(|(index, _)| self.source.sample(index));
@@ -202,6 +211,8 @@ impl SourceReader {
     fn source_time(&self) -> SourceTime {
         let TimeSummary { awaited_ms, idle_ms, finished_ms, oldest, unfinished, .. } = self.summary;
         let backlog_ms = if self.aligner.is_stalled() { None } else { oldest.map(|(time_ms, _)| time_ms) };
+        let idle_age = self.summary.confirmed_at.map(|at| at.elapsed());
+        let idle_age = idle_age.max(self.files.as_ref().and_then(Files::unlisted_for));
         SourceTime {
             // Alignment ignores the guard, which would otherwise limit the speed of a backfill.
             emitted_ms: match self.watermark.max(self.unguarded) {
@@ -213,14 +224,10 @@ impl SourceReader {
             backlog_ms,
             unfinished_ms: awaited_ms.or(idle_ms),
             finished_ms,
-            splits: (self.splits.len() + self.held.len()) as u64,
+            splits: (self.stored_splits() + self.held.len()) as u64 + self.files.as_ref().map_or(0, Files::count),
             absent_splits: self.summary.absent,
             has_endless_split: unfinished > 0 && !self.source.has_finite_splits(),
-            idle_age_ms: self
-                .summary
-                .confirmed_at
-                .filter(|_| self.idle)
-                .map(|at| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX)),
+            idle_age_ms: idle_age.filter(|_| self.idle).map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
             awaits_confirmation: self.rules.may_have_idle_peers && self.unguarded > self.watermark,
             discovery_request: self.discovery_guard.as_ref().map_or(0, DiscoveryGuard::request),
         }

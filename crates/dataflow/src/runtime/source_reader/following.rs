@@ -18,6 +18,7 @@ use weir_types::snapshot::{Barrier, SplitPosition, StopMode};
 use weir_types::update::ShadowRole;
 use weir_types::{Error, Result};
 
+use super::files::{Files, FilesMark};
 use super::split::{Supply, plausible_until_ms};
 use super::{ReaderEvent, SourceReader};
 use crate::ConnectorFactory;
@@ -34,6 +35,7 @@ struct Mark {
     positions: BTreeMap<String, SplitPosition>,
     watermark: Watermark,
     is_idle: bool,
+    files: Option<FilesMark>,
 }
 
 type MarkSender = watch::Sender<Option<Mark>>;
@@ -80,6 +82,8 @@ struct Follower {
     /// The indexes of the splits that have not reached the target.
     behind: BTreeSet<usize>,
     has_same_watermarks: bool,
+    /// Whether the shadow reads the past input again.
+    is_replay: bool,
 }
 
 impl Pairing {
@@ -113,6 +117,7 @@ impl Pairing {
                 target: None,
                 behind: BTreeSet::new(),
                 has_same_watermarks,
+                is_replay: ShadowRole::parse(uid).is_some_and(|(role, _)| role != ShadowRole::Next),
             })
         });
         Self {
@@ -151,6 +156,15 @@ impl Pairing {
     pub(super) fn is_reading(&self, split: usize) -> bool {
         self.follower.as_ref().is_none_or(|follower| follower.behind.contains(&split))
     }
+
+    /// Adds a temporary split to a follower's round, or removes it.
+    pub(super) fn set_reading(&mut self, split: usize, is_reading: bool) {
+        match &mut self.follower {
+            Some(follower) if is_reading => follower.behind.extend([split]),
+            Some(follower) => follower.behind.retain(|index| *index != split),
+            None => {}
+        }
+    }
 }
 
 impl SourceReader {
@@ -161,7 +175,12 @@ impl SourceReader {
             self.rules.idle_timeout = None;
             self.idle_guard = None;
         }
+        if let Some(files) = &mut self.files {
+            files.start(pairing.follower.is_some(), pairing.publisher.is_some());
+        }
         self.pairing = pairing;
+        // A barrier must know the files that are partly read, even if it precedes the start.
+        self.assign_files(Instant::now());
         self.publish_mark(BarrierId(0));
         self
     }
@@ -175,7 +194,14 @@ impl SourceReader {
     fn publish_mark(&self, barrier: BarrierId) {
         if let Some(publisher) = &self.pairing.publisher {
             let positions = self.positions().into_iter().map(|position| (position.split.clone(), position)).collect();
-            publisher.send_replace(Some(Mark { barrier, positions, watermark: self.watermark, is_idle: self.idle }));
+            let files = self.files.as_ref().and_then(Files::mark);
+            publisher.send_replace(Some(Mark {
+                barrier,
+                positions,
+                watermark: self.watermark,
+                is_idle: self.idle,
+                files,
+            }));
         }
     }
 
@@ -240,8 +266,15 @@ impl SourceReader {
             split.set_paused(false, now);
             split.set_supply(if round.finished { Supply::Empty } else { Supply::Backlog }, now);
         }
+        let mut has_files = false;
+        if let Some((files, files_mark)) = self.files.as_mut().zip(mark.files.clone()) {
+            // The new connector instance has no temporary splits.
+            self.splits.truncate(files.first_index());
+            let watermark_ms = follower.has_same_watermarks.then_some(mark.watermark.0);
+            has_files = files.follow(files_mark, watermark_ms, follower.is_replay)?;
+        }
         follower.target = Some(mark);
-        if !follower.behind.is_empty() {
+        if has_files || !follower.behind.is_empty() {
             let connectors =
                 follower.connectors.as_ref().ok_or_else(|| Error::internal("a shadow source has no connectors"))?;
             self.source = connectors.source(context)?;

@@ -10,6 +10,7 @@ use weir_types::graph::{JobGraph, Operator, OperatorSpec, SourceSpec};
 use weir_types::update::ShadowRole;
 
 use super::peers::PeerLink;
+use super::split::plausible_until_ms;
 use crate::batch_size::BatchSizer;
 use crate::dead_letters::ErrorHandler;
 use crate::operators::calc::Calc;
@@ -105,6 +106,11 @@ impl ReaderRules {
         })
     }
 
+    /// Returns whether the following rows may disprove an implausible watermark that was restored.
+    pub(super) fn doubts_restored_watermarks(&self) -> bool {
+        self.restored_ms <= plausible_until_ms() && !matches!(self.lateness, Lateness::Partition(_))
+    }
+
     /// Sets the handler of malformed records, and of rows for which a computed column fails.
     pub(crate) fn handling_errors(self, errors: Option<ErrorHandler>) -> Self {
         Self { calc: self.calc.map(|calc| calc.handling_errors(errors.clone())), errors, ..self }
@@ -125,7 +131,8 @@ impl Lateness {
         // Two scans of one table read the same split.
         let mut tables = BTreeSet::new();
         for source in peers.merged_with.iter().filter_map(|id| plan.graph.operator(*id)) {
-            if source.uid.as_ref().and_then(|uid| plan.split_counts.get(uid)) != Some(&1) {
+            let splits = source.uid.as_ref().and_then(|uid| plan.source_splits.get(uid));
+            if !matches!(splits.map(Vec::as_slice), Some([only]) if !only.is_listing()) {
                 return Self::Operator;
             }
             if let OperatorSpec::Source(spec) = &source.spec {

@@ -17,7 +17,7 @@ use weir_types::debloat::DebloatTarget;
 use weir_types::deployment::ChannelId;
 use weir_types::graph::{Exchange, Operator, OperatorSpec, Output, SourceSpec};
 use weir_types::ids::{OperatorId, OperatorUid};
-use weir_types::snapshot::IN_FLIGHT_UID;
+use weir_types::snapshot::{IN_FLIGHT_UID, SplitPosition};
 use weir_types::{Error, Result};
 
 use super::deferred_watermark::DeferredWatermark;
@@ -48,7 +48,7 @@ use crate::runtime::memory::{MemoryBudget, SnapshotAccount};
 use crate::runtime::migration::StateConverter;
 use crate::runtime::overtaking::OvertakingGate;
 use crate::runtime::plan::{Endpoint, SubtaskPlan};
-use crate::runtime::source_reader::{Pairing, ReaderRules, SourceReader};
+use crate::runtime::source_reader::{FileTable, Files, Pairing, ReaderRules, SourceReader};
 use crate::runtime::spill::{Make, Spilling, StoredState};
 use crate::sink::SinkContext;
 use crate::source::SourceContext;
@@ -90,7 +90,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
     let mut root = builder.node(head).await?;
     let input_edges = InputEdges::of(&plan)?;
     let input = match &head.spec {
-        OperatorSpec::Source(spec) => Input::Source(Box::new(builder.reader(head, spec, limits, &mut root)?)),
+        OperatorSpec::Source(spec) => Input::Source(Box::new(builder.reader(head, spec, limits, &mut root).await?)),
         _ => {
             let receivers = in_order("input", &plan.inputs, inputs)?;
             let edge = |channel: &ChannelId| plan.graph.edges.get(channel.edge as usize);
@@ -443,7 +443,25 @@ impl<'a> Builder<'a> {
         reading.await.unwrap_or_else(|error| Err(cut_short(&error)))
     }
 
-    fn reader(
+    /// Reads the records of the files that a source had found.
+    async fn file_table(&self, operator: &Operator, node: &Node) -> Result<FileTable> {
+        let Some(stored) = self.stored(operator.uid.clone()).await? else { return Ok(FileTable::default()) };
+        let copies = Arc::clone(self.copies);
+        let memory = node.memory();
+        let reading = tokio::task::spawn_blocking(move || {
+            let mut table = FileTable::default();
+            let mut restored = Ok(());
+            let take = |rows| {
+                restored = table.restore(&rows);
+                restored.is_ok()
+            };
+            let read = read_state(&copies, &stored.directory, &stored.parts, stored.range, &memory, take);
+            read.and(restored).map(|()| table).map_err(|error| stored.blame(error))
+        });
+        reading.await.unwrap_or_else(|error| Err(cut_short(&error))).map_err(|error| named(&operator.name, error))
+    }
+
+    async fn reader(
         &self,
         operator: &Operator,
         spec: &SourceSpec,
@@ -452,9 +470,10 @@ impl<'a> Builder<'a> {
     ) -> Result<SourceReader> {
         let plan = self.plan;
         let sizer = BatchSizer::new(self.debloat, limits.rows, plan.outputs.len());
+        let (listing, splits): (Vec<_>, Vec<_>) = plan.splits.iter().cloned().partition(SplitPosition::is_listing);
         let mut context = SourceContext {
             spec: spec.clone(),
-            splits: plan.splits.clone(),
+            splits: splits.clone(),
             batch_size: sizer.size().clone(),
             needs: OutputNeeds::of(&plan.graph, operator.id, plan.id.attempt.0 > 1 || plan.restore.is_some()),
             schedule: ReadSchedule::of(&plan.graph, self.factory),
@@ -468,7 +487,14 @@ impl<'a> Builder<'a> {
         let warnings = self.lookup_warnings.with_own_counts();
         let rules = rules.handling_errors(ErrorHandler::of(&plan.graph, operator, &warnings));
         source.warnings().cloned().into_iter().chain([warnings]).for_each(|handle| node.report_bad_rows_of(handle));
-        Ok(SourceReader::new(source, plan.splits.clone(), rules, Instant::now()).paired(pairing))
+        let files = match listing.first() {
+            Some(position) => {
+                let table = self.file_table(operator, node).await?;
+                Some(Files::new(plan, operator, spec, position, table, source.lister()?)?)
+            }
+            None => None,
+        };
+        Ok(SourceReader::new(source, splits, rules, Instant::now()).with_files(files).paired(pairing))
     }
 }
 

@@ -18,7 +18,7 @@ use weir_types::ids::BarrierId;
 use weir_types::snapshot::{Barrier, SnapshotKind, StopMode};
 use weir_types::{Code, Error, Result};
 
-use super::snapshot::{micros, with_in_flight, with_splits};
+use super::snapshot::{micros, with_in_flight, with_source};
 use super::{Control, Input, Outcome, Phase, Subtask, SubtaskEvent, Work};
 use crate::clock::Clock;
 use crate::element::{Batch, Watermark};
@@ -130,7 +130,11 @@ impl Subtask {
                 Wake::Reader(found) => {
                     if let Input::Source(reader) = &mut self.input {
                         let started = Instant::now();
+                        let is_listing = matches!(found, ReaderEvent::Listing(_) | ReaderEvent::Mark);
                         reader.on_found(found, started, &mut self.work)?;
+                        if is_listing {
+                            self.chain.account_source_state(reader.state_bytes())?;
+                        }
                         reader.add_load(started.elapsed());
                         self.rows_in = reader.rows_read();
                         if self.work.is_empty() {
@@ -392,7 +396,11 @@ impl Subtask {
         let barrier = aligned.barrier();
         let open = self.chain.settling()?;
         let frozen = if barrier.stop == StopMode::Continue || open.is_empty() {
-            self.chain.freeze(barrier, self.snapshots.since(barrier))
+            let since = self.snapshots.since(barrier);
+            self.chain.freeze(barrier, since).and_then(|mut frozen| match &mut self.input {
+                Input::Source(reader) => with_source(&mut frozen, reader, since).map(|()| frozen),
+                Input::Gate(_) => Ok(frozen),
+            })
         } else {
             // No input follows a stop barrier, so the pending rows could never be retracted.
             Err(Error::unavailable("a row failed evaluation and has not been retracted yet")
@@ -402,9 +410,8 @@ impl Subtask {
         match frozen {
             Ok(mut frozen) => {
                 let mut in_flight = self.chain.queued_rows();
-                match &self.input {
-                    Input::Source(reader) => with_splits(&mut frozen, reader.positions()),
-                    Input::Gate(gate) => in_flight.extend(self.input_edges.collect(gate.backlog())),
+                if let Input::Gate(gate) = &self.input {
+                    in_flight.extend(self.input_edges.collect(gate.backlog()));
                 }
                 with_in_flight(&mut frozen, in_flight, self.chain.watermark());
                 self.snapshots.start(aligned, frozen, open, now.elapsed());

@@ -25,6 +25,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tracing::{debug, info, warn};
+use weir_state::memory::{Memory, uncounted};
 use weir_state::spill::{FrozenSpill, write_spilled};
 use weir_state::store::SnapshotStore;
 use weir_state::{
@@ -34,8 +35,8 @@ use weir_state::{
 use weir_types::control::SnapshotDeclined;
 use weir_types::ids::{BarrierId, SnapshotId, SubtaskId};
 use weir_types::snapshot::{
-    Barrier, IN_FLIGHT_UID, OperatorSnapshot, SnapshotKind, SnapshotTimings, SplitPosition, StateFile, SubtaskSnapshot,
-    shared_path, state_file_prefix,
+    Barrier, IN_FLIGHT_UID, OperatorSnapshot, SnapshotKind, SnapshotTimings, StateFile, SubtaskSnapshot, shared_path,
+    state_file_prefix,
 };
 use weir_types::{Code, Error, Result};
 
@@ -48,6 +49,7 @@ use crate::runtime::grants::{SnapshotGrants, Writer};
 use crate::runtime::in_flight::InFlightRows;
 use crate::runtime::input_gate::AlignedBarrier;
 use crate::runtime::memory::SnapshotAccount;
+use crate::runtime::source_reader::SourceReader;
 
 type Ending = Pin<Box<dyn Future<Output = Ended>>>;
 
@@ -493,11 +495,14 @@ fn lock(written: &Mutex<DraftFiles>) -> MutexGuard<'_, DraftFiles> {
     written.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Adds a source's split positions to the frozen head operator of its chain.
-pub(super) fn with_splits(frozen: &mut [FrozenOperator], splits: Vec<SplitPosition>) {
+/// Adds a source's split positions and the records of its files to the frozen head operator of its chain.
+pub(super) fn with_source(frozen: &mut [FrozenOperator], reader: &mut SourceReader, since: Since) -> Result<()> {
     if let Some(source) = frozen.first_mut() {
-        source.splits = splits;
+        source.splits = reader.positions();
+        let memory = source.memory.clone().map_or_else(uncounted, |account| account as Memory);
+        source.state.tables.extend(reader.freeze(since, &memory)?);
     }
+    Ok(())
 }
 
 /// Adds the rows that the barrier has overtaken, if any, as a part after those of the operators.

@@ -1,0 +1,184 @@
+//! Lists the files of a table for the subtasks that read its [listing split](weir_types::listing).
+//!
+//! The subtasks of a source in one process share their listings, so the number of requests does not grow with the
+//! parallelism. Each listing runs on a thread of its own, because a network mount may hang.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use weir_connector_control::filesystem::listing::{Descent, FoundFiles, TableFiles};
+use weir_connector_control::filesystem::{order, version};
+use weir_connector_kinds::filesystem as kind;
+use weir_dataflow::listing::{FileChange, FileLister, FileVersion, ListedFile, Listing, path_hash};
+use weir_dataflow::warnings::SourceWarnings;
+use weir_storage::{FileInfo, FileReader, concurrently};
+use weir_types::graph::ConnectorSpec;
+use weir_types::key_range::KeyRange;
+use weir_types::snapshot::SplitPosition;
+use weir_types::{Code, Error, Result};
+
+use super::metadata::Metadata;
+use crate::thread;
+
+/// The last listing of a scan, and when it began.
+type LastListing = tokio::sync::Mutex<Option<(Instant, Arc<FoundFiles>)>>;
+
+/// The last listings of the scans that are running in this process.
+static LISTINGS: Mutex<BTreeMap<String, Weak<LastListing>>> = Mutex::new(BTreeMap::new());
+
+/// Lists the files of one scan.
+#[derive(Clone)]
+pub(super) struct Lister {
+    pub(super) files: Arc<TableFiles>,
+    pub(super) metadata: Arc<Metadata>,
+    pub(super) connector: ConnectorSpec,
+    pub(super) warnings: SourceWarnings,
+    pub(super) last: Arc<LastListing>,
+}
+
+/// Returns the listing that all listers of `scan` share.
+pub(super) fn shared_listing(scan: &str) -> Arc<LastListing> {
+    let mut listings = LISTINGS.lock();
+    listings.retain(|_, listing| listing.strong_count() > 0);
+    let listing = listings.get(scan).and_then(Weak::upgrade).unwrap_or_default();
+    listings.insert(scan.to_owned(), Arc::downgrade(&listing));
+    listing
+}
+
+impl Lister {
+    /// Returns a listing that began after `since`. Blocks.
+    fn list_all(&self, since: Instant) -> Result<(Instant, Arc<FoundFiles>)> {
+        let mut last = self.last.blocking_lock();
+        if let Some(recent) = last.as_ref().filter(|(started_at, _)| *started_at > since) {
+            return Ok(recent.clone());
+        }
+        let started_at = Instant::now();
+        // The root need not be examined again once it has turned out to be a directory.
+        let is_directory = last.take().is_some_and(|(_, found)| found.is_directory && !found.is_empty());
+        let found = match if is_directory { None } else { self.files.root_file()? } {
+            Some(file) => FoundFiles { files: vec![file], ..FoundFiles::default() },
+            None => self.files.walk(u64::MAX, &|directory| self.metadata.descent(directory))?,
+        };
+        Ok(last.insert((started_at, Arc::new(found))).clone())
+    }
+
+    /// Compares a file with the version that was read. Returns `None` if the file has been deleted. Blocks.
+    fn compare(&self, listed: &ListedFile, read: FileVersion) -> Result<Option<(ListedFile, FileChange)>> {
+        let file = match self.files.open(&listed.path) {
+            Err(error) if error.code == Code::NotFound => return Ok(None),
+            file => file?,
+        };
+        let current = opened_version(&file, listed.version, true)?;
+        let has_read_part = match read.checksum {
+            Some(_) if current.bytes < read.bytes => false,
+            Some(checksum) => version::checksum(&file, read.bytes)? == checksum,
+            // Nothing shows that it is another file.
+            None => true,
+        };
+        let is_only_touched = current.bytes == read.bytes || read == FileVersion::default();
+        let change = match (has_read_part, is_only_touched) {
+            (false, _) => FileChange::New,
+            (true, true) => FileChange::Unchanged,
+            (true, false) => FileChange::Modified,
+        };
+        let is_sampled = current.bytes > version::CHECKSUM_BYTES && read.checksum.is_some();
+        if change == FileChange::Modified || (change == FileChange::Unchanged && is_sampled) {
+            let warning = Error::new(
+                Code::FailedPrecondition,
+                "a file that was modified after it had been read is not read again",
+            )
+            .with_detail(format!("most recently {}", file.location()))
+            .with_hint("Write new records to a new file. If the file was only copied, no records are missing.");
+            self.warnings.raise("modified", warning);
+        }
+        Ok(Some((ListedFile { path: listed.path.clone(), version: current }, change)))
+    }
+
+    fn examine_all(&self, files: Vec<(ListedFile, Option<FileVersion>)>) -> Result<Vec<(ListedFile, FileChange)>> {
+        let (new, known): (Vec<_>, Vec<_>) = files.into_iter().partition(|(_, read)| read.is_none());
+        let mut examined: Vec<_> = new.into_iter().map(|(file, _)| (file, FileChange::New)).collect();
+        for compared in concurrently(&known, |(file, read)| self.compare(file, read.unwrap_or_default())) {
+            examined.extend(compared?);
+        }
+        examined.sort_by_cached_key(|(file, _)| kind::reading_order(&file.path));
+        if !self.connector.has_change_format() {
+            return Ok(examined);
+        }
+        let named: Vec<_> = examined.iter().map(|entry| (entry.0.path.clone(), entry.clone())).collect();
+        let times: BTreeMap<_, _> =
+            examined.iter().map(|(file, _)| (file.path.as_str(), file.version.modified_ms)).collect();
+        Ok(order::by_job(&named, |path| times[path]))
+    }
+}
+
+impl FileLister for Lister {
+    fn interval(&self) -> Option<Duration> {
+        kind::monitor_interval(&self.connector)
+    }
+
+    fn list(&self, range: KeyRange, since: Instant) -> BoxFuture<'static, Result<Listing>> {
+        let lister = self.clone();
+        in_background(move || {
+            let (started_at, found) = lister.list_all(since)?;
+            let own = found.files.iter().filter(|file| range.contains(path_hash(&file.name)));
+            let files = own.map(|file| ListedFile { path: file.name.clone(), version: listed_version(file) }).collect();
+            Ok(Listing { started_at, files, is_table_empty: found.is_empty() })
+        })
+    }
+
+    fn examine(
+        &self,
+        files: Vec<(ListedFile, Option<FileVersion>)>,
+    ) -> BoxFuture<'static, Result<Vec<(ListedFile, FileChange)>>> {
+        let lister = self.clone();
+        in_background(move || lister.examine_all(files))
+    }
+
+    fn selects(&self, path: &str) -> bool {
+        let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
+        self.files.includes(path) && self.metadata.descent(directory) != Descent::None
+    }
+
+    fn file_of(&self, split: &SplitPosition) -> Result<ListedFile> {
+        let (bytes, modified_ms) = version::decode(&split.context.state).unwrap_or_default();
+        Ok(ListedFile {
+            path: kind::parse_file(&split.split)?,
+            version: FileVersion { bytes, modified_ms, checksum: None },
+        })
+    }
+}
+
+fn listed_version(file: &FileInfo) -> FileVersion {
+    FileVersion { bytes: file.bytes, modified_ms: file.modified_ms, checksum: None }
+}
+
+/// Returns the version of an open file, as a listing would show it.
+pub(super) fn opened_version(file: &FileReader, listed: FileVersion, has_checksum: bool) -> Result<FileVersion> {
+    let is_listed = version::check(file, &version::encode(listed.bytes, listed.modified_ms)).is_ok();
+    let version = if is_listed { listed } else { listed_version(file.info()) };
+    Ok(FileVersion { checksum: has_checksum.then(|| version::checksum(file, version.bytes)).transpose()?, ..version })
+}
+
+fn in_background<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> BoxFuture<'static, Result<T>> {
+    let (sender, result) = oneshot::channel();
+    let started = thread::spawn("listing", move || {
+        // The receiver is gone if the subtask was cancelled.
+        let _ = sender.send(work());
+    });
+    async move {
+        started?;
+        result.await.unwrap_or_else(|_| Err(Error::internal("a file operation was interrupted")))
+    }
+    .boxed()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,60 @@
+//! Tests the comparison of files with their earlier versions, and the sharing of listings.
+
+use std::path::Path;
+
+use arrow_schema::{DataType, Field, Schema};
+
+use super::*;
+use crate::testing::Table;
+
+fn lister(directory: &Path, options: &[(&str, &str)]) -> Lister {
+    let path = directory.display().to_string();
+    let options = [&[("path", path.as_str()), ("format", "csv")], options].concat();
+    let table = Table::new(kind::KIND, &options, Schema::new(vec![Field::new("s", DataType::Utf8, true)]));
+    Lister {
+        files: Arc::new(TableFiles::of(&table.connector).unwrap()),
+        metadata: Arc::new(Metadata::new(&table.spec()).unwrap()),
+        connector: table.connector,
+        warnings: SourceWarnings::default(),
+        last: shared_listing(&path),
+    }
+}
+
+#[test]
+fn a_file_is_new_unless_it_still_has_the_bytes_that_were_read() {
+    let directory = tempfile::tempdir().unwrap();
+    let lister = lister(directory.path(), &[]);
+    let listed = ListedFile { path: "a".to_owned(), version: FileVersion::default() };
+    let write = |text: &str| std::fs::write(directory.path().join("a"), text).unwrap();
+    write("1\n2\n");
+    let read = opened_version(&lister.files.open("a").unwrap(), listed.version, true).unwrap();
+    for (text, change, warnings) in [
+        ("1\n2\n", FileChange::Unchanged, 0),
+        ("1\n3\n", FileChange::New, 0),
+        ("1\n", FileChange::New, 0),
+        ("2\n1\n3\n", FileChange::New, 0),
+        ("1\n2\n3\n", FileChange::Modified, 1),
+    ] {
+        write(text);
+        let (file, found) = lister.compare(&listed, read).unwrap().unwrap();
+        assert_eq!((found, file.version.bytes, lister.warnings.current().len()), (change, text.len() as u64, warnings));
+    }
+    std::fs::remove_file(directory.path().join("a")).unwrap();
+    assert_eq!(lister.compare(&listed, read).unwrap(), None);
+}
+
+#[tokio::test]
+async fn subtasks_share_a_listing_that_is_recent_enough() {
+    let directory = tempfile::tempdir().unwrap();
+    let [one, other] = [(); 2].map(|()| lister(directory.path(), &[("source.path.regex-pattern", "/.*[.]csv")]));
+    let write = |name: &str| std::fs::write(directory.path().join(name), "1\n").unwrap();
+    let before = Instant::now();
+    ["a.csv", "a.txt"].into_iter().for_each(write);
+    let first = one.list(KeyRange::FULL, before).await.unwrap();
+    write("b.csv");
+    let shared = other.list(KeyRange::FULL, before).await.unwrap();
+    assert_eq!((shared.started_at, shared.files.len()), (first.started_at, 1));
+    let hash = path_hash("b.csv");
+    let own = other.list(KeyRange::new(hash, hash).unwrap(), first.started_at).await.unwrap();
+    assert_eq!(own.files.iter().map(|file| file.path.as_str()).collect::<Vec<_>>(), ["b.csv"]);
+}

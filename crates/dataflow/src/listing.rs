@@ -1,0 +1,85 @@
+//! The trait with which a source finds the files of a [listing split](weir_types::listing).
+//!
+//! The connector does the I/O. The source reader remembers the files, decides which one is read next, and passes it to
+//! [`Source::assign_file`](crate::source::Source::assign_file).
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+use weir_types::Result;
+use weir_types::key_range::KeyRange;
+use weir_types::snapshot::SplitPosition;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Distinguishes a file from earlier and later files with the same path.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FileVersion {
+    /// The size.
+    pub bytes: u64,
+    /// The time of the last change, in milliseconds since the epoch.
+    pub modified_ms: i64,
+    /// A hash of the contents, if the file has been opened.
+    pub checksum: Option<u64>,
+}
+
+/// A file of a table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedFile {
+    /// The path relative to the table.
+    pub path: String,
+    /// The file's version.
+    pub version: FileVersion,
+}
+
+/// The files of one subtask.
+#[derive(Clone, Debug)]
+pub struct Listing {
+    /// The listing includes every file that has existed since this time.
+    pub started_at: Instant,
+    /// The files, in any order.
+    pub files: Vec<ListedFile>,
+    /// Whether the whole table has no files, in which case its storage may not be mounted.
+    pub is_table_empty: bool,
+}
+
+/// The relation of a file to the one that was read under its path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileChange {
+    /// The file has not been read.
+    New,
+    /// The contents are the same, for example because the file was copied.
+    Unchanged,
+    /// The file includes records that have been read, so reading it again would repeat them.
+    Modified,
+}
+
+/// Lists the files of a table.
+pub trait FileLister {
+    /// Returns the interval between listings, or `None` if the table is listed once.
+    fn interval(&self) -> Option<Duration>;
+
+    /// Lists the files whose [`path_hash`] is in `range`, as they are at some time after `since`.
+    fn list(&self, range: KeyRange, since: Instant) -> BoxFuture<'static, Result<Listing>>;
+
+    /// Compares files with the versions in which they were read, if any. Returns those that still exist, in the order
+    /// in which they must be read.
+    fn examine(
+        &self,
+        files: Vec<(ListedFile, Option<FileVersion>)>,
+    ) -> BoxFuture<'static, Result<Vec<(ListedFile, FileChange)>>>;
+
+    /// Returns whether listings include a file with this path if it exists.
+    fn selects(&self, path: &str) -> bool;
+
+    /// Returns the file of an ordinary split of the table.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if the split is not one of a file.
+    fn file_of(&self, split: &SplitPosition) -> Result<ListedFile>;
+}
+
+/// Returns the key hash of a path, which determines the subtask that reads the file.
+pub fn path_hash(path: &str) -> u64 {
+    xxh3_64(path.as_bytes())
+}

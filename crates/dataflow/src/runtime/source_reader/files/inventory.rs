@@ -1,0 +1,278 @@
+//! Decides which files a subtask still has to read, from listings and from its state table. It does no I/O.
+//!
+//! Invariant: the table has a record of every file that has been read and has been listed within [`RETENTION_MS`].
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use weir_types::listing::ListingState;
+use weir_types::snapshot::SplitPosition;
+use weir_types::{Code, Error, Result};
+
+use super::table::{FileId, FileRecord, FileTable, Status};
+use crate::listing::{FileChange, FileVersion, ListedFile, Listing};
+
+/// A file is forgotten after it has been absent for this long. A volume that is unmounted, or a file that is moved away
+/// for a while, therefore causes no duplicates.
+pub(super) const RETENTION_MS: i64 = 24 * 3_600_000;
+
+/// The files that the old version of an update has finished, in that order. Its shadows read the same ones.
+pub(super) type Journal = Arc<Mutex<Vec<(String, FileRecord)>>>;
+
+/// The files of one subtask.
+#[derive(Debug)]
+pub(super) struct Inventory {
+    pub(super) table: FileTable,
+    pub(super) state: ListingState,
+    /// The subtask's share of the listing split's offset.
+    offset: u64,
+    /// The greatest watermark of the finished files.
+    pub(super) finished_ms: i64,
+    /// The unread files whose event times are unknown.
+    unsampled: VecDeque<FileId>,
+    /// The other unread files, by the watermark that precedes their rows and by their number.
+    sampled: BTreeSet<(i64, i64, FileId)>,
+    /// The number of files that have been queued in this attempt.
+    pub(super) found: u64,
+    /// Set during a rebuild. Each path must then stand for one file, so none is replaced or forgotten.
+    pub(super) journal: Option<Journal>,
+    /// Whether the last listing had a file that must wait for the end of the rebuild.
+    has_deferred: bool,
+}
+
+impl Inventory {
+    pub(super) fn new(table: FileTable, position: &SplitPosition) -> Self {
+        Self {
+            table,
+            state: ListingState::of(position).unwrap_or_default(),
+            offset: position.offset,
+            finished_ms: position.event_time_ms(),
+            unsampled: VecDeque::new(),
+            sampled: BTreeSet::new(),
+            found: 0,
+            journal: None,
+            has_deferred: false,
+        }
+    }
+
+    /// Returns the position of the listing split.
+    pub(super) fn position(&self, finished: bool) -> SplitPosition {
+        let start = ListingState { has_table: true, ..self.state.clone() }.into_position();
+        SplitPosition { offset: self.offset, watermark_ms: self.finished_ms, finished, ..start }
+    }
+
+    /// Records a file that the job reads through ordinary splits, so that a listing does not queue it.
+    pub(super) fn exclude(&mut self, file: &ListedFile) -> Result<()> {
+        self.table.put(&file.path, self.table.new_record(Status::HasSplits, file.version)).map(drop)
+    }
+
+    /// Queues the unread files of a restored table, and returns those that were partly read.
+    pub(super) fn resume(&mut self) -> Vec<FileId> {
+        let unfinished = self.in_order(|file| file.status == Status::Unfinished);
+        self.found += unfinished.len() as u64;
+        let (begun, unread): (Vec<_>, Vec<_>) = unfinished.into_iter().partition(|id| self.table.get(*id).offset > 0);
+        self.unsampled.extend(unread);
+        begun
+    }
+
+    /// Discards the watermarks of unfinished files that wrong timestamps have moved beyond `limit_ms`.
+    pub(super) fn reset_watermarks_after(&mut self, limit_ms: i64) {
+        for id in self.in_order(|file| file.status == Status::Unfinished && file.watermark_ms > limit_ms) {
+            self.table.get_mut(id).watermark_ms = i64::MIN;
+        }
+    }
+
+    /// Starts the journal with the files that are finished.
+    pub(super) fn start_journal(&mut self) {
+        let finished = self.in_order(|file| file.status != Status::Unfinished);
+        let entries = finished.into_iter().map(|id| (self.table.path(id).to_owned(), *self.table.get(id)));
+        self.journal = Some(Arc::new(Mutex::new(entries.collect())));
+    }
+
+    fn in_order(&self, is_wanted: impl Fn(&FileRecord) -> bool) -> Vec<FileId> {
+        let mut files: Vec<_> = self.table.files().filter(|(_, file)| is_wanted(file)).map(|(id, _)| id).collect();
+        files.sort_by_key(|id| self.table.get(*id).number);
+        files
+    }
+
+    /// Returns the files of a listing that are not in the table.
+    pub(super) fn unknown(&self, listing: Listing) -> Vec<(ListedFile, Option<FileVersion>)> {
+        let unknown = listing.files.into_iter().filter(|file| self.table.find(&file.path).is_none());
+        unknown.map(|file| (file, None)).collect()
+    }
+
+    /// Compares a listing of a monitored directory with the table. Returns the files that may be new, each with the
+    /// version that it may be a copy of. `selects` tells whether the listing would have included a path.
+    pub(super) fn compare(
+        &mut self,
+        listing: Listing,
+        selects: impl Fn(&str) -> bool,
+        now_ms: i64,
+    ) -> Result<Vec<(ListedFile, Option<FileVersion>)>> {
+        let mut candidates = Vec::new();
+        let mut present = Vec::with_capacity(listing.files.len());
+        self.has_deferred = false;
+        for file in listing.files {
+            let Some(id) = self.table.find(&file.path) else {
+                candidates.push((file, None));
+                continue;
+            };
+            present.push(id);
+            let known = *self.table.get(id);
+            let is_same = FileVersion { checksum: None, ..known.version } == file.version;
+            if is_same && known.missing_since_ms.is_some() {
+                self.table.get_mut(id).missing_since_ms = None;
+            }
+            let has_no_rows = known.status == Status::Finished && known.offset == 0;
+            // The splits of the earliest releases have no version, so their files cannot be told from new ones.
+            let was_deleted = known.missing_since_ms.is_some() && known.version != FileVersion::default();
+            match known.status {
+                // A file that is replaced while it is being read is compared again afterwards.
+                Status::Unfinished => {}
+                _ if !is_same && (has_no_rows || was_deleted) => candidates.push((file, None)),
+                Status::Finished if is_same => {}
+                Status::HasSplits if is_same && known.version.checksum.is_some() => {}
+                Status::Finished | Status::HasSplits => candidates.push((file, Some(known.version))),
+            }
+        }
+        present.sort_unstable();
+        let finished = self.table.files().filter(|(_, file)| file.status != Status::Unfinished);
+        let absent = finished.filter(|(id, _)| present.binary_search(id).is_err());
+        let absent = absent.filter(|(id, file)| file.missing_since_ms.is_some() || selects(self.table.path(*id)));
+        let absent: Vec<_> = absent.map(|(id, _)| id).collect();
+        self.on_absent(&absent, !listing.is_table_empty && self.journal.is_none(), now_ms)?;
+        Ok(candidates)
+    }
+
+    fn on_absent(&mut self, absent: &[FileId], may_forget: bool, now_ms: i64) -> Result<()> {
+        self.state.missing_ms = None;
+        for &id in absent {
+            let file = *self.table.get(id);
+            match file.missing_since_ms {
+                Some(since_ms) if may_forget && now_ms.saturating_sub(since_ms) >= RETENTION_MS => {
+                    self.state.lost_ms = self.state.lost_ms.max(needed_until_ms(&file));
+                    self.table.remove(id)?;
+                    continue;
+                }
+                Some(_) => {}
+                None => self.table.get_mut(id).missing_since_ms = Some(now_ms),
+            }
+            self.state.missing_ms = self.state.missing_ms.max(needed_until_ms(&file));
+        }
+        Ok(())
+    }
+
+    /// Applies the result of examining the candidates of a listing.
+    pub(super) fn on_examined(&mut self, files: Vec<(ListedFile, FileChange)>) -> Result<()> {
+        for (file, change) in files {
+            if let Some(id) = self.table.find(&file.path) {
+                if change != FileChange::Unchanged {
+                    if self.journal.is_some() {
+                        self.has_deferred |= change == FileChange::New;
+                        continue;
+                    }
+                    self.state.lost_ms = self.state.lost_ms.max(needed_until_ms(self.table.get(id)));
+                }
+                if change != FileChange::New {
+                    self.table.get_mut(id).version = file.version;
+                    continue;
+                }
+            }
+            let id = self.table.put(&file.path, self.table.new_record(Status::Unfinished, file.version))?;
+            self.queue(id);
+        }
+        Ok(())
+    }
+
+    /// Queues a file that the old version has finished, unless this shadow has it already or does not need it.
+    pub(super) fn follow(&mut self, path: &str, old: &FileRecord) -> Result<()> {
+        let own = self.table.find(path).map(|id| *self.table.get(id));
+        if own.is_some_and(|own| own.status != Status::Unfinished) {
+            return Ok(());
+        }
+        let is_skipped = old.watermark_ms > i64::MIN && Some(old.watermark_ms) <= self.state.skip_until_ms;
+        let is_gone_unread = old.offset == 0 && old.missing_since_ms.is_some();
+        if old.status == Status::HasSplits || is_skipped || is_gone_unread {
+            self.finished_ms = self.finished_ms.max(old.watermark_ms);
+            return self.table.put(path, *old).map(drop);
+        }
+        let (offset, watermark_ms) = own.map_or((0, i64::MIN), |own| (own.offset, own.watermark_ms));
+        let id = self.table.put(path, FileRecord { status: Status::Unfinished, offset, watermark_ms, ..*old })?;
+        self.queue(id);
+        Ok(())
+    }
+
+    /// Checks that a replay can read all input that the old version, whose listing split is at `old`, has read.
+    pub(super) fn check_replay(&self, old: &SplitPosition) -> Result<()> {
+        if ListingState::of(old).and_then(|old| old.lost_ms) <= self.state.skip_until_ms {
+            return Ok(());
+        }
+        Err(Error::new(Code::FailedPrecondition, "a file has changed since the job found it")
+            .with_hint("A rebuild needs the files that the job has read."))
+    }
+
+    /// Takes over the position of the old version, whose files this shadow has all read.
+    pub(super) fn on_caught_up(&mut self, old: &SplitPosition) {
+        let ListingState { lost_ms, missing_ms, .. } = ListingState::of(old).unwrap_or_default();
+        self.state = ListingState { lost_ms, missing_ms, ..self.state.clone() };
+        self.offset = old.offset;
+    }
+
+    fn queue(&mut self, file: FileId) {
+        self.found += 1;
+        self.unsampled.push_back(file);
+    }
+
+    /// Returns the number of files that wait to be read.
+    pub(super) fn queued(&self) -> usize {
+        self.unsampled.len() + self.sampled.len()
+    }
+
+    /// Returns the watermark that the waiting files allow, or `None` if there are none.
+    pub(super) fn start_ms(&self) -> Option<i64> {
+        if self.unsampled.is_empty() { self.sampled.first().map(|(start_ms, ..)| *start_ms) } else { Some(i64::MIN) }
+    }
+
+    pub(super) fn has_deferred(&self) -> bool {
+        self.has_deferred
+    }
+
+    pub(super) fn has_unsampled(&self) -> bool {
+        !self.unsampled.is_empty()
+    }
+
+    /// Removes the file with the watermark [`Inventory::start_ms`] from the queue.
+    pub(super) fn pop(&mut self) -> Option<FileId> {
+        self.unsampled.pop_front().or_else(|| self.sampled.pop_first().map(|(.., file)| file))
+    }
+
+    /// Queues a file again, with the watermark that precedes its rows.
+    pub(super) fn on_sample(&mut self, file: FileId, start_ms: i64) {
+        self.sampled.insert((start_ms, self.table.get(file).number, file));
+    }
+
+    /// Records the position of a file that is being read. `opened` is the version that the rows are from.
+    pub(super) fn on_progress(&mut self, file: FileId, position: &SplitPosition, opened: Option<FileVersion>) {
+        let record = self.table.get_mut(file);
+        self.offset = self.offset.saturating_add(position.offset.saturating_sub(record.offset));
+        record.offset = position.offset;
+        record.watermark_ms = position.watermark_ms;
+        record.version = opened.unwrap_or(record.version);
+        if position.finished {
+            record.status = Status::Finished;
+            self.finished_ms = self.finished_ms.max(position.watermark_ms);
+            if let Some(journal) = &self.journal {
+                let entry = (self.table.path(file).to_owned(), *self.table.get(file));
+                journal.lock().unwrap_or_else(PoisonError::into_inner).push(entry);
+            }
+        }
+    }
+}
+
+/// Returns the watermark up to which a replay must skip its input to do without a file, or `None` if it has no rows.
+fn needed_until_ms(file: &FileRecord) -> Option<i64> {
+    (file.offset > 0).then_some(file.watermark_ms)
+}
+
+#[cfg(test)]
+mod tests;

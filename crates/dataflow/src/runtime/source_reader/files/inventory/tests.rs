@@ -1,0 +1,108 @@
+//! Tests which files the inventory queues, remembers and forgets.
+
+use tokio::time::Instant;
+
+use super::*;
+
+fn file(path: &str, modified_ms: i64) -> ListedFile {
+    ListedFile { path: path.to_owned(), version: FileVersion { bytes: 10, modified_ms, checksum: None } }
+}
+
+fn empty() -> Inventory {
+    Inventory::new(FileTable::default(), &ListingState::start("/in/"))
+}
+
+/// Applies a listing in which every file that is compared with an earlier one has the relation `change` to it.
+fn list(inventory: &mut Inventory, files: &[ListedFile], change: FileChange, now_ms: i64) {
+    let listing = Listing { started_at: Instant::now(), files: files.to_vec(), is_table_empty: files.is_empty() };
+    let candidates = inventory.compare(listing, |path| !path.starts_with("pruned"), now_ms).unwrap();
+    let examined = candidates.into_iter().map(|(file, read)| (file, read.map_or(FileChange::New, |_| change)));
+    inventory.on_examined(examined.collect()).unwrap();
+}
+
+/// Reads three records of each queued file, with its modification time as the watermark. Returns the paths.
+fn read(inventory: &mut Inventory) -> Vec<String> {
+    let mut paths = Vec::new();
+    while let Some(id) = inventory.pop() {
+        let watermark_ms = inventory.table.get(id).version.modified_ms;
+        let end = SplitPosition { finished: true, watermark_ms, ..SplitPosition::new(String::new(), 3, None) };
+        inventory.on_progress(id, &end, None);
+        paths.push(inventory.table.path(id).to_owned());
+    }
+    paths
+}
+
+#[test]
+fn a_name_is_read_again_only_for_other_contents_or_after_a_deletion() {
+    let mut inventory = empty();
+    let mut step = |files: &[ListedFile], change| {
+        list(&mut inventory, files, change, 0);
+        read(&mut inventory).len()
+    };
+    assert_eq!(step(&[file("a", 1)], FileChange::New), 1);
+    assert_eq!(step(&[file("a", 1)], FileChange::New), 0);
+    assert_eq!(step(&[file("a", 2)], FileChange::Unchanged), 0);
+    assert_eq!(step(&[file("a", 3)], FileChange::Modified), 0);
+    assert_eq!(step(&[file("a", 4)], FileChange::New), 1);
+    assert_eq!(step(&[], FileChange::New) + step(&[file("a", 4)], FileChange::New), 0, "it was only moved away");
+    assert_eq!(step(&[], FileChange::New) + step(&[file("a", 5)], FileChange::Unchanged), 1);
+    assert_eq!((inventory.position(false).offset, inventory.state.lost_ms), (9, Some(4)));
+}
+
+#[test]
+fn a_deleted_file_is_forgotten_after_a_day_unless_the_directory_may_be_unmounted() {
+    let mut inventory = empty();
+    list(&mut inventory, &[file("a", 1), file("b", 2), file("pruned", 3)], FileChange::New, 0);
+    read(&mut inventory);
+    let mut step = |files: &[ListedFile], now_ms| {
+        list(&mut inventory, files, FileChange::New, now_ms);
+        (inventory.table.files().count(), inventory.state.missing_ms, inventory.state.lost_ms)
+    };
+    assert_eq!(step(&[], 0), (3, Some(2), None));
+    assert_eq!(step(&[], 2 * RETENTION_MS), (3, Some(2), None));
+    assert_eq!(step(&[file("a", 1), file("b", 2)], 2 * RETENTION_MS), (3, None, None));
+    assert_eq!(step(&[file("b", 2)], 3 * RETENTION_MS), (3, Some(1), None));
+    assert_eq!(step(&[file("b", 2)], 4 * RETENTION_MS - 1), (3, Some(1), None));
+    assert_eq!(step(&[file("b", 2)], 4 * RETENTION_MS), (2, None, Some(1)));
+}
+
+#[test]
+fn sampled_files_are_read_in_event_time_order_and_hold_the_watermark() {
+    let mut inventory = empty();
+    list(&mut inventory, &[file("a", 1), file("b", 1), file("c", 1)], FileChange::New, 0);
+    for start_ms in [30, 10, 10] {
+        assert_eq!(inventory.start_ms(), Some(i64::MIN));
+        let id = inventory.pop().unwrap();
+        inventory.on_sample(id, start_ms);
+    }
+    assert_eq!(inventory.start_ms(), Some(10));
+    assert_eq!(read(&mut inventory), ["b", "c", "a"]);
+    assert_eq!(inventory.start_ms(), None);
+}
+
+#[test]
+fn a_replay_reads_the_journal_without_the_files_that_it_skips_or_has_splits_for() {
+    let mut old = empty();
+    old.exclude(&file("split", 1)).unwrap();
+    let mut files = vec![file("split", 1), file("early", 5), file("late", 9)];
+    list(&mut old, &files, FileChange::Unchanged, 0);
+    assert_eq!(read(&mut old), ["early", "late"]);
+    old.start_journal();
+    files.push(file("new", 12));
+    files[1] = file("early", 20);
+    list(&mut old, &files, FileChange::New, 0);
+    assert_eq!(read(&mut old), ["new"], "a replaced file waits for the end of the rebuild");
+    assert!(old.has_deferred());
+
+    let start = ListingState { skip_until_ms: Some(5), ..ListingState::default() }.into_position();
+    let mut shadow = Inventory::new(FileTable::default(), &start);
+    for expected in [&["late", "new"][..], &[]] {
+        for (path, record) in old.journal.as_ref().unwrap().lock().unwrap().iter() {
+            shadow.follow(path, record).unwrap();
+        }
+        assert_eq!(read(&mut shadow), expected);
+    }
+    assert_eq!(shadow.table.files().count(), 4);
+    let lost = |lost_ms| ListingState { lost_ms: Some(lost_ms), ..ListingState::default() }.into_position();
+    assert_eq!([5, 6].map(|lost_ms| shadow.check_replay(&lost(lost_ms)).is_ok()), [true, false]);
+}

@@ -1,0 +1,122 @@
+//! The listing split, which stands for all files that the subtasks of a source find themselves.
+//!
+//! Every subtask of the source has this split. It reads the files whose paths hash into its key range, and remembers
+//! them in the state table [`FILES_TABLE`]. The split's position only summarises that table for the JobManager: its
+//! offset is the sum of the files' offsets, and its watermark is the greatest one of a finished file.
+
+use serde::{Deserialize, Serialize};
+
+use crate::snapshot::SplitPosition;
+use crate::split_state::SplitState;
+
+/// The name of the listing split.
+pub const LISTING_SPLIT: &str = "files";
+/// The name of the state table in which a source remembers its files.
+pub const FILES_TABLE: &str = "source_files";
+
+/// The number of characters to which [`ListingState::root`] is shortened, so that it fits into a [`SplitState`].
+const ROOT_CHARS_MAX: usize = 120;
+
+/// The state of a listing split.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ListingState {
+    /// The beginning of the location that contains all files.
+    pub root: String,
+    /// Whether the state table exists. It then also has the files that the source reads as splits of their own.
+    pub has_table: bool,
+    /// Identifies the job and the selection of files for which the state table has a complete listing.
+    pub listed_for: Option<u64>,
+    /// Whether there has been a moment at which all known files had been read.
+    pub has_caught_up: bool,
+    /// The greatest watermark of the files that were read, and have been changed or forgotten since.
+    pub lost_ms: Option<i64>,
+    /// The greatest watermark of the files that were read, and were absent from the last listing.
+    pub missing_ms: Option<i64>,
+    /// The replay of an update skips the files up to this watermark.
+    pub skip_until_ms: Option<i64>,
+}
+
+impl ListingState {
+    /// Returns the state of a split, if it is a listing split.
+    pub fn of(position: &SplitPosition) -> Option<Self> {
+        position.is_listing().then(|| serde_json::from_slice(position.context.state.as_bytes()).unwrap_or_default())
+    }
+
+    /// Returns the listing split of a table that has not been read, and whose files are within `root`.
+    pub fn start(root: &str) -> SplitPosition {
+        Self { root: root.chars().take(ROOT_CHARS_MAX).collect(), ..Self::default() }.into_position()
+    }
+
+    /// Returns a position at offset zero with this state.
+    pub fn into_position(self) -> SplitPosition {
+        let mut position = SplitPosition::new(LISTING_SPLIT.to_owned(), 0, None);
+        position.context.state = SplitState::from_wire(&serde_json::to_vec(&self).unwrap_or_default());
+        position
+    }
+
+    /// Returns whether the two tables may have files in common.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.root.starts_with(&other.root) || other.root.starts_with(&self.root)
+    }
+}
+
+impl SplitPosition {
+    /// Returns whether this is the [listing split](crate::listing).
+    pub fn is_listing(&self) -> bool {
+        self.split == LISTING_SPLIT
+    }
+}
+
+/// Returns the positions that the subtasks of one source have reported, with a single one for the listing split.
+pub fn combine<'a>(reported: impl IntoIterator<Item = &'a SplitPosition>) -> Vec<SplitPosition> {
+    let (shares, mut positions): (Vec<_>, Vec<_>) = reported.into_iter().cloned().partition(SplitPosition::is_listing);
+    positions.extend(shares.into_iter().reduce(merge));
+    positions
+}
+
+fn merge(one: SplitPosition, other: SplitPosition) -> SplitPosition {
+    let [left, right] = [&one, &other].map(|position| ListingState::of(position).unwrap_or_default());
+    let state = ListingState {
+        listed_for: if left.listed_for == right.listed_for { left.listed_for } else { None },
+        has_caught_up: left.has_caught_up && right.has_caught_up,
+        lost_ms: left.lost_ms.max(right.lost_ms),
+        missing_ms: left.missing_ms.max(right.missing_ms),
+        ..left
+    };
+    SplitPosition {
+        offset: one.offset.saturating_add(other.offset),
+        watermark_ms: one.watermark_ms.max(other.watermark_ms),
+        finished: one.finished && other.finished,
+        ..state.into_position()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shares_of_the_subtasks_combine_into_one_position() {
+        let share = |offset, listed_for, lost_ms| SplitPosition {
+            offset,
+            finished: offset > 3,
+            ..ListingState { listed_for, lost_ms, ..ListingState::default() }.into_position()
+        };
+        let file = SplitPosition::new("file-a".to_owned(), 1, None);
+        let reported = [share(3, Some(1), Some(9)), file.clone(), share(4, None, None)];
+        assert_eq!(combine(&reported), [file, SplitPosition { finished: false, ..share(7, None, Some(9)) }]);
+    }
+
+    #[test]
+    fn the_state_fits_into_a_split_whatever_the_root() {
+        let extreme = ListingState {
+            listed_for: Some(u64::MAX),
+            lost_ms: Some(i64::MIN),
+            missing_ms: Some(i64::MIN),
+            skip_until_ms: Some(i64::MIN),
+            ..ListingState::of(&ListingState::start(&"\u{1}".repeat(5000))).unwrap()
+        };
+        assert!(extreme.into_position().context.state.as_bytes().len() <= SplitState::BYTES_MAX);
+    }
+}
