@@ -108,6 +108,7 @@ async fn read(connector: ConnectorSpec, file: &str, schema: &RecordBatch) -> usi
         scan_schema: schema.schema(),
         metadata: BTreeMap::new(),
         split_filter: None,
+        calls: Vec::new(),
         pushed_filters: Vec::new(),
         calc: None,
         watermark: None,

@@ -116,7 +116,15 @@ fn operator(keys: &[usize], aggregates: Vec<AggregateSpec>) -> GroupAggregate {
     let keys = keys.to_vec();
     let retracting = false;
     let update_before = false;
-    let spec = GroupAggregateSpec { keys, aggregates, retracting, update_before, window_end: None, combined: false };
+    let spec = GroupAggregateSpec {
+        keys,
+        aggregates,
+        retracting,
+        update_before,
+        window_end: None,
+        emits_early: false,
+        combined: false,
+    };
     GroupAggregate::new(&spec, &input, output, KeyRange::FULL).unwrap()
 }
 

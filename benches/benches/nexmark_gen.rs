@@ -92,6 +92,7 @@ fn generate(criterion: &mut Criterion) {
             scan_schema: scan(columns),
             metadata: BTreeMap::new(),
             split_filter: None,
+            calls: Vec::new(),
             pushed_filters: kind
                 .map(|kind| PushedFilter { column: "event_type".to_owned(), values: vec![kind] })
                 .into_iter()

@@ -193,6 +193,7 @@ fn array(criterion: &mut Criterion) {
             retracting: false,
             update_before: false,
             window_end: None,
+            emits_early: false,
             combined: false,
         };
         let list = DataType::List(Field::new("element", DataType::Float64, true).into());

@@ -18,7 +18,7 @@ use weir_coordination::metadata::NewJob;
 use weir_coordination::restore::{Into, Restoring};
 use weir_proto::pb::client::v1 as pb;
 use weir_replication::Node;
-use weir_sql::{FileSchemas, Joins, LEGACY_TYPES, PlanContext, PlanStep, Planned};
+use weir_sql::{FileSchemas, Joins, PlanContext, PlanStep, Planned};
 use weir_store_client::StoreClient;
 use weir_types::graph::{JobGraph, TableRows};
 use weir_types::ids::{JobId, RequestId};
@@ -170,14 +170,11 @@ impl Planner {
             let graph = planned.graph.take().ok_or_else(|| Error::internal("the script no longer has a job"))?;
             fresh = (planned, graph);
         }
-        let has_chosen_types = request.options.contains_key(LEGACY_TYPES) || request.sql.contains(LEGACY_TYPES);
-        let plan = |joins: Joins, has_legacy_types: bool| {
-            let mut request = request.clone();
-            request.options.extend(has_legacy_types.then(|| (LEGACY_TYPES.to_owned(), "true".to_owned())));
+        let plan = |request: pb::SubmitRequest, joins: Joins| {
             let uid_aliases = uid_aliases.clone();
             async move { self.plan_with(&request, joins, held.manifest.table_rows.clone(), uid_aliases, schemas).await }
         };
-        Ok(fit::fitted(held, fresh, has_chosen_types, plan).await)
+        Ok(fit::fitted(held, request, fresh, plan).await)
     }
 
     /// Returns the snapshot's uids for the tables of `graph` that were renamed, or whose brokers or topics were edited.

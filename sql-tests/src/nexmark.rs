@@ -142,6 +142,7 @@ async fn generate(variables: &Variables) -> Result<RecordBatch> {
             scan_schema: Arc::clone(&schema),
             metadata: Default::default(),
             split_filter: None,
+            calls: Vec::new(),
             pushed_filters: Vec::new(),
             calc: None,
             watermark: None,

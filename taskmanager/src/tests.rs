@@ -92,6 +92,7 @@ fn graph(exchange: Exchange, parallelism: u32) -> JobGraph {
         scan_schema: schema(),
         metadata: BTreeMap::new(),
         split_filter: None,
+        calls: Vec::new(),
         pushed_filters: Vec::new(),
         calc: None,
         watermark: None,

@@ -20,8 +20,10 @@ use crate::connect::{self, JobManager};
 use crate::sql::statements::{literals_after, split, words};
 
 /// The settings that list files, and the separators of their lists.
-const FILE_SETTINGS: [&str; 2] = ["python.files", "pipeline.jars"];
+const FILE_SETTINGS: [&str; 3] = ["python.files", "pipeline.jars", REQUIREMENTS];
 const SEPARATORS: [char; 2] = [',', ';'];
+/// The setting whose file may be followed by `#` and a directory.
+const REQUIREMENTS: &str = "python.requirements";
 
 /// Uploads files to one namespace.
 pub(crate) struct Uploader<'a> {
@@ -39,7 +41,11 @@ impl Uploader<'_> {
         }
         for key in FILE_SETTINGS {
             if let Some(paths) = options.get_mut(key) {
-                *paths = self.upload_list(paths).await?;
+                let mut uris = Vec::new();
+                for part in lists(key, paths) {
+                    uris.push(self.upload_list(part).await?);
+                }
+                *paths = uris.join("#");
             }
         }
         Ok(())
@@ -123,7 +129,7 @@ fn path_ranges(script: &str) -> Vec<Range<usize>> {
                 if let Some((key, value)) = statement.text.get("SET".len()..).and_then(|rest| rest.split_once('='))
                     && FILE_SETTINGS.contains(&unquoted(key))
                 {
-                    paths.push(unquoted(value));
+                    paths.extend(lists(unquoted(key), unquoted(value)));
                 }
             }
             _ => {}
@@ -134,6 +140,11 @@ fn path_ranges(script: &str) -> Vec<Range<usize>> {
         start..start + path.len()
     };
     paths.into_iter().map(range).collect()
+}
+
+/// Returns the lists of paths in the value of a setting.
+fn lists<'a>(key: &str, value: &'a str) -> Vec<&'a str> {
+    if key == REQUIREMENTS { value.split('#').collect() } else { vec![value] }
 }
 
 fn unquoted(text: &str) -> &str {
@@ -149,8 +160,8 @@ mod tests {
         let script = "add jar /* 'no' */ 'a.jar'; -- ADD JAR 'no';
             SELECT jar 'no', 'ADD JAR ''no'' '; SET 'pipeline.name' = 'no';
             CREATE TEMPORARY FUNCTION f AS 'no' USING JAR 'b.jar', JAR 'ä.jar';
-            SET 'python.files' = 'c.py,d'; SET python.files = e.py";
+            SET 'python.files' = 'c.py,d'; SET python.files = e.py; SET 'python.requirements' = 'f.txt#g'";
         let paths: Vec<_> = path_ranges(script).into_iter().map(|range| &script[range]).collect();
-        assert_eq!(paths, ["a.jar", "b.jar", "ä.jar", "c.py,d", "e.py"]);
+        assert_eq!(paths, ["a.jar", "b.jar", "ä.jar", "c.py,d", "e.py", "f.txt", "g"]);
     }
 }

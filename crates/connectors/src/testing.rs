@@ -80,6 +80,7 @@ impl Table {
             scan_schema: Arc::clone(&self.schema),
             metadata: self.metadata.clone(),
             split_filter: None,
+            calls: Vec::new(),
             pushed_filters: Vec::new(),
             calc: None,
             watermark: None,

@@ -82,6 +82,7 @@ pub(crate) fn source(id: u32, table: &str, delay_ms: Option<i64>) -> Operator {
             scan_schema: schema(),
             metadata: BTreeMap::new(),
             split_filter: None,
+            calls: Vec::new(),
             pushed_filters: Vec::new(),
             calc: None,
             watermark: delay_ms.map(|delay| WatermarkSpec {

@@ -7,7 +7,8 @@ use std::fmt::Debug;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, BinaryArray, BooleanArray, UInt32Array};
+use arrow::array::{ArrayRef, BinaryArray, BooleanArray, ListArray, UInt32Array};
+use arrow::datatypes::{DataType, Field};
 use weir_types::Result;
 use weir_types::function::BoundFunction;
 
@@ -37,6 +38,9 @@ pub trait FunctionWorker: Debug + Send + Sync {
         Box::pin(async move { reply.await.map(Ok) })
     }
 
+    /// Tells a table function that its input has ended. Returns one list with the rows that it has emitted in response.
+    fn finish(&self, function: usize) -> Reply<ArrayRef>;
+
     /// Applies rows to the accumulators of an aggregate function, in order.
     fn accumulate(&self, function: usize, request: AccumulateRequest) -> Reply<AccumulateResponse>;
 }
@@ -52,8 +56,26 @@ pub struct AccumulateRequest {
     pub retractions: BooleanArray,
     /// The arguments of the rows.
     pub arguments: Vec<ArrayRef>,
-    /// Whether the results are computed. Otherwise they are NULL.
-    pub needs_values: bool,
+    /// The results to compute.
+    pub results: ResultPoints,
+    /// The stored entries of the groups' views, or `None` if the accumulators will be discarded.
+    pub views: Option<Arc<dyn ViewReader>>,
+}
+
+/// The points within the rows of a request at which results are computed.
+#[derive(Clone, Debug, Default)]
+pub struct ResultPoints {
+    /// The group of each result.
+    pub groups: Vec<u32>,
+    /// For each result, the number of the request's rows that precede it. The numbers do not decrease.
+    pub positions: Vec<u32>,
+}
+
+impl ResultPoints {
+    /// Returns one point for each group, after all rows.
+    pub fn at_end(groups: usize, rows: usize) -> Self {
+        Self { groups: (0..groups as u32).collect(), positions: vec![rows as u32; groups] }
+    }
 }
 
 /// The state of each group of an [`AccumulateRequest`] after its rows.
@@ -61,6 +83,29 @@ pub struct AccumulateRequest {
 pub struct AccumulateResponse {
     /// The serialised accumulators. They are NULL for a function that needs whole groups.
     pub accumulators: BinaryArray,
-    /// The results.
+    /// One result for each of the request's [`ResultPoints`].
     pub values: ArrayRef,
+    /// For each group, the entries that have changed in its views, with the type [`view_changes_type`].
+    pub view_changes: ListArray,
+}
+
+/// Returns the type of a list of changed entries. Each has the number of its view, its key, and its new value, which is
+/// NULL if the entry has been removed.
+pub fn view_changes_type() -> DataType {
+    let fields = [("view", DataType::Int32), ("key", DataType::Binary), ("value", DataType::Binary)];
+    let entry = fields.into_iter().map(|(name, data_type)| Field::new(name, data_type, true)).collect();
+    DataType::new_list(DataType::Struct(entry), true)
+}
+
+/// A callback that receives the key and the value of an entry.
+pub type EntryVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<()>;
+
+/// The entries of large `MapView`s and `ListView`s, which an operator stores apart from their accumulators. A worker
+/// reads those that it needs while it processes a request, and the operator does not change them in that time.
+pub trait ViewReader: Debug + Send + Sync {
+    /// Visits the entry with this key if it exists or, without a key, all entries of a view of the request's `group`.
+    ///
+    /// # Errors
+    /// The error of `visit`.
+    fn read(&self, group: u32, view: u32, key: Option<&[u8]>, visit: EntryVisitor<'_>) -> Result<()>;
 }

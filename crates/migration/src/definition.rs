@@ -218,9 +218,11 @@ impl<'a> Definition<'a> {
     }
 
     fn group(&mut self, terms: &mut Terms, spec: &GroupAggregateSpec) {
-        let GroupAggregateSpec { keys, aggregates, retracting, update_before: _, window_end, combined: _ } = spec;
+        let GroupAggregateSpec { keys, aggregates, retracting, update_before: _, window_end, emits_early, combined: _ } =
+            spec;
         self.keys(terms, "GROUP BY", keys);
         self.clause(terms, "the window", window_end, &[]);
+        self.clause(terms, "early firing", emits_early, &[]);
         self.clause(terms, "the need for retractions", retracting, &[]);
         self.is_retracting = *retracting;
         self.expires_unless(window_end.is_some());

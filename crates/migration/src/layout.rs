@@ -7,7 +7,7 @@ use datafusion::logical_expr::lit;
 use datafusion::prelude::Expr;
 use weir_functions::{encode_expr, types};
 use weir_state::columns::{self, Role};
-use weir_state::schema::{GROUPS, LATE, NUMBER, operator_tables, value_sets};
+use weir_state::schema::{GROUPS, LATE, NUMBER, VIEWS, operator_tables, value_sets};
 use weir_types::graph::{AggregateFunction, AggregateSpec, OperatorSpec};
 use weir_types::migration::TableMigration;
 
@@ -128,7 +128,7 @@ impl StateLayout {
                     };
                     Some((id.to_owned(), from))
                 })),
-                "list" => table.from = format!("list{}", calls[number].ok_or_else(other_tables)?),
+                "list" | VIEWS => table.from = format!("{kind}{}", calls[number].ok_or_else(other_tables)?),
                 // Only calls that start empty use the table.
                 "distinct" | "late_distinct" if !has_set(old, sets_of(new)[number].0) && calls.contains(&None) => {
                     continue;

@@ -32,7 +32,17 @@ pub(crate) fn rows_of(
     match &operator.spec {
         OperatorSpec::Source(spec) => {
             let origin = terms.named(format!("source {:?}", operator.uid), []);
-            rows.push(scan(terms, origin, spec)?);
+            let mut scanned = scan(terms, origin, spec);
+            let mut input = &spec.scan_schema;
+            for round in &spec.calls {
+                calc(terms, &mut scanned, &round.arguments, input)?;
+                call(terms, &mut scanned, &round.call, &round.schema, graph, old)?;
+                input = &round.schema;
+            }
+            if let Some(computed) = &spec.calc {
+                calc(terms, &mut scanned, computed, input)?;
+            }
+            rows.push(scanned);
         }
         OperatorSpec::Calc(spec) => {
             let input = graph.input_schema(operator.id, 0).ok_or_else(|| internal("an operator has no input"))?;
@@ -84,18 +94,15 @@ fn require_success<'a>(terms: &mut Terms, rows: &mut Branch, values: impl IntoIt
     }
 }
 
-/// Returns the rows that a scan emits. `origin` identifies its table.
-fn scan(terms: &mut Terms, origin: TermId, spec: &SourceSpec) -> Result<Branch> {
+/// Returns the rows that a connector produces. `origin` identifies its table.
+fn scan(terms: &mut Terms, origin: TermId, spec: &SourceSpec) -> Branch {
     let columns = scanned_columns(spec).into_iter();
     let columns =
         columns.map(|(label, field)| Value::new(terms.named(label, [origin]), field.data_type(), field.name()));
     let columns: Vec<Value> = columns.collect();
     let mut rows = Branch::new(origin, columns.clone());
     require_success(terms, &mut rows, &columns);
-    if let Some(computed) = &spec.calc {
-        calc(terms, &mut rows, computed, &spec.scan_schema)?;
-    }
-    Ok(rows)
+    rows
 }
 
 /// Returns the term of an expression whose `input` has the values `columns`.

@@ -302,6 +302,10 @@ fn source_details(source: &SourceSpec, output: &SchemaRef) -> Vec<String> {
     let ranges = row_group_filter::load(&source.connector);
     let restricted = ranges.iter().filter_map(|range| source.scan_schema.fields().get(range.column));
     details.extend(restricted.map(|field| format!("skips row groups by: {}", field.name())));
+    for round in &source.calls {
+        details.extend(calc_details(&round.arguments, &round.argument_schema));
+        details.extend(call_details(&round.call, Some(&round.argument_schema), &round.schema));
+    }
     details.extend(source.calc.iter().flat_map(|calc| calc_details(calc, output)));
     if let Some(watermark) = &source.watermark {
         let name = output.field(watermark.column).name();

@@ -3,6 +3,7 @@
 mod batch;
 mod declare;
 mod describe;
+mod expected_rows;
 mod functions;
 mod inherited;
 mod job_control;
@@ -41,7 +42,7 @@ use crate::syntax::{
     Insert, Show, Shown, Statement, StatementKind, create_function, legacy, script, table_like, temporary,
 };
 use crate::tables::inferred::{FileSchemas, SchemaRequest};
-use crate::tables::{Catalog, Entry};
+use crate::tables::{Catalog, Entry, fixtures};
 use crate::{explain, show};
 use inherited::{DeclaredStatements, Inherited};
 use jobs::{Boundary, Job};
@@ -233,6 +234,7 @@ fn plan_after(
         planner.statement(&kind, location)?;
         all_taken(&planner.catalog.hints)?;
     }
+    planner.copy_expected_rows()?;
     Ok(Planned { job_statement, ..planner.finish(count, script::is_temporary(script))? })
 }
 
@@ -287,6 +289,9 @@ impl<'a> Planner<'a> {
         budget::check();
         self.catalog.inference.working_directory.clone_from(&self.settings.working_directory);
         self.catalog.is_batch = self.settings.is_batch;
+        self.catalog.replacements.fixtures.clone_from(&self.settings.fixtures);
+        self.catalog.emits_early = self.settings.emits_early();
+        self.catalog.deduplicates_changes = self.settings.deduplicates_changes;
         self.catalog.functions.settings.clone_from(&self.settings.functions);
         match statement {
             StatementKind::CreateTable(definition) => {
@@ -295,6 +300,9 @@ impl<'a> Planner<'a> {
             StatementKind::CreateFunction(function) => self.create_function(function, at)?,
             StatementKind::DropFunction(function) => {
                 self.catalog.functions.entries.remove(&function.name.value.to_lowercase());
+            }
+            StatementKind::SwapFunction(name) => {
+                temporary::swap(name, &mut self.catalog.functions.entries, &mut self.hidden.functions.entries);
             }
             StatementKind::AddJar(path) => self.add_jar(path, at)?,
             StatementKind::RemoveJar(path) => self.remove_jar(path, at)?,
@@ -379,6 +387,7 @@ impl<'a> Planner<'a> {
         if insert.overwrites {
             self.mark_overwritten(&mut table, insert.location)?;
         }
+        table = self.catalog.replacements.sink(&table)?;
         let query = self.written_query(&insert.query, insert.location)?;
         let indices = table.writable();
         let writable: Vec<&Column> = indices.iter().map(|index| &table.columns[*index]).collect();
@@ -433,10 +442,11 @@ impl<'a> Planner<'a> {
             let connector = &mut Arc::make_mut(&mut table).connector;
             connector.options.insert(SinkSpec::DROPPED_NULLS.to_owned(), dropped_nulls.join("\n"));
         }
-        if insert.overwrites {
+        if insert.overwrites && self.settings.fixtures.is_none() {
             batch::mark_static_partition(&mut table, insert, &columns, &exprs)?;
         }
         let rel = Arc::new(Rel { kind: Kind::Calc { input: query, predicate: None, exprs }, columns });
+        let rel = if self.settings.fixtures.is_some() { fixtures::stored_rows(&table, rel)? } else { rel };
         Ok(Write { table, rel, at, is_batch: self.settings.is_batch, restore: self.settings.restore.clone() })
     }
 

@@ -1,8 +1,11 @@
 //! Translates `SET 'key' = 'value'` statements, which use Flink's keys, to job options.
 
+mod functions;
+mod ignored;
 mod restart;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use weir_types::graph::{CHECKPOINTS_RETAINED_MAX, CheckpointRetention, JobOptions};
 use weir_types::ids::Parallelism;
@@ -12,6 +15,9 @@ use weir_types::transaction::IGNORE_LOST_OUTPUT;
 use weir_types::{Error, Result, units};
 
 use crate::error::nearest;
+use crate::tables::fixtures::Fixtures;
+pub use functions::OVER_STATE;
+pub(crate) use functions::{FunctionSettings, JARS};
 
 /// The effective settings, and the warnings about them.
 #[derive(Clone, Debug, Default)]
@@ -38,8 +44,14 @@ pub(crate) struct Settings {
     pub(crate) is_dml_sync: bool,
     /// Whether statements run in batch mode, which emits only final results.
     pub(crate) is_batch: bool,
+    /// Whether the events of a change table may be repeated, so that its rows must be tracked by primary key.
+    pub(crate) deduplicates_changes: bool,
+    /// Whether window aggregates emit their results while the windows are open.
+    fires_early: bool,
     /// See [`WORKING_DIRECTORY`].
     pub(crate) working_directory: Option<String>,
+    /// The files that replace the tables in a test.
+    pub(crate) fixtures: Option<Arc<Fixtures>>,
     /// The snapshot from which the job starts.
     pub(crate) restore: RestoreOptions,
     /// The options of user-defined functions.
@@ -50,24 +62,7 @@ pub(crate) struct Settings {
     restart: restart::Restart,
 }
 
-/// The options of user-defined functions.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct FunctionSettings {
-    /// See [`JARS`].
-    pub(crate) jars: Vec<String>,
-    pub(crate) python_files: Vec<String>,
-    pub(crate) python_executable: Option<String>,
-    /// Whether a function that declares itself deterministic is called again for a retraction.
-    pub(crate) trusts_determinism: bool,
-}
-
 const IDLE_TIMEOUT: &str = "table.exec.source.idle-timeout";
-
-/// The option with the parameters that user-defined functions can read.
-const JOB_PARAMETERS: &str = "pipeline.global-job-parameters";
-
-/// The option that lists the JARs of Java functions, and that `ADD JAR` changes.
-pub(crate) const JARS: &str = "pipeline.jars";
 
 /// The options that start a job from a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -96,7 +91,7 @@ type TextKey = (&'static str, &'static str, fn(&mut Settings, &str) -> Option<()
 /// A duration option. It is like `TextKey`, but the setter takes milliseconds.
 type SpanKey = (&'static str, &'static str, fn(&mut Settings, u64) -> Option<()>);
 
-/// The string options, except those of restart strategies.
+/// The string options, except those of restart strategies and functions.
 const TEXTS: &[TextKey] = &[
     ("parallelism.default", "a positive integer", |settings, value| {
         settings.options.parallelism = Parallelism::new(value.parse().ok()?).ok()?;
@@ -173,6 +168,10 @@ const TEXTS: &[TextKey] = &[
         settings.working_directory = Some(value.to_owned());
         (!value.is_empty()).then_some(())
     }),
+    (Fixtures::OPTION, "the value that `weir test` gives it", |settings, value| {
+        settings.fixtures = Some(Arc::new(Fixtures::parse(value)?));
+        Some(())
+    }),
     ("sql-client.execution.result-mode", "a string", |_, _| Some(())),
     ("table.exec.sink.not-null-enforcer", "'ERROR' or 'DROP'", |settings, value| {
         settings.drops_nulls = value.eq_ignore_ascii_case("DROP");
@@ -182,25 +181,13 @@ const TEXTS: &[TextKey] = &[
         settings.as_they_come = value.eq_ignore_ascii_case("NONE");
         is_one_of(value, &["AUTO", "FORCE", "NONE"])
     }),
-    (JARS, "paths separated by semicolons", |settings, value| {
-        settings.functions.jars = paths(value, ';');
+    ("table.exec.source.cdc-events-duplicate", "'true' or 'false'", |settings, value| {
+        settings.deduplicates_changes = value.to_lowercase().parse().ok()?;
         Some(())
     }),
-    (JOB_PARAMETERS, "a list such as 'key:value,key:value'", |settings, value| {
-        settings.options.other.insert(JOB_PARAMETERS.to_owned(), value.to_owned());
+    ("table.exec.emit.early-fire.enabled", "'true' or 'false'", |settings, value| {
+        settings.fires_early = value.to_lowercase().parse().ok()?;
         Some(())
-    }),
-    ("python.files", "paths separated by commas", |settings, value| {
-        settings.functions.python_files = paths(value, ',');
-        Some(())
-    }),
-    ("python.executable", "the path of a Python interpreter", |settings, value| {
-        settings.functions.python_executable = Some(value.to_owned());
-        (!value.is_empty()).then_some(())
-    }),
-    ("table.exec.function.stored-results", "'ALL' or 'NON_DETERMINISTIC'", |settings, value| {
-        settings.functions.trusts_determinism = value.eq_ignore_ascii_case("NON_DETERMINISTIC");
-        is_one_of(value, &["ALL", "NON_DETERMINISTIC"])
     }),
     ("table.exec.source.lateness", "'OPERATOR' or 'PARTITION'", |settings, value| {
         settings.options.event_time.has_partition_lateness = value.eq_ignore_ascii_case("PARTITION");
@@ -242,17 +229,6 @@ const TEXTS: &[TextKey] = &[
     ("table.column-expansion-strategy", "'': * expands to all columns; list the columns that you need", |_, value| {
         value.is_empty().then_some(())
     }),
-    ("table.exec.legacy-cast-behaviour", "'DISABLED'; TRY_CAST gives NULL where CAST fails", |_, value| {
-        is_one_of(value, &["DISABLED"])
-    }),
-    (
-        "table.exec.source.cdc-events-duplicate",
-        "'false'; a table with 'changelog.mode' = 'upsert' treats each change as the latest version of its row",
-        |_, value| is_one_of(value, &["false"]),
-    ),
-    ("table.exec.emit.early-fire.enabled", "'false'; CUMULATE gives early results", |_, value| {
-        is_one_of(value, &["false"])
-    }),
     ("table.exec.emit.late-fire.enabled", "'false'; 'late-rows.table' keeps late rows", |_, value| {
         is_one_of(value, &["false"])
     }),
@@ -260,7 +236,7 @@ const TEXTS: &[TextKey] = &[
     ("table.optimizer.ignore-query-hints", "'false'; remove the hints", |_, value| is_one_of(value, &["false"])),
 ];
 
-/// The duration options, except those of restart strategies.
+/// The duration options, except those of restart strategies and functions.
 const SPANS: &[SpanKey] = &[
     ("execution.checkpointing.interval", "a duration such as '10 s', or '0' for none", |settings, ms| {
         settings.options.checkpoint_interval_ms = positive(ms);
@@ -298,67 +274,18 @@ const SPANS: &[SpanKey] = &[
         settings.options.event_time.reset_ahead_ms = Some(ms);
         Some(())
     }),
+    // Early results are emitted after each batch, which is at least as often as any delay asks for.
+    ("table.exec.emit.early-fire.delay", "a duration such as '1 s'", |_, _| Some(())),
     ("table.exec.state.ttl", "a duration such as '1 h', or '0' for never", |settings, ms| {
         settings.options.state_ttl_ms = ms;
         Some(())
     }),
 ];
 
-/// Flink options that are ignored because they tune Flink's implementation and do not affect results. An entry that
-/// ends in a dot or a dash is a prefix. Options that affect results or retained data are listed above.
-const IGNORED: &[&str] = &[
-    "table.exec.mini-batch.",
-    "table.optimizer.",
-    "table.exec.sink.keyed-shuffle",
-    "table.exec.sink.rowtime-inserter",
-    "table.exec.sink.upsert-materialize-strategy.",
-    "table.exec.async-",
-    "table.exec.sort.",
-    "table.exec.local-hash-agg.",
-    "table.exec.interval-join.min-cleanup-interval",
-    "table.exec.deduplicate.",
-    "table.exec.spill-compression.",
-    "table.exec.rank.topn-cache-size",
-    "table.exec.window-agg.buffer-size-limit",
-    "table.exec.simplify-operator-name-enabled",
-    "table.exec.operator-fusion-codegen.enabled",
-    "table.exec.uid.",
-    "table.generated-code.",
-    "table.display.",
-    "table.dynamic-table-options.enabled",
-    "pipeline.object-reuse",
-    "pipeline.generic-types",
-    "pipeline.operator-chaining",
-    "pipeline.operator-chaining.",
-    "pipeline.auto-watermark-interval",
-    "pipeline.max-parallelism",
-    "pipeline.watermark-alignment.",
-    "state.checkpoint-storage",
-    "execution.checkpointing.storage",
-    "state.backend",
-    "state.backend.",
-    "execution.checkpointing.unaligned.",
-    "execution.checkpointing.max-concurrent-checkpoints",
-    "execution.attached",
-    "execution.target",
-    "python.client.executable",
-    "python.execution-mode",
-    "python.fn-execution.",
-    "python.map-state.",
-    "python.metric.enabled",
-    "python.operator-chaining.enabled",
-    "python.state.cache-size",
-    "taskmanager.",
-    "jobmanager.",
-    "rest.",
-    "yarn.",
-    "kubernetes.",
-    "sql-client.",
-];
-
 /// Returns the keys of the supported options, except those of restart strategies.
 pub fn names() -> impl Iterator<Item = &'static str> {
-    TEXTS.iter().map(|(key, ..)| *key).chain(SPANS.iter().map(|(key, ..)| *key))
+    let texts = TEXTS.iter().chain(functions::TEXTS).map(|(key, ..)| *key);
+    texts.chain(SPANS.iter().chain(functions::SPANS).map(|(key, ..)| *key))
 }
 
 /// The options that set Flink's snapshot directories.
@@ -371,10 +298,6 @@ const DIRECTORIES: &[&str] = &[
 
 fn is_one_of(value: &str, taken: &[&str]) -> Option<()> {
     taken.iter().any(|taken| value.eq_ignore_ascii_case(taken)).then_some(())
-}
-
-fn paths(list: &str, separator: char) -> Vec<String> {
-    list.split(separator).map(str::trim).filter(|path| !path.is_empty()).map(str::to_owned).collect()
 }
 
 fn positive(value: u64) -> Option<u64> {
@@ -430,6 +353,9 @@ impl Settings {
             settings.apply(key, value)?;
         }
         settings.options.restart = settings.restart.strategy(&mut settings.warnings)?;
+        if settings.fixtures.is_some() {
+            settings.restore = RestoreOptions::default();
+        }
         if settings.is_unaligned {
             settings.options.set_unaligned_after_ms(settings.aligned_timeout_ms);
         }
@@ -446,9 +372,14 @@ impl Settings {
         self.restart.is_set()
     }
 
+    /// Returns whether window aggregates emit early results. A batch job emits only final ones.
+    pub(crate) fn emits_early(&self) -> bool {
+        self.fires_early && !self.is_batch
+    }
+
     fn apply(&mut self, key: &str, value: &str) -> Result<()> {
-        let texts = || TEXTS.iter().chain(restart::TEXTS);
-        let spans = || SPANS.iter().chain(restart::SPANS);
+        let texts = || TEXTS.iter().chain(functions::TEXTS).chain(restart::TEXTS);
+        let spans = || SPANS.iter().chain(functions::SPANS).chain(restart::SPANS);
         let fits = if let Some((_, takes, apply)) = texts().find(|(known, ..)| *known == key) {
             Some((apply(self, value.trim()), takes))
         } else if let Some((_, takes, apply)) = spans().find(|(known, ..)| *known == key) {
@@ -469,13 +400,11 @@ impl Settings {
             self.warnings.push(format!("option '{key}' has no effect in Weir and is ignored: {where_to}"));
             return Ok(());
         }
-        let is_ignored =
-            |ignored: &&str| key == *ignored || (ignored.ends_with(['.', '-']) && key.starts_with(ignored));
-        if IGNORED.iter().any(is_ignored) {
+        if ignored::is_ignored(key) {
             self.warnings.push(format!("option '{key}' has no effect in Weir and is ignored"));
             return Ok(());
         }
-        if matches!(key, "python.requirements" | "python.archives" | "python.pythonpath") {
+        if matches!(key, "python.archives" | "python.pythonpath") {
             return Err(Error::invalid(format!("option '{key}' is not supported")).with_hint(
                 "List modules and data in 'python.files', or install packages on every server and set \
                  'python.executable'.",
@@ -518,6 +447,7 @@ mod tests {
         }
         // A key from a later Flink version is rejected, because its effect is unknown.
         assert!(of("table.exec.sink.new-enforcer", "DROP").is_err());
+        assert!(of("execution.checkpointing.snapshot-compresion", "true").is_err());
     }
 
     #[test]
@@ -527,6 +457,8 @@ mod tests {
             "state.backend.type",
             "table.exec.async-lookup.timeout",
             "state.checkpoints.dir",
+            "metrics.reporter.prom.port",
+            "execution.checkpointing.snapshot-compression",
         ] {
             assert!(of(key, "x").unwrap().warnings[0].starts_with(&format!("option '{key}' has no effect")), "{key}");
         }

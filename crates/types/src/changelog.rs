@@ -78,7 +78,7 @@ impl ConnectorSpec {
 impl GroupAggregateSpec {
     /// Returns the kinds of changes that the aggregation emits.
     pub fn changelog(&self) -> Changelog {
-        if self.window_end.is_some() {
+        if self.window_end.is_some() && !self.emits_early {
             return Changelog::INSERTS;
         }
         // Without aggregate functions, a group's output row is never updated.
@@ -145,6 +145,7 @@ mod tests {
             window_end: None,
             retracting,
             update_before,
+            emits_early: false,
             combined: false,
         };
         let count = crate::graph::AggregateSpec {

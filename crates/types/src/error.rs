@@ -191,6 +191,9 @@ pub enum Facts {
         /// The operator whose state is unreadable, or `None` if the manifest is unreadable.
         operator: Option<OperatorUid>,
     },
+    /// With [`Code::InvalidArgument`]: a user-defined function has thrown an exception, and the job's restart strategy
+    /// applies to it.
+    RestartableException,
     /// With [`Code::InvalidSql`] and [`Code::Unsupported`]: the position of the error in the script.
     Position {
         /// The 1-based line number.

@@ -8,6 +8,49 @@ use serde::{Deserialize, Serialize};
 
 use crate::artifact::ArtifactRef;
 use crate::error::Result;
+use crate::graph::JobOptions;
+
+/// The key of [`JobOptions::other`] that is present if the job has chosen a restart
+/// strategy, which then applies to the exceptions of its functions.
+pub const RESTARTS_AFTER_EXCEPTIONS: &str = "$functions.restart";
+
+/// The key of [`JobOptions::other`] with the job's [`AsyncOptions`], unless they are the defaults.
+const ASYNC_OPTIONS: &str = "$functions.async";
+
+/// The way in which a worker calls an asynchronous function. The defaults are Flink's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AsyncOptions {
+    /// The maximum number of calls in progress.
+    pub concurrency: u32,
+    /// The time within which a call must complete, including its retries.
+    pub timeout_ms: u64,
+    /// The number of attempts of a call that fails.
+    pub attempts: u32,
+    /// The time between two attempts.
+    pub retry_delay_ms: u64,
+    /// Whether a failed call is attempted again at all.
+    pub retries: bool,
+}
+
+impl Default for AsyncOptions {
+    fn default() -> Self {
+        Self { concurrency: 10, timeout_ms: 180_000, attempts: 3, retry_delay_ms: 100, retries: true }
+    }
+}
+
+impl AsyncOptions {
+    /// Returns the options that a job has stored.
+    pub fn of(options: &JobOptions) -> Self {
+        options.other.get(ASYNC_OPTIONS).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+    }
+
+    /// Stores the options in those of a job.
+    pub fn store(self, options: &mut JobOptions) {
+        if self != Self::default() {
+            options.other.insert(ASYNC_OPTIONS.to_owned(), serde_json::json!(self).to_string());
+        }
+    }
+}
 
 /// The language of a function that runs in a worker process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -95,8 +138,26 @@ pub fn versions(functions: &JobFunctions) -> FunctionVersions {
     functions.values().map(|function| (function.definition.name.to_lowercase(), function.version.clone())).collect()
 }
 
+/// A parameter to which a call can refer by name.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct NamedParameter {
+    /// The parameter's name.
+    pub name: String,
+    /// Whether the function receives NULL if a call omits the argument.
+    pub is_optional: bool,
+}
+
 /// The planner's source of signatures.
 pub trait FunctionResolver: fmt::Debug + Send + Sync {
+    /// Loads a function and returns its parameters in order. The list is empty if they have no names, or if the function
+    /// has several lists of parameters. The call may block.
+    ///
+    /// # Errors
+    /// If the user may not run functions, or the function cannot be loaded.
+    fn parameters(&self, _definition: &FunctionDefinition) -> Result<Vec<NamedParameter>> {
+        Ok(Vec::new())
+    }
+
     /// Loads a function and chooses its signature for `arguments`, in which an untyped NULL has the type `Null`. The
     /// call may block.
     ///

@@ -43,6 +43,8 @@ pub(crate) struct Launcher {
     pub(crate) checkpoint_root: String,
     pub(crate) identity: WorkerIdentity,
     pub(crate) purpose: Purpose,
+    /// Whether the job's restart strategy applies to the exceptions of its functions.
+    pub(crate) restarts_after_exceptions: bool,
 }
 
 impl Launcher {

@@ -18,6 +18,7 @@ use crate::workspace::Workspace;
 
 const SOURCES: &[(&str, &str)] = &[
     ("AggregateCall.java", include_str!("../java/weir/worker/AggregateCall.java")),
+    ("AsyncCall.java", include_str!("../java/weir/worker/AsyncCall.java")),
     ("Call.java", include_str!("../java/weir/worker/Call.java")),
     ("Channel.java", include_str!("../java/weir/worker/Channel.java")),
     ("ColumnReader.java", include_str!("../java/weir/worker/ColumnReader.java")),
@@ -28,12 +29,25 @@ const SOURCES: &[(&str, &str)] = &[
     ("Literals.java", include_str!("../java/weir/worker/Literals.java")),
     ("Main.java", include_str!("../java/weir/worker/Main.java")),
     ("Signature.java", include_str!("../java/weir/worker/Signature.java")),
+    ("StoredList.java", include_str!("../java/weir/worker/StoredList.java")),
+    ("StoredMap.java", include_str!("../java/weir/worker/StoredMap.java")),
+    ("StoredView.java", include_str!("../java/weir/worker/StoredView.java")),
     ("UsageException.java", include_str!("../java/weir/worker/UsageException.java")),
     ("ValueConverter.java", include_str!("../java/weir/worker/ValueConverter.java")),
+    ("ViewField.java", include_str!("../java/weir/worker/ViewField.java")),
+    ("ViewStore.java", include_str!("../java/weir/worker/ViewStore.java")),
     ("WireType.java", include_str!("../java/weir/worker/WireType.java")),
     ("WorkerContext.java", include_str!("../java/weir/worker/WorkerContext.java")),
 ];
 const PACKAGE_DIRECTORY: &str = "classes/weir/worker";
+/// Without a configuration, Log4j would print only errors. The server's log adds the time and the function.
+const LOG4J_CONFIGURATION: &str = "rootLogger.level = INFO
+rootLogger.appenderRef.console.ref = console
+appender.console.name = console
+appender.console.type = Console
+appender.console.layout.type = PatternLayout
+appender.console.layout.pattern = %p %c: %m%n
+";
 /// The packages into which the worker and Flink's serialisers reach by reflection.
 const OPENED_PACKAGES: [&str; 7] = ["io", "lang", "nio", "time", "util", "util.concurrent", "util.concurrent.atomic"];
 const SETUP_HINT: &str = "Java functions need a JDK of version 17 or later and the lib directory of a Flink \
@@ -65,6 +79,7 @@ impl JavaInstaller {
         for (name, contents) in classes.iter() {
             workspace.write(&format!("{PACKAGE_DIRECTORY}/{name}"), contents)?;
         }
+        workspace.write("classes/log4j2.properties", LOG4J_CONFIGURATION.as_bytes())?;
         let mut command = vec![java];
         // The rest of the limit is for the JVM's code, class metadata and stacks.
         command.push(format!("-Xmx{}m", (config.memory_limit.0 >> 20) * 2 / 3).into());

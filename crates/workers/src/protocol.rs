@@ -1,17 +1,19 @@
 //! The messages of the worker protocol. A frame has two 32-bit lengths, a JSON header, and a body of columns.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use arrow::array::ArrayRef;
+use arrow::array::{Array, ArrayRef, AsArray, BinaryBuilder};
 use arrow::buffer::Buffer;
 use arrow::datatypes::DataType;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt};
+use weir_functions::user::ViewReader;
 use weir_types::artifact::ArtifactRef;
-use weir_types::function::{FunctionDefinition, LiteralArguments};
+use weir_types::function::{AsyncOptions, FunctionDefinition, LiteralArguments, NamedParameter};
 use weir_types::{Code, Error, Result};
 
-use crate::columns;
+use crate::columns::{self, ColumnReader};
 use crate::wire_type::WireType;
 
 const LENGTHS_BYTES: usize = 8;
@@ -22,16 +24,28 @@ const BODY_BYTES_MAX: usize = 256 << 20;
 #[derive(Serialize)]
 #[serde(tag = "request", rename_all = "snake_case")]
 pub(crate) enum Request<'a> {
+    /// Asks for the names of a function's parameters.
+    Describe { function: WireFunction<'a> },
     /// Asks for a function's signature.
     Resolve { function: WireFunction<'a> },
     /// Loads and opens a function, which later requests identify by `id`.
-    Open { id: usize, function: WireFunction<'a>, result: WireType, parameters: &'a BTreeMap<String, String> },
+    Open {
+        id: usize,
+        function: WireFunction<'a>,
+        result: WireType,
+        parameters: &'a BTreeMap<String, String>,
+        async_options: AsyncOptions,
+    },
     /// Calls a scalar or table function for each row.
     Evaluate { id: usize, rows: usize },
     /// Like `Evaluate`, but an exception of the function is answered with [`ResponseHeader::Rejected`].
     TryEvaluate { id: usize, rows: usize },
-    /// Applies rows to accumulators.
-    Accumulate { id: usize, rows: usize, groups: usize, needs_values: bool },
+    /// Tells a table function that its input has ended.
+    Finish { id: usize },
+    /// Applies rows to accumulators. With `stores_views`, large views are kept apart from their accumulators.
+    Accumulate { id: usize, rows: usize, groups: usize, results: usize, stores_views: bool },
+    /// Answers a [`ResponseHeader::ReadView`], and has no response itself.
+    Entries { rows: usize },
 }
 
 /// A function and the argument types of its call.
@@ -92,6 +106,10 @@ pub(crate) enum ResponseHeader {
     Progress,
     /// The request has succeeded.
     Done,
+    /// The worker needs entries of a view before it can continue. The body has their key, or NULL for all entries.
+    ReadView { group: u32, view: u32 },
+    /// The result of [`Request::Describe`].
+    Parameters { parameters: Vec<NamedParameter> },
     /// The result of [`Request::Resolve`].
     Signature {
         kind: WireKind,
@@ -103,7 +121,13 @@ pub(crate) enum ResponseHeader {
         used_literals: Vec<u32>,
     },
     /// The request has failed, and the worker exits. Only the detail may quote values.
-    Error { message: String, detail: Option<String> },
+    Error {
+        message: String,
+        detail: Option<String>,
+        /// Whether the function has thrown an exception. Otherwise its declaration or its use is wrong.
+        #[serde(default)]
+        is_exception: bool,
+    },
     /// The function has failed for a row of a [`Request::TryEvaluate`], and the worker continues.
     Rejected { message: String, detail: Option<String> },
 }
@@ -140,6 +164,21 @@ impl Response {
         }
         Ok(Some(Self { header: serde_json::from_slice(&header).map_err(malformed)?, body: Buffer::from_vec(body) }))
     }
+}
+
+/// Returns the frame that answers a [`ResponseHeader::ReadView`] with this `body`.
+pub(crate) fn entries_frame(views: &dyn ViewReader, group: u32, view: u32, body: Buffer) -> Result<Vec<u8>> {
+    let key = ColumnReader::new(body).column(&DataType::Binary, 1)?;
+    let mut keys = BinaryBuilder::with_capacity(1, 0);
+    let mut values = BinaryBuilder::with_capacity(1, 0);
+    views.read(group, view, key.as_binary::<i32>().iter().next().flatten(), &mut |key, value| {
+        check_body_size(keys.values_slice().len() + values.values_slice().len() + key.len() + value.len())?;
+        keys.append_value(key);
+        values.append_value(value);
+        Ok(())
+    })?;
+    let keys = keys.finish();
+    Request::Entries { rows: keys.len() }.encode(&[Arc::new(keys), Arc::new(values.finish())])
 }
 
 fn check_body_size(bytes: usize) -> Result<()> {

@@ -11,6 +11,7 @@ use crate::workspace::Workspace;
 const SOURCES: &[(&str, &str)] = &[
     ("__init__.py", include_str!("../python/weir_functions/__init__.py")),
     ("__main__.py", include_str!("../python/weir_functions/__main__.py")),
+    ("aggregates.py", include_str!("../python/weir_functions/aggregates.py")),
     ("api.py", include_str!("../python/weir_functions/api.py")),
     ("calls.py", include_str!("../python/weir_functions/calls.py")),
     ("channel.py", include_str!("../python/weir_functions/channel.py")),
@@ -18,8 +19,10 @@ const SOURCES: &[(&str, &str)] = &[
     ("datatypes.py", include_str!("../python/weir_functions/datatypes.py")),
     ("loader.py", include_str!("../python/weir_functions/loader.py")),
     ("pyflink_modules.py", include_str!("../python/weir_functions/pyflink_modules.py")),
+    ("requirements.py", include_str!("../python/weir_functions/requirements.py")),
     ("row.py", include_str!("../python/weir_functions/row.py")),
     ("vectors.py", include_str!("../python/weir_functions/vectors.py")),
+    ("view_store.py", include_str!("../python/weir_functions/view_store.py")),
     ("views.py", include_str!("../python/weir_functions/views.py")),
 ];
 

@@ -10,7 +10,9 @@ use parking_lot::Mutex;
 use weir_functions::budget;
 use weir_functions::user::Reply;
 use weir_types::Result;
-use weir_types::function::{FunctionDefinition, FunctionKind, FunctionResolver, FunctionSignature, LiteralArguments};
+use weir_types::function::{
+    FunctionDefinition, FunctionKind, FunctionResolver, FunctionSignature, LiteralArguments, NamedParameter,
+};
 
 use crate::host::{Launcher, Purpose, WorkerHost, can_share_process};
 use crate::identity::WorkerIdentity;
@@ -30,19 +32,27 @@ pub struct WorkerResolver {
     worker: Mutex<Option<(FunctionDefinition, WorkerHandle)>>,
     /// The results so far, because a script may be planned several times.
     signatures: Mutex<HashMap<CallKey, Result<FunctionSignature>>>,
+    parameters: Mutex<HashMap<FunctionDefinition, Result<Vec<NamedParameter>>>>,
 }
 
 impl WorkerResolver {
     /// Creates a resolver that finds artifacts under `checkpoint_root`.
     pub fn new(host: Arc<WorkerHost>, checkpoint_root: String, identity: WorkerIdentity) -> Self {
         Self {
-            launcher: Launcher { host, checkpoint_root, identity, purpose: Purpose::Planning },
+            launcher: Launcher {
+                host,
+                checkpoint_root,
+                identity,
+                purpose: Purpose::Planning,
+                restarts_after_exceptions: false,
+            },
             worker: Mutex::default(),
             signatures: Mutex::default(),
+            parameters: Mutex::default(),
         }
     }
 
-    fn ask_worker(
+    fn ask_for_signature(
         &self,
         definition: &FunctionDefinition,
         arguments: &[DataType],
@@ -50,18 +60,40 @@ impl WorkerResolver {
     ) -> Result<FunctionSignature> {
         let named = |error| of_function(&definition.name, error);
         let request = Request::Resolve { function: WireFunction::new(definition, arguments, literals).map_err(named)? };
+        signature(self.ask_worker(definition, &request)?, arguments, literals).map_err(named)
+    }
+
+    fn ask_for_parameters(&self, definition: &FunctionDefinition) -> Result<Vec<NamedParameter>> {
+        let literals = LiteralArguments::new();
+        let request = Request::Describe { function: WireFunction::new(definition, &[], &literals)? };
+        match self.ask_worker(definition, &request)? {
+            ResponseHeader::Parameters { parameters } => Ok(parameters),
+            _ => Err(of_function(&definition.name, malformed("it is not a list of parameters"))),
+        }
+    }
+
+    fn ask_worker(&self, definition: &FunctionDefinition, request: &Request<'_>) -> Result<ResponseHeader> {
         let idle = self.worker.lock().take().filter(|(loaded, _)| can_share_process(loaded, definition));
         let worker = match idle {
             Some((_, worker)) => worker,
             None => WorkerHandle::start(self.launcher.clone(), definition.clone())?,
         };
-        let response = wait_for(worker.send(&definition.name, &request, &[])?)?;
+        let response = wait_for(worker.send(&definition.name, request, &[])?)?;
         *self.worker.lock() = Some((definition.clone(), worker));
-        signature(response.header, arguments, literals).map_err(named)
+        Ok(response.header)
     }
 }
 
 impl FunctionResolver for WorkerResolver {
+    fn parameters(&self, definition: &FunctionDefinition) -> Result<Vec<NamedParameter>> {
+        if let Some(known) = self.parameters.lock().get(definition) {
+            return known.clone();
+        }
+        let parameters = self.ask_for_parameters(definition);
+        self.parameters.lock().insert(definition.clone(), parameters.clone());
+        parameters
+    }
+
     fn resolve(
         &self,
         definition: &FunctionDefinition,
@@ -72,7 +104,7 @@ impl FunctionResolver for WorkerResolver {
         if let Some(known) = self.signatures.lock().get(&key) {
             return known.clone();
         }
-        let resolved = self.ask_worker(definition, arguments, literals);
+        let resolved = self.ask_for_signature(definition, arguments, literals);
         self.signatures.lock().insert(key, resolved.clone());
         resolved
     }

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray};
+use arrow::array::{Array, ArrayRef, AsArray, UInt32Array};
 use arrow::datatypes::{DataType, Field};
-use weir_functions::user::{AccumulateRequest, AccumulateResponse, FunctionRuntime, FunctionWorker, Reply};
+use weir_functions::user::{
+    AccumulateRequest, AccumulateResponse, FunctionRuntime, FunctionWorker, Reply, ResultPoints, ViewReader,
+    view_changes_type,
+};
 use weir_types::deployment::Deployment;
-use weir_types::function::{BoundFunction, FunctionKind};
+use weir_types::function::{AsyncOptions, BoundFunction, FunctionKind, RESTARTS_AFTER_EXCEPTIONS};
 use weir_types::{Error, Result};
 
 use crate::columns::ColumnReader;
@@ -30,15 +33,17 @@ pub fn job_runtime(host: &Arc<WorkerHost>, deployment: &Deployment) -> Option<Ar
         checkpoint_root: deployment.checkpoint_root.clone(),
         identity,
         purpose: Purpose::Execution,
+        restarts_after_exceptions: options.other.contains_key(RESTARTS_AFTER_EXCEPTIONS),
     };
     let parameters = options.other.get(JOB_PARAMETERS).map(|text| parameters::parse(text)).unwrap_or_default();
-    Some(Arc::new(JobRuntime { launcher, parameters }))
+    Some(Arc::new(JobRuntime { launcher, parameters, async_options: AsyncOptions::of(options) }))
 }
 
 #[derive(Debug)]
 struct JobRuntime {
     launcher: Launcher,
     parameters: BTreeMap<String, String>,
+    async_options: AsyncOptions,
 }
 
 impl FunctionRuntime for JobRuntime {
@@ -60,6 +65,7 @@ impl FunctionRuntime for JobRuntime {
                 function: WireFunction::new(definition, &signature.arguments, &signature.literals)?,
                 result: WireType::of(&result)?,
                 parameters: &self.parameters,
+                async_options: self.async_options,
             };
             // If opening fails, the worker's next request reports the error.
             drop(worker.send(&definition.name, &request, &[])?);
@@ -88,9 +94,10 @@ impl OpenFunctions {
         id: usize,
         request: &Request<'_>,
         columns: &[ArrayRef],
+        views: Option<Arc<dyn ViewReader>>,
         decode: impl FnOnce(ColumnReader, &DataType) -> Result<T> + Send + 'static,
     ) -> Reply<T> {
-        let reply = self.try_call(id, request, columns, decode);
+        let reply = self.try_call(id, request, columns, views, decode);
         Box::pin(async move { reply.await? })
     }
 
@@ -100,11 +107,12 @@ impl OpenFunctions {
         id: usize,
         request: &Request<'_>,
         columns: &[ArrayRef],
+        views: Option<Arc<dyn ViewReader>>,
         decode: impl FnOnce(ColumnReader, &DataType) -> Result<T> + Send + 'static,
     ) -> Reply<Result<T>> {
         let function = self.0.get(id).ok_or_else(|| Error::internal(format!("a worker has no function {id}")));
         let sent = function.and_then(|OpenFunction { name, result, worker }| {
-            Ok((worker.send_rejectable(name, request, columns)?, name.clone(), result.clone()))
+            Ok((worker.send_rejectable(name, request, columns, views)?, name.clone(), result.clone()))
         });
         Box::pin(async move {
             let (reply, name, result) = sent?;
@@ -120,31 +128,41 @@ impl OpenFunctions {
 
 impl FunctionWorker for OpenFunctions {
     fn evaluate(&self, id: usize, arguments: Vec<ArrayRef>, rows: usize) -> Reply<ArrayRef> {
-        self.call(id, &Request::Evaluate { id, rows }, &arguments, move |mut reader, result| {
+        self.call(id, &Request::Evaluate { id, rows }, &arguments, None, move |mut reader, result| {
             reader.column(result, rows)
         })
     }
 
     fn try_evaluate(&self, id: usize, arguments: Vec<ArrayRef>, rows: usize) -> Reply<Result<ArrayRef>> {
-        self.try_call(id, &Request::TryEvaluate { id, rows }, &arguments, move |mut reader, result| {
+        self.try_call(id, &Request::TryEvaluate { id, rows }, &arguments, None, move |mut reader, result| {
             reader.column(result, rows)
         })
+    }
+
+    fn finish(&self, id: usize) -> Reply<ArrayRef> {
+        self.call(id, &Request::Finish { id }, &[], None, |mut reader, result| reader.column(result, 1))
     }
 
     fn accumulate(&self, id: usize, request: AccumulateRequest) -> Reply<AccumulateResponse> {
         let rows = request.groups.len();
         let groups = request.accumulators.len();
-        let mut columns: Vec<ArrayRef> =
-            vec![Arc::new(request.accumulators), Arc::new(request.groups), Arc::new(request.retractions)];
+        let ResultPoints { groups: result_groups, positions } = request.results;
+        let results = positions.len();
+        let mut columns: Vec<ArrayRef> = vec![
+            Arc::new(request.accumulators),
+            Arc::new(request.groups),
+            Arc::new(request.retractions),
+            Arc::new(UInt32Array::from(result_groups)),
+            Arc::new(UInt32Array::from(positions)),
+        ];
         columns.extend(request.arguments);
-        self.call(
-            id,
-            &Request::Accumulate { id, rows, groups, needs_values: request.needs_values },
-            &columns,
-            move |mut reader, result| {
-                let accumulators = reader.column(&DataType::Binary, groups)?.as_binary::<i32>().clone();
-                Ok(AccumulateResponse { accumulators, values: reader.column(result, groups)? })
-            },
-        )
+        let header = Request::Accumulate { id, rows, groups, results, stores_views: request.views.is_some() };
+        self.call(id, &header, &columns, request.views, move |mut reader, result| {
+            Ok(AccumulateResponse {
+                accumulators: reader.column(&DataType::Binary, groups)?.as_binary().clone(),
+                values: reader.column(result, results)?,
+                view_changes: reader.column(&view_changes_type(), groups)?.as_list().clone(),
+            })
+        })
     }
 }

@@ -11,19 +11,21 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use arrow::array::ArrayRef;
+use arrow::buffer::Buffer;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
-use weir_functions::user::Reply;
+use weir_functions::user::{Reply, ViewReader};
+use weir_types::error::Facts;
 use weir_types::function::FunctionDefinition;
 use weir_types::{Code, Error, Result};
 
 use crate::config::WorkerConfig;
 use crate::host::Launcher;
 use crate::process::{memory_bytes, process_tree};
-use crate::protocol::{Request, Response, ResponseHeader, malformed, of_function};
+use crate::protocol::{Request, Response, ResponseHeader, entries_frame, malformed, of_function};
 
 /// The maximum number of queued requests. Operators keep far fewer in flight.
 const REQUESTS_MAX: usize = 1 << 16;
@@ -54,6 +56,8 @@ struct PendingRequest {
     function: String,
     /// Whether the request loads a function instead of calling it.
     is_start: bool,
+    /// The entries that the worker may read while it processes the request.
+    views: Option<Arc<dyn ViewReader>>,
     reply: oneshot::Sender<Result<Response>>,
 }
 
@@ -89,7 +93,7 @@ impl WorkerHandle {
 
     /// Queues a request, which proceeds whether or not its reply is polled.
     pub(crate) fn send(&self, function: &str, request: &Request<'_>, columns: &[ArrayRef]) -> Result<Reply<Response>> {
-        let reply = self.send_rejectable(function, request, columns)?;
+        let reply = self.send_rejectable(function, request, columns, None)?;
         Ok(Box::pin(async move { reply.await? }))
     }
 
@@ -99,11 +103,12 @@ impl WorkerHandle {
         function: &str,
         request: &Request<'_>,
         columns: &[ArrayRef],
+        views: Option<Arc<dyn ViewReader>>,
     ) -> Result<Reply<Result<Response>>> {
         let frame = request.encode(columns).map_err(|error| of_function(function, error))?;
         let (reply, response) = oneshot::channel();
-        let is_start = matches!(request, Request::Resolve { .. } | Request::Open { .. });
-        let request = PendingRequest { function: function.to_owned(), is_start, reply };
+        let is_start = matches!(request, Request::Describe { .. } | Request::Resolve { .. } | Request::Open { .. });
+        let request = PendingRequest { function: function.to_owned(), is_start, views, reply };
         if let Err(TrySendError::Full(_)) = self.requests.try_send((frame, request)) {
             return Err(Error::internal(format!("function {function} has too many requests in flight")));
         }
@@ -150,9 +155,11 @@ impl Supervisor {
             tracing::warn!(function = self.function.name, pid, "killing a worker that did not close in time");
             Error::new(Code::Cancelled, "its worker was closed")
         };
+        // A worker waits for the entries that it has asked for, so there is at most one answer.
+        let (answers, queued_answers) = mpsc::channel(1);
         let error = tokio::select! {
-            error = self.read_responses(responses, &directory) => error,
-            never = self.write_requests(queue, requests) => match never {},
+            error = self.read_responses(responses, answers, &directory) => error,
+            never = self.write_requests(queue, queued_answers, requests) => match never {},
             never = self.log_output(output, pid, &directory) => match never {},
             error = self.wait_for_exit(child) => error,
             error = self.enforce_limits(pid) => error,
@@ -176,16 +183,25 @@ impl Supervisor {
     async fn write_requests(
         &self,
         queue: &mut mpsc::Receiver<(Vec<u8>, PendingRequest)>,
+        mut answers: mpsc::Receiver<Vec<u8>>,
         mut pipe: ChildStdin,
     ) -> Infallible {
-        while let Some((frame, request)) = queue.recv().await {
-            if queue.is_closed() && request.reply.is_closed() {
-                break;
-            }
-            if self.unanswered.borrow().is_empty() {
-                self.progress_at.set(Instant::now());
-            }
-            self.unanswered.borrow_mut().push_back(request);
+        loop {
+            let frame = tokio::select! {
+                biased;
+                Some(answer) = answers.recv() => answer,
+                queued = queue.recv() => {
+                    let Some((frame, request)) = queued else { break };
+                    if queue.is_closed() && request.reply.is_closed() {
+                        break;
+                    }
+                    if self.unanswered.borrow().is_empty() {
+                        self.progress_at.set(Instant::now());
+                    }
+                    self.unanswered.borrow_mut().push_back(request);
+                    frame
+                }
+            };
             // The worker's last response or its exit status explains a broken pipe.
             if pipe.write_all(&frame).await.is_err() {
                 break;
@@ -196,7 +212,7 @@ impl Supervisor {
     }
 
     /// Delivers responses, and returns only if the worker violates the protocol.
-    async fn read_responses(&self, pipe: ChildStdout, directory: &str) -> Error {
+    async fn read_responses(&self, pipe: ChildStdout, answers: mpsc::Sender<Vec<u8>>, directory: &str) -> Error {
         let mut pipe = BufReader::new(pipe);
         loop {
             let response = match Response::read(&mut pipe).await {
@@ -204,25 +220,48 @@ impl Supervisor {
                 Ok(None) => return pending().await,
                 Err(error) => return error,
             };
-            self.progress_at.set(Instant::now());
+            // Reading is no progress, because a function can read in an endless loop.
+            if !matches!(response.header, ResponseHeader::ReadView { .. }) {
+                self.progress_at.set(Instant::now());
+            }
             let reported = |message: &str, detail: Option<&str>| Error {
                 detail: detail.map(|detail| shortened(&detail.replace(directory, ""))),
                 ..Error::invalid(format!("{message:.MESSAGE_CHARACTERS_MAX$}"))
             };
             let outcome = match &response.header {
                 ResponseHeader::Progress => continue,
-                ResponseHeader::Error { message, detail } => {
-                    self.fail(reported(message, detail.as_deref()));
+                ResponseHeader::ReadView { group, view } => {
+                    match self.read_view(*group, *view, response.body.clone()).map(|frame| answers.try_send(frame)) {
+                        Ok(Ok(()) | Err(TrySendError::Closed(_))) => continue,
+                        Ok(Err(TrySendError::Full(_))) => {
+                            return malformed("it did not wait for the entries of a view");
+                        }
+                        Err(error) => return error,
+                    }
+                }
+                ResponseHeader::Error { message, detail, is_exception } => {
+                    let error = reported(message, detail.as_deref());
+                    let restarts = *is_exception && self.launcher.restarts_after_exceptions;
+                    self.fail(if restarts { error.with_facts(Facts::RestartableException) } else { error });
                     return pending().await;
                 }
                 ResponseHeader::Rejected { message, detail } => Err(reported(message, detail.as_deref())),
-                ResponseHeader::Done | ResponseHeader::Signature { .. } => Ok(response),
+                ResponseHeader::Done | ResponseHeader::Parameters { .. } | ResponseHeader::Signature { .. } => {
+                    Ok(response)
+                }
             };
             let Some(request) = self.unanswered.borrow_mut().pop_front() else {
                 return malformed("there was no request");
             };
             let _abandoned = request.reply.send(outcome.map_err(|error| of_function(&request.function, error)));
         }
+    }
+
+    /// Returns the frame with entries for the request that the worker is processing.
+    fn read_view(&self, group: u32, view: u32, body: Buffer) -> Result<Vec<u8>> {
+        let unanswered = self.unanswered.borrow();
+        let views = unanswered.front().and_then(|request| request.views.as_deref());
+        entries_frame(views.ok_or_else(|| malformed("the request has no views"))?, group, view, body)
     }
 
     async fn log_output(&self, pipe: ChildStderr, pid: u32, directory: &str) -> Infallible {

@@ -13,7 +13,7 @@ use weir_coordination::update::{self, TimeIndex, UpdateDesign, UpdateInput, outp
 use weir_functions::codec::decode_logical;
 use weir_proto::pb::client::v1 as pb;
 use weir_service::units::TimeSpan;
-use weir_sql::{FileSchemas, Joins};
+use weir_sql::{FileSchemas, Joins, Planned};
 use weir_store_client::StoreClient;
 use weir_types::connector::TableIdentities;
 use weir_types::graph::{JobGraph, Operator, Output};
@@ -26,6 +26,7 @@ use weir_types::{Code, Error, Result};
 
 use super::{Planner, STORE_PATIENCE, captured_tables, script, stored};
 use crate::access::AccessScope;
+use crate::snapshots::fit::FRAME_ROWS;
 use crate::tables::{checks, extents, identities, output, sources};
 
 /// The default lifetime of the savepoint that an update takes.
@@ -257,10 +258,24 @@ impl Planner {
         let Some((request, schemas)) = &script.submission else {
             return Ok((weir_migration::with_uid_aliases(&script.graph, &aliases), script.explain.clone()));
         };
-        if aliases.is_empty() && sizes == script.graph.options.table_rows() {
+        let may_have_rows = FRAME_ROWS.is_candidate(request, &script.graph);
+        if aliases.is_empty() && sizes == script.graph.options.table_rows() && !may_have_rows {
             return Ok((script.graph.clone(), script.explain.clone()));
         }
-        let mut planned = self.plan_with(request, Joins::Anew, sizes, aliases, schemas).await?;
+        let mut planned = self.plan_with(request, Joins::Anew, sizes.clone(), aliases.clone(), schemas).await?;
+        if may_have_rows {
+            let mut request = request.clone();
+            FRAME_ROWS.apply(&mut request);
+            let earlier = self.plan_with(&request, Joins::Anew, sizes, aliases, schemas).await?;
+            let uids: BTreeSet<_> = job.graph.operators.iter().filter_map(|operator| operator.uid.as_ref()).collect();
+            let continued = |planned: &Planned| {
+                let operators = planned.graph.iter().flat_map(|graph| &graph.operators);
+                operators.filter(|operator| operator.uid.as_ref().is_some_and(|uid| uids.contains(uid))).count()
+            };
+            if continued(&earlier) > continued(&planned) {
+                planned = earlier;
+            }
+        }
         let mut graph = planned.graph.take().ok_or_else(|| Error::internal("the script no longer has a job"))?;
         graph.validate()?;
         self.node.read(|machine| scope.check_owners(&machine.0, &planned.tables))?;

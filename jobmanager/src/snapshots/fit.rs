@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 
 use weir_functions::types;
-use weir_sql::{Joins, LEGACY_TYPES, Planned};
+use weir_proto::pb::client::v1 as pb;
+use weir_sql::{Joins, LEGACY_TYPES, OVER_STATE, Planned};
 use weir_state::schema::kept_tables;
 use weir_types::Result;
-use weir_types::graph::JobGraph;
+use weir_types::graph::{JobGraph, OperatorSpec};
 use weir_types::ids::OperatorUid;
 use weir_types::restore::{StateColumn, StateTable};
 
@@ -21,16 +22,50 @@ const KEPT_JOINS: &str = "the job keeps the join plan of its snapshot, which dif
 
 type Tables = BTreeMap<OperatorUid, Vec<StateTable>>;
 
+/// An option that reproduces the plans of earlier releases.
+#[derive(Clone, Copy)]
+pub(crate) struct EarlierRule {
+    key: &'static str,
+    value: &'static str,
+    /// What a job keeps under this rule.
+    kept: &'static str,
+}
+
+const NARROW_DECIMALS: EarlierRule = EarlierRule { key: LEGACY_TYPES, value: "true", kept: "the narrower decimals" };
+
+/// User-defined aggregates with `OVER` store the rows of their frames instead of accumulators.
+pub(crate) const FRAME_ROWS: EarlierRule =
+    EarlierRule { key: OVER_STATE, value: "ROWS", kept: "the rows of OVER frames, instead of accumulators," };
+
+impl EarlierRule {
+    /// Returns whether the rule can change `graph`, the plan of `request`, and the user has not chosen a value.
+    pub(crate) fn is_candidate(self, request: &pb::SubmitRequest, graph: &JobGraph) -> bool {
+        let accumulates =
+            |spec: &OperatorSpec| matches!(spec, OperatorSpec::Over(_)) && !spec.user_functions().is_empty();
+        !request.options.contains_key(self.key)
+            && !request.sql.contains(self.key)
+            && (self.key != OVER_STATE || graph.operators.iter().any(|operator| accumulates(&operator.spec)))
+    }
+
+    pub(crate) fn apply(self, request: &mut pb::SubmitRequest) {
+        request.options.insert(self.key.to_owned(), self.value.to_owned());
+    }
+
+    fn warning(self) -> String {
+        let Self { key, value, kept } = self;
+        format!("the job keeps {kept} that its snapshot has, as with SET '{key}' = '{value}'")
+    }
+}
+
 /// Returns the plan that best matches the snapshot, among the fresh plan and the earlier variants that the user's
 /// settings allow. The first plan wins a tie.
 ///
-/// `plan` plans the script with the given join strategy and the snapshot's table sizes, and with [`LEGACY_TYPES`] if
-/// its flag is set.
+/// `plan` plans a variant of `request` with the given join strategy and the snapshot's table sizes.
 pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
     held: &OpenedSnapshot,
+    request: &pb::SubmitRequest,
     fresh: (Planned, JobGraph),
-    has_chosen_types: bool,
-    plan: impl Fn(Joins, bool) -> Planning,
+    plan: impl Fn(pb::SubmitRequest, Joins) -> Planning,
 ) -> (Planned, JobGraph) {
     let uids = held.uids();
     // `None` is a perfect match: the job uses all of the snapshot's state, and the snapshot has all of the job's state.
@@ -40,28 +75,30 @@ pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
     };
     let joins = [Joins::Anew, Joins::Like(uids.clone()), Joins::AsWritten];
     let joins = &joins[..if fresh.0.keeps_joins { joins.len() } else { 1 }];
-    let types = &[false, true][..if has_chosen_types { 1 } else { 2 }];
+    let mut rule_sets = vec![Vec::new()];
+    for rule in [NARROW_DECIMALS, FRAME_ROWS].into_iter().filter(|rule| rule.is_candidate(request, &fresh.1)) {
+        let with_rule: Vec<_> = rule_sets.iter().map(|rules| [rules.as_slice(), &[rule]].concat()).collect();
+        rule_sets.extend(with_rule);
+    }
     let has_same_sizes = fresh.1.options.table_rows() == held.manifest.table_rows;
     let tried = usize::from(has_same_sizes || !fresh.0.keeps_joins);
     let mut least = misfit(&fresh.1);
     let mut best = fresh;
     let earlier: Vec<_> =
-        types.iter().flat_map(|legacy| joins.iter().map(|joins| (joins, *legacy))).skip(tried).collect();
-    for (joins, has_legacy_types) in earlier {
+        rule_sets.iter().flat_map(|rules| joins.iter().map(move |joins| (joins, rules))).skip(tried).collect();
+    for (joins, rules) in earlier {
         if least.is_none() {
             break;
         }
+        let mut request = request.clone();
+        rules.iter().for_each(|rule| rule.apply(&mut request));
         // If the script cannot be planned by the earlier rules, the snapshot cannot have come from such a plan.
-        let Ok(mut planned) = plan(joins.clone(), has_legacy_types).await else { continue };
+        let Ok(mut planned) = plan(request, joins.clone()).await else { continue };
         let Some((misfit, graph)) = planned.graph.take().map(|graph| (misfit(&graph), graph)) else { continue };
         if misfit < least {
-            let kept_types = format!(
-                "the job keeps the narrower decimals that its snapshot has, as with SET '{LEGACY_TYPES}' = 'true'"
-            );
-            planned.warnings.extend(
-                (*joins != Joins::Anew || !(has_same_sizes || has_legacy_types)).then(|| KEPT_JOINS.to_owned()),
-            );
-            planned.warnings.extend(has_legacy_types.then_some(kept_types));
+            let keeps_joins = *joins != Joins::Anew || (!has_same_sizes && rules.is_empty());
+            planned.warnings.extend(keeps_joins.then(|| KEPT_JOINS.to_owned()));
+            planned.warnings.extend(rules.iter().map(|rule| rule.warning()));
             (least, best) = (misfit, (planned, graph));
         }
     }

@@ -31,6 +31,7 @@ fn spec(options: &[(&str, &str)]) -> SourceSpec {
         scan_schema: schema(),
         metadata: BTreeMap::new(),
         split_filter: None,
+        calls: Vec::new(),
         pushed_filters: Vec::new(),
         calc: None,
         watermark: None,

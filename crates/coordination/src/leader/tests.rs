@@ -265,6 +265,7 @@ fn reading(state: &mut State) -> JobId {
         scan_schema: schema.clone(),
         metadata: BTreeMap::new(),
         split_filter: None,
+        calls: Vec::new(),
         pushed_filters: Vec::new(),
         calc: None,
         watermark: Some(WatermarkSpec { column: 0, expr, constant_delay_ms: None, limits: Default::default() }),

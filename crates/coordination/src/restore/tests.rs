@@ -91,6 +91,7 @@ fn graph(source: &str, window: &str, parallelism: u32) -> JobGraph {
         scan_schema: schema.clone(),
         metadata: BTreeMap::new(),
         split_filter: None,
+        calls: Vec::new(),
         pushed_filters: Vec::new(),
         calc: None,
         watermark: None,

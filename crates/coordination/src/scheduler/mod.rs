@@ -493,6 +493,9 @@ pub fn assign_splits(
 
 /// Returns whether an error would recur after a restart.
 fn is_fatal(error: &Error) -> bool {
+    if error.facts.as_deref() == Some(&Facts::RestartableException) {
+        return false;
+    }
     matches!(
         error.code,
         Code::InvalidArgument

@@ -89,7 +89,8 @@ pub(super) fn expressions(operator: &Operator) -> Vec<&ScalarExpr> {
     match &operator.spec {
         OperatorSpec::Calc(calc) => calc.predicate.iter().chain(&calc.projection).collect(),
         OperatorSpec::Source(source) => {
-            source.calc.iter().flat_map(|calc| calc.predicate.iter().chain(&calc.projection)).collect()
+            let calcs = source.calls.iter().map(|round| &round.arguments).chain(&source.calc);
+            calcs.flat_map(|calc| calc.predicate.iter().chain(&calc.projection)).collect()
         }
         OperatorSpec::Join(join) => join.condition.iter().collect(),
         OperatorSpec::Unnest(unnest) => unnest.condition.iter().collect(),

@@ -101,6 +101,7 @@ pub(super) fn collect(branch: &mut Branch, sink: &Operator) -> Vec<ResultPath> {
             retracting,
             update_before: false,
             window_end: None,
+            emits_early: false,
             combined: false,
         })
     } else {

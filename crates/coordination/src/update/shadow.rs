@@ -14,9 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::Result;
 use weir_types::function::FunctionId;
-use weir_types::graph::{
-    AggregateFunction, Edge, Frame, JobGraph, Operator, OperatorSpec, OverMode, RowChanges, join_side,
-};
+use weir_types::graph::{Edge, Frame, JobGraph, Operator, OperatorSpec, OverMode, RowChanges, join_side};
 use weir_types::ids::OperatorId;
 use weir_types::migration::JOB_PARAMETERS;
 use weir_types::update::{ResultPath, SHADOW_SUFFIX, ShadowRole, UpdateRecipe};
@@ -182,7 +180,7 @@ impl Branch {
             combined.options.other.entry(key.clone()).or_insert_with(|| value.clone());
         }
         let functions = &mut combined.options.functions;
-        let mut copy = |id: &mut FunctionId| -> Result<()> {
+        let copy = |id: &mut FunctionId| -> Result<()> {
             let function = self.graph.function(*id)?.clone();
             *id = (0..u32::MAX)
                 .map(FunctionId)
@@ -191,16 +189,7 @@ impl Branch {
             functions.insert(*id, function);
             Ok(())
         };
-        match spec {
-            OperatorSpec::Call(spec) => spec.calls.iter_mut().try_for_each(|call| copy(&mut call.function)),
-            OperatorSpec::GroupAggregate(spec) => {
-                spec.aggregates.iter_mut().try_for_each(|call| match &mut call.function {
-                    AggregateFunction::User(id) => copy(id),
-                    _ => Ok(()),
-                })
-            }
-            _ => Ok(()),
-        }
+        spec.user_functions_mut().into_iter().try_for_each(copy)
     }
 
     fn copy_ttls(&self, original: &str, shadow: &str, combined: &mut JobGraph) {

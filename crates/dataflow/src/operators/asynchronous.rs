@@ -43,6 +43,16 @@ pub(crate) trait AsyncFunction {
     /// Starts the request for a batch.
     fn start(&mut self, batch: Batch) -> Result<PendingBatches>;
 
+    /// Returns whether [`AsyncFunction::finish`] must be called at the end of the input.
+    fn has_final_output(&self) -> bool {
+        false
+    }
+
+    /// Starts the request for the output at the end of the input. All earlier requests have completed.
+    fn finish(&mut self) -> PendingBatches {
+        Box::pin(std::future::ready(Ok(Box::new(std::iter::empty()) as Results)))
+    }
+
     /// Takes the dead letters of the requests that have completed. A function that has any must not be stored at a barrier.
     fn take_dead_letters(&mut self) -> Result<Option<Batch>> {
         Ok(None)
@@ -56,7 +66,8 @@ pub(crate) trait AsyncFunction {
 
 /// An input batch whose results have not been emitted completely.
 struct QueuedBatch {
-    batch: Batch,
+    /// `None` stands for the end of the input.
+    batch: Option<Batch>,
     bytes: usize,
     passed: Watermark,
     /// The watermark that had arrived before the batch.
@@ -104,10 +115,14 @@ impl AsyncOperator {
 
     /// Queues a batch, which may come from a checkpoint.
     pub(crate) fn push(&mut self, batch: Batch, passed: Watermark) -> Result<()> {
+        self.enqueue(Some(batch), passed)
+    }
+
+    fn enqueue(&mut self, batch: Option<Batch>, passed: Watermark) -> Result<()> {
         if self.is_empty() {
             self.waiting_since = Instant::now();
         }
-        let bytes = batch.bytes();
+        let bytes = batch.as_ref().map_or(0, Batch::bytes);
         self.queued_bytes += bytes;
         self.queue.push_back(QueuedBatch { batch, bytes, passed, watermark: self.watermark });
         self.start_requests()
@@ -115,8 +130,12 @@ impl AsyncOperator {
 
     fn start_requests(&mut self) -> Result<()> {
         let started = self.requests.len() + usize::from(self.results.is_some());
-        for queued in self.queue.iter().take(self.capacity).skip(started) {
-            self.requests.push_back(self.function.start(queued.batch.clone())?);
+        for (position, queued) in self.queue.iter().take(self.capacity).enumerate().skip(started) {
+            self.requests.push_back(match &queued.batch {
+                Some(batch) => self.function.start(batch.clone())?,
+                None if position == 0 => self.function.finish(),
+                None => break,
+            });
         }
         Ok(())
     }
@@ -137,7 +156,7 @@ impl AsyncOperator {
 
     /// Returns the queued batches with their lateness watermarks.
     pub(crate) fn queued(&self) -> impl Iterator<Item = (Batch, Watermark)> {
-        self.queue.iter().map(|queued| (queued.batch.clone(), queued.passed))
+        self.queue.iter().filter_map(|queued| Some((queued.batch.clone()?, queued.passed)))
     }
 
     /// Returns `Ready` if [`Operator::resume`] has results to emit.
@@ -187,7 +206,7 @@ impl Operator for AsyncOperator {
     }
 
     fn pending_rows(&self) -> Option<u64> {
-        Some(self.queue.iter().map(|queued| queued.batch.len() as u64).sum())
+        Some(self.queue.iter().flat_map(|queued| &queued.batch).map(|batch| batch.len() as u64).sum())
     }
 
     fn as_async(&mut self) -> Option<&mut AsyncOperator> {
@@ -232,6 +251,9 @@ impl Operator for AsyncOperator {
     }
 
     fn advance(&mut self, watermark: Watermark, _out: &mut dyn Collector) -> Result<Progress> {
+        if watermark == Watermark::MAX && self.watermark < watermark && self.function.has_final_output() {
+            self.enqueue(None, Watermark::MIN)?;
+        }
         self.watermark = watermark;
         Ok(Progress::Done)
     }

@@ -10,10 +10,10 @@ use arrow::compute::{filter, take, take_arrays};
 use arrow_schema::{DataType, SchemaRef};
 use futures::TryFutureExt;
 use futures::future::{ok, try_join_all};
-use weir_functions::user::{AccumulateRequest, Reply};
-use weir_types::Result;
+use weir_functions::user::{AccumulateRequest, Reply, ResultPoints};
 use weir_types::function::FunctionKind;
 use weir_types::graph::{self, CallSpec, FunctionCall, JobGraph};
+use weir_types::{Error, Result};
 
 use super::asynchronous::{AsyncFunction, AsyncOperator, PendingBatches, Results};
 use super::user_function::{UserFunction, UserFunctions, mismatch};
@@ -32,18 +32,7 @@ pub(crate) fn build(
     functions: &UserFunctions,
     errors: Option<ErrorHandler>,
 ) -> Result<Box<dyn Operator>> {
-    let functions: Vec<_> = spec.calls.iter().map(|call| functions.get(call.function)).collect::<Result<_>>()?;
-    // A retraction must fail like its row, which only a deterministic function guarantees.
-    let fails_alike = graph.changelog(operator.id).is_inserts()
-        || functions.iter().all(|function| function.signature.is_deterministic);
-    let errors = if fails_alike { errors } else { None };
-    let calls = Calls {
-        spec: spec.clone(),
-        functions,
-        output: SchemaRef::clone(&operator.schema),
-        may_retract_unseen_rows: graph.may_retract_unseen_rows(operator.id),
-        errors: errors.map(RefCell::new),
-    };
+    let calls = Calls::new(graph, operator, spec, &operator.schema, functions, errors)?;
     Ok(Box::new(AsyncOperator::new(FunctionCaller(Rc::new(calls)), BATCHES_IN_FLIGHT)))
 }
 
@@ -52,7 +41,8 @@ type Attempt<T> = Reply<Result<T>>;
 
 struct FunctionCaller(Rc<Calls>);
 
-struct Calls {
+/// The calls of a [`CallSpec`], with their open functions.
+pub(crate) struct Calls {
     spec: CallSpec,
     /// The function of each call.
     functions: Vec<UserFunction>,
@@ -61,24 +51,104 @@ struct Calls {
     may_retract_unseen_rows: bool,
     /// The handler of failed rows, unless they fail the job.
     errors: Option<RefCell<ErrorHandler>>,
+    is_append_only: bool,
+    /// The last output row. As in Flink, it is joined with the rows that a table function emits at the end of the input.
+    last_row: RefCell<Option<RecordBatch>>,
 }
 
 impl AsyncFunction for FunctionCaller {
     fn start(&mut self, batch: Batch) -> Result<PendingBatches> {
         let attempt = self.0.attempt(&batch)?;
         let calls = Rc::clone(&self.0);
-        Ok(Box::pin(async move {
-            let results: Results = Box::new(calls.complete(batch, attempt).await?.into_iter().map(Ok));
-            Ok(results)
-        }))
+        Ok(Box::pin(async move { Ok(Box::new(calls.complete(batch, attempt).await?.into_iter().map(Ok)) as Results) }))
+    }
+
+    fn has_final_output(&self) -> bool {
+        self.0.table_calls().next().is_some()
+    }
+
+    fn finish(&mut self) -> PendingBatches {
+        let calls = Rc::clone(&self.0);
+        Box::pin(async move { Ok(Box::new(calls.finish().await?.into_iter().map(Ok)) as Results) })
     }
 
     fn take_dead_letters(&mut self) -> Result<Option<Batch>> {
-        self.0.errors.as_ref().map_or(Ok(None), |errors| errors.borrow_mut().take_letters())
+        self.0.take_dead_letters()
     }
 }
 
 impl Calls {
+    /// Prepares calls that `operator` makes. Their output has the schema `output`.
+    pub(crate) fn new(
+        graph: &JobGraph,
+        operator: &graph::Operator,
+        spec: &CallSpec,
+        output: &SchemaRef,
+        functions: &UserFunctions,
+        errors: Option<ErrorHandler>,
+    ) -> Result<Self> {
+        let functions: Vec<_> = spec.calls.iter().map(|call| functions.get(call.function)).collect::<Result<_>>()?;
+        let is_append_only = graph.changelog(operator.id).is_inserts();
+        // A retraction must fail like its row, which only a deterministic function guarantees.
+        let fails_alike = is_append_only || functions.iter().all(|function| function.signature.is_deterministic);
+        Ok(Self {
+            spec: spec.clone(),
+            functions,
+            output: SchemaRef::clone(output),
+            may_retract_unseen_rows: graph.may_retract_unseen_rows(operator.id),
+            errors: if fails_alike { errors.map(RefCell::new) } else { None },
+            is_append_only,
+            last_row: RefCell::default(),
+        })
+    }
+
+    /// Appends the results to a batch. Returns `None` if all rows have failed.
+    pub(crate) async fn apply(&self, batch: Batch) -> Result<Option<Batch>> {
+        let attempt = self.attempt(&batch)?;
+        self.isolate_failures(batch, attempt).await
+    }
+
+    pub(crate) fn take_dead_letters(&self) -> Result<Option<Batch>> {
+        self.errors.as_ref().map_or(Ok(None), |errors| errors.borrow_mut().take_letters())
+    }
+
+    /// Returns the table functions, each with the output column of its call.
+    fn table_calls(&self) -> impl Iterator<Item = (usize, &UserFunction)> {
+        let calls = (self.spec.input_columns.len()..).zip(&self.functions);
+        calls.filter(|(_, function)| function.signature.kind == FunctionKind::Table)
+    }
+
+    /// Tells the table functions that the input has ended, and returns the rows that they emit in response.
+    async fn finish(&self) -> Result<Vec<Batch>> {
+        let mut batches = Vec::new();
+        for (column, function) in self.table_calls() {
+            let rows = function.finish(self.output.field(column).data_type().clone()).await?;
+            if rows.as_list_opt::<i32>().is_none_or(|lists| lists.value_length(0) == 0) {
+                continue;
+            }
+            let last_row = self.last_row.borrow().clone().filter(|_| self.is_append_only).ok_or_else(|| {
+                Error::invalid(format!("function {} emitted rows in its method finish", function.name)).with_detail(
+                    "They are joined with the last input row, which requires append-only input with a row.",
+                )
+            })?;
+            let mut columns = last_row.columns().to_vec();
+            columns[column] = rows;
+            batches.push(Batch::inserts(RecordBatch::try_new(last_row.schema(), columns).map_err(mismatch)?));
+        }
+        Ok(batches)
+    }
+
+    /// Awaits the results of a batch, and remembers the last row if a table function may need it.
+    async fn complete(&self, batch: Batch, attempt: Attempt<Batch>) -> Result<Option<Batch>> {
+        let output = self.isolate_failures(batch, attempt).await?;
+        if self.table_calls().next().is_some()
+            && let Some(output) = output.as_ref().filter(|output| !output.is_empty())
+        {
+            self.last_row.replace(Some(output.rows.slice(output.len() - 1, 1)));
+        }
+        Ok(output)
+    }
+
     /// Starts all calls for a batch.
     fn attempt(&self, batch: &Batch) -> Result<Attempt<Batch>> {
         let results = &self.output.fields()[self.spec.input_columns.len()..];
@@ -108,7 +178,7 @@ impl Calls {
 
     /// Awaits the results of a batch. After an exception, it calls the functions again for each half of the rows, until
     /// the failing rows are isolated. Returns `None` if all rows have failed.
-    async fn complete(&self, batch: Batch, attempt: Attempt<Batch>) -> Result<Option<Batch>> {
+    async fn isolate_failures(&self, batch: Batch, attempt: Attempt<Batch>) -> Result<Option<Batch>> {
         let Some(errors) = &self.errors else { return attempt.await?.map(Some) };
         let rows = batch.len();
         let mut pending = vec![(batch, attempt)];
@@ -226,8 +296,9 @@ fn whole_groups(arguments: &[ArrayRef]) -> Result<AccumulateRequest> {
     Ok(AccumulateRequest {
         accumulators: BinaryArray::new_null(lists.len()),
         retractions: BooleanBuffer::new_unset(groups.len()).into(),
+        results: ResultPoints::at_end(lists.len(), groups.len()),
         groups: groups.into(),
-        needs_values: true,
+        views: None,
         arguments: take_arrays(rows.columns(), &UInt32Array::from(positions), None).map_err(mismatch)?,
     })
 }

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef};
 use arrow::compute::cast;
 use arrow_schema::DataType;
-use weir_functions::user::{AccumulateRequest, AccumulateResponse, FunctionRuntime, FunctionWorker, Reply};
+use weir_functions::user::{
+    AccumulateRequest, AccumulateResponse, FunctionRuntime, FunctionWorker, Reply, view_changes_type,
+};
 use weir_types::function::{FunctionId, FunctionSignature};
 use weir_types::graph::JobGraph;
 use weir_types::ids::OperatorId;
@@ -63,7 +65,7 @@ impl UserFunctions {
 pub(crate) struct UserFunction {
     worker: Arc<dyn FunctionWorker>,
     index: usize,
-    name: Arc<str>,
+    pub(crate) name: Arc<str>,
     pub(crate) signature: FunctionSignature,
 }
 
@@ -92,17 +94,26 @@ impl UserFunction {
         }))
     }
 
+    /// See [`FunctionWorker::finish`]. The reply has the type `result`.
+    pub(crate) fn finish(&self, result: DataType) -> Reply<ArrayRef> {
+        let reply = self.worker.finish(self.index);
+        let name = Arc::clone(&self.name);
+        Box::pin(async move { checked(&name, &reply.await?, 1, &result) })
+    }
+
     /// See [`FunctionWorker::accumulate`].
     pub(crate) fn accumulate(&self, mut request: AccumulateRequest) -> Result<Reply<AccumulateResponse>> {
         let groups = request.accumulators.len();
+        let results = request.results.groups.len();
         request.arguments = self.as_declared(&request.arguments)?;
         let reply = self.worker.accumulate(self.index, request);
         let name = Arc::clone(&self.name);
         let result = self.signature.result.clone();
         Ok(Box::pin(async move {
-            let AccumulateResponse { accumulators, values } = reply.await?;
-            checked(&name, &accumulators, groups, &DataType::Binary)?;
-            Ok(AccumulateResponse { accumulators, values: checked(&name, &values, groups, &result)? })
+            let response = reply.await?;
+            checked(&name, &response.accumulators, groups, &DataType::Binary)?;
+            checked(&name, &response.view_changes, groups, &view_changes_type())?;
+            Ok(AccumulateResponse { values: checked(&name, &response.values, results, &result)?, ..response })
         }))
     }
 

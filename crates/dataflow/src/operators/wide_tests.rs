@@ -127,7 +127,15 @@ fn a_few_large_groups_among_many_small_ones_leave_one_after_the_other() {
     let update_before = true;
     let window_end = None;
     let combined = false;
-    let spec = GroupAggregateSpec { keys: vec![0], aggregates, retracting, update_before, window_end, combined };
+    let spec = GroupAggregateSpec {
+        keys: vec![0],
+        aggregates,
+        retracting,
+        update_before,
+        window_end,
+        emits_early: false,
+        combined,
+    };
     let output =
         Arc::new(Schema::new(vec![Field::new("key", DataType::Int64, false), Field::new("all", texts(), true)]));
     let mut groups = GroupAggregate::new(&spec, &schema(Vec::new()), output, KeyRange::FULL).unwrap();

@@ -13,6 +13,7 @@
 //! the reader does not end.
 
 mod alignment;
+mod calls;
 mod discovery_guard;
 mod event_time;
 mod files;
@@ -44,6 +45,8 @@ use crate::runtime::metrics::SubtaskMetrics;
 use crate::runtime::subtask::Work;
 use crate::source::{Source, SourceEvent};
 use alignment::Aligner;
+use calls::PendingCalls;
+pub(crate) use calls::SourceCalls;
 use discovery_guard::DiscoveryGuard;
 use event_time::TimeSummary;
 use files::ListingEvent;
@@ -104,6 +107,8 @@ pub struct SourceReader {
 struct Read {
     split: usize,
     rest: Rest,
+    /// The calls of user-defined functions whose output replaces `rest`.
+    calls: Option<PendingCalls>,
     next_offset: u64,
     event_time_max_ms: Option<i64>,
 }
@@ -289,7 +294,12 @@ impl SourceReader {
     /// # Errors
     /// The source's error.
     pub async fn next(&mut self) -> Result<ReaderEvent> {
-        if self.read.is_some() {
+        if let Some(read) = &mut self.read {
+            match &mut read.calls {
+                Some(_) if !self.waiting.is_empty() => return Ok(ReaderEvent::Pause),
+                Some(calls) => calls.wait().await,
+                None => {}
+            }
             return Ok(ReaderEvent::Rest);
         }
         if self.pairing.awaits_mark() {
@@ -337,8 +347,11 @@ impl SourceReader {
                 }
                 let batch = Batch { rows, ops };
                 self.rules.sizer.record(batch.len(), batch.bytes(), Some(self.total_load), now);
-                self.read = Some(Read { split, rest: Rest::new(batch), next_offset, event_time_max_ms });
-                self.compute(now, work)?;
+                let calls = self.rules.calls.as_ref().map(|calls| calls.start(batch.clone()));
+                self.read = Some(Read { split, rest: Rest::new(batch), calls, next_offset, event_time_max_ms });
+                if self.rules.calls.is_none() {
+                    self.compute(now, work)?;
+                }
             }
             ReaderEvent::Rest => self.compute(now, work)?,
             ReaderEvent::Event(SourceEvent::Backlog { split, is_empty }) => {
@@ -385,6 +398,11 @@ impl SourceReader {
     /// Computes the table's columns for as many rows as fit in memory.
     fn compute(&mut self, now: Instant, work: &mut VecDeque<Work>) -> Result<()> {
         let Some(mut read) = self.read.take() else { return Ok(()) };
+        if let Some(calls) = read.calls.take() {
+            let called = calls.into_rows()?;
+            work.extend(called.dead_letters.into_iter().map(Work::DeadLetters));
+            read.rest = Rest::new(called.batch);
+        }
         let mut batch = match &mut self.rules.calc {
             Some(calc) if !read.rest.is_empty() => {
                 let batch = calc.apply_next_handled(&mut read.rest)?;
@@ -495,6 +513,10 @@ impl SourceReader {
 
     /// Returns a watermark that may precede a sample of scanned rows.
     fn start_of(&self, sample: RecordBatch) -> Result<i64> {
+        if self.rules.calls.is_some() {
+            // A sample is only a hint, for which no function is called.
+            return Ok(i64::MIN);
+        }
         let mut rest = Rest::new(Batch::inserts(sample));
         let batch = match &self.rules.calc {
             // The row is handled when its split is read.

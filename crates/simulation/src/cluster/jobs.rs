@@ -109,6 +109,7 @@ impl JobSpec {
             scan_schema: schema.clone(),
             metadata: BTreeMap::new(),
             split_filter: None,
+            calls: Vec::new(),
             pushed_filters: Vec::new(),
             calc: None,
             // With a watermark, splits that are discovered together wait for each other.

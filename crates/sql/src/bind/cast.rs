@@ -11,7 +11,7 @@ use weir_types::Result;
 
 use super::context::{Context, Value};
 use super::lengths;
-use crate::error::{invalid, unsupported};
+use crate::error::{invalid, refuse_if, unsupported};
 use crate::relations::Column;
 use crate::syntax::data_type;
 
@@ -42,6 +42,15 @@ impl Context<'_> {
             target.data_type = coarser;
         }
         let from = value.data_type.clone();
+        let is_legacy = self.functions.is_some_and(|functions| functions.settings.has_legacy_casts);
+        if is_legacy {
+            let what = format!("a legacy cast of {} to a string", types::name(&from));
+            let hint = "Cast the elements, or disable 'table.exec.legacy-cast-behaviour'.";
+            refuse_if(from.is_nested() && target.data_type == DataType::Utf8, self.at, &what, hint)?;
+            target.length = None;
+        }
+        // A number that is out of range still wraps around.
+        let attempt = attempt || (is_legacy && (from == DataType::Utf8 || from.is_nested()));
         let own_digits = self.fewer_digits(Some(expr), &value);
         if from.is_signed_integer() && matches!(target.data_type, DataType::Duration(_) | DataType::Interval(_)) {
             return self.as_interval(value, data_type, &target.data_type);
@@ -66,7 +75,7 @@ impl Context<'_> {
             }
             _ => cast,
         };
-        if target.data_type.is_nested() {
+        if target.data_type.is_nested() && !is_legacy {
             return self.fit_parts(cast, data_type);
         }
         let Some((length, padded)) = target.length else { return Ok(cast) };

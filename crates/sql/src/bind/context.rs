@@ -10,6 +10,7 @@ use sqlparser::tokenizer::Location;
 use weir_functions::budget;
 use weir_functions::types;
 use weir_types::Result;
+use weir_types::function::FunctionId;
 use weir_types::graph::{RankFunction, WindowSpec};
 
 use super::function_catalog::FunctionCatalog;
@@ -172,13 +173,16 @@ impl<'a> Overs<'a> {
 pub(crate) struct OverCall {
     pub(crate) function: OverFunction,
     pub(crate) window: OverWindow,
+    /// If the call collects the arguments of a user-defined aggregate that could keep an accumulator instead: that function,
+    /// and its result type.
+    pub(crate) accumulator: Option<(FunctionId, DataType)>,
     pub(crate) at: Location,
 }
 
 impl OverCall {
     /// Applies `rewrite` to every expression in the call, to rebind it to different columns.
     pub(crate) fn over(self, mut rewrite: impl FnMut(&Expr, Location) -> Result<Expr>) -> Result<Self> {
-        let Self { function, window: OverWindow { keys, order, frame }, at } = self;
+        let Self { function, window: OverWindow { keys, order, frame }, accumulator, at } = self;
         let function = match function {
             OverFunction::Aggregate(call) => OverFunction::Aggregate(Box::new(Call {
                 argument: call.argument.as_ref().map(|argument| rewrite(argument, at)).transpose()?,
@@ -189,7 +193,7 @@ impl OverCall {
         };
         let keys = keys.iter().map(|key| rewrite(key, at)).collect::<Result<_>>()?;
         let order = order.into_iter().map(|sort| Ok(Sort { expr: rewrite(&sort.expr, at)?, ..sort }));
-        Ok(Self { function, window: OverWindow { keys, order: order.collect::<Result<_>>()?, frame }, at })
+        Ok(Self { function, window: OverWindow { keys, order: order.collect::<Result<_>>()?, frame }, accumulator, at })
     }
 }
 

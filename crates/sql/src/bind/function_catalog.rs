@@ -12,6 +12,7 @@ use weir_functions::{budget, types};
 use weir_types::artifact::ArtifactRef;
 use weir_types::function::{
     BoundFunction, FunctionDefinition, FunctionId, FunctionResolver, JobFunctions, Language, LiteralArguments,
+    NamedParameter,
 };
 use weir_types::{Code, Error, Result};
 use xxhash_rust::xxh3::xxh3_64;
@@ -89,10 +90,11 @@ impl FunctionCatalog {
 
     /// Returns the files in which a function and its dependencies are searched.
     pub(crate) fn files(&self, function: &ExternalFunction) -> Vec<String> {
+        let FunctionSettings { jars, python_files, python_requirements, .. } = &self.settings;
         let of_script = match function.language {
-            Language::Java => &self.settings.jars,
-            Language::Python if function.files.is_empty() => &self.settings.python_files,
-            Language::Python => &function.files,
+            Language::Java => jars.clone(),
+            Language::Python if function.files.is_empty() => [python_files.as_slice(), python_requirements].concat(),
+            Language::Python => Vec::new(),
         };
         function.files.iter().chain(of_script.iter().filter(|file| !function.files.contains(file))).cloned().collect()
     }
@@ -103,16 +105,9 @@ impl FunctionCatalog {
         ids.filter_map(|id| Some((id, bound.get(&id)?.clone()))).collect()
     }
 
-    /// Resolves the signature of a call.
-    pub(super) fn bind(
-        &self,
-        name: &str,
-        function: &ExternalFunction,
-        arguments: Vec<DataType>,
-        literals: LiteralArguments,
-    ) -> Result<(FunctionId, BoundFunction)> {
+    fn definition(&self, name: &str, function: &ExternalFunction) -> Result<FunctionDefinition> {
         budget::charge(function.source.as_ref().map_or(0, String::len));
-        let definition = FunctionDefinition {
+        Ok(FunctionDefinition {
             name: name.to_owned(),
             language: function.language,
             identifier: function.identifier.clone(),
@@ -123,7 +118,31 @@ impl FunctionCatalog {
             } else {
                 None
             },
-        };
+        })
+    }
+
+    fn resolver(&self, name: &str) -> Result<&dyn FunctionResolver> {
+        self.resolver.as_deref().ok_or_else(|| {
+            Error::new(Code::Unsupported, format!("function {name} cannot be loaded here"))
+                .with_hint("Python and Java functions need a cluster. Use `weir run` or `weir sql`.")
+        })
+    }
+
+    /// Returns the parameters to which a call can refer by name.
+    pub(super) fn parameters(&self, name: &str, function: &ExternalFunction) -> Result<Vec<NamedParameter>> {
+        let definition = self.definition(name, function)?;
+        self.resolver(name)?.parameters(&definition)
+    }
+
+    /// Resolves the signature of a call.
+    pub(super) fn bind(
+        &self,
+        name: &str,
+        function: &ExternalFunction,
+        arguments: Vec<DataType>,
+        literals: LiteralArguments,
+    ) -> Result<(FunctionId, BoundFunction)> {
+        let definition = self.definition(name, function)?;
         let request = (definition, arguments, literals);
         let mut resolved = self.resolved.borrow_mut();
         let signatures = self.bound.borrow().len() + resolved.values().filter(|result| result.is_err()).count();
@@ -146,11 +165,7 @@ impl FunctionCatalog {
 
     fn resolve(&self, (definition, arguments, literals): &SignatureRequest) -> Result<BoundFunction> {
         let name = &definition.name;
-        let resolver = self.resolver.as_ref().ok_or_else(|| {
-            Error::new(Code::Unsupported, format!("function {name} cannot be loaded here"))
-                .with_hint("Python and Java functions need a cluster. Use `weir run` or `weir sql`.")
-        })?;
-        let mut signature = resolver.resolve(definition, arguments, literals)?;
+        let mut signature = self.resolver(name)?.resolve(definition, arguments, literals)?;
         if signature.arguments.len() != arguments.len() {
             return Err(Error::invalid(format!("function {name} does not take {} arguments", arguments.len())));
         }

@@ -19,6 +19,7 @@ mod lag;
 mod legacy;
 pub(crate) mod lengths;
 pub(crate) mod literal;
+mod named_arguments;
 pub(crate) mod navigation;
 mod operators;
 pub(crate) mod over;

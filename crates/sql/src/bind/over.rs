@@ -7,6 +7,7 @@ use datafusion::prelude::Expr;
 use sqlparser::ast::{self, Ident, Spanned};
 use sqlparser::tokenizer::Location;
 use weir_types::Result;
+use weir_types::function::FunctionId;
 use weir_types::graph::{Frame, RankFunction};
 
 use super::aggregates::{Aggregate, Arguments, BindAggregate};
@@ -37,7 +38,9 @@ pub(super) fn needs_over(name: &str) -> bool {
 impl Overs<'_> {
     /// Registers a call, unless an equal one is known, and returns the placeholder for its result.
     fn add(&self, call: OverCall) -> Expr {
-        let same = |known: &OverCall| known.function == call.function && known.window == call.window;
+        let same = |known: &OverCall| {
+            known.function == call.function && known.window == call.window && known.accumulator == call.accumulator
+        };
         let mut calls = self.calls.borrow_mut();
         placeholder(calls.iter().position(same).unwrap_or_else(|| {
             calls.push(call);
@@ -55,8 +58,14 @@ impl<'a> Context<'a> {
         Ok(overs)
     }
 
-    /// Runs `bind` in the context of the rows of a window frame.
-    pub(super) fn in_frame(self, name: &str, window: &ast::WindowType, bind: BindAggregate<'_>) -> Result<Value> {
+    /// Runs `bind` in the context of the rows of a window frame. See [`OverCall::accumulator`].
+    pub(super) fn in_frame(
+        self,
+        name: &str,
+        window: &ast::WindowType,
+        accumulator: Option<&(FunctionId, DataType)>,
+        bind: BindAggregate<'_>,
+    ) -> Result<Value> {
         let overs = self.over_calls(name)?;
         let inner = Self { overs: None, scalars: None, ..self };
         let (window, _) = inner.over_window(overs, window)?;
@@ -64,6 +73,7 @@ impl<'a> Context<'a> {
             overs.add(OverCall {
                 function: OverFunction::Aggregate(Box::new(call)),
                 window: window.clone(),
+                accumulator: accumulator.cloned(),
                 at: self.at,
             })
         })
@@ -76,7 +86,12 @@ impl<'a> Context<'a> {
         let inner = Self { overs: None, scalars: None, ..self };
         let (window, framed) = inner.over_window(overs, window)?;
         let collect = |function, frame| {
-            overs.add(OverCall { function, window: OverWindow { frame, ..window.clone() }, at: self.at })
+            overs.add(OverCall {
+                function,
+                window: OverWindow { frame, ..window.clone() },
+                accumulator: None,
+                at: self.at,
+            })
         };
         let framing = |call, frame| collect(OverFunction::Aggregate(Box::new(call)), frame);
         if let Some(aggregate) = Aggregate::named(name) {

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use arrow::datatypes::{DataType, Field};
 use arrow::util::display::array_value_to_string;
 use datafusion::prelude::Expr;
-use sqlparser::ast::{self, FunctionArguments, Visit, Visitor};
+use sqlparser::ast::{self, Visit, Visitor};
 use weir_functions::shape::Shape;
 use weir_functions::types;
 use weir_types::function::{BoundFunction, FunctionId, FunctionKind, Language, LiteralArguments};
@@ -63,7 +63,7 @@ impl Context<'_> {
         let Some((name, implementation)) = self.functions.and_then(|functions| functions.find(&call.name)) else {
             return Ok(None);
         };
-        let (distinct, values) = self.user_arguments(name, call)?;
+        let (distinct, values) = self.user_arguments(name, implementation, call)?;
         let arguments = Arguments { distinct, filter: call.filter.as_deref(), ..Arguments::plain(&values) };
         let value = match implementation {
             Implementation::Invalid(error) if error.code == Code::PermissionDenied => Err(relocated(self.at, error)),
@@ -86,11 +86,12 @@ impl Context<'_> {
                 .with_hint("Declare one with CREATE FUNCTION, or expand an array with CROSS JOIN UNNEST(…).")
         };
         let ast::Expr::Function(call) = expr else { return Err(no_table(expr)) };
-        let Some((name, Implementation::External(function))) = self.functions.and_then(|all| all.find(&call.name))
+        let Some((name, implementation @ Implementation::External(function))) =
+            self.functions.and_then(|all| all.find(&call.name))
         else {
             return Err(no_table(&call.name));
         };
-        let (distinct, values) = self.user_arguments(name, call)?;
+        let (distinct, values) = self.user_arguments(name, implementation, call)?;
         self.check_not_aggregated(name, call, distinct)?;
         let resolved = self.resolve_call(name, function, Arguments::plain(&values))?;
         if resolved.function.signature.kind != FunctionKind::Table {
@@ -104,15 +105,6 @@ impl Context<'_> {
     pub(crate) fn calls_user_aggregates(self, expr: &ast::Expr) -> bool {
         let has_functions = self.functions.is_some_and(|functions| !functions.entries.is_empty());
         has_functions && expr.visit(&mut AggregateFinder { cx: self, depth: 0 }).is_break()
-    }
-
-    fn user_arguments<'e>(self, name: &str, call: &'e ast::Function) -> Result<(bool, Vec<&'e ast::FunctionArgExpr>)> {
-        let has_clauses = matches!(&call.args, FunctionArguments::List(list) if !list.clauses.is_empty())
-            || call.parameters != FunctionArguments::None
-            || call.null_treatment.is_some()
-            || !call.within_group.is_empty();
-        refuse_if(has_clauses, self.at, &format!("this clause in a call of {name}"), "Remove it.")?;
-        self.arguments(&call.args)
     }
 
     fn check_not_aggregated(self, name: &str, call: &ast::Function, distinct: bool) -> Result<()> {
@@ -204,7 +196,13 @@ impl Context<'_> {
                     cx.user_aggregate(cx.resolve_call(name, function, arguments)?, arguments, collect)
                 };
                 match &call.over {
-                    Some(window) => Self { has_accumulators: false, ..self }.in_frame(name, window, &bind),
+                    Some(window) => {
+                        let ResolvedCall { id, function: BoundFunction { signature, .. }, .. } = resolved;
+                        let stores_rows = self.functions.is_some_and(|functions| functions.settings.stores_frame_rows);
+                        let needs_rows = arguments.distinct || signature.kind == FunctionKind::WholeGroupAggregate;
+                        let accumulator = (!stores_rows && !needs_rows).then_some((id, signature.result));
+                        Self { has_accumulators: false, ..self }.in_frame(name, window, accumulator.as_ref(), &bind)
+                    }
                     None => self.in_group(name, &bind),
                 }
             }

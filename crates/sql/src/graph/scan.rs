@@ -18,7 +18,7 @@ use weir_connector_kinds::row_group_filter::ColumnRange;
 use weir_types::graph::PushedFilter;
 use weir_types::{Error, Result};
 
-use crate::lower::{Node, NodeKind};
+use crate::lower::{Node, NodeKind, source_column};
 use crate::relations::shapes::{equality, integer, path_of};
 use crate::relations::simplify::{conjunction, conjuncts, simplify};
 use crate::relations::{Column, Origin, Table, column, column_index, columns_of, internal, substitute};
@@ -88,7 +88,7 @@ pub(crate) fn finish(nodes: &mut [Node], index: usize) -> Result<Scan> {
     let mut computed = BTreeMap::new();
     for index in &used {
         if let Origin::Computed(expr) = &table.origins[*index] {
-            let mut expr = expr.clone();
+            let mut expr = source_column(&table, expr);
             if let Some(filter) = &filter {
                 expr = simplify(filter.assume(expr)?, &table.columns)?;
             }

@@ -11,15 +11,15 @@ use weir_functions::encode_expr;
 use weir_functions::shape::Shape;
 use weir_types::connector::KEY_FIELDS;
 use weir_types::graph::{
-    CalcSpec, CallSpec, GroupAggregateSpec, JoinInput, JoinSpec, OperatorSpec, RankSpec, ScalarExpr, SinkSpec,
-    SourceSpec, WatermarkSpec, WindowAggregateSpec, WindowSpec,
+    CalcSpec, CallRound, CallSpec, GroupAggregateSpec, JoinInput, JoinSpec, OperatorSpec, RankSpec, ScalarExpr,
+    SinkSpec, SourceSpec, WatermarkSpec, WindowAggregateSpec, WindowSpec,
 };
 use weir_types::{Code, Error, Result};
 
 use super::scan::Scan;
 use super::schema::schema_of;
 use crate::error::too_deep;
-use crate::lower::{GroupNode, JoinNode, WindowNode};
+use crate::lower::{GroupNode, JoinNode, Round, WindowNode, source_rounds};
 use crate::relations::simplify::{guard, guard_predicate, simplify};
 use crate::relations::text::{duration, text};
 use crate::relations::user_call::has_user_calls;
@@ -82,7 +82,19 @@ pub(super) fn source_spec(table: &Table, scan: Scan, output: &SchemaRef) -> Resu
     scan.row_filter.store(&mut connector);
     row_group_filter::store(&scan.row_group_ranges, &mut connector);
     let split_filter = scan.split_filter.map(|filter| encode(&filter, &scan_schema)).transpose()?;
-    let calc = scan.exprs.map(|exprs| calc_spec(None, &exprs, &scan_schema)).transpose()?;
+    let mut exprs = scan.exprs;
+    let mut calls: Vec<CallRound> = Vec::new();
+    let mut calc_input = SchemaRef::clone(&scan_schema);
+    // The reader of a lookup table has no watermark, and makes no calls.
+    if let Some(exprs) = exprs.as_mut().filter(|_| table.watermark.is_some()) {
+        for Round { exprs, columns, call, output } in source_rounds(&scan.columns, exprs)? {
+            let arguments = calc_spec(None, &exprs, &calc_input)?;
+            calc_input = schema_of(&output);
+            let schema = SchemaRef::clone(&calc_input);
+            calls.push(CallRound { arguments, argument_schema: schema_of(&columns), call, schema });
+        }
+    }
+    let calc = exprs.map(|exprs| calc_spec(None, &exprs, &calc_input)).transpose()?;
     let watermark = match scan.watermark {
         Some((column, expr, constant_delay_ms)) => Some(WatermarkSpec {
             column,
@@ -99,6 +111,7 @@ pub(super) fn source_spec(table: &Table, scan: Scan, output: &SchemaRef) -> Resu
         metadata: scan.metadata,
         pushed_filters: scan.filters,
         split_filter,
+        calls,
         calc,
         watermark,
     }))
@@ -119,13 +132,14 @@ pub(super) fn window_spec(window: &WindowNode) -> OperatorSpec {
 }
 
 pub(super) fn group_spec(group: &GroupNode) -> OperatorSpec {
-    let GroupNode { keys, calls, retracting, update_before, window_end } = group;
+    let GroupNode { keys, calls, retracting, update_before, window_end, emits_early } = group;
     OperatorSpec::GroupAggregate(GroupAggregateSpec {
         keys: keys.clone(),
         aggregates: calls.clone(),
         retracting: *retracting,
         update_before: *update_before,
         window_end: *window_end,
+        emits_early: *emits_early,
         combined: false,
     })
 }

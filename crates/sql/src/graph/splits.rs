@@ -10,6 +10,7 @@ use weir_types::connector::Partitions;
 use super::scan::Scan;
 use crate::lower::{Node, NodeKind};
 use crate::relations::simplify::{conjunction, conjuncts};
+use crate::relations::user_call::has_user_calls;
 use crate::relations::{Table, columns_of, substitute};
 use crate::tables::metadata::is_of_format;
 
@@ -29,7 +30,7 @@ pub(super) fn filter<'n>(table: &Table, scan: &Scan, readers: impl Iterator<Item
         let mut some = false;
         let mut all = true;
         columns_of(condition, &mut |index| (some, all) = (true, all && is_per_file(index)));
-        some && all && !condition.is_volatile() && !reads_watermark(condition)
+        some && all && !condition.is_volatile() && !reads_watermark(condition) && !has_user_calls(condition)
     };
     let mut wanted: Vec<Expr> = Vec::new();
     for reader in readers {

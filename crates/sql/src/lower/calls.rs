@@ -6,6 +6,7 @@
 mod conditions;
 mod extraction;
 mod lookups;
+mod outer_joins;
 
 use datafusion::common::DFSchema;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
@@ -25,7 +26,9 @@ use crate::relations::user_call::{UserCall, has_user_calls, only_if};
 use crate::relations::{Column, column, column_index, columns_of, internal, numbered_schema};
 use crate::settings::FunctionSettings;
 pub(super) use conditions::{JoinCondition, table_columns};
+pub(crate) use conditions::{source_column, watermark_columns};
 use extraction::{ExtractedValue, Extraction};
+pub(super) use outer_joins::with_inner_calls;
 
 /// The maximum number of rounds for one calc. Each adds operators to a chain, which runs recursively.
 const ROUNDS_MAX: usize = 32;
@@ -57,6 +60,31 @@ pub(super) fn with_call_nodes(nodes: Vec<Node>, uids: &mut Uids, settings: &Func
         splitter.nodes.push(node);
     }
     Ok(splitter.nodes)
+}
+
+/// Calls that are independent of each other, with the projection that computes their arguments.
+#[derive(Debug)]
+pub(crate) struct Round {
+    /// The projection that precedes the calls, and its output.
+    pub(crate) exprs: Vec<Expr>,
+    pub(crate) columns: Vec<Column>,
+    pub(crate) call: CallSpec,
+    /// The output of the calls.
+    pub(crate) output: Vec<Column>,
+}
+
+/// Moves the calls in a source's `exprs` into rounds, the first of which reads the `scanned` columns. The expressions then
+/// read the output of the last round.
+pub(crate) fn source_rounds(scanned: &[Column], exprs: &mut Vec<Expr>) -> Result<Vec<Round>> {
+    let mut calc = RemainingCalc { input: 0, filters: Vec::new(), exprs: std::mem::take(exprs), has_versions: false };
+    let mut rounds: Vec<Round> = Vec::new();
+    while calc.has_calls(rounds.len())? {
+        let values = calc.extract()?;
+        let round = calc.round(rounds.last().map_or(scanned, |round| &round.output), &values, &[], false)?;
+        rounds.push(round);
+    }
+    *exprs = calc.exprs;
+    Ok(rounds)
 }
 
 /// The part of a calc that the rounds so far have not evaluated.
@@ -92,6 +120,56 @@ impl RemainingCalc {
         Ok(extraction.values)
     }
 
+    /// Returns whether another round is needed after this many.
+    fn has_calls(&mut self, rounds: usize) -> Result<bool> {
+        let has_calls = self.all().any(|expr| has_user_calls(expr));
+        if has_calls && rounds == ROUNDS_MAX {
+            return Err(Error::new(
+                Code::InvalidSql,
+                format!("more than {ROUNDS_MAX} function calls depend on each other"),
+            )
+            .with_hint("Combine the user-defined functions, or compute a repeated call once in a subquery."));
+        }
+        Ok(has_calls)
+    }
+
+    /// Builds the round that computes the extracted `values`, and rewrites the calc to read its output. That output also has
+    /// the input columns `key` and, with `passes_arguments`, the arguments of the calls.
+    fn round(
+        &mut self,
+        input: &[Column],
+        values: &[ExtractedValue],
+        key: &[usize],
+        passes_arguments: bool,
+    ) -> Result<Round> {
+        let mut projection = Projection::new(input)?;
+        key.iter().try_for_each(|key| projection.add(column(*key)).map(drop))?;
+        self.all().try_for_each(|expr| projection.pass_on(expr))?;
+        let mut positions = vec![0; values.len()];
+        for (value, position) in values.iter().zip(&mut positions) {
+            if UserCall::of(&value.expr).is_none() {
+                *position = projection.add(only_if(value.guard.as_ref(), value.expr.clone()))?;
+            }
+        }
+        let needed = projection.exprs.len();
+        let calls = projection.add_calls(values)?;
+        let Projection { exprs, columns, .. } = projection;
+
+        let passed = if passes_arguments { columns.len() } else { needed };
+        let mut output = columns[..passed].to_vec();
+        for (value, position) in values.iter().zip(&mut positions) {
+            if let Some((call, _)) = UserCall::of(&value.expr) {
+                *position = output.len();
+                output.push(Column::plain(call.sql_name(), call.result.clone(), true));
+            }
+        }
+        for expr in self.all() {
+            *expr = resolve(expr, &positions)?;
+        }
+        let call = CallSpec { input_columns: (0..passed).collect(), calls, skips_retractions: false };
+        Ok(Round { exprs, columns, call, output })
+    }
+
     fn all(&mut self) -> impl Iterator<Item = &mut Expr> {
         self.filters.iter_mut().chain(&mut self.exprs)
     }
@@ -106,14 +184,12 @@ struct CalcSplitter<'a> {
 
 impl CalcSplitter<'_> {
     fn split(&mut self, calc: &mut RemainingCalc) -> Result<()> {
-        for _ in 0..=ROUNDS_MAX {
-            if !calc.all().any(|expr| has_user_calls(expr)) {
-                return Ok(());
-            }
+        let mut rounds = 0;
+        while calc.has_calls(rounds)? {
             self.add_round(calc)?;
+            rounds += 1;
         }
-        Err(Error::new(Code::InvalidSql, format!("more than {ROUNDS_MAX} function calls depend on each other"))
-            .with_hint("Combine the user-defined functions, or compute a repeated call once in a subquery."))
+        Ok(())
     }
 
     fn add_round(&mut self, calc: &mut RemainingCalc) -> Result<()> {
@@ -123,36 +199,15 @@ impl CalcSplitter<'_> {
         let is_trusted = self.settings.trusts_determinism && !values.iter().any(|value| value.expr.is_volatile());
         let stores_results = identity.is_updating && !is_trusted && !calc.has_versions;
 
-        let mut projection = Projection::new(&self.nodes[calc.input].columns)?;
-        if identity.is_updating {
-            identity.key.iter().flatten().try_for_each(|key| projection.add(column(*key)).map(drop))?;
-        }
-        calc.all().try_for_each(|expr| projection.pass_on(expr))?;
-        let mut positions = vec![0; values.len()];
-        for (value, position) in values.iter().zip(&mut positions) {
-            if UserCall::of(&value.expr).is_none() {
-                *position = projection.add(only_if(value.guard.as_ref(), value.expr.clone()))?;
-            }
-        }
-        let needed = projection.exprs.len();
-        let calls = projection.add_calls(&values)?;
-        let Projection { exprs, columns, .. } = projection;
-
+        let key = identity.key.as_deref().filter(|_| identity.is_updating).unwrap_or_default();
         // Without a key, only its arguments distinguish a row from one with other results.
-        let passed = if stores_results && identity.key.is_none() { columns.len() } else { needed };
-        let mut output = columns[..passed].to_vec();
-        for (value, position) in values.iter().zip(&mut positions) {
-            if let Some((call, _)) = UserCall::of(&value.expr) {
-                *position = output.len();
-                output.push(Column::plain(call.sql_name(), call.result.clone(), true));
-            }
-        }
-        for expr in calc.all() {
-            *expr = resolve(expr, &positions)?;
-        }
+        let passes_arguments = stores_results && identity.key.is_none();
+        let Round { exprs, columns, call, output } =
+            calc.round(&self.nodes[calc.input].columns, &values, key, passes_arguments)?;
         calc.input = self.push(NodeKind::Calc { predicate, exprs }, columns, calc.input);
-        if !calls.is_empty() {
-            let spec = CallSpec { input_columns: (0..passed).collect(), calls, skips_retractions: stores_results };
+        if !call.calls.is_empty() {
+            let passed = call.input_columns.len();
+            let spec = CallSpec { skips_retractions: stores_results, ..call };
             calc.input = self.push(NodeKind::Call(spec), output, calc.input);
             if stores_results {
                 calc.input = self.store_results(calc.input, passed);

@@ -337,7 +337,7 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
             return Err(unsupported(pattern.at, "MATCH_RECOGNIZE over rows that are updated or deleted", hint));
         }
         NodeKind::Window(_) | NodeKind::Pattern(_) => Produced::default(),
-        NodeKind::Group(group) if group.window_end.is_some() => Produced::default(),
+        NodeKind::Group(group) if group.window_end.is_some() && !group.emits_early => Produced::default(),
         NodeKind::Group(group) => {
             let updates = !group.calls.is_empty();
             let deletes = !input.is_inserts();

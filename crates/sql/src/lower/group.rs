@@ -58,7 +58,15 @@ impl Lowering<'_> {
                 inputs.push(self.row_of_nulls(&pre.columns, set_column.map(|index| (index, number)))?);
             }
         }
-        let kind = NodeKind::Group(GroupNode { keys, calls, retracting: false, update_before: false, window_end });
+        let emits_early = self.emits_early && window_end.is_some();
+        let kind = NodeKind::Group(GroupNode {
+            keys,
+            calls,
+            retracting: false,
+            update_before: false,
+            window_end,
+            emits_early,
+        });
         let shared = if ttl_ms.is_none() { self.shared(rel, &kind, &inputs, before) } else { None };
         let node = match shared {
             Some(node) => node,

@@ -10,7 +10,7 @@ use weir_functions::budget;
 use weir_types::graph::{JoinKind, TimeBounds, join_side};
 use weir_types::{Error, Result};
 
-use super::calls::JoinCondition;
+use super::calls::{JoinCondition, with_inner_calls};
 use super::lowering::{Joined, Lowering, Piece};
 use super::node::{Input, JoinNode, Node, NodeKind};
 use super::piece::{PreCalc, is_shallow, merge, repeats};
@@ -33,7 +33,16 @@ impl Lowering<'_> {
     pub(super) fn selected(&mut self, rel: &Arc<Rel>, predicate: Option<Expr>, exprs: Vec<Expr>) -> Result<Vec<Piece>> {
         budget::check();
         match &rel.kind {
-            Kind::Join(join) => self.join(rel, join, predicate, &exprs),
+            Kind::Join(join) => {
+                let rewritten = self.rewritten_joins.get(&Arc::as_ptr(rel)).cloned();
+                match rewritten.map_or_else(|| with_inner_calls(rel, join), |known| Ok(Some(known)))? {
+                    Some(rewritten) => {
+                        self.rewritten_joins.insert(Arc::as_ptr(rel), Arc::clone(&rewritten));
+                        self.selected(&rewritten, predicate, exprs)
+                    }
+                    None => self.join(rel, join, predicate, &exprs),
+                }
+            }
             Kind::Calc { input, predicate: own, exprs: below } if is_below(input) => {
                 let piece = Piece { node: 0, predicate: own.clone(), exprs: below.clone() };
                 let merged = merge(&piece, predicate.as_ref(), &exprs);

@@ -45,7 +45,7 @@ impl Lowering<'_> {
         match beside.or_else(|| self.catalog.entries.get(name)) {
             Some(Entry::Table(table, _)) if table.kind().descriptor().sink => {
                 table.check_usable()?;
-                Ok(Arc::clone(table))
+                self.catalog.replacements.sink(table)
             }
             Some(_) => Err(invalid(source.location, format!("{named} cannot be written"))),
             None => Err(invalid(source.location, format!("{named} does not exist")).with_hint(hint)),

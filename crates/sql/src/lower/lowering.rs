@@ -21,6 +21,7 @@ pub(crate) struct Lowering<'a> {
     pub(super) catalog: &'a Catalog,
     pub(super) time_zone: &'a str,
     pub(super) uids: Uids,
+    pub(super) emits_early: bool,
     pub(super) sources: HashMap<*const Table, usize>,
     pub(super) aggregates: HashMap<*const Rel, usize>,
     /// The pending STATE_TTL hint, which applies to the next stateful operator.
@@ -30,6 +31,8 @@ pub(crate) struct Lowering<'a> {
     /// The index of the first node of the current INSERT.
     pub(super) insert_from: usize,
     pub(super) joins: Vec<Joined>,
+    /// The replacement of each join that has a call on both of its inputs in its condition.
+    pub(super) rewritten_joins: HashMap<*const Rel, Arc<Rel>>,
     /// The nodes of each lookup or UNNEST relation, for reuse if the relation is read again.
     pub(super) each: HashMap<*const Rel, Vec<usize>>,
     /// Relations created during lowering. They are kept alive because relations are identified by address.
@@ -46,6 +49,7 @@ impl<'a> Lowering<'a> {
             catalog,
             time_zone,
             uids: Uids::default(),
+            emits_early: false,
             sources,
             aggregates,
             ttl_ms: None,
@@ -53,6 +57,7 @@ impl<'a> Lowering<'a> {
             reasons: BTreeMap::new(),
             insert_from: 0,
             joins: Vec::new(),
+            rewritten_joins: HashMap::new(),
             each,
             settled: Vec::new(),
         }

@@ -27,16 +27,17 @@ use std::sync::Arc;
 
 use sqlparser::tokenizer::Location;
 use weir_functions::budget;
-use weir_types::Result;
 use weir_types::changelog::Takes;
 use weir_types::graph::WindowSpec;
 use weir_types::ids::OperatorUid;
+use weir_types::{Code, Error, Result};
 
 use crate::relations::deduplicated::as_append_only;
 use crate::relations::{Column, Kind, Rel, Table, column};
 use crate::settings::FunctionSettings;
 use lowering::Piece;
 
+pub(crate) use calls::{Round, source_column, source_rounds, watermark_columns};
 pub(crate) use dead_letters::DeadLetterSink;
 pub(crate) use lowering::Lowering;
 pub(crate) use node::{EachKind, EachNode, GroupNode, Input, JoinNode, Node, NodeKind, SinkNode, WindowNode};
@@ -48,6 +49,11 @@ impl<'a> Lowering<'a> {
     pub(crate) fn with_batch_mode(mut self, is_batch: bool) -> Self {
         self.uids.is_batch = is_batch;
         self
+    }
+
+    /// Sets whether window aggregates emit their results while the windows are open.
+    pub(crate) fn with_early_results(self, emits_early: bool) -> Self {
+        Self { emits_early, ..self }
     }
 
     /// Lowers `INSERT INTO table`. `rel` must have the table's columns.
@@ -74,6 +80,12 @@ impl<'a> Lowering<'a> {
         functions: &FunctionSettings,
     ) -> Result<(Vec<Node>, Vec<OperatorUid>)> {
         let mut nodes = self.nodes;
+        if self.emits_early && nodes.iter().any(|node| matches!(node.kind, NodeKind::Window(_))) {
+            return Err(Error::new(Code::Unsupported, "a window of the job cannot emit early results").with_hint(
+                "Early firing needs event-time TUMBLE, HOP or CUMULATE windows without 'late-rows.table'. Set the \
+                 option before the views that contain them.",
+            ));
+        }
         prune::prune(&mut nodes);
         if self.uids.is_batch {
             nodes = changelog::with_final_rows(nodes, &mut self.uids)?;

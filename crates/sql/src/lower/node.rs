@@ -81,6 +81,8 @@ pub(crate) struct GroupNode {
     pub(crate) update_before: bool,
     /// See [`crate::relations::Kind::Group`].
     pub(crate) window_end: Option<usize>,
+    /// Whether the groups of a window emit their changes while the window is open.
+    pub(crate) emits_early: bool,
 }
 
 /// A join of two inputs. The right input's columns are numbered after the left input's.

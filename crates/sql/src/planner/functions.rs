@@ -1,16 +1,18 @@
 //! Plans the statements that declare user-defined functions, and checks the functions of a job.
 
 use sqlparser::tokenizer::Location;
-use weir_types::function::{FunctionId, FunctionKind};
-use weir_types::graph::{AggregateSpec, JobGraph, OperatorSpec};
+use weir_types::function::{FunctionId, FunctionKind, RESTARTS_AFTER_EXCEPTIONS};
+use weir_types::graph::{AggregateSpec, JobGraph, JobOptions, OperatorSpec};
 use weir_types::{Code, Error, Result};
 
 use super::Planner;
 use crate::bind::function_catalog::{FunctionEntry, Implementation};
 use crate::bind::{Context, Scope};
 use crate::error::{invalid, placed};
-use crate::lower::{Node, NodeKind};
-use crate::settings::JARS;
+use crate::lower::{Node, NodeKind, watermark_columns};
+use crate::relations::user_call::user_functions_in;
+use crate::relations::{Origin, Table};
+use crate::settings::{JARS, Settings};
 use crate::syntax::{CreateFunction, FunctionBody};
 
 impl Planner<'_> {
@@ -87,9 +89,27 @@ fn file_name(path: &str) -> &str {
 /// Returns the functions that a node calls.
 pub(super) fn called_by(node: &Node) -> Vec<FunctionId> {
     match &node.kind {
+        NodeKind::Source(table) => watermark_columns(table).iter().flat_map(|index| computing(table, *index)).collect(),
+        NodeKind::Over(over) => over.aggregates.iter().filter_map(AggregateSpec::user_function).collect(),
         NodeKind::Call(spec) => spec.calls.iter().map(|call| call.function).collect(),
         NodeKind::Group(group) => group.calls.iter().filter_map(AggregateSpec::user_function).collect(),
         _ => Vec::new(),
+    }
+}
+
+/// Returns the functions that compute a column of a table.
+fn computing(table: &Table, column: usize) -> Vec<FunctionId> {
+    if let Origin::Computed(expr) = &table.origins[column] { user_functions_in(expr) } else { Vec::new() }
+}
+
+/// Stores the settings that the workers of a job need, if it has any.
+pub(super) fn configure_workers(options: &mut JobOptions, settings: &Settings) {
+    if options.functions.is_empty() {
+        return;
+    }
+    settings.functions.async_options.store(options);
+    if settings.has_restart_strategy() {
+        options.other.insert(RESTARTS_AFTER_EXCEPTIONS.to_owned(), true.to_string());
     }
 }
 

@@ -123,7 +123,8 @@ impl Planner<'_> {
         self.weighed.borrow_mut().extend(optimizer.weighed());
         let mut lowering = Lowering::new(&self.catalog, &settings.options.local_time_zone)
             .with_uid_aliases(&self.context.uid_aliases)
-            .with_batch_mode(is_batch);
+            .with_batch_mode(is_batch)
+            .with_early_results(settings.emits_early() && !is_batch);
         for (write, rel) in writes.iter().zip(&rels) {
             lowering.insert(&write.table, rel, write.at)?;
         }
@@ -140,6 +141,7 @@ impl Planner<'_> {
         options.set_table_rows(&self.context.sizes);
         let (mut nodes, by_order) = lowering.finish(settings.as_they_come, &settings.functions)?;
         options.functions = self.catalog.functions.of_job(nodes.iter().flat_map(functions::called_by));
+        functions::configure_workers(&mut options, settings);
         let read =
             nodes.iter().filter_map(|node| if let NodeKind::Source(table) = &node.kind { Some(table) } else { None });
         options.source_idle_timeout_ms = longest_idle_timeout_ms(read, options.source_idle_timeout_ms);

@@ -22,7 +22,6 @@ use super::over::with_calls;
 use super::projection::{Item, ItemExpr, calls_aggregates};
 use super::scalar::{Scalar, Scalars, with_scalars};
 use crate::bind::grouping::{groupable, set_marker};
-use crate::bind::over::resolve;
 use crate::bind::{Context, GroupKey, Grouping, OverCall, Overs, Value, placeholder_index};
 use crate::error::{invalid, start};
 use crate::relations::deduplicated::is_replaced;
@@ -143,7 +142,8 @@ impl Binder<'_> {
         let overs = overs.into_iter().map(|call| call.over(over)).collect::<Result<Vec<_>>>()?;
         let scalars = scalars.into_iter().map(|scalar| scalar.over(over)).collect::<Result<Vec<_>>>()?;
         let names = items.iter().map(Item::name).zip(values.iter().map(|value| &value.expr));
-        let (mut input, scalars) = with_scalars(closing(named_calls(aggregate, keys.len(), names)), scalars)?;
+        let (mut input, scalars) =
+            with_scalars(closing(named_calls(aggregate, keys.len(), names), self.catalog.emits_early), scalars)?;
         let mut filter = predicate.map(|predicate| scalars.resolve(&predicate));
         if !scalars.is_empty() {
             // Apply HAVING now, so that it becomes a condition of the join with the subqueries.
@@ -159,7 +159,7 @@ impl Binder<'_> {
         let mut exprs = Vec::with_capacity(items.len());
         let mut columns = Vec::with_capacity(items.len());
         for (index, (item, value)) in items.iter().zip(values).enumerate() {
-            let value = Value { expr: scalars.resolve(&resolve(&value.expr, &results)?), ..value };
+            let value = Value { expr: scalars.resolve(&results.resolve(&value.expr)?), ..value };
             columns.push(item.column(index, &value, &input.columns)?);
             exprs.push(value.expr);
         }
@@ -169,12 +169,15 @@ impl Binder<'_> {
 
 /// Rewrites a window aggregate as a group aggregate that is keyed by the window bounds and emits when the window ends.
 /// This is done if the input is updating, or if another operator is between the window function and the aggregate.
-/// It is also done for user-defined functions, whose accumulators then need not be merged.
-fn closing(aggregate: Rel) -> Arc<Rel> {
+/// It is also done for user-defined functions, whose accumulators then need not be merged, and for early results.
+fn closing(aggregate: Rel, emits_early: bool) -> Arc<Rel> {
     let Kind::Aggregate { input, keys, sets, calls, hint } = &aggregate.kind else { return Arc::new(aggregate) };
     let border = |role| input.columns.iter().position(|column| column.role == role);
     let has_accumulators = calls.iter().any(|call| matches!(call.function, AggregateFunction::User(_)));
-    let closes = has_accumulators || keeps_windows(input) || reads_borders(input, aggregate.exprs());
+    let closes = has_accumulators
+        || (emits_early && can_group_by_window(input))
+        || keeps_windows(input)
+        || reads_borders(input, aggregate.exprs());
     let (Some(start), Some(end), true) = (border(Role::WindowStart), border(Role::WindowEnd), closes) else {
         return Arc::new(aggregate);
     };

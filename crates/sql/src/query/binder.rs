@@ -99,6 +99,12 @@ impl<'a> Binder<'a> {
                     return Err(invalid(at, format!("table {} cannot be read", table.name))
                         .with_detail(format!("Connector '{}' is a sink only.", table.kind())));
                 }
+                if let Some((_, rows)) = self.catalog.replacements.source(&table)? {
+                    return Ok(rows);
+                }
+                if self.catalog.deduplicates_changes {
+                    return self.catalog.without_repeated_changes(&table, rows);
+                }
                 Ok(rows)
             }
             None => match self.catalog.file_table(names, at, self.time_zone)? {

@@ -191,7 +191,7 @@ impl Binder<'_> {
             &format!("a lookup join with table {}, which has a changelog format,", table.name),
             "Use an insert-only lookup table.",
         )?;
-        Ok(table)
+        Ok(self.catalog.replacements.source(&table)?.map_or(table, |(fixture, _)| fixture))
     }
 }
 

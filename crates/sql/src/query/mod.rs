@@ -36,7 +36,6 @@ use sqlparser::ast::{self, GroupByExpr, Ident, Query, Select, SetExpr, Spanned, 
 use sqlparser::tokenizer::Location;
 use weir_types::Result;
 
-use crate::bind::over::resolve;
 use crate::bind::{Context, Overs, Scope, Value};
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::over::narrowed;
@@ -48,6 +47,7 @@ use over::with_calls;
 use projection::refuse_exotic;
 use scalar::{Scalars, with_scalars};
 
+pub(crate) use aggregate::distinct;
 pub(crate) use binder::{Binder, with_names};
 pub(crate) use empty_aggregate::with_rows_for_empty_inputs;
 pub(crate) use limit::SortedRel;
@@ -216,12 +216,12 @@ impl<'a> Binder<'a> {
         let mut exprs = Vec::with_capacity(items.len());
         let mut columns = Vec::with_capacity(items.len());
         for (index, (item, value)) in items.iter().zip(values).enumerate() {
-            let expr = scalars.resolve(&resolve(&value.expr, &results)?);
+            let expr = scalars.resolve(&results.resolve(&value.expr)?);
             let value = Value { expr, ..value };
             columns.push(item.column(index, &value, &input.columns)?);
             exprs.push(value.expr);
         }
-        let pass = |value: Value| resolve(&value.expr, &results).map(|expr| scalars.resolve(&expr));
+        let pass = |value: Value| results.resolve(&value.expr).map(|expr| scalars.resolve(&expr));
         let predicate = qualified.map(pass).transpose()?;
         narrowed(Arc::new(Rel { kind: Kind::Calc { input, predicate, exprs }, columns }))
     }

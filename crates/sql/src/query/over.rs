@@ -2,18 +2,49 @@
 
 use std::sync::Arc;
 
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
-use weir_types::graph::Frame;
+use weir_types::Result;
+use weir_types::graph::{AggregateFunction, Frame};
 
+use crate::bind::over::{placeholder, resolve};
 use crate::bind::{OverCall, OverFunction};
-use crate::relations::over::{aggregated, ranked};
-use crate::relations::{OverWindow, Ranking, Rel};
+use crate::relations::over::{aggregated, is_cumulative, ranked};
+use crate::relations::user_call::UserCall;
+use crate::relations::{Call, OverWindow, Ranking, Rel, internal};
 
-/// Appends the results of `calls` to the columns of `input`, and returns the relation and each result's index. Ranks
-/// come last, so that a filter on the last rank can turn it into a Top-N.
-pub(crate) fn with_calls(input: Arc<Rel>, calls: Vec<OverCall>) -> (Arc<Rel>, Vec<usize>) {
+/// The places of the results of OVER calls.
+pub(crate) struct OverResults {
+    /// The column of each call.
+    columns: Vec<usize>,
+    /// The placeholders whose columns have the result of a user-defined aggregate, instead of the array of its arguments.
+    accumulated: Vec<Expr>,
+}
+
+impl OverResults {
+    /// Replaces the placeholders of the calls with their columns.
+    pub(crate) fn resolve(&self, expr: &Expr) -> Result<Expr> {
+        if self.accumulated.is_empty() {
+            return resolve(expr, &self.columns);
+        }
+        let without_calls = expr.clone().transform_down(|node| {
+            Ok(match UserCall::of(&node) {
+                Some((_, [rows])) if self.accumulated.contains(rows) => {
+                    Transformed::new(rows.clone(), true, TreeNodeRecursion::Jump)
+                }
+                _ => Transformed::no(node),
+            })
+        });
+        resolve(&without_calls.data().map_err(internal)?, &self.columns)
+    }
+}
+
+/// Appends the results of `calls` to the columns of `input`. Ranks come last, so that a filter on the last rank can turn it
+/// into a Top-N.
+pub(crate) fn with_calls(input: Arc<Rel>, calls: Vec<OverCall>) -> (Arc<Rel>, OverResults) {
     let mut rel = input;
-    let mut columns = vec![0; calls.len()];
+    let mut results = OverResults { columns: vec![0; calls.len()], accumulated: Vec::new() };
     let mut windows: Vec<(OverWindow, Vec<usize>, Location)> = Vec::new();
     for (index, call) in calls.iter().enumerate() {
         if matches!(call.function, OverFunction::Aggregate(_)) {
@@ -26,21 +57,32 @@ pub(crate) fn with_calls(input: Arc<Rel>, calls: Vec<OverCall>) -> (Arc<Rel>, Ve
     // Put windows that can be append-only first, because everything downstream of an updating window is updating too.
     windows.sort_by_key(|(window, ..)| matches!(window.frame, Frame::Between { .. }));
     for (window, indices, at) in windows {
-        let aggregates = indices.iter().filter_map(|&index| match &calls[index].function {
-            OverFunction::Aggregate(call) => Some(call.as_ref().clone()),
-            OverFunction::Rank(_) => None,
-        });
-        let first = rel.columns.len();
-        indices.iter().zip(first..).for_each(|(&index, column)| columns[index] = column);
-        rel = Arc::new(aggregated(rel, window, aggregates.collect(), at));
+        let mut aggregates: Vec<Call> = Vec::new();
+        for index in indices {
+            let OverFunction::Aggregate(call) = &calls[index].function else { continue };
+            let mut call = Call::clone(call);
+            if let Some((function, result)) = calls[index].accumulator.clone()
+                && is_cumulative(&window, &rel)
+            {
+                call = Call { function: AggregateFunction::User(function), data_type: result, ..call };
+                results.accumulated.push(placeholder(index));
+            }
+            // Functions with the same arguments share their array.
+            let position = aggregates.iter().position(|known| *known == call).unwrap_or_else(|| {
+                aggregates.push(call);
+                aggregates.len() - 1
+            });
+            results.columns[index] = rel.columns.len() + position;
+        }
+        rel = Arc::new(aggregated(rel, window, aggregates, at));
     }
     for (index, call) in calls.into_iter().enumerate() {
         if let OverFunction::Rank(function) = call.function {
             let OverWindow { keys, order, frame: _ } = call.window;
-            columns[index] = rel.columns.len();
+            results.columns[index] = rel.columns.len();
             let ranking = Ranking { function, keys, order, from: 1, to: None };
             rel = Arc::new(ranked(rel, ranking, call.at));
         }
     }
-    (rel, columns)
+    (rel, results)
 }

@@ -21,6 +21,7 @@ use crate::relations::deduplicated::{as_append_only, timed};
 use crate::relations::join::columns;
 use crate::relations::simplify::{conjunction, conjuncts};
 use crate::relations::{Column, Join, Key, Kind, Origin, Rel, column, column_index, internal, numbered_schema, tables};
+use crate::tables::upsert::repeated_changes;
 
 const EXAMPLE: &str = "Write JOIN t FOR SYSTEM_TIME AS OF a.rowtime ON a.k = t.k, where k is the PRIMARY KEY of t, and both have a WATERMARK.";
 
@@ -200,6 +201,8 @@ fn without_last(rel: Arc<Rel>) -> Arc<Rel> {
 
 /// Returns the version history of a relation, with the same columns, or `None` if it is not a versioned table.
 fn versions(rel: &Arc<Rel>) -> Option<Versions> {
+    // A repeated event only repeats a version.
+    let rel = repeated_changes(rel).unwrap_or(rel);
     match &rel.kind {
         Kind::Scan(table) => {
             let key = table.primary_key.clone();

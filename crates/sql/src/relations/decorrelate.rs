@@ -83,7 +83,7 @@ fn without_subqueries<'r>(mut rel: &'r Arc<Rel>, keys: &[(Expr, Column)]) -> &'r
 
 /// Returns whether an expression over `rel` is volatile, so that each consumer of `rel` would see a different value.
 /// The columns in `visited` have already been examined and are skipped.
-fn is_drawn(rel: &Rel, expr: &Expr, visited: &mut HashSet<(*const Rel, usize)>) -> bool {
+pub(crate) fn is_drawn(rel: &Rel, expr: &Expr, visited: &mut HashSet<(*const Rel, usize)>) -> bool {
     let mut drawn = expr.is_volatile();
     columns_of(expr, &mut |index| {
         if !visited.insert((std::ptr::from_ref(rel), index)) {

@@ -1,4 +1,4 @@
-//! Tracks columns that were event time before they passed through a regular join, an IN or a DISTINCT.
+//! Tracks columns that were event time before they passed through a regular join, an IN, a DISTINCT or a Top-N.
 //!
 //! Such a column is no longer a time attribute, because its rows may be emitted after the watermark has passed them.
 //! Flink's `GROUP BY TUMBLE(…)` accepts it anyway: watermarks still flow, and rows that are late for their window are
@@ -62,7 +62,7 @@ fn was_event_time(rel: &Rel, index: usize, may_be_padded: bool) -> bool {
         Kind::Group { input, keys, sets, window_end: None, .. } if sets.is_empty() => {
             keys.get(index).is_some_and(|key| passed_on(input, key))
         }
-        Kind::StateTtl { input, .. } | Kind::Correlate { input, .. } => {
+        Kind::StateTtl { input, .. } | Kind::Correlate { input, .. } | Kind::Rank { input, .. } => {
             index < input.columns.len() && was_event_time(input, index, may_be_padded)
         }
         Kind::Union(inputs) => inputs.iter().all(|input| was_event_time(input, index, may_be_padded)),

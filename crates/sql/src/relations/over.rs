@@ -12,7 +12,7 @@ use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
 use weir_functions::budget;
 use weir_types::Result;
-use weir_types::graph::Frame;
+use weir_types::graph::{Frame, RankFunction, TimeBounds};
 
 use super::column::{Column, Role, column_index};
 use super::rel::{Call, Kind, OverWindow, Ranking, Rel, Sort, ValueOrigin, origin};
@@ -64,6 +64,40 @@ pub(crate) fn emitted_by(window: &OverWindow, calls: &[Call], input: &Rel) -> Op
         _ if matches!(window.frame, Frame::Between { .. }) => None,
         [first, _, ..] if calls.is_empty() => by_time(std::slice::from_ref(first), input),
         order => by_time(order, input),
+    }
+}
+
+/// Returns whether an OVER aggregate is certain to add each row of `input` once to the running totals of its key.
+pub(crate) fn is_cumulative(window: &OverWindow, input: &Rel) -> bool {
+    window.frame.is_cumulative() && by_time(&window.order, input).is_some() && is_append_only(input)
+}
+
+/// Returns `true` only for a relation without updates and deletes. The exact changelogs are inferred after lowering.
+fn is_append_only(rel: &Rel) -> bool {
+    budget::check();
+    match &rel.kind {
+        Kind::Scan(table) => table.connector.brings().is_inserts(),
+        Kind::Calc { input, .. }
+        | Kind::Window { input, .. }
+        | Kind::StateTtl { input, .. }
+        | Kind::Correlate { input, .. } => is_append_only(input),
+        Kind::Over { input, window, calls } => emitted_by(window, calls, input).is_some() && is_append_only(input),
+        Kind::Rank { input, ranking } => {
+            let is_final = match by_time(&ranking.order, input) {
+                Some(Time::Event) => {
+                    ranking.function == RankFunction::RowNumber && (ranking.from, ranking.to) == (1, None)
+                }
+                time => time.is_some(),
+            };
+            is_final && is_append_only(input)
+        }
+        Kind::Union(inputs) => inputs.iter().all(|input| is_append_only(input)),
+        Kind::Join(join) => match join.bounds {
+            Some(TimeBounds::Version { .. }) => is_append_only(&join.left),
+            bounds => bounds.is_some() && is_append_only(&join.left) && is_append_only(&join.right),
+        },
+        Kind::Aggregate { .. } | Kind::Pattern { .. } => true,
+        Kind::Group { .. } => false,
     }
 }
 

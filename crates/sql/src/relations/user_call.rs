@@ -2,7 +2,7 @@
 //! operator of its own.
 
 use arrow::datatypes::DataType;
-use datafusion::common::tree_node::TreeNode;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::{
     Case, ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
@@ -66,6 +66,17 @@ impl ScalarUDFImpl for UserCall {
 pub(crate) fn has_user_calls(expr: &Expr) -> bool {
     budget::check();
     expr.exists(|node| Ok(UserCall::of(node).is_some())).unwrap_or_default()
+}
+
+/// Returns the Python and Java functions that an expression calls.
+pub(crate) fn user_functions_in(expr: &Expr) -> Vec<FunctionId> {
+    let mut functions = Vec::new();
+    let visited = expr.apply(|node| {
+        functions.extend(UserCall::of(node).map(|(call, _)| call.id));
+        Ok(TreeNodeRecursion::Continue)
+    });
+    debug_assert!(visited.is_ok(), "the closure never fails");
+    functions
 }
 
 /// Returns an expression that evaluates `expr` only where `guard` is true, and is NULL elsewhere.

@@ -17,6 +17,7 @@ use super::reader::Reader;
 use super::statement::{
     CreateFunction, DropFunction, ExternalFunction, FunctionBody, Show, Shown, SqlFunction, Statement, StatementKind,
 };
+use super::temporary::swap;
 use crate::error::{invalid, refuse_if, unsupported};
 
 /// The UDF classes that have a built-in equivalent, each with the name of that function.
@@ -206,6 +207,7 @@ struct Calls {
 /// `database` is the current database at the start of the script.
 pub(crate) fn resolve(statements: &mut [Statement], database: String) -> Result<()> {
     let mut calls = Calls { created: BTreeMap::new(), database };
+    let mut hidden = BTreeMap::new();
     for statement in statements {
         match &mut statement.kind {
             StatementKind::CreateFunction(function) => {
@@ -235,6 +237,7 @@ pub(crate) fn resolve(statements: &mut [Statement], database: String) -> Result<
                         .with_hint("Only functions that the script has created can be dropped."));
                 }
             }
+            StatementKind::SwapFunction(name) => swap(name, &mut calls.created, &mut hidden),
             StatementKind::Show(Show { what: Shown::Function(name), .. }) => {
                 if let Some(Some(builtin)) = calls.created.get(&name.value.to_lowercase()) {
                     name.value = (*builtin).to_owned();

@@ -50,6 +50,8 @@ pub(crate) enum StatementKind {
     },
     /// Swaps the visible object of this name with the one shadowed by a temporary table or view. Either may be absent.
     Swap(String),
+    /// Like `Swap`, for the functions with this lowercase name.
+    SwapFunction(String),
     /// The databases and the current database after a statement such as `CREATE DATABASE` or `USE`.
     Places(Places),
     /// `DROP DATABASE name [CASCADE]`
@@ -93,6 +95,7 @@ impl StatementKind {
             | Self::Reset { .. }
             | Self::RenameView { .. }
             | Self::Swap(_)
+            | Self::SwapFunction(_)
             | Self::Places(_)
             | Self::DropDatabase { .. }
             | Self::Show(_)

@@ -86,6 +86,14 @@ pub(crate) struct Catalog {
     pub(crate) as_written: bool,
     /// Whether the current statement runs in batch mode.
     pub(crate) is_batch: bool,
+    /// Whether the window aggregates of the current statement emit early results.
+    pub(crate) emits_early: bool,
+    /// Whether the current statement reads change tables through [`Catalog::without_repeated_changes`].
+    pub(crate) deduplicates_changes: bool,
+    /// The scans that [`Catalog::without_repeated_changes`] has received, each with its result.
+    deduplicated: RefCell<Vec<(Arc<Rel>, Arc<Rel>)>>,
+    /// The files that replace tables in a test.
+    pub(crate) replacements: super::fixtures::Replacements,
     /// The depths of the views and common table expressions that queries have read.
     pub(crate) depths: RefCell<RelDepths>,
     /// The schemas of files, and the tables that `FROM 'file'` has created.
@@ -114,6 +122,21 @@ impl Catalog {
         if !remarks.contains(&text) {
             remarks.push(text);
         }
+    }
+
+    /// Returns the `rows` of a change table such that an event that is delivered again has no effect. Equal scans share one
+    /// relation, and therefore their state.
+    pub(crate) fn without_repeated_changes(&self, table: &Table, rows: Arc<Rel>) -> Result<Arc<Rel>> {
+        if table.connector.is_upsert() || !table.connector.has_change_format() {
+            return Ok(rows);
+        }
+        let mut known = self.deduplicated.borrow_mut();
+        if let Some((_, deduplicated)) = known.iter().find(|(scan, _)| Arc::ptr_eq(scan, &rows)) {
+            return Ok(Arc::clone(deduplicated));
+        }
+        let deduplicated = upsert::latest_changes(table, Arc::clone(&rows))?;
+        known.push((rows, Arc::clone(&deduplicated)));
+        Ok(deduplicated)
     }
 
     /// Looks up a name, applying the OPTIONS hint that follows this occurrence. Equal hinted tables share one entry.

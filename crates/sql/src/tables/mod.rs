@@ -3,6 +3,7 @@
 mod catalog;
 pub(crate) mod create;
 mod declared;
+pub(crate) mod fixtures;
 pub(crate) mod flink_options;
 pub(crate) mod inferred;
 pub(crate) mod jdbc_catalog;
@@ -10,6 +11,6 @@ mod legacy_options;
 pub(crate) mod metadata;
 pub(crate) mod options;
 mod unavailable;
-mod upsert;
+pub(crate) mod upsert;
 
 pub(crate) use catalog::{Broken, Catalog, DeclarationText, Entry};

@@ -106,7 +106,7 @@ fn invalid_declarations_and_calls_are_rejected() {
         ("SELECT f(DISTINCT n) FROM t", "f is not an aggregate function"),
         ("SELECT k, total(n) FROM t", "column k must appear in GROUP BY"),
         ("SELECT total(m) FROM (SELECT MAX(n) m FROM t GROUP BY k)", "cannot aggregate rows that are updated"),
-        ("SELECT a.k FROM t a LEFT JOIN t b ON a.k = b.k AND f(a.n, b.n) > 0", "cannot be called here"),
+        ("SELECT a.k FROM (SELECT k, noise() AS n FROM t) a LEFT JOIN t b ON f(a.n, b.n) > 0", "cannot be called here"),
     ] {
         let error = plan(&format!("{DECLARATIONS}{script}"), &context()).expect_err(script);
         assert!(error.message.contains(expected), "{script}: {error}");

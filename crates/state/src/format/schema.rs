@@ -8,8 +8,8 @@ use arrow::datatypes::{DataType, Field, FieldRef, Schema, TimeUnit};
 use weir_types::Result;
 use weir_types::function::aggregate_state_fields;
 use weir_types::graph::{
-    AggregateFunction, AggregateSpec, Frame, GroupAggregateSpec, JobGraph, JoinSpec, Operator, OperatorSpec, OverMode,
-    OverSpec, RankSpec, WindowAggregateSpec, WindowSpec,
+    AggregateFunction, AggregateSpec, GroupAggregateSpec, JobGraph, JoinSpec, Operator, OperatorSpec, OverSpec,
+    RankSpec, WindowAggregateSpec, WindowSpec,
 };
 use weir_types::ids::OperatorUid;
 use weir_types::listing::FILES_TABLE;
@@ -27,6 +27,8 @@ use crate::tables::rows::RowFields;
 pub const GROUPS: &str = "groups";
 /// The name of a window aggregate's table for rows that were late for some of their windows, but not all.
 pub const LATE: &str = "late";
+/// The name, before the index of the call, of a table with the entries of an accumulator's `MapView`s and `ListView`s.
+pub const VIEWS: &str = "views";
 /// The id of the column that numbers the rows of a key in order of arrival.
 pub const NUMBER: &str = "number";
 /// The maximum number of FILTER conditions on one DISTINCT column that share a table.
@@ -161,7 +163,21 @@ pub fn group_tables(spec: &GroupAggregateSpec, input: &Schema, output: &Schema) 
         let fields = leading.iter().cloned().chain(own).collect::<Vec<_>>();
         tables.push((format!("list{index}"), Schema::new(fields)));
     }
+    for (index, _) in aggregates.iter().enumerate().filter(|(_, call)| call.user_function().is_some()) {
+        let fields = leading.iter().cloned().chain(view_fields()).collect::<Vec<_>>();
+        tables.push((format!("{VIEWS}{index}"), Schema::new(fields)));
+    }
     tables
+}
+
+/// Returns the columns that follow the keys in a table of [`VIEWS`]: the number of the view within its accumulator, and
+/// the key and the value of the entry as the worker has serialised them.
+pub fn view_fields() -> [Field; 3] {
+    [
+        state_field("view", Role::MapKey, "view_number", DataType::Int64, false),
+        state_field("entry_key", Role::MapKey, "entry_key", DataType::Binary, false),
+        state_field("entry_value", Role::Value, "entry_value", DataType::Binary, false),
+    ]
 }
 
 /// Returns the state table of a rank with this input schema.
@@ -172,8 +188,7 @@ pub fn rank_tables(spec: &RankSpec, input: &Schema) -> Vec<(String, Schema)> {
 /// Returns the state tables of an OVER aggregate: its rows and, for UNBOUNDED PRECEDING frames, its running totals.
 pub fn over_tables(spec: &OverSpec, input: &Schema, output: &Schema) -> Vec<(String, Schema)> {
     let rows = ("rows".to_owned(), RowFields::new(&spec.keys, input, true).schema());
-    let unbounded = matches!(spec.frame, Frame::Rows { preceding: None } | Frame::Range { preceding: None });
-    if !unbounded || matches!(spec.mode, OverMode::Updates { .. }) {
+    if !spec.is_cumulative() {
         return vec![rows];
     }
     let totals = GroupAggregateSpec {
@@ -182,6 +197,7 @@ pub fn over_tables(spec: &OverSpec, input: &Schema, output: &Schema) -> Vec<(Str
         retracting: false,
         update_before: false,
         window_end: None,
+        emits_early: false,
         combined: false,
     };
     let keys = spec.keys.iter().filter_map(|&key| input.fields().get(key)).cloned();

@@ -22,6 +22,9 @@ pub struct GroupAggregateSpec {
     /// The index in `keys` of the window end, if rows are grouped by window. Each group is then emitted once and
     /// evicted when event time reaches that end.
     pub window_end: Option<usize>,
+    /// Whether the groups of a window emit their changes while the window is open, instead of once at its end.
+    #[serde(default)]
+    pub emits_early: bool,
     /// Whether the input consists of partial results from a [`LocalAggregateSpec`]. The argument of `COUNT` is then a
     /// partial count. The argument of `AVG` is a partial sum, with its count in the next column.
     pub combined: bool,
@@ -93,7 +96,8 @@ pub enum AggregateFunction {
     ArrayAgg,
     /// A function of row positions. Only valid in an `OVER` aggregation with updating results.
     Positional(Positional),
-    /// A user-defined function, whose argument is a row of its arguments. Only valid in a group aggregate.
+    /// A user-defined function, whose argument is a row of its arguments. Only valid in a group aggregate, and in an
+    /// `OVER` aggregation with final results whose frames begin at the first row.
     User(FunctionId),
 }
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use arrow_schema::SchemaRef;
 use serde::Serialize;
 
 use super::validate::Columns;
-use super::{AggregateSpec, JobGraph, OperatorSpec};
+use super::{AggregateFunction, AggregateSpec, CalcSpec, JobGraph, OperatorSpec};
 use crate::artifact::ArtifactRef;
 use crate::error::{Error, Result};
 use crate::function::{BoundFunction, FunctionId};
@@ -34,11 +35,46 @@ pub struct FunctionCall {
     pub guard: Option<usize>,
 }
 
+/// Calls that a source makes itself, with the projection that computes their arguments.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct CallRound {
+    /// The projection that precedes the calls.
+    pub arguments: CalcSpec,
+    /// The output of `arguments`.
+    pub argument_schema: SchemaRef,
+    /// The calls.
+    pub call: CallSpec,
+    /// The output of `call`.
+    pub schema: SchemaRef,
+}
+
 impl CallSpec {
-    pub(super) fn validate(&self, columns: &Columns) -> Result<()> {
+    fn read_columns(&self) -> impl Iterator<Item = usize> + '_ {
         let read = self.calls.iter().flat_map(|call| call.arguments.iter().chain(&call.guard));
-        columns.reads(0, read.chain(&self.input_columns).copied())?;
-        columns.produces(self.input_columns.len() + self.calls.len())
+        read.chain(&self.input_columns).copied()
+    }
+
+    fn width(&self) -> usize {
+        self.input_columns.len() + self.calls.len()
+    }
+
+    fn functions(&self) -> impl Iterator<Item = FunctionId> + '_ {
+        self.calls.iter().map(|call| call.function)
+    }
+
+    pub(super) fn validate(&self, columns: &Columns) -> Result<()> {
+        columns.reads(0, self.read_columns())?;
+        columns.produces(self.width())
+    }
+}
+
+impl CallRound {
+    pub(super) fn validate(&self, columns: &Columns) -> Result<()> {
+        columns.in_range(self.call.read_columns(), self.argument_schema.fields().len())?;
+        if self.call.width() != self.schema.fields().len() {
+            return Err(Error::invalid("the calls of a source do not match their schema"));
+        }
+        Ok(())
     }
 }
 
@@ -46,10 +82,30 @@ impl OperatorSpec {
     /// Returns the user-defined function of each of the operator's calls.
     pub fn user_functions(&self) -> Vec<FunctionId> {
         match self {
-            Self::Call(spec) => spec.calls.iter().map(|call| call.function).collect(),
+            Self::Source(spec) => spec.calls.iter().flat_map(|round| round.call.functions()).collect(),
+            Self::Call(spec) => spec.functions().collect(),
+            Self::Over(spec) => spec.aggregates.iter().filter_map(AggregateSpec::user_function).collect(),
             Self::GroupAggregate(spec) => spec.aggregates.iter().filter_map(AggregateSpec::user_function).collect(),
             _ => Vec::new(),
         }
+    }
+
+    /// Like [`OperatorSpec::user_functions`], for replacing the functions.
+    pub fn user_functions_mut(&mut self) -> Vec<&mut FunctionId> {
+        let aggregates = match self {
+            Self::Source(spec) => {
+                let calls = spec.calls.iter_mut().flat_map(|round| &mut round.call.calls);
+                return calls.map(|call| &mut call.function).collect();
+            }
+            Self::Call(spec) => return spec.calls.iter_mut().map(|call| &mut call.function).collect(),
+            Self::Over(spec) => &mut spec.aggregates,
+            Self::GroupAggregate(spec) => &mut spec.aggregates,
+            _ => return Vec::new(),
+        };
+        let functions = aggregates.iter_mut().map(|call| &mut call.function);
+        functions
+            .filter_map(|function| if let AggregateFunction::User(id) = function { Some(id) } else { None })
+            .collect()
     }
 }
 

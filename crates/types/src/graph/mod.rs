@@ -35,7 +35,7 @@ use crate::ids::{OperatorId, OperatorUid, Parallelism};
 
 pub use aggregate::{AggregateFunction, AggregateSpec, GroupAggregateSpec, LocalAggregateSpec, Positional, Slices};
 pub use calc::{CalcSpec, ScalarExpr};
-pub use call::{CallSpec, FunctionCall};
+pub use call::{CallRound, CallSpec, FunctionCall};
 pub use chain::Chain;
 pub use each::{LookupJoinSpec, UnnestSpec};
 pub use error_handling::ErrorTable;

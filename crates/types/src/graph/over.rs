@@ -34,6 +34,11 @@ pub enum Frame {
 impl Frame {
     /// The frame that covers the whole partition.
     pub const WHOLE: Self = Self::Between { rows: true, start: None, end: None };
+
+    /// Returns whether the frame extends from the first row of the partition to the current row.
+    pub fn is_cumulative(self) -> bool {
+        matches!(self, Self::Rows { preceding: None } | Self::Range { preceding: None })
+    }
 }
 
 /// The time at which an `OVER` aggregation emits results.
@@ -69,6 +74,11 @@ pub struct OverSpec {
 }
 
 impl OverSpec {
+    /// Returns whether each row is added once to the running aggregates of its key, so that no frame is read again.
+    pub fn is_cumulative(&self) -> bool {
+        self.frame.is_cumulative() && !matches!(self.mode, OverMode::Updates { .. })
+    }
+
     pub(super) fn validate(&self, columns: &Columns) -> Result<()> {
         let width = columns.inputs.first().copied().unwrap_or(0);
         let identity = match &self.mode {
@@ -92,6 +102,9 @@ impl OverSpec {
         }
         if matches!(self.frame, Frame::Between { .. }) && !matches!(self.mode, OverMode::Updates { .. }) {
             return Err(Error::invalid("a frame that does not end at the current row requires updating results"));
+        }
+        if !self.is_cumulative() && self.aggregates.iter().any(|call| call.user_function().is_some()) {
+            return Err(Error::invalid("the accumulator of a user-defined function requires cumulative frames"));
         }
         let fits = |call: &AggregateSpec| match call.function {
             AggregateFunction::Positional(Positional::NthValue(_)) => call.argument.is_some(),

@@ -8,7 +8,7 @@ use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::validate::Columns;
-use super::{CalcSpec, ScalarExpr};
+use super::{CalcSpec, CallRound, ScalarExpr};
 use crate::connector::{ConnectorKind, MASK, SECRET, has_url_credentials, is_secret_key};
 use crate::error::Result;
 use crate::event_time::WatermarkLimits;
@@ -72,7 +72,10 @@ pub struct SourceSpec {
     /// A predicate over metadata columns that are constant within a split. A split that does not satisfy it can be
     /// skipped. The rows that are read are still filtered.
     pub split_filter: Option<ScalarExpr>,
-    /// The computed columns and projection over `scan_schema`, or `None` to emit the scanned columns unchanged.
+    /// The calls of user-defined functions that the watermark depends on. Each round reads the output of the previous one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub calls: Vec<CallRound>,
+    /// The computed columns and projection over [`SourceSpec::calc_input`], or `None` to emit the scanned columns unchanged.
     pub calc: Option<CalcSpec>,
     /// Watermarks, over the columns after `calc`.
     pub watermark: Option<WatermarkSpec>,
@@ -103,10 +106,16 @@ pub struct WatermarkSpec {
 }
 
 impl SourceSpec {
+    /// Returns the columns that `calc` reads: the output of the last round of calls, or else the scanned columns.
+    pub fn calc_input(&self) -> &SchemaRef {
+        self.calls.last().map_or(&self.scan_schema, |round| &round.schema)
+    }
+
     pub(super) fn validate(&self, columns: &Columns) -> Result<()> {
         let scan = self.scan_schema.fields().len();
+        self.calls.iter().try_for_each(|round| round.validate(columns))?;
         columns.in_range(self.metadata.keys().copied(), scan)?;
         columns.in_range(self.watermark.iter().map(|watermark| watermark.column), columns.own)?;
-        columns.produces(self.calc.as_ref().map_or(scan, |calc| calc.projection.len()))
+        columns.produces(self.calc.as_ref().map_or(self.calc_input().fields().len(), |calc| calc.projection.len()))
     }
 }

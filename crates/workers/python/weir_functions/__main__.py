@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from typing import Any
 
 from . import pyflink_modules
+from .aggregates import Aggregation
 from .api import FunctionContext
 from .calls import Call
 from .channel import Channel
@@ -31,8 +32,11 @@ def serve(channel: Channel, cleanup: ExitStack) -> None:
             else:
                 channel.send({"response": "done"}, results)
         elif header["request"] == "accumulate":
-            results = calls[header["id"]].accumulate(buffers, header["rows"], header["groups"], header["needs_values"])
-            channel.send({"response": "done"}, results)
+            channel.send({"response": "done"}, Aggregation(calls[header["id"]], header).run(buffers))
+        elif header["request"] == "finish":
+            channel.send({"response": "done"}, calls[header["id"]].finish())
+        elif header["request"] == "describe":
+            channel.send({"response": "parameters", "parameters": load(header["function"]).named_parameters()})
         else:
             function = load(header["function"])
             arguments = [DataType.from_wire(argument) for argument in header["function"]["arguments"]]
@@ -60,7 +64,7 @@ def describe(error: BaseException) -> dict[str, Any]:
         frames = frames.tb_next
     lines = traceback.format_exception(type(error), error, frames)
     trace = "".join(line[:4000] for line in lines)[-50_000:]
-    return {"response": "error", "message": f"{type(error).__name__} was raised", "detail": trace}
+    return {"response": "error", "message": f"{type(error).__name__} was raised", "detail": trace, "is_exception": True}
 
 
 def main() -> None:

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import copy
 import dataclasses
 import math
-import pickle
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import cached_property
@@ -18,9 +16,6 @@ from .datatypes import FRACTIONS, INTEGERS, DataType, UsageError
 from .loader import UserFunction
 from .row import Row
 
-ACCUMULATOR_TYPE = DataType("BYTES")
-# A fixed version, so that another interpreter can restore a snapshot.
-PICKLE_PROTOCOL = 4
 CONVERSION_ERRORS = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 RESULT_MISMATCH = "it returned a value that does not fit its result type"
 
@@ -37,43 +32,21 @@ class Call:
     def evaluate(self, buffers: Buffers, rows: int) -> list[bytes]:
         if self.function.func_type != "general":
             return self._evaluate_vectors(buffers, rows)
-        arguments = self._decode_arguments(buffers, rows)
+        arguments = self.decode_arguments(buffers, rows)
         method = self.function.method
         calls: Iterator[Any] = map(method, *arguments) if arguments else starmap(method, repeat((), rows))
         if self.function.kind == "table":
             row_type = self.result.entries()
             calls = map(table_rows, calls, repeat(row_type), repeat(result_copier(row_type)))
         else:
-            calls = self._copied(calls)
+            calls = self.copied(calls)
         results = self.channel.collect(calls, rows)
         with converting_results():
             return columns.encode(self.result, results)
 
-    def accumulate(self, buffers: Buffers, rows: int, groups: int, needs_values: bool) -> list[bytes]:
-        stored = columns.decode(ACCUMULATOR_TYPE, buffers, groups)
-        row_groups = columns.decode(DataType("INT"), buffers, rows)
-        retractions = columns.decode(DataType("BOOLEAN"), buffers, rows)
-        if self.function.func_type != "general":
-            return columns.encode(ACCUMULATOR_TYPE, [None] * groups) + self._reduce_vectors(buffers, row_groups, groups)
-        arguments = self._decode_arguments(buffers, rows)
-        instance = self.function.instance
-        accumulators = [instance.create_accumulator() if data is None else pickle.loads(data) for data in stored]
-        targets = map(accumulators.__getitem__, row_groups)
-        calls: Iterator[Any]
-        if any(retractions):
-            changes = zip(retractions, zip(targets, *arguments))
-            calls = (
-                (instance.retract if is_retraction else instance.accumulate)(*row) for is_retraction, row in changes
-            )
-        else:
-            calls = map(instance.accumulate, targets, *arguments)
-        self.channel.collect(calls, rows)
-        values: list[Any] = [None] * groups
-        if needs_values:
-            values = self.channel.collect(self._copied(map(instance.get_value, accumulators)), groups)
-        stored = list(map(serialize, accumulators))
-        with converting_results():
-            return columns.encode(ACCUMULATOR_TYPE, stored) + columns.encode(self.result, values)
+    def finish(self) -> list[bytes]:
+        """Returns no rows, because PyFlink's table functions are not told that their input has ended."""
+        return columns.encode(self.result, [[]])
 
     @cached_property
     def _fractional_arguments(self) -> list[int]:
@@ -81,13 +54,13 @@ class Call:
         types = enumerate(zip(self.arguments, self.function.parameter_types(self.arguments)))
         return [index for index, (given, wanted) in types if given.name in FRACTIONS and wanted.name in INTEGERS]
 
-    def _decode_arguments(self, buffers: Buffers, rows: int) -> list[list[Any]]:
+    def decode_arguments(self, buffers: Buffers, rows: int) -> list[list[Any]]:
         arguments = [columns.decode(argument, buffers, rows) for argument in self.arguments]
         for index in self._fractional_arguments:
             arguments[index] = list(map(integer_if_whole, arguments[index]))
         return arguments
 
-    def _copied(self, results: Iterator[Any]) -> Iterator[Any]:
+    def copied(self, results: Iterator[Any]) -> Iterator[Any]:
         return map(result_copier(self.result), results) if columns.is_mutable(self.result) else results
 
     def _evaluate_vectors(self, buffers: Buffers, rows: int) -> list[bytes]:
@@ -99,32 +72,6 @@ class Call:
             if len(result) != rows:
                 raise UsageError(f"it returned {len(result)} values for {rows} rows")
             return vectors.encode(vectors.to_array(result, vectors.arrow_type(self.result)))
-
-    def _reduce_vectors(self, buffers: Buffers, row_groups: list[int], groups: int) -> list[bytes]:
-        from . import vectors
-
-        function = self.function
-        arguments = [
-            vectors.decode(vectors.arrow_type(argument), buffers, len(row_groups)) for argument in self.arguments
-        ]
-        members: list[list[int]] = [[] for _ in range(groups)]
-        for row, group in enumerate(row_groups):
-            members[group].append(row)
-
-        def reduce(rows: list[int]) -> Any:
-            if not rows:
-                return None
-            group = [vectors.to_argument(column.take(rows), function.func_type) for column in arguments]
-            if not function.has_accumulator:
-                return function.method(*group)
-            accumulator = function.instance.create_accumulator()
-            function.method(accumulator, *group)
-            return function.instance.get_value(accumulator)
-
-        values = self.channel.collect(map(copy.deepcopy, map(reduce, members)), groups)
-        with converting_results():
-            values = [tuple(value) if isinstance(value, Row) else value for value in values]
-            return vectors.encode(vectors.to_array(values, vectors.arrow_type(self.result)))
 
 
 def integer_if_whole(number: Any) -> Any:
@@ -151,15 +98,6 @@ def result_copier(data_type: DataType) -> Callable[[Any], Any]:
             raise UsageError(RESULT_MISMATCH) from error
 
     return copy_result
-
-
-def serialize(accumulator: Any) -> bytes:
-    try:
-        return pickle.dumps(accumulator, PICKLE_PROTOCOL)
-    except (AttributeError, TypeError, pickle.PicklingError) as error:
-        raise UsageError(
-            "its accumulator cannot be pickled; it must contain no lambdas, local classes or open resources"
-        ) from error
 
 
 def table_rows(result: Any, row_type: DataType, copy_row: Callable[[Any], Any]) -> list[Any]:

@@ -8,6 +8,7 @@ import os
 import struct
 import threading
 import time
+from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Any
@@ -35,14 +36,31 @@ class Channel:
         self._responses = os.fdopen(RESPONSE_DESCRIPTOR, "wb")
         self._lock = threading.Lock()
         self._results: list[Any] = []
+        # The requests that have arrived while the worker waited for an answer.
+        self._deferred: deque[tuple[dict[str, Any], Buffers]] = deque()
         threading.Thread(target=self._report_progress, daemon=True).start()
 
     def requests(self) -> Iterator[tuple[dict[str, Any], Buffers]]:
         """Yields the header and the buffers of each request."""
-        while lengths := self._requests.read(FRAME_LENGTHS.size):
-            header_bytes, body_bytes = FRAME_LENGTHS.unpack(lengths)
-            header = json.loads(self._requests.read(header_bytes))
-            yield header, split_buffers(memoryview(self._requests.read(body_bytes)))
+        while request := self._deferred.popleft() if self._deferred else self._receive():
+            yield request
+
+    def ask(self, header: dict[str, Any], buffers: Iterable[bytes]) -> tuple[dict[str, Any], Buffers]:
+        """Asks for entries of a view, and returns the server's answer."""
+        self.send(header, buffers)
+        while frame := self._receive():
+            if frame[0]["request"] == "entries":
+                return frame
+            self._deferred.append(frame)
+        raise EOFError("the server has closed the pipe")
+
+    def _receive(self) -> tuple[dict[str, Any], Buffers] | None:
+        lengths = self._requests.read(FRAME_LENGTHS.size)
+        if not lengths:
+            return None
+        header_bytes, body_bytes = FRAME_LENGTHS.unpack(lengths)
+        header = json.loads(self._requests.read(header_bytes))
+        return header, split_buffers(memoryview(self._requests.read(body_bytes)))
 
     def send(self, header: dict[str, Any], buffers: Iterable[bytes] = ()) -> None:
         text = json.dumps(header, ensure_ascii=False).encode(errors="replace")

@@ -15,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from . import requirements
 from .api import Declaration, FunctionContext, TableFunction
 from .datatypes import FRACTIONS, INTEGERS, DataType, UsageError, declared_type, hinted_type, row_of, without_none
 
@@ -24,8 +25,11 @@ VECTOR_LIBRARIES = {"pandas": "pandas", "pyarrow": "arrow"}
 
 
 def load(definition: dict[str, Any]) -> UserFunction:
-    for file in reversed(definition["files"]):
-        add_to_path(Path(file).absolute())
+    files = [Path(file).absolute() for file in definition["files"]]
+    requirements.install(files)
+    for file in reversed(files):
+        if file.name not in requirements.FILE_NAMES:
+            add_to_path(file)
     module_name, _, name = definition["identifier"].rpartition(".")
     if definition["source"] is not None:
         module_name = write_module(name, definition["source"])
@@ -108,6 +112,15 @@ class UserFunction:
             "result": dataclasses.asdict(self._result_type()),
             "deterministic": bool(deterministic),
         }
+
+    def named_parameters(self) -> list[dict[str, Any]]:
+        """Lists the parameters that take one argument by position. Python itself fills in the default of an omitted one."""
+        try:
+            parameters = list(inspect.signature(self.method).parameters.values())[self.has_accumulator :]
+        except ValueError:
+            return []
+        named = [item for item in parameters if item.kind in (item.POSITIONAL_ONLY, item.POSITIONAL_OR_KEYWORD)]
+        return [{"name": parameter.name, "is_optional": False} for parameter in named]
 
     def _infer_kind(self) -> str:
         declared = self.declaration.kind

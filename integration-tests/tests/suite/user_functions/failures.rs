@@ -11,7 +11,7 @@ use super::{MODULE, python_functions, rows};
 use crate::support::{covering, has_read, runs_after, submit};
 
 /// Adds a file of changes, in which the row `n` has the key `n % 10`.
-fn add_changes(cluster: &Cluster, number: u32, inserted: Range<u32>, deleted: Range<u32>) {
+pub(super) fn add_changes(cluster: &Cluster, number: u32, inserted: Range<u32>, deleted: Range<u32>) {
     let row = |n: u32| json!({"k": n % 10, "n": n});
     let inserts = inserted.map(|n| json!({"op": "c", "after": row(n)}).to_string());
     let deletes = deleted.map(|n| json!({"op": "d", "before": row(n)}).to_string());

@@ -1,6 +1,8 @@
 //! Tests of Python and Java functions in jobs.
 
+mod accumulators;
 mod failures;
+mod java;
 mod queries;
 mod updates;
 

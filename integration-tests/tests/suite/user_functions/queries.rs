@@ -5,7 +5,7 @@ use weir_testkit::functions::{build_jar, flink_lib, has_python};
 
 use super::{MODULE, python_functions, rows};
 
-fn table(cluster: &Cluster) -> String {
+pub(super) fn table(cluster: &Cluster) -> String {
     format!(
         "CREATE TEMPORARY TABLE t (k STRING, n BIGINT, s BIGINT, ts AS TO_TIMESTAMP_LTZ(s, 0), WATERMARK FOR ts AS ts)
          WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'csv');",
@@ -51,6 +51,23 @@ fn scalar_functions_run_only_for_the_rows_that_reach_them() {
 }
 
 #[test]
+fn the_condition_of_an_outer_semi_or_anti_join_can_pass_both_inputs_to_a_call() {
+    // `NULLIF` gives one row the value NULL, which must not be confused with padding.
+    let view = "CREATE TEMPORARY VIEW v AS SELECT k, NULLIF(n, 0) AS n, s FROM t;";
+    let condition = "a.k = b.k AND plus(COALESCE(a.n, 9), b.s) = 5";
+    let join = |kind: &str| format!("{view} SELECT a.s, b.s FROM v a {kind} JOIN t b ON {condition}");
+    let filter =
+        |not: &str| format!("{view} SELECT s FROM v a WHERE {not} EXISTS (SELECT * FROM t b WHERE {condition})");
+    check(&[
+        (&join("LEFT"), "1, 11,3 2, 3,3 30,2"),
+        (&join("RIGHT"), ",1 ,11 ,30 11,3 3,3 30,2"),
+        (&join("FULL"), ",1 ,11 ,30 1, 11,3 2, 3,3 30,2"),
+        (&filter(""), "11 3 30"),
+        (&filter("NOT"), "1 2"),
+    ]);
+}
+
+#[test]
 fn table_functions_join_each_row_with_its_results() {
     check(&[
         ("SELECT s, i, x FROM t, LATERAL TABLE(upto(n)) AS u(i, x) WHERE s < 4", "2,1,x 3,1,x 3,2,xx"),
@@ -77,6 +94,52 @@ fn aggregate_functions_work_in_groups_windows_and_frames() {
         ("SELECT total(s), MAX(n) FROM t GROUP BY SESSION(ts, INTERVAL '10' SECOND)", "17,2 30,3"),
         ("SELECT (SELECT total(s) FROM t b WHERE b.k = a.k) FROM t a WHERE s - 3 IN (SELECT total(n) FROM t)", "14"),
         ("SELECT total(s) OVER (PARTITION BY k ORDER BY ts ROWS 1 PRECEDING) FROM t", "1 14 3 3 32"),
+    ]);
+}
+
+#[test]
+fn an_unbounded_frame_accumulates_each_row_once() {
+    // The result is the number of calls of `accumulate` for all partitions so far.
+    const CALLS: &str = "CREATE TEMPORARY FUNCTION calls AS $$
+        class calls:
+            count = 0
+            def create_accumulator(self): return []
+            def accumulate(self, acc, n): calls.count += 1
+            def get_value(self, acc) -> int: return calls.count
+        $$ LANGUAGE PYTHON;";
+    check(&[
+        (&format!("{CALLS} SELECT MAX(c) FROM (SELECT calls(n) OVER (PARTITION BY k ORDER BY ts) AS c FROM t)"), "5"),
+        (
+            "SELECT s, total(s) OVER w, total(s) FILTER (WHERE n > 1) OVER w, SUM(n) OVER w FROM t
+             WINDOW w AS (PARTITION BY k ORDER BY ts ROWS UNBOUNDED PRECEDING)",
+            "1,1,0,0 11,14,14,4 2,3,0,1 3,3,3,2 30,33,30,4",
+        ),
+        (
+            "CREATE TEMPORARY TABLE u (tens AS TO_TIMESTAMP_LTZ(s / 10, 0), WATERMARK FOR tens AS tens - INTERVAL '1' SECOND)
+                LIKE t (EXCLUDING WATERMARKS);
+             SELECT s, total(s) OVER (ORDER BY tens) FROM u",
+            "1,6 11,17 2,6 3,6 30,47",
+        ),
+        ("SELECT total(s) OVER (ORDER BY PROCTIME() ROWS UNBOUNDED PRECEDING) FROM t", "1 17 3 47 6"),
+    ]);
+}
+
+#[test]
+fn functions_take_named_arguments_and_compute_event_times() {
+    check(&[
+        (
+            "CREATE TEMPORARY FUNCTION digits AS $$
+                def digits(a: int, b: int = 2, c: int = 3) -> int: return 100 * a + 10 * b + c
+             $$ LANGUAGE PYTHON;
+             SELECT digits(c => 9, b => 8, a => 7), digits(b => 5, a => 1), digits(4)",
+            "789,153,423",
+        ),
+        (
+            "CREATE TEMPORARY TABLE u (later AS TO_TIMESTAMP_LTZ(plus(plus(s, 4), 4), 0), WATERMARK FOR later AS later)
+                LIKE t (EXCLUDING WATERMARKS);
+             SELECT SUM(s) FROM u GROUP BY TUMBLE(later, INTERVAL '10' SECOND)",
+            "1 16 30",
+        ),
     ]);
 }
 

@@ -10,7 +10,7 @@ use arrow::datatypes::DataType;
 use weir_coordination::metadata::State;
 use weir_types::access::Role;
 use weir_types::declared::ObjectKind;
-use weir_types::function::{FunctionDefinition, FunctionResolver, FunctionSignature, LiteralArguments};
+use weir_types::function::{FunctionDefinition, FunctionResolver, FunctionSignature, LiteralArguments, NamedParameter};
 use weir_types::quota::DEFAULT_NAME;
 use weir_types::{Code, Error, Result};
 use weir_workers::{WorkerHost, WorkerIdentity, WorkerResolver};
@@ -76,12 +76,23 @@ struct CheckedResolver {
 }
 
 impl FunctionResolver for CheckedResolver {
+    fn parameters(&self, definition: &FunctionDefinition) -> Result<Vec<NamedParameter>> {
+        self.permitted(definition)?.parameters(definition)
+    }
+
     fn resolve(
         &self,
         definition: &FunctionDefinition,
         arguments: &[DataType],
         literals: &LiteralArguments,
     ) -> Result<FunctionSignature> {
+        self.permitted(definition)?.resolve(definition, arguments, literals)
+    }
+}
+
+impl CheckedResolver {
+    /// Returns the resolver if the caller may load this function.
+    fn permitted(&self, definition: &FunctionDefinition) -> Result<Arc<WorkerResolver>> {
         let inner = self.inner.clone()?;
         if let Some(owner) = self.untrusted.get(&definition.name.to_lowercase()) {
             let message = format!(
@@ -91,6 +102,6 @@ impl FunctionResolver for CheckedResolver {
             return Err(Error::new(Code::PermissionDenied, message)
                 .with_hint("Review the function, drop it, and create it again as an admin."));
         }
-        inner.resolve(definition, arguments, literals)
+        Ok(inner)
     }
 }

@@ -137,13 +137,15 @@ impl TryFrom<pb::FormerWindow> for FormerWindow {
 
 impl From<&GroupAggregateSpec> for pb::GroupAggregate {
     fn from(spec: &GroupAggregateSpec) -> Self {
-        let GroupAggregateSpec { keys, aggregates, retracting, update_before, window_end, combined } = spec;
+        let GroupAggregateSpec { keys, aggregates, retracting, update_before, window_end, emits_early, combined } =
+            spec;
         Self {
             keys: columns(keys),
             aggregates: aggregates.iter().map(Into::into).collect(),
             retracting: *retracting,
             update_before: *update_before,
             window_end: window_end.map(column),
+            emits_early: *emits_early,
             combined: *combined,
         }
     }
@@ -153,10 +155,11 @@ impl TryFrom<pb::GroupAggregate> for GroupAggregateSpec {
     type Error = Error;
 
     fn try_from(spec: pb::GroupAggregate) -> Result<Self> {
-        let pb::GroupAggregate { keys, aggregates, retracting, update_before, window_end, combined } = spec;
+        let pb::GroupAggregate { keys, aggregates, retracting, update_before, window_end, emits_early, combined } =
+            spec;
         let aggregates = aggregates.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
         let window_end = window_end.map(|key| key as usize);
-        Ok(Self { keys: indices(keys), aggregates, retracting, update_before, window_end, combined })
+        Ok(Self { keys: indices(keys), aggregates, retracting, update_before, window_end, emits_early, combined })
     }
 }
 

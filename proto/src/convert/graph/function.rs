@@ -3,7 +3,7 @@
 use arrow_schema::{DataType, Field, Schema};
 use weir_types::artifact::ArtifactRef;
 use weir_types::function::{BoundFunction, FunctionDefinition, FunctionId, FunctionKind, FunctionSignature, Language};
-use weir_types::graph::{CallSpec, FunctionCall};
+use weir_types::graph::{CallRound, CallSpec, FunctionCall};
 use weir_types::{Error, Result};
 
 use super::{column, columns, indices, required, schema_from_wire, schema_to_wire, unknown};
@@ -103,5 +103,29 @@ impl From<pb::Call> for CallSpec {
             guard: guard.map(|column| column as usize),
         });
         Self { input_columns: indices(input_columns), calls: calls.collect(), skips_retractions }
+    }
+}
+
+impl From<&CallRound> for pb::CallRound {
+    fn from(CallRound { arguments, argument_schema, call, schema }: &CallRound) -> Self {
+        Self {
+            arguments: Some(arguments.into()),
+            argument_schema_json: schema_to_wire(argument_schema),
+            call: Some(call.into()),
+            schema_json: schema_to_wire(schema),
+        }
+    }
+}
+
+impl TryFrom<pb::CallRound> for CallRound {
+    type Error = Error;
+
+    fn try_from(pb::CallRound { arguments, argument_schema_json, call, schema_json }: pb::CallRound) -> Result<Self> {
+        Ok(Self {
+            arguments: required(arguments, "the arguments of a source's calls")?.into(),
+            argument_schema: schema_from_wire(&argument_schema_json)?,
+            call: required(call, "the calls of a source")?.into(),
+            schema: schema_from_wire(&schema_json)?,
+        })
     }
 }

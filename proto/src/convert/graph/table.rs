@@ -36,8 +36,17 @@ impl TryFrom<pb::Connector> for ConnectorSpec {
 
 impl From<&SourceSpec> for pb::Source {
     fn from(source: &SourceSpec) -> Self {
-        let SourceSpec { table, connector, scan_schema, metadata, pushed_filters, split_filter, calc, watermark } =
-            source;
+        let SourceSpec {
+            table,
+            connector,
+            scan_schema,
+            metadata,
+            pushed_filters,
+            split_filter,
+            calls,
+            calc,
+            watermark,
+        } = source;
         Self {
             table: table.clone(),
             connector: Some(connector.into()),
@@ -51,6 +60,7 @@ impl From<&SourceSpec> for pb::Source {
                 })
                 .collect(),
             split_filter: split_filter.as_ref().map(Into::into),
+            calls: calls.iter().map(Into::into).collect(),
             calc: calc.as_ref().map(Into::into),
             watermark: watermark.as_ref().map(Into::into),
         }
@@ -78,8 +88,17 @@ impl TryFrom<pb::Source> for SourceSpec {
     type Error = Error;
 
     fn try_from(source: pb::Source) -> Result<Self> {
-        let pb::Source { table, connector, scan_schema_json, metadata, pushed_filters, split_filter, calc, watermark } =
-            source;
+        let pb::Source {
+            table,
+            connector,
+            scan_schema_json,
+            metadata,
+            pushed_filters,
+            split_filter,
+            calls,
+            calc,
+            watermark,
+        } = source;
         let watermark = match watermark {
             None => None,
             Some(pb::Watermark {
@@ -114,6 +133,7 @@ impl TryFrom<pb::Source> for SourceSpec {
                 .map(|pb::PushedFilter { column, values }| PushedFilter { column, values })
                 .collect(),
             split_filter: split_filter.map(Into::into),
+            calls: calls.into_iter().map(TryInto::try_into).collect::<Result<_>>()?,
             calc: calc.map(Into::into),
             watermark,
         })

@@ -50,6 +50,7 @@ fn source() -> OperatorSpec {
         scan_schema: Arc::new(Schema::new(scan())),
         metadata: BTreeMap::from([(2, "timestamp".to_owned())]),
         split_filter: None,
+        calls: Vec::new(),
         pushed_filters: vec![PushedFilter { column: "event_type".to_owned(), values: vec![-1, 2] }],
         calc: Some(CalcSpec {
             predicate: Some(expr("event_type = 2")),
@@ -192,7 +193,15 @@ fn an_updating_aggregate_survives_the_wire() {
         let aggregates = vec![call.clone()];
         let window_end = retracting.then_some(1);
         let combined = update_before;
-        let spec = GroupAggregateSpec { keys, aggregates, retracting, update_before, window_end, combined };
+        let spec = GroupAggregateSpec {
+            keys,
+            aggregates,
+            retracting,
+            update_before,
+            window_end,
+            emits_early: retracting,
+            combined,
+        };
         assert_eq!(GroupAggregateSpec::try_from(pb::GroupAggregate::from(&spec)).unwrap(), spec);
     }
     for slices in [None, Some(Slices { time_column: 3, size_ms: 2000, offset_ms: -1 })] {

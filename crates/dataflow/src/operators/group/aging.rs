@@ -60,6 +60,7 @@ impl GroupAggregate {
             }
             self.table.remove(slot)?;
             self.counted.iter_mut().try_for_each(|counted| counted.drop_group(slot))?;
+            self.views.iter().try_for_each(|views| views.drop_group(slot))?;
         }
         Ok(())
     }

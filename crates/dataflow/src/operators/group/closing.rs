@@ -1,7 +1,8 @@
 //! Window aggregation over updating input.
 //!
-//! Each group is emitted once, when the watermark reaches the end of its window, and is then removed. Rows for a window
-//! that has closed are late: they are dropped and counted.
+//! Each group is emitted once, when the watermark reaches the end of its window, and is then removed. With early firing,
+//! each batch emits its changes instead, and the end of a window only removes its groups. Rows for a window that has closed
+//! are late: they are dropped and counted.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +24,7 @@ use crate::operators::portion::Room;
 pub(super) struct Closing {
     /// The index of the key that holds the window end in milliseconds.
     key: usize,
+    pub(super) emits_early: bool,
     /// Group slots by window end. May include groups that have been removed.
     open: BTreeMap<i64, Vec<u32>>,
     /// Windows whose last instant is at or before this time are closed.
@@ -31,8 +33,8 @@ pub(super) struct Closing {
 }
 
 impl Closing {
-    pub(super) fn new(key: usize, range: KeyRange) -> Self {
-        Self { key, open: BTreeMap::new(), over_until: Horizon::new(range), late_rows: 0 }
+    pub(super) fn new(key: usize, emits_early: bool, range: KeyRange) -> Self {
+        Self { key, emits_early, open: BTreeMap::new(), over_until: Horizon::new(range), late_rows: 0 }
     }
 
     /// Returns each group's slot with the watermark at which the group is emitted.
@@ -54,11 +56,12 @@ impl Closing {
 }
 
 impl GroupAggregate {
-    /// Registers the groups that a batch has created, and removes those that it has emptied.
-    pub(super) fn update_windows(&mut self) -> Result<()> {
-        let new: Vec<u32> = self.touched.new_ones().filter(|&slot| self.exists(slot)).collect();
-        self.open(new.into_iter());
-        self.sweep()
+    /// Registers the groups that a batch has created.
+    pub(super) fn open_windows(&mut self) {
+        if self.closing.is_some() {
+            let new: Vec<u32> = self.touched.new_ones().filter(|&slot| self.exists(slot)).collect();
+            self.open(new.into_iter());
+        }
     }
 
     /// Registers groups under their window ends.
@@ -110,7 +113,9 @@ impl GroupAggregate {
         if over.is_empty() {
             return Ok(Progress::More);
         }
-        if self.user_calls.is_empty() {
+        if self.emits_changes() {
+            self.drop_groups(&over)?;
+        } else if self.user_calls.is_empty() {
             self.emit_closed(out)?;
         } else {
             self.pending = Some(self.request_window_results()?);
@@ -144,6 +149,7 @@ mod tests {
             retracting: true,
             update_before: true,
             window_end: Some(1),
+            emits_early: false,
             combined: false,
         };
         let mut groups = GroupAggregate::new(&spec, &schema(), schema(), KeyRange::FULL).unwrap();

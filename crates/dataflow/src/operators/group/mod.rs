@@ -5,7 +5,7 @@
 //!   produces a delete. A group whose results are unchanged produces nothing. Each group emits at most once per batch,
 //!   however often the batch changes it.
 //! - A group's previous result is computed from its accumulators before the batch is applied, so it need not be stored.
-//! - Window groups ([`closing`]) emit once, when the watermark reaches the end of the window.
+//! - Window groups ([`closing`]) emit once, when the watermark reaches the end of the window, unless they emit early.
 //! - If the input has retractions, each group counts its rows, each sum counts its values, and `MIN`, `MAX` and
 //!   `DISTINCT` count the occurrences of each value ([`counted`]). Rows take effect in order ([`changes`]).
 
@@ -18,6 +18,7 @@ mod running;
 mod schema_tests;
 mod snapshot;
 mod user_calls;
+mod views;
 
 use std::task::{Context, Poll};
 
@@ -48,8 +49,10 @@ use aging::Aging;
 use changes::{Changes, Touched, retracts};
 use closing::Closing;
 use counted::Counted;
+pub(crate) use running::PendingRun;
 use user_calls::PendingRequests;
 pub(crate) use user_calls::UserAggregate;
+use views::Views;
 
 /// The `GROUP BY` operator, which emits a changelog of its groups' results.
 #[derive(Debug)]
@@ -78,6 +81,8 @@ pub struct GroupAggregate {
     /// The restored groups that `finish_restore` still has to process.
     restored: Vec<u32>,
     user_calls: Vec<UserAggregate>,
+    /// One entry for each user-defined call.
+    views: Vec<Views>,
     pending: Option<PendingRequests>,
 }
 
@@ -88,7 +93,8 @@ impl GroupAggregate {
     /// `INVALID_ARGUMENT` if the schemas do not match the specification, `UNSUPPORTED` for types that cannot be grouped
     /// by or aggregated.
     pub fn new(spec: &GroupAggregateSpec, input: &SchemaRef, output: SchemaRef, range: KeyRange) -> Result<Self> {
-        let GroupAggregateSpec { keys, aggregates, retracting, update_before, window_end, combined } = spec;
+        let GroupAggregateSpec { keys, aggregates, retracting, update_before, window_end, emits_early, combined } =
+            spec;
         let columns = keys.len() + aggregates.len();
         if output.fields().len() != columns {
             let found = output.fields().len();
@@ -101,8 +107,10 @@ impl GroupAggregate {
         } else {
             Vec::new()
         };
+        let user_calls = aggregates.iter().enumerate().filter(|(_, call)| call.user_function().is_some());
         Ok(Self {
             table: GroupTable::new(&plan, 0)?,
+            views: user_calls.map(|(index, _)| Views::new(&plan, index)).collect(),
             plan,
             output,
             range,
@@ -117,7 +125,7 @@ impl GroupAggregate {
             restored: Vec::new(),
             user_calls: Vec::new(),
             pending: None,
-            closing: window_end.map(|key| Closing::new(key, range)),
+            closing: window_end.map(|key| Closing::new(key, *emits_early, range)),
         })
     }
 
@@ -158,18 +166,23 @@ impl GroupAggregate {
         responses: &[AccumulateResponse],
         out: &mut dyn Collector,
     ) -> Result<()> {
-        let compares = self.closing.is_none() && (self.update_before || !self.always_changes);
+        let compares = self.emits_changes() && (self.update_before || !self.always_changes);
         let before = (compares && self.touched.existed.contains(&true)).then(|| self.results()).transpose()?;
         self.take_in(input, changes)?;
-        self.store(responses)?;
-        if self.closing.is_some() {
-            return self.update_windows();
+        self.store_touched(responses)?;
+        if self.emits_changes() {
+            self.table.renew_lists(&self.plan, &self.touched.slots)?;
+            self.note_widest();
+            self.emit(Some(input), before.as_deref(), out)?;
         }
-        self.table.renew_lists(&self.plan, &self.touched.slots)?;
-        self.note_widest();
-        self.emit(Some(input), before.as_deref(), out)?;
+        self.open_windows();
         self.note_written();
         self.sweep()
+    }
+
+    /// Returns whether each batch emits its changes. Otherwise a group is emitted when its window closes.
+    fn emits_changes(&self) -> bool {
+        self.closing.as_ref().is_none_or(|closing| closing.emits_early)
     }
 
     /// Updates `widest` with the result sizes of the touched groups.
@@ -229,13 +242,14 @@ impl GroupAggregate {
 
     /// Resets the groups that lost all of their rows within the batch and then received new ones.
     fn begin_anew(&mut self) -> Result<()> {
-        let Self { table, counted, touched, rows: Some(counts), .. } = self else { return Ok(()) };
+        let Self { table, counted, views, touched, rows: Some(counts), .. } = self else { return Ok(()) };
         if touched.emptied.is_empty() {
             return Ok(());
         }
         for &slot in touched.emptied.iter().filter(|&&slot| *counts.get(slot) > 0) {
             table.accumulators.iter_mut().for_each(|accumulator| accumulator.reset(slot));
             counted.iter_mut().try_for_each(|counted| counted.drop_group(slot))?;
+            views.iter().try_for_each(|views| views.drop_group(slot))?;
         }
         table.record_removals()
     }
@@ -329,6 +343,7 @@ impl GroupAggregate {
             if *existed {
                 self.table.remove(slot)?;
                 self.counted.iter_mut().try_for_each(|counted| counted.drop_group(slot))?;
+                self.views.iter().try_for_each(|views| views.drop_group(slot))?;
             } else {
                 // The group never had any state, so snapshots need no tombstone for it.
                 self.table.keys.forget(slot)?;
@@ -438,7 +453,7 @@ impl Operator for GroupAggregate {
     /// Splits the batch by group, so that the old and new results of each part fit in memory.
     fn portion(&self, batch: &Batch) -> Result<Portion> {
         let rarely_wide = self.widest.saturating_mul(2 * batch.len().min(self.table.keys.len())) <= WIDE_BYTES;
-        if rarely_wide || self.closing.is_some() {
+        if rarely_wide || !self.emits_changes() {
             return Ok(Portion::All);
         }
         let keys = self.plan.keys.iter().map(|&key| Values::for_key(batch.rows.column(key)));
@@ -498,7 +513,8 @@ impl Operator for GroupAggregate {
         let rows = self.rows.as_ref().map_or(0, Pages::bytes);
         let counted: usize = self.counted.iter().map(Counted::bytes).sum();
         let aging = self.aging.as_ref().map_or(0, |aging| aging.expiry.bytes());
-        (self.table.bytes() + rows + counted + self.touched.bytes() + aging) as u64
+        let views: usize = self.views.iter().map(Views::bytes).sum();
+        (self.table.bytes() + rows + counted + views + self.touched.bytes() + aging) as u64
     }
 
     fn late_rows(&self) -> u64 {

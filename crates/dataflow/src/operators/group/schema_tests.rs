@@ -58,6 +58,7 @@ fn written_state_tables_match_the_restore_plan_schemas() {
             retracting,
             update_before: true,
             window_end: None,
+            emits_early: false,
             combined: false,
         };
         let operator = GroupAggregate::new(&spec, &input, Arc::clone(&output), KeyRange::FULL).unwrap();

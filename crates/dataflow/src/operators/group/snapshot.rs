@@ -9,6 +9,7 @@
 //!   filter.
 //! - `values<i>` is used with retractions. It has a `count<f>` column for each filter instead of `seen`.
 //! - `list<i>` has the values that call `i` collects, with a `number` that records their order of arrival.
+//! - `views<i>` has the entries of the large views in the accumulators of the user-defined call `i`.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use weir_state::frozen::{RowRef, Show, key_column, list, removed, word_cells, wo
 use weir_state::keys::FrozenKeys;
 use weir_state::memory::Memory;
 use weir_state::pages::FrozenPages;
-use weir_state::schema::GROUPS;
+use weir_state::schema::{GROUPS, view_fields};
 use weir_state::values::{Data, Values};
 use weir_state::{FrozenTable, RestoredRows, Since};
 use weir_types::Result;
@@ -79,12 +80,18 @@ impl GroupAggregate {
                 tables.push(rows.freeze(since, memory).into_table(&list_name(index), keys[0].clone(), &fields)?);
             }
         }
+        for views in &self.views {
+            tables.push(views.freeze(&self.plan, since, memory)?);
+        }
         Ok(Frozen::of(tables))
     }
 
     /// See [`crate::operator::Operator::restore`].
     pub(super) fn restore_rows(&mut self, state: &RestoredRows) -> Result<()> {
         check_rows(state, &self.state_schemas())?;
+        if let Some(call) = self.views.iter().position(|views| views.table_name() == state.table) {
+            return self.restore_views(call, &state.rows);
+        }
         match (self.set_of(&state.table), self.list_of(&state.table)) {
             (Some(set), _) => self.restore_set(set, &state.rows),
             (None, Some(call)) => self.restore_list(call, &state.rows),
@@ -118,6 +125,8 @@ impl GroupAggregate {
         }
         let lists = self.plan.calls.iter().enumerate().filter(|(_, call)| matches!(call.kind, Kind::Rows(_)));
         schemas.extend(lists.map(|(index, call)| (list_name(index), list_fields(&self.plan, call).schema())));
+        let entries = || Schema::new(leading().chain(view_fields()).collect::<Vec<_>>());
+        schemas.extend(self.views.iter().map(|views| (views.table_name(), entries())));
         schemas
     }
 
@@ -144,6 +153,13 @@ impl GroupAggregate {
             (Accumulator::Rows(list), Data::Words(numbers)) => list.restore(&values, numbers, &slots),
             _ => Ok(()),
         }
+    }
+
+    fn restore_views(&mut self, user_call: usize, batch: &RecordBatch) -> Result<()> {
+        let input = restored_keys(&self.plan, batch, 1)?;
+        let rows: Vec<u32> = (0..batch.num_rows() as u32).collect();
+        let slots = self.table.find_all(&input, &rows)?;
+        self.views[user_call].restore(input, &slots, &batch.columns()[1 + self.plan.keys.len()..])
     }
 
     fn restore_groups(&mut self, batch: &RecordBatch) -> Result<()> {
@@ -189,7 +205,7 @@ fn list_name(call: usize) -> String {
     format!("list{call}")
 }
 
-fn with_columns(table: FrozenTable, columns: Columns) -> FrozenTable {
+pub(super) fn with_columns(table: FrozenTable, columns: Columns) -> FrozenTable {
     columns.into_iter().fold(table, |table, (field, gather)| table.with_column(field, gather))
 }
 

@@ -32,6 +32,7 @@ fn spec(outer: bool, primary_key: &[usize]) -> LookupJoinSpec {
             scan_schema: table_schema(),
             metadata: BTreeMap::new(),
             split_filter: None,
+            calls: Vec::new(),
             pushed_filters: Vec::new(),
             calc: None,
             watermark: None,

@@ -1,6 +1,7 @@
 //! `OVER` aggregation of append-only input in time order. Its results are final and are never retracted.
 
 use std::ops::Range;
+use std::task::{Context, Poll};
 
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow_schema::{Schema, SchemaRef};
@@ -15,7 +16,7 @@ use super::frames::{Calls, add_frames};
 use super::running::{Running, Stretch};
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
-use crate::operators::group::GroupAggregate;
+use crate::operators::group::{GroupAggregate, PendingRun, UserAggregate};
 use crate::operators::portion::{Portion, Room};
 use crate::operators::sorted::list::{Entry, List};
 use crate::operators::sorted::{EventTime, Input, Picked, ROWS, RowPlan, Sorted, keep, units_per_ms};
@@ -42,6 +43,8 @@ pub(super) struct Ordered {
     running: Option<Running>,
     /// The cumulative aggregates, if frames start at the first row.
     pub(super) totals: Option<GroupAggregate>,
+    /// The input columns of the rows that wait for the results of `totals`.
+    pending: Option<(Vec<ArrayRef>, PendingRun)>,
     /// `None` in processing-time mode.
     event_time: Option<EventTime>,
 }
@@ -51,7 +54,7 @@ pub(super) struct Ordered {
 struct Due {
     /// The rows to be emitted.
     rows: Vec<u32>,
-    /// The step of each row, for cumulative aggregates. See [`GroupAggregate::run`].
+    /// The step of each row, for cumulative aggregates. See [`GroupAggregate::start_run`].
     steps: Vec<u32>,
     /// The rows in the frames. With incremental aggregates, only the rows that enter or leave them.
     members: Vec<u32>,
@@ -88,7 +91,7 @@ impl Ordered {
             _ => None,
         };
         let results = &output.fields()[input.fields().len()..];
-        let unbounded = matches!(spec.frame, Frame::Rows { preceding: None } | Frame::Range { preceding: None });
+        let unbounded = spec.frame.is_cumulative();
         let totals = if unbounded {
             let keys = spec.keys.iter().map(|&key| std::sync::Arc::new(input.field(key).clone()));
             let schema = Schema::new(keys.chain(results.iter().cloned()).collect::<Vec<_>>());
@@ -98,7 +101,15 @@ impl Ordered {
             let update_before = false;
             let window_end = None;
             let combined = false;
-            let spec = GroupAggregateSpec { keys, aggregates, retracting, update_before, window_end, combined };
+            let spec = GroupAggregateSpec {
+                keys,
+                aggregates,
+                retracting,
+                update_before,
+                window_end,
+                emits_early: false,
+                combined,
+            };
             Some(GroupAggregate::new(&spec, input, std::sync::Arc::new(schema), range)?.with_ttl(ttl)?)
         } else {
             None
@@ -114,7 +125,37 @@ impl Ordered {
             _ => {}
         }
         let running = if unbounded { None } else { Running::new(&calls) };
-        Ok(Self { output, range, frame: spec.frame, sorted, width, time_key, calls, running, totals, event_time })
+        Ok(Self {
+            output,
+            range,
+            frame: spec.frame,
+            sorted,
+            width,
+            time_key,
+            calls,
+            running,
+            totals,
+            pending: None,
+            event_time,
+        })
+    }
+
+    /// Provides the functions for the user-defined calls.
+    pub(super) fn with_user_calls(self, user_calls: &[UserAggregate]) -> Self {
+        Self { totals: self.totals.map(|totals| totals.with_user_calls(user_calls.to_vec())), ..self }
+    }
+
+    /// Emits the pending rows if their results are complete.
+    fn emit_pending(&mut self, out: &mut dyn Collector) -> Result<Progress> {
+        let (Some(totals), Some((mut columns, mut run))) = (&mut self.totals, self.pending.take()) else {
+            return Ok(Progress::Done);
+        };
+        let Some(results) = totals.finish_run(&mut run)? else {
+            self.pending = Some((columns, run));
+            return Ok(Progress::More);
+        };
+        columns.extend(results);
+        emit_columns(&self.output, columns, out).map(|()| Progress::Done)
     }
 
     /// Converts a batch to the stored schema, which has a copy of the time column if that is a key.
@@ -227,10 +268,12 @@ impl Ordered {
             return Ok(());
         }
         let mut all = columns(&due.rows, &mut (0..self.width))?;
-        all.extend(match &mut self.totals {
-            Some(totals) => totals.run(&all, &due.steps)?,
-            None => over,
-        });
+        if let Some(totals) = &mut self.totals {
+            let run = totals.start_run(&all, &due.steps)?;
+            self.pending = Some((all, run));
+            return self.emit_pending(out).map(drop);
+        }
+        all.extend(over);
         emit_columns(&self.output, all, out)
     }
 
@@ -369,9 +412,9 @@ impl Operator for Ordered {
         while self.forget_old()? == Progress::More {}
         if let (None, Some(totals)) = (&self.event_time, &mut self.totals) {
             // Each arriving row is the latest of its key, so no row needs to be stored.
-            let mut columns = batch.rows.columns().to_vec();
-            columns.extend(totals.run_in_order(&columns, batch.len())?);
-            return emit_columns(&self.output, columns, out);
+            let columns = batch.rows.columns();
+            self.pending = Some((columns.to_vec(), totals.start_run_in_order(columns, batch.len())?));
+            return self.emit_pending(out).map(drop);
         }
         let input = Input::new(&self.sorted.plan, &self.kept(batch)?, self.range)?;
         match &mut self.event_time {
@@ -385,7 +428,23 @@ impl Operator for Ordered {
         }
     }
 
+    fn process_input(&mut self, _input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
+        self.process(batch, out)?;
+        self.emit_pending(out)
+    }
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.pending.as_mut().map_or(Poll::Ready(()), |(_, run)| run.poll_ready(cx))
+    }
+
+    fn resume(&mut self, out: &mut dyn Collector) -> Result<Progress> {
+        self.emit_pending(out)
+    }
+
     fn advance(&mut self, watermark: Watermark, out: &mut dyn Collector) -> Result<Progress> {
+        if self.pending.is_some() {
+            return self.emit_pending(out).map(|_| Progress::More);
+        }
         let Some(time) = &mut self.event_time else { return Ok(Progress::Done) };
         let keys = time.take_due(watermark.0);
         time.firing.extend(keys);
@@ -428,7 +487,7 @@ impl Operator for Ordered {
             }
         }
         let Some(time) = &mut self.event_time else { return Ok(Progress::Done) };
-        if !time.firing.is_empty() {
+        if !time.firing.is_empty() || self.pending.is_some() {
             return Ok(Progress::More);
         }
         time.emitted_until.advance(watermark.0);

@@ -32,6 +32,7 @@ use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
 use crate::operator::Keyed;
+use crate::operators::group::UserAggregate;
 use crate::operators::ttl::StateTtl;
 use inserts::Ordered;
 use updates::Updating;
@@ -48,13 +49,27 @@ pub fn build(
     range: KeyRange,
     ttl: &StateTtl,
 ) -> Result<Box<dyn Keyed>> {
+    build_with_user_calls(spec, input, output, range, ttl, &[])
+}
+
+/// Like [`build`], for a specification that may call user-defined functions.
+pub(crate) fn build_with_user_calls(
+    spec: &OverSpec,
+    input: &SchemaRef,
+    output: SchemaRef,
+    range: KeyRange,
+    ttl: &StateTtl,
+    user_calls: &[UserAggregate],
+) -> Result<Box<dyn Keyed>> {
     let width = input.fields().len();
     let same = output.fields().iter().zip(input.fields()).all(|(out, field)| out.data_type() == field.data_type());
     if output.fields().len() != width + spec.aggregates.len() || !same {
         return Err(Error::invalid("an OVER aggregate must output its input columns followed by the aggregates"));
     }
     Ok(match &spec.mode {
-        OverMode::EventTime | OverMode::ProcessingTime => Box::new(Ordered::new(spec, input, output, range, ttl)?),
+        OverMode::EventTime | OverMode::ProcessingTime => {
+            Box::new(Ordered::new(spec, input, output, range, ttl)?.with_user_calls(user_calls))
+        }
         OverMode::Updates { input: changes, update_before } => {
             Box::new(Updating::new(spec, changes, *update_before, (input, output), range)?.with_ttl(ttl)?)
         }

@@ -1,6 +1,7 @@
 //! Derives the settings of a source reader from the plan of its subtask.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -9,6 +10,7 @@ use weir_types::event_time::{Alignment, SourcePeers, idle_timeout_ms};
 use weir_types::graph::{JobGraph, Operator, OperatorSpec, SourceSpec};
 use weir_types::update::ShadowRole;
 
+use super::calls::SourceCalls;
 use super::peers::PeerLink;
 use super::split::plausible_until_ms;
 use crate::batch_size::BatchSizer;
@@ -21,6 +23,8 @@ use crate::runtime::plan::SubtaskPlan;
 
 /// The settings for turning a source's rows into the rows of its table.
 pub struct ReaderRules {
+    /// The calls that precede `calc`.
+    pub(super) calls: Option<Rc<SourceCalls>>,
     /// Computed columns and projection.
     pub(super) calc: Option<Calc>,
     /// The handler of malformed records, unless they fail the job.
@@ -67,7 +71,7 @@ impl ReaderRules {
         sizer: BatchSizer,
     ) -> Result<Self> {
         let options = &plan.graph.options;
-        let calc = spec.calc.as_ref().map(|calc| Calc::from_spec(calc, &spec.scan_schema, &source.schema));
+        let calc = spec.calc.as_ref().map(|calc| Calc::from_spec(calc, spec.calc_input(), &source.schema));
         let generator = |watermark| WatermarkGenerator::from_spec(watermark, &source.schema, &options.local_time_zone);
         let peers = SourcePeers::of(&plan.graph, source);
         let chains = plan.graph.chain_of_each();
@@ -87,6 +91,7 @@ impl ReaderRules {
         let is_shadow = source.uid.as_deref().and_then(ShadowRole::parse).is_some();
         Ok(Self {
             restored_ms: own_parts.map(|part| part.watermark_ms).min().unwrap_or(i64::MIN),
+            calls: None,
             calc: calc.transpose()?,
             errors: None,
             required_time_column: spec
@@ -109,6 +114,11 @@ impl ReaderRules {
     /// Returns whether the following rows may disprove an implausible watermark that was restored.
     pub(super) fn doubts_restored_watermarks(&self) -> bool {
         self.restored_ms <= plausible_until_ms() && !matches!(self.lateness, Lateness::Partition(_))
+    }
+
+    /// Sets the calls of user-defined functions on which the watermark depends.
+    pub(crate) fn with_calls(self, calls: Option<Rc<SourceCalls>>) -> Self {
+        Self { calls, ..self }
     }
 
     /// Sets the handler of malformed records, and of rows for which a computed column fails.

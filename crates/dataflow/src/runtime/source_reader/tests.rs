@@ -119,6 +119,7 @@ impl Scenario {
 
     fn of(source: impl Source + 'static, splits: Vec<SplitPosition>, idle_timeout_ms: Option<u64>) -> Self {
         let rules = ReaderRules {
+            calls: None,
             errors: None,
             restored_ms: i64::MIN,
             required_time_column: None,

@@ -48,7 +48,7 @@ use crate::runtime::memory::{MemoryBudget, SnapshotAccount};
 use crate::runtime::migration::StateConverter;
 use crate::runtime::overtaking::OvertakingGate;
 use crate::runtime::plan::{Endpoint, SubtaskPlan};
-use crate::runtime::source_reader::{FileTable, Files, Pairing, ReaderRules, SourceReader};
+use crate::runtime::source_reader::{FileTable, Files, Pairing, ReaderRules, SourceCalls, SourceReader};
 use crate::runtime::spill::{Make, Spilling, StoredState};
 use crate::sink::SinkContext;
 use crate::source::SourceContext;
@@ -485,7 +485,9 @@ impl<'a> Builder<'a> {
         let source = self.factory.source(context)?;
         let rules = ReaderRules::new(plan, operator, spec, source.awaits_splits(), limits, sizer)?;
         let warnings = self.lookup_warnings.with_own_counts();
-        let rules = rules.handling_errors(ErrorHandler::of(&plan.graph, operator, &warnings));
+        let errors = ErrorHandler::of(&plan.graph, operator, &warnings);
+        let calls = SourceCalls::of(&plan.graph, operator, spec, &self.functions, errors.as_ref())?;
+        let rules = rules.with_calls(calls).handling_errors(errors);
         source.warnings().cloned().into_iter().chain([warnings]).for_each(|handle| node.report_bad_rows_of(handle));
         let files = match listing.first() {
             Some(position) => {

@@ -72,7 +72,7 @@ pub(super) fn maker_with_functions(
             let ttl = ttl(graph.options.state_ttl_ms(uid).filter(|_| spec.window_end.is_none()));
             let spec = spec.clone();
             let input = input(0)?;
-            let user_calls = UserAggregate::all(&spec, functions)?;
+            let user_calls = UserAggregate::all(&spec.aggregates, functions)?;
             boxed(move || {
                 GroupAggregate::new(&spec, &input, output(), range)?.with_user_calls(user_calls.clone()).with_ttl(&ttl)
             })
@@ -87,7 +87,8 @@ pub(super) fn maker_with_functions(
             let spec = spec.clone();
             let input = input(0)?;
             let ttl = ttl(graph.options.state_ttl_ms(uid));
-            Box::new(move || over::build(&spec, &input, output(), range, &ttl))
+            let user_calls = UserAggregate::all(&spec.aggregates, functions)?;
+            Box::new(move || over::build_with_user_calls(&spec, &input, output(), range, &ttl, &user_calls))
         }
         OperatorSpec::Pattern(spec) => {
             let spec = spec.clone();

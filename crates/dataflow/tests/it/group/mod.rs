@@ -114,7 +114,15 @@ fn calls() -> Vec<(AggregateSpec, DataType)> {
 
 fn spec(keys: &[usize], retracting: bool, update_before: bool) -> GroupAggregateSpec {
     let aggregates = calls().into_iter().map(|(spec, _)| spec).collect();
-    GroupAggregateSpec { keys: keys.to_vec(), aggregates, retracting, update_before, window_end: None, combined: false }
+    GroupAggregateSpec {
+        keys: keys.to_vec(),
+        aggregates,
+        retracting,
+        update_before,
+        window_end: None,
+        emits_early: false,
+        combined: false,
+    }
 }
 
 fn output_schema(spec: &GroupAggregateSpec) -> SchemaRef {
@@ -531,6 +539,7 @@ fn distinct_names(retracting: bool) -> GroupAggregateSpec {
         retracting,
         update_before: true,
         window_end: None,
+        emits_early: false,
         combined: false,
     }
 }
@@ -560,6 +569,7 @@ fn first_value_last_value_and_array_agg_exclude_retracted_rows() {
         retracting: true,
         update_before: true,
         window_end: None,
+        emits_early: false,
         combined: false,
     };
     let mut subtasks = Subtasks::new(spec.clone(), 1);

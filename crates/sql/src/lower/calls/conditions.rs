@@ -9,7 +9,7 @@ use weir_types::graph::JoinKind;
 use crate::relations::join::{Reads, of_right};
 use crate::relations::simplify::{can_fail, conjunction, conjuncts};
 use crate::relations::user_call::{has_user_calls, only_if};
-use crate::relations::{Join, Origin, Table, column, internal};
+use crate::relations::{Join, Origin, Table, column, columns_of, internal};
 
 /// A join's condition, divided by the place at which its parts are evaluated.
 #[derive(Default)]
@@ -60,14 +60,27 @@ impl JoinCondition {
     }
 }
 
-/// Returns a table's columns as expressions over its source, which cannot compute those that have calls.
+/// Returns a table's columns as expressions over its source, which makes only the calls that its watermark depends on.
 pub(crate) fn table_columns(table: &Table) -> Vec<Expr> {
-    // A tombstone has no arguments to pass.
-    let is_row =
-        table.columns.iter().position(|found| found.name == DELETED_COLUMN).map(|index| column(index).is_null());
+    let of_source = watermark_columns(table);
     let expr = |(index, origin): (usize, &Origin)| match origin {
-        Origin::Computed(expr) if has_user_calls(expr) => only_if(is_row.as_ref(), expr.clone()),
+        Origin::Computed(expr) if has_user_calls(expr) && !of_source.contains(&index) => source_column(table, expr),
         _ => column(index),
     };
     table.origins.iter().enumerate().map(expr).collect()
+}
+
+/// Returns the expression of a computed column, without calls for tombstones, which have no arguments to pass.
+pub(crate) fn source_column(table: &Table, expr: &Expr) -> Expr {
+    let deleted = table.columns.iter().position(|found| found.name == DELETED_COLUMN);
+    let is_row = deleted.filter(|_| has_user_calls(expr)).map(|index| column(index).is_null());
+    only_if(is_row.as_ref(), expr.clone())
+}
+
+/// Returns the event-time column of a table, and the columns that its watermark reads.
+pub(crate) fn watermark_columns(table: &Table) -> Vec<usize> {
+    let Some(watermark) = &table.watermark else { return Vec::new() };
+    let mut columns = vec![watermark.column];
+    columns_of(&watermark.expr, &mut |index| columns.push(index));
+    columns
 }

@@ -1,6 +1,9 @@
 package weir.worker;
 
 import java.io.IOException;
+import java.util.ArrayDeque;
+import java.util.ArrayList;
+import java.util.Deque;
 import java.util.List;
 import java.util.function.IntFunction;
 import org.apache.flink.api.common.typeutils.TypeSerializer;
@@ -16,10 +19,12 @@ import org.apache.flink.table.types.logical.utils.LogicalTypeChecks;
  * The call of an aggregate function.
  *
  * <p>A stored accumulator consists of a hash of its type's structure, and of the output of Flink's serialiser. That
- * output does not describe itself, so without the hash a changed class would silently misread a snapshot.
+ * output does not describe itself, so without the hash a changed class would silently misread a snapshot. If
+ * the accumulator has large views, the number of stored entries of each of its views follows.
  */
 final class AggregateCall extends Call {
     private static final WireType STORED_TYPE = WireType.plain(WireType.Name.BYTES);
+    private static final WireType INDEX_TYPE = WireType.plain(WireType.Name.INT);
 
     private final AggregateFunction<Object, Object> function;
     /** The method for retractions, or null. The server sends none in that case. */
@@ -27,6 +32,11 @@ final class AggregateCall extends Call {
     private final TypeSerializer<Object> serializer;
     private final int layoutHash;
     private final DataOutputSerializer output = new DataOutputSerializer(256);
+    private final List<ViewField> views;
+    private final ColumnWriter viewRequests = new ColumnWriter();
+
+    /** An accumulator, and for each of its views the stored entries or null. */
+    private record Group(int index, Object accumulator, ViewStore[] stores) {}
 
     @SuppressWarnings("unchecked")
     AggregateCall(Signature signature, WireType resultType, Channel channel) {
@@ -35,54 +45,104 @@ final class AggregateCall extends Call {
         retract = signature.findMethod("retract").orElse(null);
         serializer = ExternalSerializer.of(signature.accumulator());
         layoutHash = layout(signature.accumulator().getLogicalType()).hashCode();
+        views = ViewField.of(signature.accumulator());
     }
 
     @Override
     void apply(JsonNode header, ColumnReader request, ColumnWriter response) throws Throwable {
         IntFunction<Object> stored = request.column(STORED_TYPE);
-        IntFunction<Object> groups = request.column(WireType.plain(WireType.Name.INT));
+        IntFunction<Object> rowGroups = request.column(INDEX_TYPE);
         IntFunction<Object> retractions = request.column(WireType.plain(WireType.Name.BOOLEAN));
+        IntFunction<Object> resultGroups = request.column(INDEX_TYPE);
+        IntFunction<Object> resultPositions = request.column(INDEX_TYPE);
         IntFunction<?>[] columns = readArguments(request);
 
-        Object[] accumulators = new Object[header.get("groups").asInt()];
-        for (int group = 0; group < accumulators.length; group++) {
-            byte[] bytes = (byte[]) stored.apply(group);
-            accumulators[group] = bytes == null ? function.createAccumulator() : deserialize(bytes);
+        Group[] groups = new Group[header.get("groups").asInt()];
+        for (int index = 0; index < groups.length; index++) {
+            groups[index] = load(index, (byte[]) stored.apply(index));
             channel.markProgress();
         }
         Object[] arguments = new Object[columns.length + 1];
+        Object[] values = new Object[header.get("results").asInt()];
         int rows = header.get("rows").asInt();
-        for (int row = 0; row < rows; row++) {
-            arguments[0] = accumulators[(Integer) groups.apply(row)];
-            fillArguments(columns, row, arguments);
-            ((Boolean) retractions.apply(row) ? retract : method).invoke(arguments);
-            channel.markProgress();
+        for (int row = 0, result = 0; row < rows || result < values.length; channel.markProgress()) {
+            if (result < values.length && (Integer) resultPositions.apply(result) <= row) {
+                Object accumulator = groups[(Integer) resultGroups.apply(result)].accumulator();
+                values[result++] = resultConverter.fromResult(function.getValue(accumulator));
+            } else {
+                arguments[0] = groups[(Integer) rowGroups.apply(row)].accumulator();
+                fillArguments(columns, row, arguments);
+                ((Boolean) retractions.apply(row++) ? retract : method).invoke(arguments);
+            }
         }
-        boolean needsValues = header.get("needs_values").asBoolean();
-        Object[] values = new Object[accumulators.length];
-        Object[] serialized = new Object[accumulators.length];
-        for (int group = 0; group < accumulators.length; group++) {
-            values[group] = needsValues ? resultConverter.fromResult(function.getValue(accumulators[group])) : null;
-            serialized[group] = serialize(accumulators[group]);
-            channel.markProgress();
+        Object[] serialized = new Object[groups.length];
+        Object[] changes = new Object[groups.length];
+        if (header.get("stores_views").asBoolean()) {
+            for (Group group : groups) {
+                List<Object> changed = new ArrayList<>();
+                serialized[group.index()] = save(group, changed);
+                changes[group.index()] = changed.toArray();
+                channel.markProgress();
+            }
         }
         response.column(STORED_TYPE, serialized);
         response.column(resultType, values);
+        response.column(ViewStore.CHANGES_TYPE, changes);
     }
 
-    private byte[] serialize(Object accumulator) throws IOException {
-        output.clear();
-        output.writeInt(layoutHash);
-        serializer.serialize(accumulator, output);
-        return output.getCopyOfBuffer();
-    }
-
-    private Object deserialize(byte[] bytes) throws IOException {
+    /** Deserialises an accumulator, or creates one if {@code bytes} is null. */
+    private Group load(int index, byte[] bytes) throws IOException {
+        ViewStore[] stores = new ViewStore[views.size()];
+        if (bytes == null) {
+            return new Group(index, function.createAccumulator(), stores);
+        }
         DataInputDeserializer input = new DataInputDeserializer(bytes);
         if (bytes.length < Integer.BYTES || input.readInt() != layoutHash) {
             throw new UsageException("the type of its accumulator has changed since the snapshot was taken");
         }
-        return serializer.deserialize(input);
+        Object accumulator = serializer.deserialize(input);
+        for (int view = 0; view < stores.length && input.available() > 0; view++) {
+            int size = input.readInt();
+            if (size > 0) {
+                stores[view] = new ViewStore(channel, viewRequests, index, view, size);
+                views.get(view).attach(accumulator, stores[view]);
+            }
+        }
+        return new Group(index, accumulator, stores);
+    }
+
+    /** Serialises an accumulator, and adds the changes of its stored views to {@code changes}. */
+    private byte[] save(Group group, List<Object> changes) throws IOException {
+        Object accumulator = group.accumulator();
+        int[] sizes = new int[views.size()];
+        for (int view = 0; view < sizes.length; view++) {
+            ViewStore store = group.stores()[view];
+            if (views.get(view).isLarge(accumulator)) {
+                store = store == null ? new ViewStore(channel, viewRequests, group.index(), view, 0) : store;
+                sizes[view] = views.get(view).save(accumulator, store, changes);
+            } else if (store != null) {
+                for (byte[] key : store.all().keySet()) {
+                    changes.add(store.change(key, null));
+                }
+            }
+        }
+        Deque<Runnable> refills = new ArrayDeque<>();
+        for (int view = 0; view < sizes.length; view++) {
+            if (sizes[view] > 0) {
+                refills.push(views.get(view).hide(accumulator));
+            }
+        }
+        output.clear();
+        output.writeInt(layoutHash);
+        serializer.serialize(accumulator, output);
+        if (!refills.isEmpty()) {
+            for (int size : sizes) {
+                output.writeInt(size);
+            }
+        }
+        // The function may share a view between accumulators.
+        refills.forEach(Runnable::run);
+        return output.getCopyOfBuffer();
     }
 
     /** Describes the parts of a type that determine its serialised form. Snapshots depend on this text. */

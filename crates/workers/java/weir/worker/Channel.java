@@ -1,6 +1,9 @@
 package weir.worker;
 
+import java.io.BufferedInputStream;
+import java.io.BufferedOutputStream;
 import java.io.DataInputStream;
+import java.io.EOFException;
 import java.io.FileDescriptor;
 import java.io.FileInputStream;
 import java.io.FileOutputStream;
@@ -11,7 +14,9 @@ import java.lang.reflect.Field;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
+import java.util.ArrayDeque;
 import java.util.Map;
+import java.util.Queue;
 import java.util.Timer;
 import java.util.TimerTask;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -30,12 +35,14 @@ final class Channel {
 
     private final ObjectMapper json = new ObjectMapper();
     private final AtomicBoolean hasProgressed = new AtomicBoolean();
+    /** The requests that have arrived while the worker waited for an answer. */
+    private final Queue<Request> deferred = new ArrayDeque<>();
     private final DataInputStream requests;
     private final OutputStream responses;
 
     Channel() throws ReflectiveOperationException {
-        requests = new DataInputStream(new FileInputStream(descriptor(REQUEST_DESCRIPTOR)));
-        responses = new FileOutputStream(descriptor(RESPONSE_DESCRIPTOR));
+        requests = new DataInputStream(new BufferedInputStream(new FileInputStream(descriptor(REQUEST_DESCRIPTOR))));
+        responses = new BufferedOutputStream(new FileOutputStream(descriptor(RESPONSE_DESCRIPTOR)));
         TimerTask report = new TimerTask() {
             @Override
             public void run() {
@@ -53,6 +60,22 @@ final class Channel {
 
     /** Returns the next request, or null at the end of the pipe. */
     Request receive() throws IOException {
+        return deferred.isEmpty() ? read() : deferred.remove();
+    }
+
+    /** Asks for entries of a view, and returns the server's answer. */
+    Request ask(String header, ByteBuffer body) throws IOException {
+        write(header.getBytes(StandardCharsets.UTF_8), body);
+        for (Request frame = read(); frame != null; frame = read()) {
+            if (frame.header().get("request").asText().equals("entries")) {
+                return frame;
+            }
+            deferred.add(frame);
+        }
+        throw new EOFException("the server has closed the pipe");
+    }
+
+    private Request read() throws IOException {
         ByteBuffer lengths = ByteBuffer.allocate(LENGTHS_BYTES).order(ByteOrder.LITTLE_ENDIAN);
         if (requests.readNBytes(lengths.array(), 0, LENGTHS_BYTES) < LENGTHS_BYTES) {
             return null;
@@ -82,6 +105,7 @@ final class Channel {
         ByteBuffer start = ByteBuffer.allocate(LENGTHS_BYTES + header.length).order(ByteOrder.LITTLE_ENDIAN);
         responses.write(start.putInt(header.length).putInt(body.limit()).put(header).array());
         responses.write(body.array(), 0, body.limit());
+        responses.flush();
     }
 
     /** Wraps an inherited descriptor. Opening /dev/fd instead would fail if the server is another user. */

@@ -9,17 +9,18 @@ import org.apache.flink.util.Collector;
 
 /** The call of a scalar or table function. The result of a table function is an array of rows. */
 final class EvalCall extends Call implements Collector<Object> {
-    private final boolean isTable;
+    /** The function if it is a table function, and otherwise null. */
+    private final TableFunction<Object> table;
     private final boolean emitsSingleValues;
     private final List<Object> collected = new ArrayList<>();
 
     @SuppressWarnings("unchecked")
     EvalCall(Signature signature, WireType resultType, Channel channel) {
         super(signature, resultType, channel);
-        isTable = signature.function() instanceof TableFunction;
+        table = signature.function() instanceof TableFunction ? (TableFunction<Object>) signature.function() : null;
         emitsSingleValues = signature.emitsSingleValues();
-        if (isTable) {
-            ((TableFunction<Object>) signature.function()).setCollector(this);
+        if (table != null) {
+            table.setCollector(this);
         }
     }
 
@@ -33,7 +34,7 @@ final class EvalCall extends Call implements Collector<Object> {
         for (int row = 0; row < results.length; row++) {
             fillArguments(columns, row, arguments);
             Object result = method.invoke(arguments);
-            if (isTable) {
+            if (table != null) {
                 results[row] = collected.toArray();
                 collected.clear();
             } else {
@@ -42,6 +43,13 @@ final class EvalCall extends Call implements Collector<Object> {
             channel.markProgress();
         }
         response.column(resultType, results);
+    }
+
+    /** Tells a table function that its input has ended, and writes the rows that it emits. */
+    void finish(ColumnWriter response) throws Exception {
+        collected.clear();
+        table.finish();
+        response.column(resultType, new Object[] {collected.toArray()});
     }
 
     /** Receives a row of a table function. As in Flink, a null row is skipped, but a null single value is not. */

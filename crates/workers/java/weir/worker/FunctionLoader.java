@@ -6,13 +6,17 @@ import java.net.URL;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
+import java.util.function.Function;
+import java.util.function.UnaryOperator;
 import org.apache.flink.configuration.Configuration;
 import org.apache.flink.configuration.CoreOptions;
 import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.databind.JsonNode;
 import org.apache.flink.table.api.ValidationException;
 import org.apache.flink.table.catalog.DataTypeFactory;
 import org.apache.flink.table.functions.AggregateFunction;
+import org.apache.flink.table.functions.AsyncScalarFunction;
 import org.apache.flink.table.functions.FunctionDefinition;
 import org.apache.flink.table.functions.ScalarFunction;
 import org.apache.flink.table.functions.TableFunction;
@@ -44,24 +48,48 @@ final class FunctionLoader {
         typeFactory = (DataTypeFactory) factory.newInstance(classLoader, defaults, null);
     }
 
+    /** Returns the name of each parameter and whether it is optional, if the function has a single list of them. */
+    // Flink 1 lacks the successor of these methods.
+    @SuppressWarnings("deprecation")
+    List<Map<String, ?>> parameters(JsonNode definition) {
+        TypeInference inference = instantiate(definition).inference();
+        List<String> names = inference.getNamedArguments().orElse(List.of());
+        List<Boolean> optional = inference.getOptionalArguments().orElse(List.of());
+        List<Map<String, ?>> parameters = new ArrayList<>();
+        for (int index = 0; index < names.size(); index++) {
+            boolean isOptional = index < optional.size() && optional.get(index);
+            parameters.add(Map.of("name", names.get(index), "is_optional", isOptional));
+        }
+        return parameters;
+    }
+
     Signature load(JsonNode definition) {
-        UserDefinedFunction function;
-        TypeInference inference;
+        Instance instance = instantiate(definition);
+        List<WireType> given = WireType.parseAll(definition.get("arguments"));
+        Literals literals = new Literals(definition.get("literals"));
+        String name = definition.get("name").asText();
+        CallSite site = new CallSite(typeFactory, name, instance.function(), given, literals, List.of());
+        try {
+            return chooseOverload(instance.inference(), site, false);
+        } catch (ValidationException error) {
+            try {
+                // The server represents a MULTISET as a MAP with counts.
+                return chooseOverload(instance.inference(), site, true);
+            } catch (ValidationException ignored) {
+                throw new UsageException("the call matches none of its signatures", error);
+            }
+        }
+    }
+
+    private record Instance(UserDefinedFunction function, TypeInference inference) {}
+
+    private Instance instantiate(JsonNode definition) {
         String identifier = definition.get("identifier").asText();
         try {
-            function = UserDefinedFunctionHelper.instantiateFunction(functionClass(identifier));
-            inference = function.getTypeInference(typeFactory);
+            UserDefinedFunction function = UserDefinedFunctionHelper.instantiateFunction(functionClass(identifier));
+            return new Instance(function, function.getTypeInference(typeFactory));
         } catch (ValidationException error) {
             throw new UsageException("class " + identifier + " is not a valid function", error);
-        }
-        try {
-            String name = definition.get("name").asText();
-            List<WireType> given = WireType.parseAll(definition.get("arguments"));
-            List<DataType> types = given.stream().map(type -> type.toFlink(DataType::notNull)).toList();
-            Literals literals = new Literals(definition.get("literals"));
-            return chooseOverload(inference, new CallSite(typeFactory, name, function, given, literals, types));
-        } catch (ValidationException error) {
-            throw new UsageException("the call matches none of its signatures", error);
         }
     }
 
@@ -72,9 +100,12 @@ final class FunctionLoader {
         } catch (ClassNotFoundException error) {
             throw new UsageException("class " + name + " is in none of the jars of ADD JAR and USING JAR");
         }
-        List<Class<?>> kinds = List.of(ScalarFunction.class, TableFunction.class, AggregateFunction.class);
+        List<Class<?>> kinds =
+                List.of(ScalarFunction.class, AsyncScalarFunction.class, TableFunction.class, AggregateFunction.class);
         if (kinds.stream().noneMatch(kind -> kind.isAssignableFrom(found))) {
-            throw new UsageException("class " + name + " is not a ScalarFunction, TableFunction or AggregateFunction");
+            throw new UsageException(
+                    "class " + name + " is not a ScalarFunction, AsyncScalarFunction, TableFunction or "
+                            + "AggregateFunction");
         }
         return found;
     }
@@ -83,9 +114,12 @@ final class FunctionLoader {
      * The server does not report whether arguments can be NULL. This chooses the overload for arguments that cannot,
      * and then lets as many of them be NULL as is possible with the same SQL types.
      */
-    private static Signature chooseOverload(TypeInference inference, CallSite strict) {
+    private Signature chooseOverload(TypeInference inference, CallSite site, boolean hasMultisets) {
+        Function<UnaryOperator<DataType>, List<DataType>> flinkTypes = nullability ->
+                site.given().stream().map(type -> type.toFlink(typeFactory, nullability, hasMultisets)).toList();
+        CallSite strict = site.withTypes(flinkTypes.apply(DataType::notNull));
         List<WireType> expected = infer(inference, strict).expectedTypes();
-        List<DataType> nullable = strict.given().stream().map(type -> type.toFlink(DataType::nullable)).toList();
+        List<DataType> nullable = flinkTypes.apply(DataType::nullable);
         if (takes(inference, strict.withTypes(nullable), expected)) {
             return infer(inference, strict.withTypes(nullable));
         }

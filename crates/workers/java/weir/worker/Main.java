@@ -10,6 +10,7 @@ import java.util.Map;
 import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.databind.JsonNode;
 import org.apache.flink.table.api.ValidationException;
 import org.apache.flink.table.functions.AggregateFunction;
+import org.apache.flink.table.functions.AsyncScalarFunction;
 import org.apache.flink.table.functions.UserDefinedFunction;
 
 /** The process that runs Java functions. It answers requests until the server closes the pipe or a function fails. */
@@ -43,7 +44,15 @@ public final class Main {
         for (Channel.Request request = channel.receive(); request != null; request = channel.receive()) {
             JsonNode header = request.header();
             switch (header.get("request").asText()) {
-                case "resolve" -> channel.send(load(header.get("function")).toResponse());
+                case "describe" -> {
+                    List<Map<String, ?>> parameters = loader(header).parameters(header.get("function"));
+                    channel.send(Map.of("response", "parameters", "parameters", parameters));
+                }
+                case "resolve" -> channel.send(loader(header).load(header.get("function")).toResponse());
+                case "finish" -> {
+                    ((EvalCall) calls.get(header.get("id").asInt())).finish(results);
+                    channel.sendResults(results.finish());
+                }
                 case "open" -> {
                     open(header);
                     channel.send(Map.of("response", "done"));
@@ -69,21 +78,26 @@ public final class Main {
         }
     }
 
-    private Signature load(JsonNode function) throws Exception {
+    private FunctionLoader loader(JsonNode header) throws Exception {
         // All functions of a worker have the same jars.
         if (loader == null) {
-            loader = new FunctionLoader(function.get("files"));
+            loader = new FunctionLoader(header.get("function").get("files"));
         }
-        return loader.load(function);
+        return loader;
     }
 
     private void open(JsonNode header) throws Exception {
-        Signature signature = load(header.get("function"));
+        Signature signature = loader(header).load(header.get("function"));
         WireType result = WireType.parse(header.get("result"));
         UserDefinedFunction function = signature.function();
-        Call call = function instanceof AggregateFunction
-                ? new AggregateCall(signature, result, channel)
-                : new EvalCall(signature, result, channel);
+        Call call;
+        if (function instanceof AggregateFunction) {
+            call = new AggregateCall(signature, result, channel);
+        } else if (function instanceof AsyncScalarFunction) {
+            call = new AsyncCall(signature, result, channel, header.get("async_options"));
+        } else {
+            call = new EvalCall(signature, result, channel);
+        }
         function.open(new WorkerContext(header.get("parameters")));
         openFunctions.add(function);
         calls.put(header.get("id").asInt(), call);
@@ -106,18 +120,19 @@ public final class Main {
             for (Throwable cause = error.getCause(); cause != null; cause = cause.getCause()) {
                 causes.add(cause instanceof ValidationException ? cause.getMessage() : cause.toString());
             }
-            return errorResponse(error.getMessage(), String.join("\n", causes));
+            return errorResponse(error.getMessage(), String.join("\n", causes), false);
         }
         error.setStackTrace(Arrays.stream(error.getStackTrace())
                 .filter(frame -> !frame.getClassName().startsWith(Main.class.getPackageName()))
                 .toArray(StackTraceElement[]::new));
         StringWriter trace = new StringWriter();
         error.printStackTrace(new PrintWriter(trace));
-        return errorResponse(error.getClass().getName() + " was thrown", trace.toString());
+        return errorResponse(error.getClass().getName() + " was thrown", trace.toString(), true);
     }
 
-    private static Map<String, ?> errorResponse(String message, String detail) {
-        Map<String, String> response = new HashMap<>(Map.of("response", "error", "message", message));
+    private static Map<String, ?> errorResponse(String message, String detail, boolean isException) {
+        Map<String, Object> response =
+                new HashMap<>(Map.of("response", "error", "message", message, "is_exception", isException));
         if (!detail.isEmpty()) {
             response.put("detail", detail.substring(0, Math.min(detail.length(), TRACE_CHARACTERS_MAX)));
         }

@@ -4,8 +4,10 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
 import org.apache.flink.table.api.DataTypes;
 import org.apache.flink.table.functions.AggregateFunction;
+import org.apache.flink.table.functions.AsyncScalarFunction;
 import org.apache.flink.table.functions.TableFunction;
 import org.apache.flink.table.functions.UserDefinedFunction;
 import org.apache.flink.table.types.DataType;
@@ -45,11 +47,13 @@ record Signature(
         return function instanceof TableFunction && !LogicalTypeChecks.isCompositeType(result.getLogicalType());
     }
 
-    /** Finds the overload of a method that takes these parameters, after the accumulator if there is one. */
+    /** Finds the overload of a method that takes these parameters, after the accumulator or the future. */
     Optional<Invoker> findMethod(String name) {
         List<Class<?>> classes = new ArrayList<>();
         if (function instanceof AggregateFunction) {
             classes.add(accumulator.getConversionClass());
+        } else if (function instanceof AsyncScalarFunction) {
+            classes.add(CompletableFuture.class);
         }
         parameters.forEach(parameter -> classes.add(parameter.getConversionClass()));
         return Invoker.find(function, name, classes);

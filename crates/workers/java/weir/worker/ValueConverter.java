@@ -14,12 +14,14 @@ import org.apache.flink.table.data.GenericArrayData;
 import org.apache.flink.table.data.GenericMapData;
 import org.apache.flink.table.data.GenericRowData;
 import org.apache.flink.table.data.MapData;
+import org.apache.flink.table.data.RawValueData;
 import org.apache.flink.table.data.RowData;
 import org.apache.flink.table.data.StringData;
 import org.apache.flink.table.data.conversion.DataStructureConverter;
 import org.apache.flink.table.data.conversion.DataStructureConverters;
 import org.apache.flink.table.types.DataType;
 import org.apache.flink.table.types.logical.LogicalType;
+import org.apache.flink.table.types.logical.RawType;
 import org.apache.flink.table.types.logical.utils.LogicalTypeChecks;
 import org.apache.flink.table.types.logical.utils.LogicalTypeUtils;
 
@@ -93,6 +95,7 @@ final class ValueConverter {
                 }
                 yield new GenericMapData(map);
             }
+            case RAW -> parts[0] == null ? null : RawValueData.fromBytes((byte[]) parts[0]);
             default -> GenericRowData.of(array(parts.length, index -> toInternal(parts[index], types.get(index))));
         };
     }
@@ -106,6 +109,7 @@ final class ValueConverter {
             case CHAR, VARCHAR -> value.toString();
             case BINARY, VARBINARY -> ((byte[]) value).clone();
             case DECIMAL -> ((DecimalData) value).toBigDecimal();
+            case RAW -> new Object[] {serialized((RawValueData<?>) value, (RawType<?>) type)};
             case ARRAY -> elements((ArrayData) value, types.get(0));
             case MAP, MULTISET -> {
                 Object[] keys = elements(((MapData) value).keyArray(), types.get(0));
@@ -121,6 +125,11 @@ final class ValueConverter {
             });
             default -> value;
         };
+    }
+
+    @SuppressWarnings("unchecked")
+    private static <T> byte[] serialized(RawValueData<?> value, RawType<T> type) {
+        return ((RawValueData<T>) value).toBytes(type.getTypeSerializer());
     }
 
     private static Object[] elements(ArrayData values, LogicalType type) {

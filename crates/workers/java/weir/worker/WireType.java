@@ -6,11 +6,17 @@ import java.util.List;
 import java.util.function.UnaryOperator;
 import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.databind.JsonNode;
 import org.apache.flink.table.api.DataTypes;
+import org.apache.flink.table.catalog.DataTypeFactory;
 import org.apache.flink.table.types.DataType;
 import org.apache.flink.table.types.logical.LogicalType;
 import org.apache.flink.table.types.logical.utils.LogicalTypeChecks;
 
-/** A SQL type of the worker protocol, which determines the layout of a column. */
+/**
+ * A SQL type of the worker protocol, which determines the layout of a column.
+ *
+ * <p>A RAW value is a row with one field, which has its serialised form. The name of the field is the RAW type, which
+ * includes the serialiser, so that another function can read the value.
+ */
 record WireType(Name name, int precision, int scale, List<WireType> children, List<String> names) {
     enum Name {
         NULL, BOOLEAN, TINYINT, SMALLINT, INT, BIGINT, FLOAT, DOUBLE, DECIMAL, STRING, BYTES,
@@ -21,6 +27,10 @@ record WireType(Name name, int precision, int scale, List<WireType> children, Li
 
     static WireType plain(Name name) {
         return new WireType(name, 0, 0, List.of(), List.of());
+    }
+
+    static WireType arrayOf(WireType element) {
+        return new WireType(Name.ARRAY, 0, 0, List.of(element), List.of());
     }
 
     static WireType parse(JsonNode node) {
@@ -53,6 +63,9 @@ record WireType(Name name, int precision, int scale, List<WireType> children, Li
             case INTERVAL_YEAR_MONTH -> plain(Name.INTERVAL_MONTH);
             case MULTISET -> new WireType(Name.MAP, 0, 0, List.of(children.get(0), plain(Name.INT)), List.of());
             case ROW, STRUCTURED_TYPE -> new WireType(Name.ROW, 0, 0, children, LogicalTypeChecks.getFieldNames(type));
+            case RAW ->
+                new WireType(Name.ROW, 0, 0, List.of(plain(Name.BYTES)),
+                        List.of(type.copy(true).asSerializableString()));
             default -> throw new UsageException("its type " + type.asSummaryString() + " is not supported");
         };
     }
@@ -61,9 +74,16 @@ record WireType(Name name, int precision, int scale, List<WireType> children, Li
         return new WireType(name, LogicalTypeChecks.getPrecision(type), scale, List.of(), List.of());
     }
 
-    /** Returns Flink's type, after applying {@code nullability} at every level. */
-    DataType toFlink(UnaryOperator<DataType> nullability) {
-        List<DataType> parts = children.stream().map(child -> child.toFlink(nullability)).toList();
+    /**
+     * Returns Flink's type, after applying {@code nullability} at every level. With {@code hasMultisets}, a map whose
+     * values are integers is a MULTISET.
+     */
+    DataType toFlink(DataTypeFactory factory, UnaryOperator<DataType> nullability, boolean hasMultisets) {
+        if (names.size() == 1 && names.get(0).startsWith("RAW('")) {
+            return nullability.apply(factory.createDataType(names.get(0)));
+        }
+        List<DataType> parts =
+                children.stream().map(child -> child.toFlink(factory, nullability, hasMultisets)).toList();
         DataType type = switch (name) {
             case NULL -> DataTypes.NULL();
             case BOOLEAN -> DataTypes.BOOLEAN();
@@ -83,7 +103,9 @@ record WireType(Name name, int precision, int scale, List<WireType> children, Li
             case INTERVAL_DAY -> DataTypes.INTERVAL(DataTypes.SECOND(3));
             case INTERVAL_MONTH -> DataTypes.INTERVAL(DataTypes.MONTH());
             case ARRAY -> DataTypes.ARRAY(parts.get(0));
-            case MAP -> DataTypes.MAP(parts.get(0), parts.get(1));
+            case MAP -> hasMultisets && children.get(1).name == Name.INT
+                    ? DataTypes.MULTISET(parts.get(0))
+                    : DataTypes.MAP(parts.get(0), parts.get(1));
             case ROW -> {
                 DataTypes.Field[] fields = new DataTypes.Field[parts.size()];
                 Arrays.setAll(fields, index -> DataTypes.FIELD(names.get(index), parts.get(index)));

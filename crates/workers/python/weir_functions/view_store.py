@@ -1,0 +1,143 @@
+"""Stores large views entry by entry in the server's state, and reads the entries that a request touches.
+
+A small view is pickled with its accumulator. A large one is pickled as a reference, which has its number within the
+accumulator. Nothing is kept from one request to the next.
+"""
+
+from __future__ import annotations
+
+import io
+import itertools
+import math
+import numbers
+import pickle
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from decimal import Decimal
+from typing import Any, ClassVar, Optional
+
+from . import columns
+from .channel import Channel
+from .datatypes import DataType
+from .row import Row
+
+# A fixed version, so that another interpreter can restore a snapshot.
+PICKLE_PROTOCOL = 4
+# A view with more entries is stored apart from its accumulator.
+INLINE_ENTRIES_MAX = 32
+# Reading one entry takes about as long as reading this many in bulk.
+ENTRIES_PER_READ = 64
+BYTES = DataType("BYTES")
+
+# The number of a view, the key of an entry, and its new value or None.
+Change = tuple[int, bytes, Optional[bytes]]
+
+
+class StoredEntries:
+    """The entries that the server had for one view when the request began."""
+
+    def __init__(self, group: GroupViews, number: int, size: int) -> None:
+        self.group = group
+        self.number = number
+        self._size = size
+        self._known: dict[bytes, bytes | None] = {}
+        self._is_complete = size == 0
+
+    def get(self, key: bytes) -> bytes | None:
+        if not self._is_complete and key not in self._known:
+            if len(self._known) * ENTRIES_PER_READ >= self._size:
+                self._read_all()
+            else:
+                self._known[key] = self.group.read(self.number, key).get(key)
+        return self._known.get(key)
+
+    def items(self) -> list[tuple[bytes, bytes]]:
+        self._read_all()
+        return [(key, value) for key, value in self._known.items() if value is not None]
+
+    def _read_all(self) -> None:
+        if not self._is_complete:
+            self._known.update(self.group.read(self.number, None))
+            self._is_complete = True
+
+
+class GroupViews:
+    """The stored views of one accumulator, and their changes."""
+
+    # The group whose accumulator is being pickled or unpickled. Pickle has no way to pass it to a view.
+    current: ClassVar[GroupViews | None] = None
+
+    def __init__(self, channel: Channel, group: int) -> None:
+        self.changes: list[Change] = []
+        self._channel = channel
+        self._group = group
+        self._stored: list[StoredEntries] = []
+        self._written: set[int] = set()
+
+    def load(self, data: bytes) -> Any:
+        """Unpickles the accumulator."""
+        with pickling_for(self):
+            return pickle.loads(data)
+
+    def dump(self, accumulator: Any) -> bytes:
+        """Pickles the accumulator, and records the changes of its views."""
+        with pickling_for(self):
+            data = pickle.dumps(accumulator, PICKLE_PROTOCOL)
+        # These views have been cleared or replaced.
+        for entries in self._stored:
+            if entries.number not in self._written:
+                self.changes += [(entries.number, key, None) for key, _ in entries.items()]
+        return data
+
+    def open(self, number: int, size: int) -> StoredEntries:
+        self._stored.append(StoredEntries(self, number, size))
+        return self._stored[-1]
+
+    def create(self) -> StoredEntries:
+        used = {entries.number for entries in self._stored}
+        return self.open(next(number for number in itertools.count() if number not in used), 0)
+
+    def write(self, entries: StoredEntries, changes: Callable[[], list[tuple[bytes, bytes | None]]]) -> None:
+        """Records that the accumulator still has a view. A view within one of its values is pickled with that value."""
+        self._written.add(entries.number)
+        with pickling_for(None):
+            self.changes += [(entries.number, key, value) for key, value in changes()]
+
+    def read(self, number: int, key: bytes | None) -> dict[bytes, bytes]:
+        request = {"response": "read_view", "group": self._group, "view": number}
+        header, buffers = self._channel.ask(request, columns.encode(BYTES, [key]))
+        if not header["rows"]:
+            return {}
+        keys = columns.decode(BYTES, buffers, header["rows"])
+        return dict(zip(keys, columns.decode(BYTES, buffers, header["rows"])))
+
+
+@contextmanager
+def pickling_for(group: GroupViews | None) -> Iterator[None]:
+    outer = GroupViews.current
+    GroupViews.current = group
+    try:
+        yield
+    finally:
+        GroupViews.current = outer
+
+
+def encode_key(key: Any) -> bytes:
+    """Returns bytes that are equal for equal keys. Snapshots depend on them."""
+    if isinstance(key, str):
+        return b"s" + key.encode(errors="surrogatepass")
+    if isinstance(key, numbers.Integral):
+        return b"n%x" % int(key)
+    if isinstance(key, (float, Decimal)) and math.isfinite(key):
+        numerator, denominator = key.as_integer_ratio()
+        return b"n%x" % numerator if denominator == 1 else b"n%x/%x" % (numerator, denominator)
+    if isinstance(key, (tuple, Row, frozenset)):
+        parts = list(map(encode_key, key))
+        tag = b"f" if isinstance(key, frozenset) else b"r" if isinstance(key, Row) else b"t"
+        return tag + b"".join(b"%x:%s" % (len(part), part) for part in (sorted(parts) if tag == b"f" else parts))
+    output = io.BytesIO()
+    pickler = pickle.Pickler(output, PICKLE_PROTOCOL)
+    # Otherwise the output would depend on which equal parts of the key are the same object.
+    pickler.fast = True
+    pickler.dump(key)
+    return b"p" + output.getvalue()
