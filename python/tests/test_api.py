@@ -95,6 +95,27 @@ def test_a_read_resumes_from_its_positions():
         assert done["positions"] == {"0": position}
 
 
+def test_plain_json_is_appended_completely_or_not_at_all():
+    admin.create_stream("hooks/in")
+    for body, content_type, status in (
+        ('{"id": "a",\n"n": 1.10}', "application/json", 200),
+        ('[{"id": 2}, {"id": null}]', "application/json", 200),
+        ('{"records": []}\r\n\n{"id": "b"}\n', "application/x-ndjson", 200),
+        ('{"id": "lost"}\n{"id"', "application/x-ndjson", 400),
+        ('[{"id": "lost"}, 1]', "application/json", 400),
+        ("", "application/json", 400),
+    ):
+        response = http("POST", "streams/hooks/in/json?key=id", headers={"Content-Type": content_type}, data=body)
+        assert response.status_code == status, response.text
+    assert [(record.key, record.value) for record in admin.read("hooks/in")] == [
+        (b"a", b'{"id": "a", "n": 1.10}'),
+        (b"2", b'{"id": 2}'),
+        (None, b'{"id": null}'),
+        (None, b'{"records": []}'),
+        (b"b", b'{"id": "b"}'),
+    ]
+
+
 def test_a_quota_applies_until_it_is_removed():
     admin.request("PATCH", "quotas/namespace:small", {"limits": {"running_jobs": 0}})
     with raises("QUOTA_EXCEEDED"):

@@ -1,9 +1,11 @@
 """Tests the client package against a cluster."""
 
 import os
-from datetime import date
+from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 
+import pandas as pd
+import pyarrow as pa
 import pytest
 from support import ADDRESSES, ADMIN_TOKEN, IDLE_JOB, admin, connect, http, new_token, raises, wait_until
 
@@ -102,6 +104,41 @@ def test_data_frames_keep_exact_values():
     ).to_pandas()
     rest = {"d": Decimal("12345678901234567890.12"), "t": date(2024, 2, 29)}
     assert frame.to_dict("records") == [{"n": 9007199254740993, **rest}, {"n": None, **rest}]
+
+
+def test_parameters_keep_their_values():
+    instant = datetime(2024, 2, 29, 23, 59, 59, 999999, timezone(timedelta(hours=9)))
+    values = [
+        *("it's ? -- \\\r", True, -(2**63), 10**30, 0.1, float("-inf"), Decimal("-0.010"), b"\x00\xff", [1, None]),
+        *(date(2024, 2, 29), time(1, 2, 3, 4000), instant.replace(tzinfo=None), instant),
+    ]
+    columns = ", ".join(f"? AS c{index}" for index in range(len(values)))
+    (row,) = admin.query(f"SELECT {columns} WHERE '?' IS DISTINCT FROM ?", [*values, None]).to_arrow().to_pylist()
+    assert list(row.values()) == values
+    with raises("INVALID_ARGUMENT"):
+        admin.query("SELECT ?", [])
+
+
+def test_dates_decimals_and_data_frames_can_be_appended():
+    row = {
+        "n": 9007199254740993,
+        "amount": Decimal("12345678901234567890.12"),
+        "on_day": date(2024, 2, 29),
+        "wall": datetime(2024, 2, 29, 1, 2, 3, 4),
+        "instant": datetime(2024, 2, 29, tzinfo=timezone(timedelta(hours=9))),
+        "ratio": 0.5,
+    }
+    rows = [row, dict.fromkeys(row)]
+    admin.create_stream("records/typed")
+    for records in (rows, pa.Table.from_pylist(rows), pd.DataFrame(rows).assign(n=pd.array([row["n"], None]))):
+        assert admin.append("records/typed", records) == 2
+    result = admin.query(
+        """CREATE TEMPORARY TABLE typed (
+            n BIGINT, amount DECIMAL(22, 2), on_day DATE, wall TIMESTAMP(6), instant TIMESTAMP_LTZ(6), ratio DOUBLE
+        ) WITH ('connector' = 'stream-store', 'stream' = 'records/typed', 'scan.bounded.mode' = 'latest');
+        SELECT * FROM typed"""
+    )
+    assert result.to_arrow().to_pylist() == rows * 3
 
 
 def test_updates_are_applied_and_rows_are_sorted_by_hidden_columns():

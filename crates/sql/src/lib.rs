@@ -59,5 +59,6 @@ pub use settings::{LEGACY_TYPES, OVER_STATE, RESTORE_PATHS, RestoreOptions, WORK
 pub use syntax::assignments::assigned_settings;
 pub use syntax::jobs::JobStatement;
 pub use syntax::masking::without_secrets;
+pub use syntax::parameters::bind_parameters;
 pub use tables::fixtures::Fixtures;
 pub use tables::inferred::FileSchemas;

@@ -5,6 +5,7 @@
 //! filtering, redaction and auditing are therefore the same for both protocols.
 
 mod call;
+mod documents;
 mod events;
 mod inspection;
 mod openapi;

@@ -63,7 +63,7 @@ impl Routes {
         handler: H,
     ) where
         Q: DeserializeOwned + IntoParams + Send,
-        B: DeserializeOwned + ToSchema + Send,
+        B: RequestBody + ToSchema + Send,
         R: Reply,
         F: Future<Output = Result<R>> + Send,
         H: Fn(ApiCall, Q, B) -> F + Copy + Send + Sync + 'static,
@@ -75,7 +75,7 @@ impl Routes {
             rule,
             parameters: Q::into_params(|| Some(ParameterIn::Query)),
             body: (B::name() != Empty::name()).then(|| self.document.reference::<B>()),
-            is_body_required: parse_body::<B>(b"").is_err(),
+            is_body_required: B::parse(Vec::new()).is_err(),
             content: R::content(&mut self.document),
         };
         self.document.add(&method, &path, operation);
@@ -84,7 +84,7 @@ impl Routes {
                 let Query(query) = Query::<Q>::try_from_uri(&input.uri).map_err(|rejection| {
                     Error::invalid("the query parameters are not valid").with_detail(rejection.body_text())
                 })?;
-                let body = parse_body::<B>(&input.body)?;
+                let body = B::parse(input.body)?;
                 handler(call, query, body).await?.respond(input.if_none_match.as_ref())
             })
         });
@@ -126,12 +126,20 @@ async fn serve(api: Arc<Api>, rule: &str, handler: Handler, request: Request) ->
     handler(call, Input { uri: head.uri, body, if_none_match }).await
 }
 
-/// Parses a JSON object. An empty body stands for an object without members.
-fn parse_body<B: DeserializeOwned>(body: &[u8]) -> Result<B> {
-    let body: &[u8] = if body.is_empty() { b"{}" } else { body };
-    // Serde would also accept an array of the members' values.
-    if !body.trim_ascii_start().starts_with(b"{") {
-        return Err(Error::invalid("the body is not a JSON object"));
+/// The body of a request.
+pub(super) trait RequestBody: Sized {
+    fn parse(body: Vec<u8>) -> Result<Self>;
+}
+
+impl<B: DeserializeOwned> RequestBody for B {
+    /// Parses a JSON object. An empty body stands for an object without members.
+    fn parse(body: Vec<u8>) -> Result<Self> {
+        let body: &[u8] = if body.is_empty() { b"{}" } else { &body };
+        // Serde would also accept an array of the members' values.
+        if !body.trim_ascii_start().starts_with(b"{") {
+            return Err(Error::invalid("the body is not a JSON object"));
+        }
+        serde_json::from_slice(body)
+            .map_err(|error| Error::invalid("the body is not valid").with_detail(error.to_string()))
     }
-    serde_json::from_slice(body).map_err(|error| Error::invalid("the body is not valid").with_detail(error.to_string()))
 }

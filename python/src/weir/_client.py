@@ -15,6 +15,7 @@ from ._errors import WeirError
 from ._models import Job, JobUpdate, JobVersion, JsonObject, NewRecord, Record, Snapshot
 from ._results import Result, report_warnings
 from ._transport import Events, Transport, read_events, read_object
+from ._values import frame_rows, parameter
 
 _PAGE_ITEMS = 1000
 _POLL_SECONDS = 0.2
@@ -258,13 +259,16 @@ class Client:
         """Deletes a snapshot and its files."""
         self.request("DELETE", f"snapshots/{_segment(snapshot)}", None, {**self._scope, "force": force})
 
-    def execute(self, sql: str, *, idempotency_key: str | None = None) -> Job | None:
+    def execute(
+        self, sql: str, parameters: Sequence[object] | None = None, *, idempotency_key: str | None = None
+    ) -> Job | None:
         """Executes CREATE, DROP, SET, INSERT or a similar statement. Returns the job of an INSERT.
 
-        Settings and temporary tables apply to this client's later calls of `execute` and `query`.
+        Settings and temporary tables apply to this client's later calls of `execute` and `query`. `parameters` has the
+        values of the `?` placeholders.
         """
         job_id = None
-        with closing(self._statement({"sql": sql}, idempotency_key)) as events:
+        with closing(self._statement({"sql": sql}, parameters, idempotency_key)) as events:
             for event in events:
                 report_warnings(event)
                 if event["type"] == "job":
@@ -275,8 +279,18 @@ class Client:
                     self._update_session(event)
         return None if job_id is None else self.job(job_id)
 
-    def query(self, sql: str, *, max_rows: int | None = None, options: Mapping[str, str] | None = None) -> Result:
-        """Starts a SELECT, SHOW or DESCRIBE statement, whose result has at most `max_rows` rows or changes."""
+    def query(
+        self,
+        sql: str,
+        parameters: Sequence[object] | None = None,
+        *,
+        max_rows: int | None = None,
+        options: Mapping[str, str] | None = None,
+    ) -> Result:
+        """Starts a SELECT, SHOW or DESCRIBE statement, whose result has at most `max_rows` rows or changes.
+
+        `parameters` has the values of the `?` placeholders.
+        """
         _require_arrow()
         if max_rows is not None and max_rows < 0:
             raise WeirError("INVALID_ARGUMENT", "max_rows is negative")
@@ -288,7 +302,7 @@ class Client:
                 self._update_session(done)
 
         body = {"sql": sql, "encoding": "arrow", "options": dict(options or {})}
-        return Result(self._statement(body), max_rows, update_session)
+        return Result(self._statement(body, parameters), max_rows, update_session)
 
     def query_snapshot(self, snapshot: Snapshot | str, sql: str, *, max_rows: int | None = None) -> Result:
         """Starts a query over the state tables of a snapshot."""
@@ -317,11 +331,11 @@ class Client:
         self.request("DELETE", _stream_path(stream), None, {"force": force})
 
     def append(self, stream: str, records: Iterable[object], *, idempotency_key: str | None = None) -> int:
-        """Appends values or `NewRecord`s in batches of about 1 MiB, and returns their number."""
-        if isinstance(records, str | bytes | Mapping) or hasattr(records, "columns"):
-            raise TypeError("expected a sequence of records, such as [record] or frame.to_dict('records')")
+        """Appends values, `NewRecord`s or a data frame's rows in batches of about 1 MiB, and returns their number."""
+        if isinstance(records, str | bytes | Mapping):
+            raise TypeError("expected a sequence of records, such as [record]")
         count = 0
-        for index, batch in enumerate(_batches(records)):
+        for index, batch in enumerate(_batches(frame_rows(records) or records)):
             key = None if idempotency_key is None else f"{idempotency_key}-{index}"
             body = {"records": batch, "base64": True}
             count += self.request("POST", f"{_stream_path(stream)}/records", body, idempotency_key=key)["records"]
@@ -347,8 +361,14 @@ class Client:
     def _control(self, job: Job | str, action: str, body: Mapping[str, object], key: str | None) -> JsonObject:
         return self.request("POST", f"jobs/{_segment(job)}/{action}", body, self._scope, idempotency_key=key)
 
-    def _statement(self, body: Mapping[str, object], key: str | None = None) -> Events:
+    def _statement(
+        self, body: Mapping[str, object], parameters: Sequence[object] | None, key: str | None = None
+    ) -> Events:
         body = {**body, **self._scope, "session": self._session}
+        if isinstance(parameters, str | bytes | Mapping):
+            raise TypeError("expected a sequence of parameters, such as [value]")
+        if parameters is not None:
+            body["parameters"] = [parameter(value) for value in parameters]
         return self._transport.send(read_events, "POST", "statements", body, None, key)
 
     def _update_session(self, done: JsonObject) -> None:

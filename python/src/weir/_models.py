@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, fields
 from typing import Any, Self
 
 from ._errors import WeirError
+from ._values import record_member
 
 JsonObject = dict[str, Any]
 
@@ -124,7 +125,7 @@ class Record:
 
 def _encode(value: object) -> str:
     if not isinstance(value, bytes | str):
-        value = json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False)
+        value = json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=record_member)
     return base64.b64encode(value.encode() if isinstance(value, str) else value).decode()
 
 

@@ -75,7 +75,9 @@ impl RequestCheck {
         let kind = text(CONTENT_TYPE).and_then(|kind| kind.split(';').next()).unwrap_or_default();
         // Exempt local scripts, which often send the default content type of `curl -d`, or none.
         let is_script = is_tokenless && !headers.contains_key(ORIGIN) && !headers.contains_key("sec-fetch-site");
-        if method.is_safe() || is_script || kind.trim().eq_ignore_ascii_case("application/json") {
+        let is_json =
+            ["application/json", "application/x-ndjson"].iter().any(|json| kind.trim().eq_ignore_ascii_case(json));
+        if method.is_safe() || is_script || is_json {
             return Ok(());
         }
         refused("a request that modifies state must be JSON".to_owned(), "Send `Content-Type: application/json`.")

@@ -27,6 +27,7 @@ use weir_types::{Error, Result};
 use super::pairs;
 use super::streams::{STREAM, stream_name};
 use crate::http::call::ApiCall;
+use crate::http::documents::{JsonObjects, member};
 use crate::http::events::{Completion, Event, EventStream, Output, Record, encode, produce};
 use crate::http::reply::{Json, json_line};
 use crate::http::routes::{Empty, Routes};
@@ -41,6 +42,7 @@ const READ_AHEAD_BYTES: u64 = 1 << 20;
 
 pub(super) fn register(routes: &mut Routes) {
     routes.add(Method::POST, &format!("{STREAM}/records"), "Append", "Append records", append_records);
+    routes.add(Method::POST, &format!("{STREAM}/json"), "Append", "Append JSON objects as records", append_json);
     routes.add(Method::GET, &format!("{STREAM}/records"), "Read", "Read records", read_records);
 }
 
@@ -104,6 +106,23 @@ async fn append_records(call: ApiCall, _: Empty, body: AppendRequest) -> Result<
         })
     });
     Ok(Json(AppendResult { records, partitions: appends.buffered(CONCURRENT_APPENDS).try_collect().await? }))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct JsonParameters {
+    /// The member of each object that becomes the key of its record.
+    key: Option<String>,
+}
+
+async fn append_json(call: ApiCall, parameters: JsonParameters, body: JsonObjects) -> Result<Json<AppendResult>> {
+    let record = move |value: String| {
+        let key = parameters.key.as_ref().map(|name| member(&value, name)).transpose()?.flatten();
+        Ok(NewRecord { value, key, partition: None, event_time_ms: None })
+    };
+    let records = encode(move || body.split()?.into_iter().map(record).collect::<Result<_>>()).await?;
+    append_records(call, Empty {}, AppendRequest { records, base64: false }).await
 }
 
 /// Validates all records and groups them by partition, so that an invalid request appends nothing.

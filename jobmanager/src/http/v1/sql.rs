@@ -38,6 +38,9 @@ pub(super) fn register(routes: &mut Routes) {
 struct Statement {
     /// Any declarations and SET statements, followed by at most one query or INSERT.
     sql: String,
+    /// The values of the `?` placeholders in `sql`, in order. An object such as `{"type": "DATE", "value": "2026-01-31"}`
+    /// gives a value an SQL type.
+    parameters: Option<Vec<Value>>,
     /// The session from the previous statement's `done` event.
     session: Option<Session>,
     /// Job options, which override the session's settings.
@@ -57,7 +60,12 @@ struct Statement {
 }
 
 async fn execute_statement(call: ApiCall, _: Empty, statement: Statement) -> Result<EventStream> {
-    let Statement { sql, session, options, encoding, max_rows, max_rows_per_second, namespace, owner } = statement;
+    let Statement { sql, parameters, session, options, encoding, max_rows, max_rows_per_second, namespace, owner } =
+        statement;
+    let sql = match parameters {
+        Some(parameters) => encode(move || weir_sql::bind_parameters(&sql, &parameters)).await?,
+        None => sql,
+    };
     let session = session.map(Into::into);
     let request =
         pb::ExecuteRequest { request_id: call.request_id(), statement: sql, session, options, namespace, owner };

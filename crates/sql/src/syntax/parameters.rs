@@ -1,0 +1,147 @@
+//! Binds values to the `?` placeholders of a statement.
+//!
+//! Invariant: a value becomes exactly one literal expression, whatever it contains. Placeholders are found in the tokens
+//! that the parser reads, so a question mark in a string, an identifier or a comment is not one.
+
+use serde_json::Value;
+use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
+use weir_types::{Error, Result};
+
+use super::characters;
+use super::data_type::parse_type;
+use super::reader::is_word;
+
+const FORMS: &str = r#"A parameter is a string, a number, a boolean, null, an array of parameters, or an object such as {"type": "DATE", "value": "2026-01-31"}."#;
+
+/// Returns `script` with a literal in place of each `?`, in order.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` if the numbers of placeholders and parameters differ, or a parameter has no literal.
+pub fn bind_parameters(script: &str, parameters: &[Value]) -> Result<String> {
+    let script = if script.contains('\n') { script.to_owned() } else { script.replace('\r', "\n") };
+    let places = placeholders(&characters::tokens(&script)?);
+    if places.len() != parameters.len() {
+        let (wanted, given) = (places.len(), parameters.len());
+        return Err(Error::invalid("the numbers of placeholders and parameters differ")
+            .with_detail(format!("placeholders: {wanted}, parameters: {given}"))
+            .with_hint("Write ? without quotes for each parameter."));
+    }
+    let mut pending = places.into_iter().zip(parameters).enumerate().peekable();
+    let mut bound = String::with_capacity(script.len());
+    let mut at = Location::new(1, 1);
+    for character in script.chars() {
+        if let Some((index, (_, value))) = pending.next_if(|(_, (place, _))| *place == at) {
+            let literal = literal(value).map_err(|reason| {
+                Error::invalid(format!("parameter {} is not valid: {reason}", index + 1)).with_hint(FORMS)
+            })?;
+            // The spaces keep the literal from joining its neighbours, as in `E?`.
+            bound.extend([" ", &literal, " "]);
+        } else {
+            bound.push(character);
+        }
+        at = if character == '\n' { Location::new(at.line + 1, 1) } else { Location::new(at.line, at.column + 1) };
+    }
+    // The parser takes carriage returns for line breaks in a script without any, even those within strings.
+    if !bound.contains('\n') && bound.contains('\r') {
+        bound.push('\n');
+    }
+    Ok(bound)
+}
+
+/// Returns the locations of the placeholders. In the `PATTERN` of `MATCH_RECOGNIZE`, a question mark is a quantifier.
+fn placeholders(tokens: &[TokenWithSpan]) -> Vec<Location> {
+    let mut places = Vec::new();
+    let mut pattern_depth = 0_usize;
+    let mut follows_pattern = false;
+    let mut may_have_pattern = false;
+    for token in tokens.iter().filter(|token| !matches!(token.token, Token::Whitespace(_))) {
+        match &token.token {
+            Token::LParen if follows_pattern || pattern_depth > 0 => pattern_depth += 1,
+            Token::RParen => pattern_depth = pattern_depth.saturating_sub(1),
+            Token::Placeholder(text) if text == "?" && pattern_depth == 0 => places.push(token.span.start),
+            _ => {}
+        }
+        may_have_pattern |= is_word(token, "MATCH_RECOGNIZE");
+        follows_pattern = may_have_pattern && is_word(token, "PATTERN");
+    }
+    places
+}
+
+fn literal(value: &Value) -> Result<String, String> {
+    Ok(match value {
+        Value::Null => "NULL".to_owned(),
+        Value::Bool(value) => if *value { "TRUE" } else { "FALSE" }.to_owned(),
+        Value::Number(number) if number.to_string().starts_with('-') => format!("({number})"),
+        Value::Number(number) => number.to_string(),
+        Value::String(text) => format!("'{}'", text.replace('\'', "''")),
+        Value::Array(elements) if elements.is_empty() => return Err("SQL has no literal for an empty array".to_owned()),
+        Value::Array(elements) => {
+            format!("ARRAY[{}]", elements.iter().map(literal).collect::<Result<Vec<_>, _>>()?.join(", "))
+        }
+        Value::Object(members) => match (members.get("type"), members.get("value"), members.len()) {
+            (Some(Value::String(data_type)), Some(value), 2) => typed(data_type, value)?,
+            _ => return Err("an object must have exactly the members type and value".to_owned()),
+        },
+    })
+}
+
+fn typed(name: &str, value: &Value) -> Result<String, String> {
+    // Without quotes and comments, the text cannot have more than the parser of types has seen.
+    let is_plain = name.chars().all(|character| character.is_ascii_alphanumeric() || " _(),<>".contains(character));
+    let parsed = parse_type(name, Location::empty()).ok().filter(|_| is_plain);
+    let parsed = parsed.ok_or_else(|| format!("{name:?} is not a type"))?;
+    let value = match value {
+        Value::String(digits) if parsed.data_type.is_binary() => {
+            if digits.len() % 2 != 0 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+                return Err("bytes must be given as pairs of hexadecimal digits".to_owned());
+            }
+            format!("X'{digits}'")
+        }
+        value => literal(value)?,
+    };
+    Ok(format!("CAST({value} AS {name})"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_value_becomes_one_literal() {
+        for (value, literal) in [
+            (json!(null), "NULL"),
+            (json!(true), "TRUE"),
+            (json!(-1), "(-1)"),
+            (json!(1.5), "1.5"),
+            (json!("it's -- ? \\"), "'it''s -- ? \\'"),
+            (json!([1, [2]]), "ARRAY[1, ARRAY[2]]"),
+            (json!({"type": "DECIMAL(3, 1)", "value": "1.5"}), "CAST('1.5' AS DECIMAL(3, 1))"),
+            (json!({"type": "BYTES", "value": "00fF"}), "CAST(X'00fF' AS BYTES)"),
+        ] {
+            assert_eq!(bind_parameters("SELECT -?", &[value]).unwrap(), format!("SELECT - {literal} "));
+        }
+    }
+
+    #[test]
+    fn other_question_marks_are_not_placeholders() {
+        let script = "SELECT 'é?', `?` /* ? */ -- ?\n// ?\nFROM t MATCH_RECOGNIZE (PATTERN ((A?) B*?) DEFINE A AS x = ";
+        assert_eq!(bind_parameters(&format!("{script}?)"), &[json!(1)]).unwrap(), format!("{script} 1 )"));
+    }
+
+    #[test]
+    fn invalid_parameters_are_rejected() {
+        for (parameters, message) in [
+            (json!([1, 2]), "the numbers of placeholders and parameters differ"),
+            (json!([[]]), "parameter 1 is not valid: SQL has no literal for an empty array"),
+            (json!([{"value": 1}]), "an object must have exactly the members type and value"),
+            (json!([{"type": "INT) + (1", "value": 1}]), "\"INT) + (1\" is not a type"),
+            (json!([{"type": "INT --", "value": 1}]), "\"INT --\" is not a type"),
+            (json!([{"type": "BYTES", "value": "0'"}]), "pairs of hexadecimal digits"),
+        ] {
+            let error = bind_parameters("SELECT ?", parameters.as_array().unwrap()).unwrap_err();
+            assert!(error.message.ends_with(message), "{error}");
+        }
+    }
+}
