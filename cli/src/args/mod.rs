@@ -91,6 +91,9 @@ pub(crate) enum Command {
     /// Submit a SQL script as a job, and follow the job until it ends
     #[command(after_help = examples(&["weir run -d -p 4 clicks.sql", "weir run -s sp-1422dc62-2 --plan clicks.sql"]))]
     Run(RunArgs),
+    /// Run a script on fixture files, without a cluster, and compare its sinks with expected rows
+    #[command(after_help = examples(&["weir test clicks.sql", "weir test clicks.sql tests/late-rows --update"]))]
+    Test(TestArgs),
     /// Show the execution plan of a script without running it
     #[command(after_help = examples(&["weir explain -p 4 clicks.sql"]))]
     #[command(alias = "info")]
@@ -366,6 +369,22 @@ pub(crate) struct RunArgs {
     pub request_id: Option<String>,
     #[command(flatten)]
     pub plan: PlanArgs,
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct TestArgs {
+    /// SQL script
+    pub script: PathBuf,
+    /// Directories with TABLE.jsonl for each source and TABLE.expected.jsonl for sinks, or with such directories;
+    /// default: clicks.test for clicks.sql
+    #[arg(value_name = "CASES", value_hint = ValueHint::DirPath)]
+    pub cases: Vec<PathBuf>,
+    /// Replace the expected rows with the rows that the script writes
+    #[arg(long)]
+    pub update: bool,
+    /// Set a job option, overriding SET in the script; may be repeated
+    #[arg(short = 'D', long = "set", value_name = "KEY=VALUE")]
+    pub set: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, ClapArgs)]

@@ -18,6 +18,7 @@ pub(crate) mod show;
 pub(crate) mod snapshots;
 pub(crate) mod stream;
 mod suspension;
+mod test;
 mod update;
 
 use clap::CommandFactory;
@@ -35,7 +36,10 @@ use crate::{connect, output, quickstart, sql};
 pub(crate) async fn run(args: Args) -> Result<()> {
     let global = &args.global;
     // These commands either create the credentials or do not need them.
-    if !matches!(args.command, Command::Certificates(_) | Command::Ready { .. } | Command::Completions { .. }) {
+    if !matches!(
+        args.command,
+        Command::Certificates(_) | Command::Test(_) | Command::Ready { .. } | Command::Completions { .. }
+    ) {
         connect::install(global)?;
     }
     match args.command {
@@ -43,6 +47,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
         Command::Certificates(args) => certificates::run(global, &args),
         Command::Sql(args) => sql::run(global, args).await,
         Command::Run(args) => run::run(global, args).await,
+        Command::Test(args) => test::run(global, args).await,
         Command::Explain { script, plan } => run::explain(global, &script, &plan).await,
         Command::List { running, scheduled, all, scope } => jobs::list(global, running, scheduled, all, &scope).await,
         Command::Job(command) => jobs::job(global, command).await,

@@ -77,7 +77,7 @@ pub(crate) async fn run(global: &Global, args: RunArgs) -> Result<()> {
 }
 
 /// Returns the number of jobs that the script runs as, which is at least one.
-async fn count_jobs(global: &Global, request: &pb::SubmitRequest) -> Result<u32> {
+pub(super) async fn count_jobs(global: &Global, request: &pb::SubmitRequest) -> Result<u32> {
     // Avoid planning the script twice when it cannot be using `table.dml-sync`.
     if !request.sql.contains(DML_SYNC) && !request.options.contains_key(DML_SYNC) {
         return Ok(1);
@@ -270,7 +270,7 @@ pub(crate) async fn explain(global: &Global, script: &Path, plan: &PlanArgs) -> 
 }
 
 /// Builds the submit request for the script at `path`, and uploads the files that the script names.
-async fn request(global: &Global, path: &Path, plan: &PlanArgs) -> Result<pb::SubmitRequest> {
+pub(super) async fn request(global: &Global, path: &Path, plan: &PlanArgs) -> Result<pb::SubmitRequest> {
     let identity = Identity::load(global)?;
     let mut sql = read_script(path)?;
     let stem = path.file_stem().and_then(|stem| stem.to_str()).filter(|stem| *stem != "-");

@@ -10,7 +10,7 @@ mod session;
 mod stall;
 pub(crate) mod statements;
 mod table;
-mod temporary;
+pub(crate) mod temporary;
 
 use std::io::IsTerminal;
 use std::path::Path;

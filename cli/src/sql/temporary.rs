@@ -1,4 +1,4 @@
-//! The temporary cluster on which `weir sql` runs if no other cluster is available.
+//! The temporary cluster on which `weir sql` runs if no other cluster is available, and `weir test` always.
 //!
 //! Invariant: its processes exit with the shell, even if the shell is killed.
 
@@ -26,13 +26,13 @@ const HINT: &str = "Add --temporary to run on a temporary cluster, start a local
     specify another with --jobmanager HOST:PORT.";
 
 /// A running cluster in a temporary directory.
-pub(super) struct TemporaryCluster {
+pub(crate) struct TemporaryCluster {
     directory: TempDir,
 }
 
 impl TemporaryCluster {
     /// Starts a cluster with enough slots for `parallelism`, and installs its credentials for this process.
-    pub(super) async fn start(parallelism: u32) -> Result<Self> {
+    pub(crate) async fn start(parallelism: u32) -> Result<Self> {
         let directory = tempfile::Builder::new().prefix("weir-sql-").tempdir();
         let directory = directory.map_err(|error| Error::io("could not create a temporary directory", &error))?;
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u32);
@@ -61,13 +61,13 @@ impl TemporaryCluster {
     }
 
     /// Returns the global options that address this cluster.
-    pub(super) fn options(&self, global: &Global) -> Global {
+    pub(crate) fn options(&self, global: &Global) -> Global {
         Global { jobmanager: None, store: None, dir: self.dir(), ..global.clone() }
     }
 
     /// Runs a session, and then deletes the cluster. SIGTERM, or the SIGHUP of a closed terminal, deletes the cluster
     /// and ends the process.
-    pub(super) async fn serve(self, session: impl Future<Output = Result<()>>, json: bool) -> Result<()> {
+    pub(crate) async fn serve(self, session: impl Future<Output = Result<()>>, json: bool) -> Result<()> {
         let listen = |kind| signal(kind).map_err(|error| Error::io("could not listen for signals", &error));
         let mut terminate = listen(SignalKind::terminate())?;
         // Without a terminal, a handler would defeat `nohup`.

@@ -8,4 +8,5 @@ mod identity;
 mod local_cluster;
 mod prompt;
 mod refusals;
+mod script_tests;
 mod signals;

@@ -1,0 +1,124 @@
+//! The files of a test case, and the files that its job has written.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use weir_sql::Fixtures;
+use weir_types::{Error, Result};
+
+use super::rows::{self, Rows};
+
+const ROWS_SUFFIX: &str = ".jsonl";
+const EXPECTED_SUFFIX: &str = ".expected.jsonl";
+
+/// A directory with fixtures and expected rows.
+pub(super) struct Case {
+    pub(super) directory: PathBuf,
+    pub(super) fixtures: Fixtures,
+}
+
+/// The final rows of a sink, limited to the columns that its expected rows mention.
+pub(super) struct TableResult {
+    pub(super) actual: Rows,
+    pub(super) expected: Option<Rows>,
+}
+
+/// Returns the cases in `directories` and their subdirectories.
+pub(super) fn find(directories: &[PathBuf]) -> Result<Vec<Case>> {
+    let mut cases = Vec::new();
+    for directory in directories {
+        let known = cases.len();
+        if directory.is_dir() {
+            collect(directory, &mut cases)?;
+        }
+        if cases.len() == known {
+            return Err(Error::not_found(format!("there are no fixtures in {}", directory.display())).with_hint(
+                "A case is a directory with TABLE.jsonl for each source, and TABLE.expected.jsonl for each sink.",
+            ));
+        }
+    }
+    Ok(cases)
+}
+
+fn collect(directory: &Path, cases: &mut Vec<Case>) -> Result<()> {
+    let mut fixtures = Fixtures::default();
+    let (subdirectories, files): (Vec<_>, Vec<_>) =
+        entries(directory)?.into_iter().partition(|(_, path)| path.is_dir());
+    for (name, path) in files {
+        let (tables, table) = if let Some(table) = name.strip_suffix(EXPECTED_SUFFIX) {
+            (&mut fixtures.expected, table)
+        } else if let Some(table) = name.strip_suffix(Fixtures::CHANGES_SUFFIX).or(name.strip_suffix(ROWS_SUFFIX)) {
+            (&mut fixtures.inputs, table)
+        } else {
+            continue;
+        };
+        let path = std::path::absolute(&path).map_err(|error| unreadable(&path, &error))?;
+        if tables.insert(table.to_owned(), path.display().to_string()).is_some() {
+            return Err(Error::invalid(format!("{} has two fixtures for table {table}", directory.display())));
+        }
+    }
+    if !fixtures.inputs.is_empty() || !fixtures.expected.is_empty() {
+        cases.push(Case { directory: directory.to_owned(), fixtures });
+    }
+    subdirectories.iter().try_for_each(|(_, path)| collect(path, cases))
+}
+
+impl Case {
+    /// Returns the result of each table that has rows or expected rows, after the job has finished.
+    pub(super) fn results(&self) -> Result<BTreeMap<String, TableResult>> {
+        let output = Path::new(&self.fixtures.output);
+        let directories = entries(output)?;
+        let written = directories.keys().filter_map(|name| {
+            name.strip_suffix(Fixtures::WRITTEN_ROWS).or_else(|| name.strip_suffix(Fixtures::WRITTEN_CHANGES))
+        });
+        let tables: BTreeSet<&str> = written.chain(self.fixtures.expected.keys().map(String::as_str)).collect();
+        let mut results = BTreeMap::new();
+        for table in tables {
+            let text = |suffix: &str| {
+                directories.get(&format!("{table}{suffix}")).map_or(Ok(String::new()), |path| contents(path))
+            };
+            let file = self.fixtures.expected.get(table).map(Path::new);
+            let columns = file.map(|file| rows::member_names(&read(file)?)).transpose()?.unwrap_or_default();
+            let mut actual = Rows::new(columns.clone());
+            actual.add_rows(&text(Fixtures::WRITTEN_ROWS)?)?;
+            actual.add_changes(&text(Fixtures::WRITTEN_CHANGES)?)?;
+            let mut expected = Rows::new(columns);
+            expected.add_rows(&text(Fixtures::COPIED_ROWS)?)?;
+            if file.is_some() || !actual.lines().is_empty() {
+                results.insert(table.to_owned(), TableResult { actual, expected: file.map(|_| expected) });
+            }
+        }
+        Ok(results)
+    }
+
+    /// Replaces the expected rows of a table, and returns their file.
+    pub(super) fn write_expected(&self, table: &str, rows: &Rows) -> Result<PathBuf> {
+        let path = self.directory.join(format!("{table}{EXPECTED_SUFFIX}"));
+        let text: String = rows.lines().into_iter().flat_map(|line| [line, "\n"]).collect();
+        std::fs::write(&path, text)
+            .map_err(|error| Error::io(format!("could not write {}", path.display()), &error))?;
+        Ok(path)
+    }
+}
+
+/// Returns the entries of a directory by name, without hidden ones.
+fn entries(directory: &Path) -> Result<BTreeMap<String, PathBuf>> {
+    let listed = std::fs::read_dir(directory).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
+    let listed = listed.map_err(|error| unreadable(directory, &error))?;
+    let named = listed.iter().map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()));
+    Ok(named.filter(|(name, _)| !name.starts_with('.')).collect())
+}
+
+/// Concatenates the files that a sink has committed.
+fn contents(directory: &Path) -> Result<String> {
+    let files = entries(directory)?;
+    files.iter().filter(|(name, path)| !name.starts_with('_') && path.is_file()).map(|(_, path)| read(path)).collect()
+}
+
+fn read(path: &Path) -> Result<String> {
+    std::fs::read_to_string(path).map_err(|error| unreadable(path, &error))
+}
+
+fn unreadable(path: &Path, error: &std::io::Error) -> Error {
+    Error::io(format!("could not read {}", path.display()), error)
+}

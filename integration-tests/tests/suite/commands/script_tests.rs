@@ -1,0 +1,92 @@
+//! Tests `weir test`.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use weir_integration_tests::cluster::binary_path;
+
+const SCRIPT: &str = "
+    CREATE TABLE orders (id INT, amount DECIMAL(10, 2), currency STRING, customer INT,
+        ts TIMESTAMP(3) METADATA FROM 'timestamp', WATERMARK FOR ts AS ts, arrival AS PROCTIME()
+    ) WITH ('connector' = 'kafka', 'topic' = 'orders', 'properties.bootstrap.servers' = '127.0.0.1:1', 'format' = 'csv',
+        'scan.startup.mode' = 'earliest-offset');
+    CREATE TABLE rates (currency STRING PRIMARY KEY NOT ENFORCED, rate INT, ts TIMESTAMP(3), WATERMARK FOR ts AS ts)
+    WITH ('connector' = 'stream-store', 'stream' = 'shop/rates', 'changelog.mode' = 'upsert');
+    CREATE TABLE customers (id INT, name STRING)
+    WITH ('connector' = 'jdbc', 'url' = 'jdbc:postgresql://127.0.0.1:1/shop', 'table-name' = 'customers');
+    CREATE TABLE totals (name STRING PRIMARY KEY NOT ENFORCED, total DECIMAL(20, 2), seen TIMESTAMP_LTZ(3))
+    WITH ('connector' = 'jdbc', 'url' = 'jdbc:postgresql://127.0.0.1:1/shop', 'table-name' = 'totals');
+    CREATE TABLE latest (customer INT PRIMARY KEY NOT ENFORCED, id INT)
+    WITH ('connector' = 'stream-store', 'stream' = 'shop/latest', 'changelog.mode' = 'upsert');
+
+    INSERT INTO totals SELECT c.name, SUM(o.amount * r.rate), CURRENT_TIMESTAMP FROM orders o
+    JOIN customers FOR SYSTEM_TIME AS OF o.arrival c ON c.id = o.customer
+    JOIN rates FOR SYSTEM_TIME AS OF o.ts r ON r.currency = o.currency GROUP BY c.name;
+    INSERT INTO latest SELECT customer, id FROM orders;";
+
+const INPUTS: [(&str, &str); 3] = [
+    (
+        "orders.jsonl",
+        r#"{"id": 1, "amount": 1.5, "currency": "EUR", "customer": 7, "ts": "2026-01-01 00:00:01"}
+           {"id": 2, "amount": 10, "currency": "EUR", "customer": 7, "ts": "2026-01-01 00:00:03"}"#,
+    ),
+    (
+        "rates.jsonl",
+        r#"{"currency": "EUR", "rate": 3, "ts": "2026-01-01 00:00:00"}
+           {"currency": "EUR", "rate": 5, "ts": "2026-01-01 00:00:02"}"#,
+    ),
+    ("customers.jsonl", r#"{"id": 7, "name": "ann"}"#),
+];
+
+fn weir_test(directory: &Path, arguments: &[&str]) -> (Option<i32>, String) {
+    let mut command = Command::new(binary_path("weir"));
+    command.arg("test").args(arguments).current_dir(directory).env("XDG_CONFIG_HOME", directory);
+    let output = command.output().expect("the weir binary");
+    (output.status.code(), String::from_utf8(output.stdout).expect("UTF-8"))
+}
+
+#[test]
+fn the_example_passes() {
+    let expected = "PASS examples/clicks.test/late-click\nPASS examples/clicks.test/two-minutes\n";
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    assert_eq!(weir_test(&root, &["examples/clicks.sql"]), (Some(0), expected.to_owned()));
+}
+
+#[test]
+fn cases_run_without_the_systems_of_their_tables_and_show_their_differences() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    fs::write(directory.join("shop.sql"), SCRIPT).unwrap();
+    let add_case = |name: &str, inputs: &[(&str, &str)], expected: &[(&str, &str)]| {
+        let case = directory.join("shop.test").join(name);
+        fs::create_dir_all(&case).unwrap();
+        for (file, text) in inputs.iter().chain(expected) {
+            fs::write(case.join(file), text).unwrap();
+        }
+    };
+    let totals = ("totals.expected.jsonl", r#"{"total": 54.5, "name": "ann"}"#);
+    add_case("a", &INPUTS, &[totals, ("latest.expected.jsonl", r#"{"customer": 7, "id": 2}"#)]);
+    add_case("b", &INPUTS, &[("totals.expected.jsonl", r#"{"name": "ann", "total": 1}"#)]);
+    add_case("c", &INPUTS[..2], &[totals]);
+    add_case("d", &INPUTS, &[("totals.expected.jsonl", r#"{"sum": 1}"#)]);
+
+    let (code, shown) = weir_test(directory, &["shop.sql"]);
+    let differences = r#"PASS shop.test/a
+FAIL shop.test/b
+  table totals: 1 missing (-), 1 unexpected (+)
+  - {"name": "ann", "total": 1.00}
+  + {"name": "ann", "total": 54.50}
+  table latest was not compared: it has no file of expected rows
+FAIL shop.test/c
+"#;
+    assert!(code == Some(8) && shown.starts_with(differences), "{shown}");
+    assert!(shown.contains("the script reads table customers, which has no fixture"), "{shown}");
+    assert!(shown.contains("the member \"sum\", which is not a written column"), "{shown}");
+
+    assert_eq!(weir_test(directory, &["shop.sql", "shop.test/b", "--update"]).0, Some(0));
+    let updated =
+        |table: &str| fs::read_to_string(directory.join(format!("shop.test/b/{table}.expected.jsonl"))).unwrap();
+    assert_eq!(updated("totals"), "{\"name\": \"ann\", \"total\": 54.50}\n");
+    assert_eq!(updated("latest"), "{\"customer\": 7, \"id\": 2}\n");
+}
