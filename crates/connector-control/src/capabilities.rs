@@ -343,6 +343,12 @@ pub trait OutputCommitter: Send + Sync {
         transactions: &[PreparedTransaction],
     ) -> Result<()>;
 
+    /// Makes the rows visible that a sink has committed but still holds back. It is called for a sink that an update
+    /// has removed without a final barrier.
+    async fn publish_committed(&self, _job: &JobRecord, _sink: &CommittedSink) -> Result<()> {
+        Ok(())
+    }
+
     /// Returns a name that is equal for all sinks whose output can be committed atomically. It may contain secrets.
     fn commit_group(&self, _sink: &CommittedSink) -> Option<String> {
         None

@@ -20,6 +20,7 @@ use crate::formats::{
     AVRO_CONFLUENT, AVRO_FILES, CANAL, CSV, DEBEZIUM, DEBEZIUM_AVRO, JSON, JSON_MULTI_LINE, MAXWELL, NAMES, OGG,
     PARQUET, PROTOBUF, RAW, UPSERTS,
 };
+use crate::rolling_policy;
 
 /// The connector that reads and writes files in a directory.
 pub const KIND: ConnectorKind = ConnectorKind::new(&Files);
@@ -29,9 +30,6 @@ pub const LOOKUP_RELOAD_INTERVAL: &str = "lookup.full-cache.periodic-reload.inte
 
 /// The option for the interval at which a source discovers new files.
 const MONITOR_INTERVAL: &str = "source.monitor-interval";
-
-/// The option that closes a part file which has not been written to for some time.
-pub const INACTIVITY_INTERVAL: &str = "sink.rolling-policy.inactivity-interval";
 
 /// The option for the size of the ranges into which a large CSV or JSON file is divided.
 const SPLIT_SIZE: &str = "source.split-size";
@@ -103,24 +101,11 @@ const OPTIONS: &[OptionSpec] = &[
     )
     .affects(Operation),
     UPSERTS,
-    OptionSpec::optional(
-        "sink.rolling-policy.file-size",
-        OptionKind::Size,
-        "sink: the size at which a file is rolled; default 128 mb",
-    )
-    .affects(Operation),
-    OptionSpec::optional(
-        "sink.rolling-policy.rollover-interval",
-        OptionKind::Duration,
-        "sink: the maximum time a file stays open; files are also rolled at each checkpoint; default 30 min",
-    )
-    .affects(Operation),
-    OptionSpec::optional(
-        INACTIVITY_INTERVAL,
-        OptionKind::Duration,
-        "sink: a file is rolled after this long without writes; default 30 min",
-    )
-    .affects(Operation),
+    rolling_policy::FILE_SIZE,
+    rolling_policy::ROLLOVER_INTERVAL,
+    rolling_policy::INACTIVITY_INTERVAL,
+    rolling_policy::AUTO_COMPACTION,
+    rolling_policy::COMPACTION_FILE_SIZE,
     OptionSpec::optional(
         SINK_PARALLELISM,
         OptionKind::Integer,
@@ -130,7 +115,7 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::optional(
         "sink.rolling-policy.check-interval",
         OptionKind::Duration,
-        "accepted for Flink compatibility: a file's age is checked on every write",
+        "accepted for Flink compatibility: a file's age is checked on every write and checkpoint",
     )
     .affects(Operation),
     OptionSpec::optional(

@@ -138,6 +138,22 @@ pub(crate) async fn abort_imported(store: &StoreClient, successor: &JobRecord, i
     Ok(())
 }
 
+/// Publishes the committed rows of the sinks that an update has removed without pausing the job. A failure does not hold
+/// up the update, whose purpose may be to remove a broken sink.
+pub(crate) async fn release_removed_sinks(store: &StoreClient, record: &JobRecord) {
+    let forced = record.update.as_ref().filter(|update| update.history.abandoned_attempt.is_some());
+    let Some(plan) = forced.and_then(|update| update.plan.as_ref()) else { return };
+    let kept = record.committed_sinks();
+    for sink in CommittedSink::of(&plan.old.graph) {
+        if kept.iter().all(|new| new.uid != sink.uid || new.place != sink.place)
+            && let Some(connector) = of(store, sink.table.kind).output
+            && let Ok(Err(error)) = timeout(LOOKUP_WITHIN, connector.publish_committed(record, &sink)).await
+        {
+            tracing::warn!(job = %record.id, %error, "committed rows of a removed sink remain hidden");
+        }
+    }
+}
+
 /// Adds the remedies to an error that prevents the commit of a restored snapshot's output.
 fn unconfirmed(error: Error) -> Error {
     if error.code.is_retryable() || error.code == Code::OutputLost {

@@ -22,7 +22,7 @@ use super::{parts, staged};
 use crate::Handle;
 
 /// The files that one subtask has prepared at one barrier. Their names follow from these fields and the barrier.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreparedFiles {
     /// See [`parts::file_family`].
     pub family: String,
@@ -32,6 +32,15 @@ pub struct PreparedFiles {
     pub subtask: u32,
     /// The number of files.
     pub files: usize,
+    /// Whether the subtask has rows in [segments](super::segments) at the barrier.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_segments: bool,
+    /// Whether the subtask has nothing to commit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_idle: bool,
+    /// The reading of the partition-commit clock, if the table has one. It is negative if the clock has no time yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock_ms: Option<i64>,
 }
 
 impl Handle for PreparedFiles {}
@@ -46,9 +55,18 @@ pub(super) fn resolve_output(
     transactions: &[PreparedTransaction],
 ) -> Result<Vec<String>> {
     let lost = commit_listed(table, family, transactions)?;
-    let settled = parts::resolve_output(table, family, chain, settlement)?;
-    tracing::debug!(directory = %table, settled.committed, settled.removed, "output settled");
+    let barrier = settlement.commit.as_ref().map(|commit| commit.barrier);
+    let newest = transactions.iter().filter(|transaction| Some(transaction.barrier) == barrier);
+    let clocks_ms: Vec<i64> = newest.filter_map(|transaction| PreparedFiles::decode(transaction)?.clock_ms).collect();
+    let unpartitioned = parts::resolve_directory(table, table, family, chain, settlement, Directory::sync)?;
+    let staged = staged::resolve_with_clocks(table, family, chain, settlement, &clocks_ms)?;
+    tracing::debug!(directory = %table, ?unpartitioned, ?staged, "output settled");
     Ok(lost)
+}
+
+/// Returns whether committing these transactions would change nothing.
+pub(super) fn are_idle(transactions: &[PreparedTransaction]) -> bool {
+    transactions.iter().all(|transaction| PreparedFiles::decode(transaction).is_some_and(|handle| handle.is_idle))
 }
 
 /// Returns the family of the files in another job's snapshot, and the settlement that commits them for `chain`.
@@ -189,7 +207,7 @@ mod tests {
         fs::create_dir_all(&partition).unwrap();
         fs::write(table.join(part(0).prepared(BarrierId(4))), "").unwrap();
         fs::write(partition.join(part(1).prepared(BarrierId(4))), "").unwrap();
-        let handle = PreparedFiles { family: FAMILY.to_owned(), attempt: 1, subtask: 0, files: 2 };
+        let handle = PreparedFiles { family: FAMILY.to_owned(), attempt: 1, files: 2, ..PreparedFiles::default() };
         [PreparedTransaction { barrier: BarrierId(4), handle: handle.encode().unwrap() }]
     }
 

@@ -16,6 +16,7 @@ mod overwrite;
 mod overwrite_lock;
 pub mod partition_names;
 pub mod parts;
+pub mod segments;
 mod splits;
 pub mod staged;
 pub(crate) mod table_formats;
@@ -169,19 +170,31 @@ impl OutputCommitter for Files {
         settlement: &Settlement,
         transactions: &[PreparedTransaction],
     ) -> Result<()> {
+        // Logs of earlier releases do not list the transactions of a commit.
+        let lists_transactions = job.output.unconfirmed_since.is_some();
+        if lists_transactions && settlement.below.is_none() && commit::are_idle(transactions) {
+            return Ok(());
+        }
         let (path, family) = directory(job, sink)?;
         let writer = settlement.commit.as_ref().map(|commit| commit.writers.attempt);
         let writer = writer.filter(|attempt| job.has_marker(*attempt));
         let replacement = Replacement::after(job, sink, settlement);
         let sink = sink.clone();
-        let settlement = settlement.clone();
+        let ends_job = settlement.below.as_ref().is_some_and(|writers| writers.attempt > job.attempt);
+        let mut settlement = settlement.clone();
+        // A TaskManager of an earlier release reports no transactions, so a skipped commit may have left files.
+        settlement.commit = settlement.commit.or_else(|| job.output.committed.clone());
         let transactions = transactions.to_vec();
         blocking(move || {
-            staged::check_within(&Bounds::of(&sink.table), &path, &family)?;
+            let bounds = Bounds::of(&sink.table);
+            staged::check_within(&bounds, &path, &family)?;
             check_in_sight(&path, &family, writer)?;
             let publish = || {
                 let lost = commit::resolve_output(&path, &family, sink.chain, &settlement, &transactions);
                 let lost = lost.map_err(|error| unsettled(&path, error))?;
+                if ends_job {
+                    segments::publish_all(&path, &family, &bounds).map_err(|error| unsettled(&path, error))?;
+                }
                 // The directory may have been unmounted meanwhile.
                 check_in_sight(&path, &family, writer)?;
                 check_lost(&sink, lost)
@@ -211,7 +224,12 @@ impl OutputCommitter for Files {
             if !is_unsettled()? {
                 return Ok(());
             }
+            let has_segments = transactions.iter().filter_map(PreparedFiles::decode).any(|handle| handle.has_segments);
             let lost = commit::resolve_output(&path, &family, sink.chain, &settlement, &transactions);
+            if lost.is_ok() && has_segments {
+                segments::publish_all(&path, &family, &Bounds::of(&sink.table))
+                    .map_err(|error| unsettled(&path, error))?;
+            }
             if !is_unsettled()? {
                 return Ok(());
             }
@@ -220,8 +238,17 @@ impl OutputCommitter for Files {
         .await
     }
 
+    async fn publish_committed(&self, job: &JobRecord, sink: &CommittedSink) -> Result<()> {
+        let (path, family) = directory(job, sink)?;
+        let bounds = Bounds::of(&sink.table);
+        blocking(move || segments::publish_all(&path, &family, &bounds).map_err(|error| unsettled(&path, error))).await
+    }
+
     async fn restore_warning(&self, sink: &CommittedSink, transactions: &[PreparedTransaction]) -> Option<String> {
-        let handle = transactions.iter().filter_map(PreparedFiles::decode).find(|handle| handle.files > 0)?;
+        let handle = transactions
+            .iter()
+            .filter_map(PreparedFiles::decode)
+            .find(|handle| handle.files > 0 || handle.has_segments)?;
         let root = PathBuf::from(path(&sink.table).ok()?);
         let table = sink.table.clone();
         let warning = format!(

@@ -22,6 +22,7 @@ use weir_types::{Code, Result};
 
 use super::directory::Directory;
 use super::parts::{Settled, gone_is_fine, hidden_prefix, resolve_directory};
+use super::segments;
 use crate::bounds::Bounds;
 
 /// The subdirectory of a table that holds the uncommitted files of its partitions.
@@ -86,6 +87,18 @@ pub(crate) fn resolve_output(
     chain: ChainId,
     settlement: &Settlement,
 ) -> Result<Settled> {
+    resolve_with_clocks(table, family, chain, settlement, &[])
+}
+
+/// Like [`resolve_output`], with the clock readings that subtasks have reported in their handles. An idle subtask writes
+/// no clock file.
+pub(super) fn resolve_with_clocks(
+    table: &Directory,
+    family: &str,
+    chain: ChainId,
+    settlement: &Settlement,
+    reported_ms: &[i64],
+) -> Result<Settled> {
     let root = table.child(STAGED);
     let tree = tree(table)?;
     let hidden = hidden_prefix(family);
@@ -111,6 +124,7 @@ pub(crate) fn resolve_output(
             }
         }
     }
+    segments::delete_replaced(table, family)?;
     let in_root = tree.get("").into_iter().flatten();
     let clocks: Vec<_> = in_root.filter_map(|file| Some((&file.name, Clock::parse(family, &file.name)?))).collect();
     let decision = |clock: &Clock| settlement.decision((chain, clock.subtask), clock.attempt, Some(clock.at));
@@ -118,7 +132,7 @@ pub(crate) fn resolve_output(
         let at =
             clocks.iter().filter(|(_, clock)| clock.at == commit.barrier && decision(clock) == Decision::Committed);
         // Use the slowest subtask's clock. A clock without a time holds back all partitions.
-        let shown_ms = at.map(|(_, clock)| clock.shown_ms).min().flatten();
+        let shown_ms = at.map(|(_, clock)| clock.shown_ms).chain(reported_ms.iter().copied().map(Some)).min().flatten();
         for (_, partition, name, mark) in due.iter().filter(|(due_ms, ..)| Some(*due_ms) <= shown_ms) {
             complete(&table.child(partition), mark)?;
             root.child(partition).delete_file(name)?;

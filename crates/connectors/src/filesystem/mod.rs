@@ -9,12 +9,16 @@ mod forms;
 mod lines;
 mod lister;
 mod lookup;
+mod merge;
 mod metadata;
+mod open_file;
 mod part_files;
 #[cfg(test)]
 mod partition_tests;
 mod partitions;
 mod ranges;
+#[cfg(test)]
+mod rolling_tests;
 mod sink;
 mod source;
 #[cfg(test)]

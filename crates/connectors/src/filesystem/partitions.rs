@@ -43,7 +43,7 @@ pub(super) struct Partitions {
 /// The partition-commit policy, which decides when a partition is complete.
 #[derive(Clone, Debug)]
 pub(super) struct Completion {
-    delay_ms: i64,
+    pub(super) delay_ms: i64,
     /// The extractor of a partition's time from its name, or `None` to use processing time.
     time: Option<Extractor>,
     /// The name of the success file.

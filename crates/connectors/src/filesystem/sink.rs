@@ -20,14 +20,18 @@ use weir_dataflow::element::{Batch, Watermark};
 use weir_dataflow::sink::{Prepared, Sink, SinkContext};
 use weir_types::ids::BarrierId;
 use weir_types::output::END_OF_INPUT;
-use weir_types::snapshot::Barrier;
+use weir_types::snapshot::{Barrier, SnapshotKind, StopMode};
 use weir_types::{Error, Result};
 
-use super::part_files::{PartFiles, Piece};
+use super::part_files::{Boundary, PartFiles, Piece};
 use super::partitions::{Partition, Partitions};
 use crate::changes::ChangeEncoding;
 use crate::format::{self, Encode, Records};
 use crate::writer::{Blocking, Writer};
+
+/// How long a subtask keeps asking for commits after its last partition is due by processing time. A partition is
+/// complete only when the clocks of all subtasks agree.
+const CLOCK_SKEW_MS: i64 = 60_000;
 
 /// Writes rows to part files.
 pub(super) struct FilesystemSink {
@@ -38,6 +42,10 @@ pub(super) struct FilesystemSink {
     stored: Vec<usize>,
     encoder: Box<dyn Encode>,
     watermark: Watermark,
+    /// The reading of the partition-commit clock at the previous barrier.
+    last_clock_ms: Option<i64>,
+    /// The processing time by which all open partitions are due.
+    all_due_ms: i64,
     writer: Writer<Piece>,
 }
 
@@ -53,6 +61,9 @@ impl FilesystemSink {
         Ok(Self {
             table: context.spec.table.clone(),
             written: ChangeEncoding::of(&context.spec.connector),
+            last_clock_ms: None,
+            // An earlier attempt may have opened a partition just now.
+            all_due_ms: now_ms().saturating_add(partitions.completion().map_or(0, |completion| completion.delay_ms)),
             partitions,
             stored,
             encoder,
@@ -61,18 +72,20 @@ impl FilesystemSink {
         })
     }
 
-    /// Sends the partition-commit clock to the file writer. Called before files are prepared.
-    fn show_clock(&self) -> Result<()> {
-        let shown_ms = match self.partitions.completion() {
-            None => return Ok(()),
+    /// Sends the properties of a barrier to the file writer. Called before files are prepared.
+    fn announce_barrier(&mut self, rolls_all: bool) -> Result<()> {
+        let (clock_ms, may_complete) = match self.partitions.completion() {
+            None => (None, false),
             // At the end of all input every partition is complete.
-            _ if self.watermark == Watermark::MAX => Some(i64::MAX),
+            Some(_) if self.watermark == Watermark::MAX => (Some(i64::MAX), true),
             Some(completion) if completion.is_by_event_time() => {
-                Some(self.watermark).filter(|watermark| *watermark > Watermark::MIN).map(|watermark| watermark.0)
+                let clock_ms = (self.watermark > Watermark::MIN).then_some(self.watermark.0);
+                (clock_ms, clock_ms != self.last_clock_ms)
             }
-            Some(_) => Some(now_ms()),
+            Some(_) => (Some(now_ms()), self.last_clock_ms < Some(self.all_due_ms.saturating_add(CLOCK_SKEW_MS))),
         };
-        self.writer.write(Piece::Clock(shown_ms), 0)
+        self.last_clock_ms = clock_ms;
+        self.writer.write(Piece::Boundary(Boundary { clock_ms, may_complete, rolls_all }), 0)
     }
 }
 
@@ -99,6 +112,7 @@ impl Sink for FilesystemSink {
         for (partition, records) in texts {
             let bytes = records.size();
             let due_ms = partition.due_ms.map(|due_ms| if by_clock { now_ms().saturating_add(due_ms) } else { due_ms });
+            self.all_due_ms = self.all_due_ms.max(due_ms.unwrap_or(0));
             self.writer.write(Piece::Records { partition, due_ms, records }, bytes)?;
         }
         Ok(())
@@ -118,7 +132,8 @@ impl Sink for FilesystemSink {
     }
 
     fn prepare(&mut self, barrier: &Barrier) -> Result<Prepared> {
-        self.show_clock()?;
+        // Another job or another version of this one may continue from a savepoint or a stop.
+        self.announce_barrier(barrier.kind == SnapshotKind::Savepoint || barrier.stop != StopMode::Continue)?;
         Ok(Box::pin(self.writer.prepare(barrier.id)))
     }
 
@@ -127,7 +142,7 @@ impl Sink for FilesystemSink {
     }
 
     async fn finish(&mut self) -> Result<Option<Vec<u8>>> {
-        self.show_clock()?;
+        self.announce_barrier(true)?;
         self.writer.prepare(END_OF_INPUT).await
     }
 }

@@ -132,6 +132,17 @@ pub(crate) enum Framing {
     RowGroups(parquet::write::Files),
 }
 
+impl Framing {
+    /// Returns the bytes that precede the first record of a file. The Parquet writer writes its own.
+    pub(crate) fn header(&self) -> Vec<u8> {
+        match self {
+            Self::Lines { header } => header.clone(),
+            Self::Container(container) => container.header(),
+            Self::Delimited | Self::RowGroups(_) => Vec::new(),
+        }
+    }
+}
+
 /// Appends a record with its varint length prefix.
 pub(crate) fn push_delimited(record: &[u8], out: &mut Vec<u8>) {
     protobuf::wire::push_varint(record.len() as u64, out);

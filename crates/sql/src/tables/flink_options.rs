@@ -20,13 +20,11 @@ const MAX_DRIFT: &str = "scan.watermark.alignment.max-drift";
 const UPDATE_INTERVAL: &str = "scan.watermark.alignment.update-interval";
 
 /// Options that only tune Flink's implementation and do not affect results.
-const IGNORED: [&str; 15] = [
+const IGNORED: [&str; 13] = [
     "scan.watermark.emit.strategy",
     "scan.parallelism",
     "source.report-statistics",
     "sink.shuffle-by-partition.enable",
-    "auto-compaction",
-    "compaction.file-size",
     "compaction.parallelism",
     "parquet.batch-size",
     "parquet.block.size",

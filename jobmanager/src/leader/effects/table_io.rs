@@ -57,6 +57,7 @@ impl TableIo {
                 output::abort_imported(&self.store, &record, writer).await?;
             }
             output::resolve_output(&self.store, &record, &record.rollback()).await?;
+            output::release_removed_sinks(&self.store, &record).await;
             output::put_markers(&self.store, &record).await
         };
         let prepared = ready.await.map(|()| prepared);

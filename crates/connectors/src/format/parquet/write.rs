@@ -43,6 +43,11 @@ impl Files {
         Ok(Self { schema: Arc::new(Schema::new(schema.fields().iter().map(stored).collect::<Vec<_>>())), compression })
     }
 
+    /// Returns the columns as they are stored.
+    pub(crate) fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
     /// Starts a new file.
     pub(crate) fn begin(&self) -> io::Result<Writer> {
         let properties = WriterProperties::builder().set_compression(self.compression).set_coerce_types(true).build();
@@ -88,6 +93,11 @@ impl Writer {
     /// Returns the memory used by the buffered row group.
     pub(crate) fn memory(&self) -> usize {
         self.0.memory_size()
+    }
+
+    /// Returns the expected size of the buffered row group in the file.
+    pub(crate) fn buffered_bytes(&self) -> u64 {
+        self.0.in_progress_size() as u64
     }
 
     /// Flushes the row group, and returns the bytes that are ready to be written.

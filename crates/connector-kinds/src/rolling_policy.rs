@@ -1,0 +1,100 @@
+//! The options of the `filesystem` sink that decide when a part file is finished.
+
+use std::time::Duration;
+
+use weir_types::Result;
+use weir_types::connector::OptionEffect::Operation;
+use weir_types::connector::{OptionKind, OptionSpec};
+use weir_types::graph::ConnectorSpec;
+
+pub(crate) const FILE_SIZE: OptionSpec = OptionSpec::optional(
+    "sink.rolling-policy.file-size",
+    OptionKind::Size,
+    "sink: the size at which a file is rolled; default 128 mb",
+)
+.affects(Operation);
+
+pub(crate) const ROLLOVER_INTERVAL: OptionSpec = OptionSpec::optional(
+    "sink.rolling-policy.rollover-interval",
+    OptionKind::Duration,
+    "sink: the age at which a file is rolled; default 30 min, or each checkpoint if no rolling option is set",
+)
+.affects(Operation);
+
+pub(crate) const INACTIVITY_INTERVAL: OptionSpec = OptionSpec::optional(
+    "sink.rolling-policy.inactivity-interval",
+    OptionKind::Duration,
+    "sink: a file is rolled after this long without writes; default 30 min",
+)
+.affects(Operation);
+
+pub(crate) const AUTO_COMPACTION: OptionSpec = OptionSpec::optional(
+    "auto-compaction",
+    OptionKind::Boolean,
+    "sink: merge the files of several checkpoints before they become visible; default false",
+)
+.affects(Operation);
+
+pub(crate) const COMPACTION_FILE_SIZE: OptionSpec = OptionSpec::optional(
+    "compaction.file-size",
+    OptionKind::Size,
+    "sink: the size of compacted files; default 'sink.rolling-policy.file-size'",
+)
+.affects(Operation);
+
+const DEFAULT_BYTES: u64 = 128 << 20;
+const DEFAULT_INTERVAL_MS: u64 = 30 * 60_000;
+
+/// The limits at which a sink finishes a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RollingPolicy {
+    /// The size limit.
+    pub file_bytes: u64,
+    /// The limit on the time since the file's first row.
+    pub rollover_interval: Duration,
+    /// The limit on the time since the file's last row.
+    pub inactivity_interval: Duration,
+    /// Whether a file continues after a checkpoint. Its rows then stay invisible until it reaches a limit.
+    pub spans_checkpoints: bool,
+}
+
+impl RollingPolicy {
+    /// Reads the policy of a table. Files span checkpoints only if the table sets a limit or enables compaction.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` for a malformed option.
+    pub fn of(table: &ConnectorSpec) -> Result<Self> {
+        let interval =
+            |option: OptionSpec| table.duration_ms(option.key, DEFAULT_INTERVAL_MS).map(Duration::from_millis);
+        let compacts = table.boolean(AUTO_COMPACTION.key, false)?;
+        let rolled_bytes = table.size(FILE_SIZE.key, DEFAULT_BYTES)?;
+        let limits = [FILE_SIZE, ROLLOVER_INTERVAL, INACTIVITY_INTERVAL];
+        Ok(Self {
+            file_bytes: if compacts { table.size(COMPACTION_FILE_SIZE.key, rolled_bytes)? } else { rolled_bytes },
+            rollover_interval: interval(ROLLOVER_INTERVAL)?,
+            inactivity_interval: interval(INACTIVITY_INTERVAL)?,
+            spans_checkpoints: compacts || limits.iter().any(|limit| table.text(limit.key).is_some()),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::filesystem::KIND;
+
+    #[test]
+    fn files_span_checkpoints_only_on_request() {
+        let policy = |options: &[(&str, &str)]| {
+            let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+            let policy = RollingPolicy::of(&ConnectorSpec { kind: KIND, options }).unwrap();
+            (policy.spans_checkpoints, policy.file_bytes)
+        };
+        let compacted = (COMPACTION_FILE_SIZE.key, "7");
+        assert_eq!(policy(&[]), (false, DEFAULT_BYTES));
+        assert_eq!(policy(&[(AUTO_COMPACTION.key, "false"), compacted]), (false, DEFAULT_BYTES));
+        assert_eq!(policy(&[(AUTO_COMPACTION.key, "true"), (FILE_SIZE.key, "5")]), (true, 5));
+        assert_eq!(policy(&[(AUTO_COMPACTION.key, "true"), (FILE_SIZE.key, "5"), compacted]), (true, 7));
+        assert_eq!(policy(&[(INACTIVITY_INTERVAL.key, "1 min")]), (true, DEFAULT_BYTES));
+    }
+}
