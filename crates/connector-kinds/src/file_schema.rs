@@ -3,6 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use weir_types::connector::{OptionKind, OptionSpec};
+use weir_types::graph::ConnectorSpec;
+
+/// The option that overrides the inferred type of a column.
+pub(crate) const COLUMN_TYPE: OptionSpec =
+    OptionSpec::optional("fields.#.type", OptionKind::Text, "the SQL type of this column, if the schema is inferred");
+
+/// Returns the name and the type of each column whose inferred type a table overrides.
+pub fn overridden_types(table: &ConnectorSpec) -> impl Iterator<Item = (&str, &str)> {
+    let options = table.options.iter();
+    options.filter_map(|(key, value)| Some((key.strip_prefix("fields.")?.strip_suffix(".type")?, value.as_str())))
+}
+
 /// The parts of a table definition that were inferred from its files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileSchema {
@@ -33,4 +46,13 @@ pub fn csv_column_names(header: &[String]) -> Vec<String> {
         names.push(name);
     }
     names
+}
+
+/// Returns the index in `columns` of each field of a CSV header that names all columns, but in another order.
+pub fn csv_field_order(header: &[String], columns: &[String]) -> Option<Vec<usize>> {
+    let has_trailing_delimiter = header.len() == columns.len() + 1 && header.last()?.trim().is_empty();
+    let names = csv_column_names(&header[..header.len() - usize::from(has_trailing_delimiter)]);
+    let mut unused: BTreeMap<String, usize> = columns.iter().map(|column| column.to_lowercase()).zip(0..).collect();
+    let order: Vec<usize> = names.iter().map(|name| unused.remove(&name.to_lowercase())).collect::<Option<_>>()?;
+    (order.len() == columns.len() && !order.is_sorted()).then_some(order)
 }

@@ -101,6 +101,7 @@ const OPTIONS: &[OptionSpec] = &[
     )
     .affects(Operation),
     UPSERTS,
+    crate::file_schema::COLUMN_TYPE,
     rolling_policy::FILE_SIZE,
     rolling_policy::ROLLOVER_INTERVAL,
     rolling_policy::INACTIVITY_INTERVAL,

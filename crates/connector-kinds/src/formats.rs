@@ -22,6 +22,10 @@ pub const TIME_UNIT: &str = "json.time-unit";
 pub const DATE_UNIT: &str = "json.date-unit";
 /// The option that rejects CSV values which would lose information, and headers that differ from the table.
 pub const CSV_STRICT: &str = "csv.strict";
+/// The option that lets CSV dates have regional notations, and gives the order of their numbers.
+pub const CSV_DATE_ORDER: &str = "csv.date-order";
+/// The option for the character set of CSV records.
+pub const CSV_CHARSET: &str = "csv.charset";
 /// The option that rejects JSON values which would lose information, and fields that the table lacks.
 pub const JSON_STRICT: &str = "json.strict";
 /// The option for files in which line breaks do not separate the JSON objects.
@@ -216,6 +220,16 @@ pub static CSV: Format = Format {
                 "csv.allow-trailing-comma",
                 OptionKind::Boolean,
                 "source: a record may end with a delimiter; by default it may, with a warning",
+            ),
+            OptionSpec::optional(
+                CSV_DATE_ORDER,
+                OptionKind::Choice(&["YMD", "DMY", "MDY"]),
+                "source: also read dates such as 31.01.2026 and Jan 31, 2026, with numbers in this order; default ISO 8601 only",
+            ),
+            OptionSpec::optional(
+                CSV_CHARSET,
+                OptionKind::Choice(&["UTF-8", "ISO-8859-1", "windows-1252", "utf-8", "iso-8859-1", "WINDOWS-1252"]),
+                "the encoding of records; default UTF-8",
             ),
             OptionSpec::optional("csv.ignore-parse-errors", OptionKind::Boolean, ON_ERROR),
             OptionSpec::optional(

@@ -12,7 +12,7 @@ use super::has_word;
 use crate::run;
 
 /// Which of the workspace's own crates each one may link. Lower layers first; binaries never link each other.
-const MAY_LINK: [(&str, &[&str]); 36] = [
+const MAY_LINK: [(&str, &[&str]); 37] = [
     ("weir-time-zones", &[]),
     ("weir-types", &["weir-time-zones"]),
     ("weir-durable", &["weir-types"]),
@@ -35,6 +35,7 @@ const MAY_LINK: [(&str, &[&str]); 36] = [
     ("weir-inspect", &["weir-types", "weir-functions", "weir-state"]),
     ("weir-views", &["weir-types", "weir-proto", "weir-state"]),
     ("weir-dataflow", &["weir-types", "weir-functions", "weir-state"]),
+    ("weir-formats", &["weir-types", "weir-connector-kinds", "weir-functions", "weir-storage"]),
     ("weir-store-client", &["weir-types", "weir-net", "weir-proto"]),
     ("weir-kafka-client", &["weir-types", "weir-net"]),
     ("weir-database-client", &["weir-types", "weir-net", "weir-connector-kinds", "weir-kafka-client"]),
@@ -45,6 +46,7 @@ const MAY_LINK: [(&str, &[&str]); 36] = [
     (
         "weir-connector-control",
         &[
+            "weir-formats",
             "weir-database-client",
             "weir-types",
             "weir-storage",
@@ -59,6 +61,7 @@ const MAY_LINK: [(&str, &[&str]); 36] = [
     (
         "weir-connectors",
         &[
+            "weir-formats",
             "weir-database-client",
             "weir-types",
             "weir-storage",

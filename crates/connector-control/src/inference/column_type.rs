@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::fmt;
 
+use weir_formats::numbers::DecimalDigits;
 use weir_types::{Code, Error, Result};
 
 /// The maximum number of columns and nested fields in a schema.
@@ -29,6 +30,11 @@ pub(super) enum ColumnType {
     },
     Float,
     Double,
+    /// Finite numbers in a text format. They are DOUBLE unless that would change one of them.
+    Fraction {
+        digits: DecimalDigits,
+        needs_decimal: bool,
+    },
     Decimal {
         precision: u8,
         scale: u8,
@@ -116,7 +122,20 @@ impl ColumnType {
             (Self::Double | Self::Float, Self::Integer { bits }) if *bits <= DOUBLE_BITS || !is_text => {
                 Some(Self::Double)
             }
-            (Self::Double, Self::Float) => Some(Self::Double),
+            (Self::Double, Self::Float | Self::Fraction { needs_decimal: false, .. }) => Some(Self::Double),
+            (Self::Fraction { .. }, Self::Integer { bits }) => {
+                let is_long = *bits > DOUBLE_BITS;
+                let digits = DecimalDigits { whole: if is_long { 19 } else { 16 }, scale: 0 };
+                self.widened(&Self::Fraction { digits, needs_decimal: is_long }, is_text)
+            }
+            (
+                Self::Fraction { digits, needs_decimal },
+                Self::Fraction { digits: other, needs_decimal: other_needs },
+            ) => {
+                let digits =
+                    DecimalDigits { whole: digits.whole.max(other.whole), scale: digits.scale.max(other.scale) };
+                Some(Self::Fraction { digits, needs_decimal: *needs_decimal || *other_needs })
+            }
             (Self::Decimal { precision, scale }, Self::Decimal { precision: other_precision, scale: other_scale }) => {
                 let whole_digits = (precision - scale).max(other_precision - other_scale);
                 let scale = *scale.max(other_scale);
@@ -145,15 +164,18 @@ impl ColumnType {
 impl fmt::Display for ColumnType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unknown | Self::String => f.write_str("STRING"),
             Self::Boolean => f.write_str("BOOLEAN"),
             Self::Integer { bits: ..=8 } => f.write_str("TINYINT"),
             Self::Integer { bits: 9..=16 } => f.write_str("SMALLINT"),
             Self::Integer { bits: 17..=32 } => f.write_str("INT"),
             Self::Integer { .. } => f.write_str("BIGINT"),
             Self::Float => f.write_str("FLOAT"),
-            Self::Double => f.write_str("DOUBLE"),
+            Self::Double | Self::Fraction { needs_decimal: false, .. } => f.write_str("DOUBLE"),
+            Self::Fraction { digits, .. } if digits.whole.saturating_add(digits.scale) <= DECIMAL_DIGITS_MAX => {
+                write!(f, "DECIMAL({DECIMAL_DIGITS_MAX}, {})", digits.scale)
+            }
             Self::Decimal { precision, scale } => write!(f, "DECIMAL({precision}, {scale})"),
+            Self::Unknown | Self::String | Self::Fraction { .. } => f.write_str("STRING"),
             Self::Bytes => f.write_str("BYTES"),
             Self::Date => f.write_str("DATE"),
             Self::Time { precision } => write!(f, "TIME({precision})"),

@@ -1,8 +1,9 @@
 //! Infers the fields of JSON records, and detects files whose objects are not on lines of their own.
 
-use std::borrow::Cow;
-
 use weir_connector_kinds::formats::JSON_MULTI_LINE;
+use weir_formats::DecodeError;
+use weir_formats::charset::Charset;
+use weir_formats::json_text::Cursor;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
@@ -37,12 +38,12 @@ impl RecordTypes {
 
     /// Adds the first records of a file, and stops early once `is_enough` accepts the fields.
     pub(super) fn add_file(&mut self, file: &SampledFile, is_enough: impl Fn(&Fields) -> bool) -> Result<()> {
-        let mut text = file.read_prefix(file.open_text()?)?.text;
+        let mut text = file.read_prefix(file.open_text()?, Charset::Utf8)?.text;
         let first = text.trim_start().lines().next().unwrap_or("{}").trim_end();
         self.is_multi_line |=
             first.starts_with('[') || first == "{" || (!self.ignores_errors && Scanner::new(first).record().is_err());
         if self.is_multi_line {
-            text = file.read_prefix(ObjectLines::new(file.open_text()?))?.text;
+            text = file.read_prefix(ObjectLines::new(file.open_text()?), Charset::Utf8)?.text;
         }
         let records = (1_u64..).zip(text.lines()).filter(|(_, line)| !line.trim_ascii().is_empty());
         for (number, line) in records.take(file.records_max) {
@@ -65,75 +66,72 @@ impl RecordTypes {
     }
 }
 
-/// A parser that computes the types of JSON values instead of the values. Like the decoder, it accepts `NaN` and
-/// unescaped control characters.
+/// Computes the types of JSON values instead of the values.
 struct Scanner<'t> {
-    rest: &'t str,
+    cursor: Cursor<'t>,
     /// The number of fields and arrays so far.
     values: usize,
 }
 
 impl<'t> Scanner<'t> {
     fn new(record: &'t str) -> Self {
-        Self { rest: record, values: 0 }
+        Self { cursor: Cursor::new(record), values: 0 }
     }
 
     /// Parses a whole record, which is an object or an array of objects.
     fn record(&mut self) -> Result<Fields> {
-        let is_array = self.consume('[');
         let mut fields = Fields::default();
-        let mut add_object = |scanner: &mut Self| {
-            if !scanner.consume('{') {
-                return Err(scanner.expected("a JSON object"));
+        if self.consume(b'[') {
+            while self.cursor.has_element().map_err(malformed)? {
+                self.object(&mut fields, 1)?;
             }
-            scanner.members(&mut fields, 1)
-        };
-        if is_array {
-            self.list(']', add_object)?;
         } else {
-            add_object(self)?;
+            self.object(&mut fields, 1)?;
         }
-        if self.rest.trim_ascii().is_empty() { Ok(fields) } else { Err(self.expected("the end of the line")) }
+        if self.cursor.peek().is_none() { Ok(fields) } else { Err(self.expected("the end of the line")) }
     }
 
-    fn members(&mut self, fields: &mut Fields, depth: usize) -> Result<()> {
-        self.list('}', |scanner| {
-            let name = scanner.string()?;
-            if !scanner.consume(':') {
-                return Err(scanner.expected("a colon"));
-            }
-            scanner.count_value()?;
-            fields.add(&name, scanner.value(depth)?, OnConflict::UseString)
-        })
+    fn object(&mut self, fields: &mut Fields, depth: usize) -> Result<()> {
+        if !self.consume(b'{') {
+            return Err(self.expected("a JSON object"));
+        }
+        let mut unescaped = String::new();
+        while let Some(name) = self.cursor.name(&mut unescaped).map_err(malformed)? {
+            self.count_value()?;
+            fields.add(name, self.value(depth)?, OnConflict::UseString)?;
+        }
+        Ok(())
     }
 
     fn value(&mut self, depth: usize) -> Result<ColumnType> {
-        self.rest = self.rest.trim_ascii_start();
-        if depth >= DEPTH_MAX && self.rest.starts_with(['{', '[']) {
-            return self.skip_nested().map(|()| ColumnType::String);
-        }
-        if self.consume('{') {
-            let mut fields = Fields::default();
-            self.members(&mut fields, depth + 1)?;
-            return Ok(ColumnType::Row(Box::new(fields)));
-        }
-        if self.consume('[') {
-            self.count_value()?;
-            let mut element = ColumnType::Unknown;
-            self.list(']', |scanner| element.merge(scanner.value(depth + 1)?, OnConflict::UseString))?;
-            return Ok(ColumnType::Array(Box::new(element)));
-        }
-        if self.rest.starts_with('"') {
-            return Ok(scalars::of_time(&self.string()?).unwrap_or(ColumnType::String));
-        }
-        let (word, rest) = self.rest.split_at(self.rest.find([',', '}', ']']).unwrap_or(self.rest.len()));
-        let value = match word.trim_ascii_end() {
-            "null" => ColumnType::Unknown,
-            "true" | "false" => ColumnType::Boolean,
-            number => scalars::of_number(number).ok_or_else(|| self.expected("a value"))?,
-        };
-        self.rest = rest;
-        Ok(value)
+        Ok(match self.cursor.peek() {
+            Some(b'{' | b'[') if depth >= DEPTH_MAX => {
+                self.cursor.pass_value().map_err(malformed)?;
+                ColumnType::String
+            }
+            Some(b'{') => {
+                let mut fields = Fields::default();
+                self.object(&mut fields, depth + 1)?;
+                ColumnType::Row(Box::new(fields))
+            }
+            Some(b'[') => {
+                self.cursor.pass();
+                self.count_value()?;
+                let mut element = ColumnType::Unknown;
+                while self.cursor.has_element().map_err(malformed)? {
+                    element.merge(self.value(depth + 1)?, OnConflict::UseString)?;
+                }
+                ColumnType::Array(Box::new(element))
+            }
+            Some(b'"') => scalars::of_time(self.cursor.string(&mut String::new()).map_err(malformed)?)
+                .unwrap_or(ColumnType::String),
+            Some(_) => match self.cursor.word().map_err(malformed)? {
+                "null" => ColumnType::Unknown,
+                "true" | "false" => ColumnType::Boolean,
+                number => scalars::of_number(number).unwrap_or(ColumnType::String),
+            },
+            None => return Err(self.expected("a value")),
+        })
     }
 
     fn count_value(&mut self) -> Result<()> {
@@ -144,69 +142,22 @@ impl<'t> Scanner<'t> {
         Ok(())
     }
 
-    /// Parses comma-separated items through the closing bracket `end`.
-    fn list(&mut self, end: char, mut item: impl FnMut(&mut Self) -> Result<()>) -> Result<()> {
-        if self.consume(end) {
-            return Ok(());
+    fn consume(&mut self, token: u8) -> bool {
+        let is_next = self.cursor.peek() == Some(token);
+        if is_next {
+            self.cursor.pass();
         }
-        loop {
-            item(self)?;
-            if !self.consume(',') {
-                return if self.consume(end) { Ok(()) } else { Err(self.expected(&format!("a comma or {end}"))) };
-            }
-        }
-    }
-
-    /// Skips an object or array without recursion.
-    fn skip_nested(&mut self) -> Result<()> {
-        let mut depth = 0_usize;
-        while let Some(next) = self.rest.find(['{', '[', '}', ']', '"']) {
-            self.rest = &self.rest[next..];
-            if self.consume('{') || self.consume('[') {
-                depth += 1;
-            } else if self.consume('}') || self.consume(']') {
-                depth -= 1;
-            } else {
-                self.string()?;
-            }
-            if depth == 0 {
-                return Ok(());
-            }
-        }
-        Err(self.expected("a closing bracket"))
-    }
-
-    fn string(&mut self) -> Result<Cow<'t, str>> {
-        let text = self.rest.trim_ascii_start();
-        if !text.starts_with('"') {
-            return Err(self.expected("a string in double quotes"));
-        }
-        let mut end = 1;
-        loop {
-            match text.as_bytes().get(end) {
-                Some(b'"') => break,
-                Some(b'\\') => end += 2,
-                Some(_) => end += 1,
-                None => return Err(self.expected("a string with a closing quote")),
-            }
-        }
-        self.rest = &text[end + 1..];
-        let raw = &text[1..end];
-        let unescaped = if raw.contains('\\') { serde_json::from_str::<String>(&text[..=end]).ok() } else { None };
-        Ok(unescaped.map_or(Cow::Borrowed(raw), Cow::Owned))
-    }
-
-    fn consume(&mut self, token: char) -> bool {
-        let rest = self.rest.trim_ascii_start().strip_prefix(token);
-        self.rest = rest.unwrap_or(self.rest);
-        rest.is_some()
+        is_next
     }
 
     fn expected(&self, what: &str) -> Error {
-        let rest = self.rest.trim_ascii();
-        let found = if rest.is_empty() { "the end of the record" } else { rest };
-        Error::new(Code::MalformedRecord, format!("expected {what}, found {found:.40}")).with_hint(
-            "Correct the file, set the option 'format', or skip such records with 'json.ignore-parse-errors'.",
-        )
+        let rest = String::from_utf8_lossy(self.cursor.rest().trim_ascii());
+        let found = if rest.is_empty() { "the end of the record" } else { &rest };
+        malformed(DecodeError::of(format!("expected {what}, found {found:.40}")))
     }
+}
+
+fn malformed(error: DecodeError) -> Error {
+    Error::new(Code::MalformedRecord, error.to_string())
+        .with_hint("Correct the file, set the option 'format', or skip such records with 'json.ignore-parse-errors'.")
 }

@@ -16,7 +16,7 @@ mod thrift;
 
 use std::time::Instant;
 
-use weir_connector_kinds::file_schema::FileSchema;
+use weir_connector_kinds::file_schema::{FileSchema, overridden_types};
 use weir_connector_kinds::formats::{CSV_STRICT, JSON_MULTI_LINE, JSON_STRICT};
 use weir_types::graph::ConnectorSpec;
 use weir_types::spelling::nearest;
@@ -69,7 +69,26 @@ pub fn infer(table: &ConnectorSpec, deadline: Instant) -> Result<FileSchema> {
     let paths: Vec<String> = sample.all_names.iter().map(|name| format!("{above}{name}")).collect();
     schema.partition_columns = partition_columns(&paths, &fields);
     schema.options.retain(|key, _| !table.options.contains_key(key));
+    override_types(table, format, &mut schema)?;
     Ok(schema)
+}
+
+/// Applies the types that the table sets. A format that matches columns by name can gain a column in this way.
+fn override_types(table: &ConnectorSpec, format: &str, schema: &mut FileSchema) -> Result<()> {
+    let is_positional = table.kind.descriptor().format(format).is_some_and(|format| format.is_positional);
+    for (name, sql_type) in overridden_types(table) {
+        let mut columns = schema.columns.iter_mut().chain(&mut schema.partition_columns);
+        if let Some((_, inferred)) = columns.find(|(column, _)| column == name) {
+            sql_type.clone_into(inferred);
+        } else if is_positional {
+            let similar = nearest(name, schema.columns.iter().map(|(column, _)| column.as_str()));
+            let error = Error::invalid(format!("option 'fields.{name}.type' names no column of the files"));
+            return Err(Error { hint: similar.map(|column| format!("Did you mean 'fields.{column}.type'?")), ..error });
+        } else {
+            schema.columns.push((name.to_owned(), sql_type.to_owned()));
+        }
+    }
+    Ok(())
 }
 
 /// Returns a warning for each of `columns` that no sampled file of a JSON or Avro table has. The Parquet reader warns

@@ -4,6 +4,7 @@ use std::io::{self, BufReader, Read};
 use std::time::Instant;
 
 use weir_connector_kinds::filesystem::{location, path};
+use weir_formats::charset::Charset;
 use weir_storage::FileReader;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
@@ -43,6 +44,8 @@ pub(super) struct SampledFile {
 pub(super) struct TextPrefix {
     pub(super) text: String,
     pub(super) is_whole_file: bool,
+    /// Whether all bytes were valid in the character set. The others have been replaced.
+    pub(super) is_valid: bool,
 }
 
 impl Sample {
@@ -116,7 +119,7 @@ impl SampledFile {
     }
 
     /// Reads the file's share of the sample from `input`, up to the end of a line.
-    pub(super) fn read_prefix(&self, mut input: impl Read) -> Result<TextPrefix> {
+    pub(super) fn read_prefix(&self, mut input: impl Read, charset: Charset) -> Result<TextPrefix> {
         let mut bytes = Vec::new();
         input.by_ref().take(self.bytes_max).read_to_end(&mut bytes).map_err(unreadable)?;
         let is_whole_file = (bytes.len() as u64) < self.bytes_max;
@@ -126,8 +129,13 @@ impl SampledFile {
                 byte => bytes.push(byte),
             }
         }
-        // The reader of the job reports invalid UTF-8 with its line.
-        Ok(TextPrefix { text: String::from_utf8_lossy(&bytes).into_owned(), is_whole_file })
+        let text = charset.decode(&bytes);
+        let is_valid = text.is_some();
+        Ok(TextPrefix {
+            text: text.unwrap_or_else(|| String::from_utf8_lossy(&bytes)).into_owned(),
+            is_whole_file,
+            is_valid,
+        })
     }
 }
 

@@ -1,8 +1,9 @@
 //! Infers the type of one value in a text format.
 //!
-//! Only unambiguous notations get a type. `007`, `1,5` and `01/02/2026` remain strings, so they are read as written.
+//! Only unambiguous notations get a type. `007` and `1,5` remain strings, so they are read as written.
 
 use chrono::{NaiveDate, NaiveTime};
+use weir_formats::numbers::{decimal_digits, fits_double};
 
 use super::column_type::{ColumnType, DOUBLE_BITS};
 
@@ -32,7 +33,7 @@ pub(super) fn of_number(text: &str) -> Option<ColumnType> {
         return Some(ColumnType::String);
     }
     if !unsigned.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Some(ColumnType::Double);
+        return Some(ColumnType::Fraction { digits: decimal_digits(text), needs_decimal: !fits_double(text) });
     }
     Some(match text.parse::<i64>() {
         Ok(integer) if integer.unsigned_abs() < 1 << (DOUBLE_BITS - 1) => ColumnType::Integer { bits: DOUBLE_BITS },

@@ -46,7 +46,15 @@ fn csv_columns_get_a_type_only_if_it_preserves_all_values() {
         ("10:00:00.5", "TIME(6)"),
         ("1\n007", "STRING"),
         ("+4930123", "STRING"),
-        ("9007199254740993\n0.5", "STRING"),
+        ("9007199254740993\n0.5", "DECIMAL(38, 1)"),
+        ("0.30000000000000004\n1e-300", "DOUBLE"),
+        ("7\n0.125\n12345678901234567.89", "DECIMAL(38, 3)"),
+        ("NaN\n12345678901234567.89", "STRING"),
+        ("1e-300\n12345678901234567.89", "STRING"),
+        ("01.02.2026\n31.01.2026", "DATE"),
+        ("1/31/2026 2:05 PM\n2026-01-31", "TIMESTAMP(6)"),
+        ("02-Jan-2026", "DATE"),
+        ("31/01/2026\n01/31/2026", "STRING"),
         ("9223372036854775808", "STRING"),
         ("2026-02-30", "STRING"),
         ("01/02/2026", "STRING"),
@@ -62,6 +70,10 @@ fn csv_dialects_and_headers_are_detected() {
     for (text, columns, option) in [
         ("a;b\r\n1;\"x;\ny\"\r\n2;1,5\r\n", "a BIGINT, b STRING", ("csv.field-delimiter", ";")),
         ("a\tb\n1\t\"x\" y\n", "a BIGINT, b STRING", ("csv.disable-quote-character", "true")),
+        ("a\tb\n1\t\"x\n2\ty\"\n", "a BIGINT, b STRING", ("csv.disable-quote-character", "true")),
+        ("a\tb\n1\t\"x\"\n2\t5\" disk\n", "a BIGINT, b STRING", ("csv.disable-quote-character", "true")),
+        ("a\tb\n1\t\"x\ny\"\n", "a BIGINT, b STRING", ("csv.disable-quote-character", "false")),
+        ("a,b\n01/31/2026,2026/02/01\n", "a DATE, b DATE", ("csv.date-order", "MDY")),
         ("a, b\n1, \"x, y\"\n", "a BIGINT, b STRING", ("csv.trim-spaces", "true")),
         ("# note\na,b\n1,x\n", "a BIGINT, b STRING", ("csv.allow-comments", "true")),
         ("1.5,x\n2,y\n", "column0 DOUBLE, column1 STRING", ("csv.ignore-first-line", "false")),
@@ -176,4 +188,33 @@ fn lakehouse_tables_are_rejected_unless_a_pattern_selects_their_files() {
             assert_eq!(infer(&table, deadline).unwrap().options["format"], "parquet");
         });
     }
+}
+
+#[test]
+fn dates_whose_order_is_open_remain_strings_until_the_table_decides() {
+    with_table(&[("a.csv", b"n,day\n1,01/02/2026\n")], |mut table, deadline| {
+        let schema = infer(&table, deadline).unwrap();
+        assert_eq!(listed(&schema.columns), "n BIGINT, day STRING");
+        assert!(schema.warnings[0].contains("'csv.date-order'"));
+        table.options.insert("csv.date-order".to_owned(), "DMY".to_owned());
+        assert_eq!(listed(&infer(&table, deadline).unwrap().columns), "n BIGINT, day DATE");
+    });
+}
+
+#[test]
+fn reordered_headers_are_matched_by_name() {
+    let schema = schema_of(&[("a", b"n,s,b\n1,x,true\n"), ("b", b"S,b,n\ny,false,0.5\n")]).unwrap();
+    assert_eq!(listed(&schema.columns), "n DOUBLE, s STRING, b BOOLEAN");
+}
+
+#[test]
+fn options_set_the_character_set_and_override_types() {
+    with_table(&[("a.csv", b"zip,gr\xf6\xdfe\n1,2\n")], |mut table, deadline| {
+        assert!(infer(&table, deadline).unwrap_err().hint.unwrap().contains("'csv.charset'"));
+        table.options.insert("csv.charset".to_owned(), "windows-1252".to_owned());
+        table.options.insert("fields.zip.type".to_owned(), "STRING".to_owned());
+        assert_eq!(listed(&infer(&table, deadline).unwrap().columns), "zip STRING, größe BIGINT");
+        table.options.insert("fields.zap.type".to_owned(), "INT".to_owned());
+        assert_eq!(infer(&table, deadline).unwrap_err().code, Code::InvalidArgument);
+    });
 }

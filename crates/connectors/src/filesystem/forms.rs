@@ -79,6 +79,10 @@ async fn csv_is_read_in_every_form() {
         ("with a comma in seconds", "1;2.50;TRUE;2026-01-31;2026-01-31 10:00:00,000;Ann\n2;;FALSE;;;Bö, B.".into(), &[SEMICOLON]),
         ("with a word for NULL", "1,2.50,true,2026-01-31,2026-01-31 10:00:00,Ann\n2,NULL,false,NULL, NULL,\"Bö, B.\"\n".into(), &[("csv.null-literal", "NULL")]),
         ("with backslashes", plain.replace("\"Bö, B.\"", "Bö\\, B.").into(), &[("csv.escape-character", "\\")]),
+        ("with the day first", plain.replace("2026-01-31", "31.1.2026").into(), &[("csv.date-order", "DMY")]),
+        ("in American notation", plain.replace("2026-01-31", "01/31/2026").replace(":00:00", ":00 AM").into(), &[("csv.date-order", "MDY")]),
+        ("in a code page", plain.chars().map(|next| next as u8).collect(), &[("csv.charset", "windows-1252")]),
+        ("with other column order", b"NAME,id,at,day,paid,price\nAnn,1,2026-01-31 10:00,2026-01-31,true,2.5\n\"B\xc3\xb6, B.\",2,,,false,".into(), &[HEADER]),
         ("with comments", format!("# \"two\" rows\n{plain}").into(), &[("csv.allow-comments", "true")]),
         ("without quotes", plain.replace(',', "\t").replace("\"Bö\t B.\"", "Bö, B.").into(), &[TAB, ("csv.disable-quote-character", "true")]),
     ];
@@ -114,13 +118,19 @@ async fn csv_that_may_mean_something_else_is_refused_with_what_to_do() {
             "columns",
         ),
         ("a fraction of an INT", "1.5,2,true,,,Ann", &[], "column id: 1.5 is not a valid INT", "columns"),
-        ("a day first", "1,2,true,31.01.2026,,Ann", &[], "column day: 31.01.2026 is not a valid DATE", "columns"),
+        (
+            "a day first",
+            "1,2,true,31.01.2026,,Ann",
+            &[],
+            "column day: 31.01.2026 is not a valid DATE",
+            "csv.date-order",
+        ),
         (
             "an American date",
             "1,2,true,,01/02/2026 10:00,Ann",
             &[],
             "column at: 01/02/2026 10:00 is not a valid TIMESTAMP(3)",
-            "columns",
+            "csv.date-order",
         ),
         (
             "a year without its century",
@@ -150,13 +160,18 @@ async fn csv_that_may_mean_something_else_is_refused_with_what_to_do() {
 }
 
 #[tokio::test]
-async fn a_header_with_the_columns_in_another_order_is_refused() {
-    let columns = vec![Field::new("a", DataType::Utf8, true), Field::new("b", DataType::Utf8, true)];
-    for (header, is_read) in [("a,b", true), ("A , \"B\"", true), ("x,y", true), ("b,x", true), ("b,a", false)] {
-        let file = format!("{header}\n1,2\n");
-        let rows = read("csv", columns.clone(), file.as_bytes(), &[HEADER]).await;
-        let expected = if is_read { Ok("{\"a\":\"1\",\"b\":\"2\"}\n".to_owned()) } else { Err(Code::MalformedRecord) };
-        assert_eq!(rows.map_err(|error| error.code), expected, "{header}");
+async fn a_header_decides_the_order_only_if_it_names_all_columns() {
+    let columns = || ["a", "b", "c"].map(|name| Field::new(name, DataType::Int32, true)).to_vec();
+    for (header, row) in [
+        ("a,b,c", Ok(r#"{"a":1,"b":2,"c":3}"#)),
+        ("A , \"B\",c", Ok(r#"{"a":1,"b":2,"c":3}"#)),
+        ("x,y,z", Ok(r#"{"a":1,"b":2,"c":3}"#)),
+        ("b,x,y", Ok(r#"{"a":1,"b":2,"c":3}"#)),
+        ("b,C,a", Ok(r#"{"a":3,"b":1,"c":2}"#)),
+        ("b,a,x", Err(Code::MalformedRecord)),
+    ] {
+        let rows = read("csv", columns(), format!("{header}\n1,2,3\n").as_bytes(), &[HEADER]).await;
+        assert_eq!(rows.as_deref().map(str::trim_end).map_err(|error| error.code), row, "{header}");
     }
 }
 
@@ -274,5 +289,23 @@ async fn a_strict_table_does_not_read_a_code_as_a_number() {
             Code::MalformedRecord,
             "{code}"
         );
+    }
+}
+
+#[tokio::test]
+async fn a_strict_table_rounds_no_digits_and_names_the_option_for_the_type() {
+    for (data_type, kept, rounded) in [
+        (DataType::Float64, "0.30000000000000004", "0.1234567890123456789"),
+        (DataType::Decimal128(38, 2), "12345678901234567.89", "0.125"),
+    ] {
+        let column = || vec![Field::new("v", data_type.clone(), true)];
+        for (format, record) in [("csv", "#"), ("json", r#"{"v":#}"#)] {
+            let option = format!("{format}.strict");
+            let strict = [(option.as_str(), "true")];
+            let rows = read(format, column(), record.replace('#', kept).as_bytes(), &strict).await.unwrap();
+            assert_eq!(rows, format!("{{\"v\":{kept}}}\n"));
+            let error = read(format, column(), record.replace('#', rounded).as_bytes(), &strict).await.unwrap_err();
+            assert!(error.hint.unwrap().contains("'fields.v.type'"), "{format} {rounded}");
+        }
     }
 }

@@ -6,7 +6,6 @@ mod deferred;
 mod folders;
 #[cfg(test)]
 mod forms;
-mod lines;
 mod lister;
 mod lookup;
 mod merge;
@@ -29,6 +28,7 @@ use async_trait::async_trait;
 use weir_dataflow::lookup::LookupContext;
 use weir_dataflow::sink::{Sink, SinkContext};
 use weir_dataflow::source::{Source, SourceContext};
+use weir_formats::lines;
 use weir_storage::Location;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};

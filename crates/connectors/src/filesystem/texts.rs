@@ -59,6 +59,11 @@ impl Texts {
         let mut line_origin = String::new();
         if range.is_some_and(|range| range.start > 0) {
             line_origin = format!(" (counted from byte {start})");
+            // The header decides the order of the fields. The reader of the first range reports its warning.
+            if self.header.is_some() {
+                self.skip_header(&mut RecordReader::new(self.open_whole(file)?, self.framing, 0), path)
+                    .map_err(in_file)?;
+            }
         } else {
             warning = self.skip_header(&mut reader, path).map_err(in_file)?;
         }
@@ -98,10 +103,16 @@ impl Texts {
     }
 
     /// Reads and checks the header, if the file has one. Returns a warning about it.
-    fn skip_header(&self, reader: &mut RecordReader<impl Read>, path: &Location) -> Result<Option<DecodeWarning>> {
+    fn skip_header(&mut self, reader: &mut RecordReader<impl Read>, path: &Location) -> Result<Option<DecodeWarning>> {
         let Some(header) = self.header else { return Ok(None) };
         while let Some(chunk) = reader.next_chunk(1)? {
             if let Some(record) = chunk.records().find(|record| !header.precedes_header(record)) {
+                let order = header.field_order(record, &self.columns);
+                let is_matched_by_name = order.is_some();
+                self.decoder.set_field_order(order.unwrap_or_default());
+                if is_matched_by_name {
+                    return Ok(None);
+                }
                 let location = format!("{path}:{}", chunk.line(0));
                 return Ok(header.check(record, &self.columns)?.map(|message| DecodeWarning { message, location }));
             }

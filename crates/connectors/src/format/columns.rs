@@ -43,6 +43,8 @@ pub(super) struct Column {
     written: ValueEncoding,
     /// Whether values that would lose information are rejected. See [`strict`].
     pub(super) is_strict: bool,
+    /// The top-level column that a strict column is or belongs to.
+    pub(super) table_column: Option<Box<str>>,
     /// The cached minute of the last parsed timestamp.
     minute: times::Minute,
     /// The values with which a row can pass the query's filter.
@@ -113,6 +115,7 @@ impl Column {
             values,
             written: ValueEncoding::Counting(Units::default()),
             is_strict: false,
+            table_column: None,
             minute: times::Minute::default(),
             range: None,
             demand: Demand::Always,
@@ -398,7 +401,10 @@ impl Column {
         let cut = if shown.len() < value.len() { "…" } else { "" };
         let what = format!("{shown}{cut} is not a valid {}", types::name(self.field.data_type()));
         let error = DecodeError::of(what).within(self.name());
-        if self.is_strict { error.with_hint(strict::HINT) } else { error }
+        match &self.table_column {
+            Some(column) => error.with_hint(strict::hint(column)),
+            None => error,
+        }
     }
 
     /// Returns whether the column holds dates or times.

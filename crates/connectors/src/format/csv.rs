@@ -1,5 +1,5 @@
 //! The `csv` format, following RFC 4180. Quoted fields may contain delimiters, line breaks and doubled quotes. Columns
-//! are matched by position.
+//! are matched by position, unless a header names all of them in another order.
 
 mod ambiguity;
 pub(crate) mod header;
@@ -7,12 +7,15 @@ pub(super) mod null_literal;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, RecordBatch, StringArray};
 use arrow_schema::{DataType, SchemaRef};
-use weir_connector_kinds::formats::{CSV_STRICT, csv_character};
+use weir_connector_kinds::formats::{CSV_CHARSET, CSV_DATE_ORDER, CSV_STRICT, csv_character};
 use weir_dataflow::element::RowOp;
+use weir_formats::charset::Charset;
+use weir_formats::dates::DateOrder;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
 
@@ -23,7 +26,7 @@ use super::columns::Values;
 use super::csv_fields::Marks;
 use super::row_filter::Verdict;
 use super::rows::{Decoder, Misfits, Read, Rows};
-use super::{Column, DecodeError, Encode, Records, check_types, csv_lines, is_scalar, json, strict, written};
+use super::{Column, DecodeError, Encode, Records, check_types, csv_lines, is_scalar, strict, written};
 
 /// The option that skips malformed records.
 pub(crate) const IGNORE_ERRORS: &str = "csv.ignore-parse-errors";
@@ -53,31 +56,15 @@ pub(crate) struct CsvOptions {
     ignore_first_line: bool,
     /// See [`CSV_STRICT`].
     is_strict: bool,
+    charset: Charset,
+    /// Set if dates may have regional notations.
+    date_order: Option<DateOrder>,
 }
 
 impl CsvOptions {
     pub(crate) fn new(spec: &ConnectorSpec) -> Result<Self> {
-        let delimiter = csv_character(spec, "csv.field-delimiter")?.unwrap_or(b',');
-        let escape = csv_character(spec, "csv.escape-character")?;
-        let quote =
-            match (csv_character(spec, "csv.quote-character")?, spec.boolean("csv.disable-quote-character", false)?) {
-                (Some(_), true) => {
-                    let what = "options 'csv.quote-character' and 'csv.disable-quote-character' are mutually exclusive";
-                    return Err(Error::invalid(what).with_hint("Remove one of them."));
-                }
-                (None, true) => None,
-                (given, false) => Some(given.unwrap_or(b'"')),
-            };
-        // Ignore an escape character that equals the quote, because doubled quotes are always recognised.
-        let escape = escape.filter(|escape| Some(*escape) != quote);
-        if quote == Some(delimiter) || escape == Some(delimiter) {
-            return Err(Error::invalid("the CSV field delimiter must differ from the quote and escape characters"));
-        }
-        let has_comments = spec.boolean("csv.allow-comments", false)?;
-        let trims_spaces = Ambiguity::LeadingSpace.is_enabled(spec)?;
+        let marks = Marks::of(spec)?;
         let null_literal = spec.text("csv.null-literal");
-        let has_postgresql_escapes = quote.is_none() && escape == Some(b'\\') && null_literal == Some("\\N");
-        let marks = Marks { delimiter, quote, escape, has_comments, trims_spaces, has_postgresql_escapes };
         Ok(Self {
             marks,
             element_delimiter: csv_character(spec, "csv.array-element-delimiter")?.unwrap_or(b';'),
@@ -89,6 +76,8 @@ impl CsvOptions {
             allow_trailing_delimiter: Ambiguity::TrailingDelimiter.is_enabled(spec)?,
             ignore_first_line: spec.boolean("csv.ignore-first-line", false)?,
             is_strict: spec.boolean(CSV_STRICT, false)?,
+            charset: Charset::of(spec, CSV_CHARSET)?,
+            date_order: DateOrder::of(spec),
         })
     }
 
@@ -98,6 +87,7 @@ impl CsvOptions {
             marks: self.marks,
             ignore_empty_rows: self.ignore_empty_rows,
             is_strict: self.is_strict,
+            charset: self.charset,
         })
     }
 
@@ -109,9 +99,36 @@ impl CsvOptions {
             let columns = names.map(|name| (name, Arc::new(StringArray::from(vec![name])) as ArrayRef));
             let row = RecordBatch::try_from_iter(columns)
                 .map_err(|error| Error::internal("could not build a CSV header").with_detail(error.to_string()))?;
-            csv_lines::write(&row, self.marks, None, &mut line)?;
+            self.write(&row, None, &mut line)?;
         }
         Ok(line.bytes)
+    }
+
+    /// Appends one line per row, in the table's character set.
+    fn write(&self, rows: &RecordBatch, null: Option<&NullLiteral>, out: &mut Records) -> Result<()> {
+        if self.charset == Charset::Utf8 {
+            return csv_lines::write(rows, self.marks, null, out);
+        }
+        let mut lines = Records::default();
+        csv_lines::write(rows, self.marks, null, &mut lines)?;
+        for line in lines.iter().map(String::from_utf8_lossy) {
+            let start = out.bytes.len();
+            self.charset.encode(&line, &mut out.bytes);
+            let written = self.charset.decode(&out.bytes[start..]).unwrap_or_default();
+            if let Some((lost, _)) = line.chars().zip(written.chars()).find(|(given, written)| given != written) {
+                return Err(Error::invalid(format!("the character '{lost}' is not in the table's character set"))
+                    .with_hint(format!("Remove '{CSV_CHARSET}' to write UTF-8.")));
+            }
+            out.end_line(start);
+        }
+        Ok(())
+    }
+
+    /// Appends a value that is not in its column's standard notation. Returns `false` if it has no other one either.
+    #[cold]
+    fn push_regional(&self, column: &mut Column, text: &str) -> bool {
+        column.is_temporal()
+            && self.date_order.and_then(|order| order.to_iso(text)).is_some_and(|iso| column.push_text(&iso))
     }
 
     /// Determines whether a field represents NULL. Only strings and arrays can be empty, and spaces are significant
@@ -136,6 +153,17 @@ impl CsvOptions {
     }
 }
 
+/// Decodes the characters of a record.
+fn text(record: &[u8], charset: Charset) -> Result<Cow<'_, str>, DecodeError> {
+    if charset != Charset::Utf8 {
+        let undefined = || DecodeError::of(format!("the data has a byte that '{CSV_CHARSET}' does not define"));
+        return charset.decode_exactly(record).ok_or_else(undefined);
+    }
+    let hint =
+        "If it comes from Windows or Excel, set 'csv.charset' = 'windows-1252'. Convert other encodings with `iconv`.";
+    super::json::text(record).map(Cow::Borrowed).map_err(|flaw| flaw.with_hint(hint))
+}
+
 /// Returns whether CSV can represent `data_type`.
 fn has_type(data_type: &DataType) -> bool {
     match data_type {
@@ -158,8 +186,14 @@ pub(crate) fn decoder(spec: &ConnectorSpec, schema: SchemaRef, options: &CsvOpti
     let null = options.null_literal.as_ref().and_then(|null| null.text.bytes().next_back());
     let mut meant = [Some(delimiter), quote, escape, null].into_iter().flatten();
     let has_plain_integers = !meant.any(|byte| byte.is_ascii_digit() || byte == b'-');
-    let warnings = PendingWarnings::new(spec);
-    let lines = Lines { options: options.clone(), has_plain_integers, warnings, unescaped: String::new() };
+    let warnings = PendingWarnings::new(spec, options);
+    let lines = Lines {
+        options: options.clone(),
+        has_plain_integers,
+        warnings,
+        field_order: Vec::new(),
+        unescaped: String::new(),
+    };
     let mut decoder = Decoder::new(spec, Some(IGNORE_ERRORS), schema, Box::new(lines))?;
     if options.is_strict {
         decoder.make_strict(&serde_json::Value::Null);
@@ -174,10 +208,38 @@ struct Lines {
     /// null literal.
     has_plain_integers: bool,
     warnings: PendingWarnings,
+    /// The column of each field, or empty if the fields are in the order of the columns.
+    field_order: Vec<usize>,
     unescaped: String,
 }
 
 impl Lines {
+    #[inline(always)]
+    fn column_of(&self, field: usize) -> usize {
+        self.field_order.get(field).copied().unwrap_or(field)
+    }
+
+    /// Appends the row of a record, unless the record is to be skipped.
+    #[inline(always)]
+    fn read_decoded(&mut self, record: &str, rows: &mut Rows) -> Result<(), DecodeError> {
+        // Exports that were concatenated have a byte order mark at the start of each part.
+        let record = record.strip_prefix('\u{feff}').unwrap_or(record);
+        let marks = self.options.marks;
+        let width = rows.columns.all.len();
+        if width > 1 && record.trim_ascii().is_empty() && !marks.delimiter.is_ascii_whitespace() {
+            return Ok(());
+        }
+        if !marks.is_empty_row(record) {
+            return self.push_row(record, rows);
+        }
+        if self.options.ignore_empty_rows {
+            return Ok(());
+        }
+        self.warnings.raise(Ambiguity::EmptyRow, &mut rows.warnings);
+        let hint = "To skip the empty rows of a spreadsheet, set 'csv.ignore-empty-rows' = 'true'.";
+        self.push_row(record, rows).map_err(|flaw| flaw.with_hint(hint))
+    }
+
     /// Appends a record's fields to the columns, ignoring extra fields. Returns the field count and whether the last
     /// field is empty.
     fn push_fields(&mut self, record: &str, rows: &mut Rows) -> Result<(usize, bool), DecodeError> {
@@ -187,7 +249,7 @@ impl Lines {
         let mut is_last_empty = false;
         rows.misfits.verdict = Verdict::Open;
         while let Some(start) = next {
-            let mut column = rows.columns.all.get_mut(count);
+            let mut column = rows.columns.all.get_mut(self.column_of(count));
             count += 1;
             if let Some(column) = column.as_mut().filter(|column| self.has_plain_integers && column.is_integer())
                 && !(column.is_strict && strict::is_code(&record.as_bytes()[start..]))
@@ -203,6 +265,9 @@ impl Lines {
                 if written.starts_with(' ') && self.warnings.contains(Ambiguity::LeadingSpace) && column.is_text() {
                     self.warnings.raise(Ambiguity::LeadingSpace, &mut rows.warnings);
                 }
+                if self.warnings.contains(Ambiguity::QuoteBetweenTabs) && written.starts_with('"') {
+                    self.warnings.raise(Ambiguity::QuoteBetweenTabs, &mut rows.warnings);
+                }
                 match self.options.match_null(column, written, text) {
                     NullMatch::Value => {}
                     NullMatch::Quoted if can_be_value(column, text) => {
@@ -213,7 +278,10 @@ impl Lines {
                     }
                     NullMatch::Null | NullMatch::Quoted => return column.push_null(),
                 }
-                if column.push_utf8(text.as_bytes(), text.len(), rows.misfits.verdict) || column.push_text(text) {
+                if column.push_utf8(text.as_bytes(), text.len(), rows.misfits.verdict)
+                    || column.push_text(text)
+                    || self.options.push_regional(column, text)
+                {
                     column.apply_filter(&mut rows.misfits.verdict);
                     return Ok(());
                 }
@@ -263,8 +331,9 @@ impl Lines {
             return rows.end(RowOp::Insert);
         }
         // As in Flink, missing fields are NULL if the table ignores parse errors.
-        let is_padded =
-            count < width && rows.columns.all[count..].iter_mut().all(|column| rows.misfits.handle(column, "").is_ok());
+        let is_padded = count < width
+            && (count..width)
+                .all(|field| rows.misfits.handle(&mut rows.columns.all[self.column_of(field)], "").is_ok());
         if is_padded {
             rows.end(RowOp::Insert)
         } else {
@@ -311,26 +380,19 @@ fn can_be_value(column: &mut Column, text: &str) -> bool {
 
 impl Read for Lines {
     fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
-        self.read_text(json::text(record)?, rows)
+        self.read_decoded(&text(record, self.options.charset)?, rows)
     }
 
     fn read_text(&mut self, record: &str, rows: &mut Rows) -> Result<(), DecodeError> {
-        // Exports that were concatenated have a byte order mark at the start of each part.
-        let record = record.strip_prefix('\u{feff}').unwrap_or(record);
-        let marks = self.options.marks;
-        let width = rows.columns.all.len();
-        if width > 1 && record.trim_ascii().is_empty() && !marks.delimiter.is_ascii_whitespace() {
-            return Ok(());
+        if self.options.charset != Charset::Utf8 && !record.is_ascii() {
+            // Bytes of another character set can happen to be valid UTF-8.
+            return self.read(record.as_bytes(), rows);
         }
-        if !marks.is_empty_row(record) {
-            return self.push_row(record, rows);
-        }
-        if self.options.ignore_empty_rows {
-            return Ok(());
-        }
-        self.warnings.raise(Ambiguity::EmptyRow, &mut rows.warnings);
-        let hint = "To skip the empty rows of a spreadsheet, set 'csv.ignore-empty-rows' = 'true'.";
-        self.push_row(record, rows).map_err(|flaw| flaw.with_hint(hint))
+        self.read_decoded(record, rows)
+    }
+
+    fn set_field_order(&mut self, columns: Vec<usize>) {
+        self.field_order = columns;
     }
 }
 
@@ -340,7 +402,7 @@ fn push_parts(column: &mut Column, text: &str, options: &CsvOptions, misfits: &m
     let mut push = |column: &mut Column, part: &str| {
         if options.match_null(column, part, part) != NullMatch::Value {
             column.push_null()
-        } else if column.push_text(part) {
+        } else if column.push_text(part) || options.push_regional(column, part) {
             Ok(())
         } else {
             misfits.handle(column, part)
@@ -391,6 +453,13 @@ fn explained(flaw: DecodeError, column: &Column, text: &str, options: &CsvOption
     if NULLS.contains(&text.to_ascii_lowercase().as_str()) {
         return flaw.with_hint(format!("If '{text}' stands for NULL, set 'csv.null-literal' = '{text}'."));
     }
+    if column.is_temporal()
+        && options.date_order.is_none()
+        && DateOrder::DayFirst.to_iso(text).is_some_and(|iso| !text.starts_with(&iso[..5]))
+    {
+        return flaw
+            .with_hint(format!("To read dates in this notation, set '{CSV_DATE_ORDER}' to 'DMY', 'MDY' or 'YMD'."));
+    }
     if text.to_lowercase() == column.name().to_lowercase() {
         return flaw.with_hint(if options.ignore_first_line {
             "This looks like a header, but only the first line is skipped. Remove the lines before it, or the repeated header."
@@ -439,7 +508,7 @@ impl Encode for CsvEncoder {
         if self.options.postgresql_arrays {
             check_braces(rows.schema_ref(), &flat)?;
         }
-        csv_lines::write(&flat, self.options.marks, null, out)
+        self.options.write(&flat, null, out)
     }
 }
 

@@ -6,7 +6,7 @@ use arrow::array::ArrayRef;
 use arrow_schema::{ArrowError, Fields};
 
 use super::json_text::{Cursor, Expected};
-use super::{Column, DecodeError, strict};
+use super::{Column, DecodeError};
 
 /// The maximum column count for a linear search by name. Wider rows use a hash map.
 const SEARCHED_MAX: usize = 16;
@@ -95,7 +95,8 @@ impl Columns {
         let Some(name) = cursor.name(unescaped)? else { return Ok(None) };
         let member = self.place(name).map_or(Member::Unknown, Member::Column);
         if member == Member::Unknown && self.declared.as_ref().is_some_and(|declared| !declared.contains(name)) {
-            let hint = format!("{} To ignore unknown fields, set 'json.strict' = 'false'.", strict::HINT);
+            let hint = "If the schema was inferred, its sample had no such field. Set 'fields.COLUMN.type' to add or retype a \
+                        column, or 'json.strict' = 'false' to ignore unknown fields.";
             return Err(DecodeError::of(format!("the table does not declare the field '{name:.100}'")).with_hint(hint));
         }
         let written = cursor.since(start);

@@ -10,13 +10,11 @@ mod cells;
 mod change;
 mod columns;
 pub(crate) mod csv;
-pub(crate) mod csv_fields;
 mod csv_lines;
 mod decimal;
 mod digits;
 pub(crate) mod json;
 pub(crate) mod json_lines;
-mod json_text;
 pub(crate) mod layout;
 mod members;
 pub(crate) mod parquet;
@@ -37,6 +35,8 @@ use arrow_schema::{DataType, SchemaRef};
 use async_trait::async_trait;
 use tokio::runtime::Handle;
 use weir_dataflow::element::Batch;
+use weir_formats::json_text;
+pub(crate) use weir_formats::{DecodeError, RECORD_BYTES_MAX, csv_fields};
 use weir_types::connector::DEBEZIUM_JSON;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
@@ -51,9 +51,6 @@ use self::members::Columns;
 use self::protobuf::ProtobufEncoder;
 use self::raw::RawEncoder;
 use self::rows::Decoder;
-
-/// The maximum size of a record, so that a missing quote cannot pull a whole file into memory.
-pub(crate) const RECORD_BYTES_MAX: usize = 16 << 20;
 
 /// Creates the decoder for a table's `format` and format options. A table with a key format calls this a second time,
 /// passing the key format's options under the same names. Schema registry requests run on `io`.
@@ -223,68 +220,6 @@ impl Records {
     fn end_line(&mut self, start: usize) {
         self.places.push((start, self.bytes.len()));
         self.bytes.push(b'\n');
-    }
-}
-
-/// An error in a record. It is boxed, so that the result of decoding a value fits into registers.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct DecodeError(Box<Findings>);
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Findings {
-    /// The dot-separated path of the affected column.
-    column: String,
-    reason: String,
-    /// A suggested fix, if one is known.
-    hint: Option<String>,
-    /// The byte offset of the error within a long record.
-    from: usize,
-    /// The record is well formed, but the table cannot read it correctly. `ignore-parse-errors` does not skip such a record.
-    is_of_table: bool,
-}
-
-impl DecodeError {
-    #[cold]
-    fn of(reason: impl Into<String>) -> Self {
-        Self(Box::new(Findings { reason: reason.into(), ..Findings::default() }))
-    }
-
-    /// Prepends `column` to the error's column path.
-    fn within(mut self, column: &str) -> Self {
-        let inner = &self.0.column;
-        self.0.column = if inner.is_empty() { column.to_owned() } else { format!("{column}.{inner}") };
-        self
-    }
-
-    /// Attributes the error to `column`, unless it already names a column.
-    fn of_column(self, column: &Column) -> Self {
-        if self.0.column.is_empty() { self.within(column.name()) } else { self }
-    }
-
-    /// Marks the error as one that `ignore-parse-errors` does not cover.
-    fn of_table(mut self) -> Self {
-        self.0.is_of_table = true;
-        self
-    }
-
-    /// Sets the error's byte offset.
-    fn at(mut self, from: usize) -> Self {
-        self.0.from = from;
-        self
-    }
-
-    fn with_hint(mut self, hint: impl Into<String>) -> Self {
-        self.0.hint = Some(hint.into());
-        self
-    }
-}
-
-impl std::fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if !self.0.column.is_empty() {
-            write!(f, "column {}: ", self.0.column)?;
-        }
-        f.write_str(&self.0.reason)
     }
 }
 

@@ -4,6 +4,7 @@ use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::{Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type};
 use arrow_schema::{DataType, SchemaRef};
 use weir_dataflow::element::RowOp;
+use weir_formats::charset::Charset;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
@@ -18,46 +19,10 @@ struct Bytes {
     is_little_endian: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Charset {
-    Utf8,
-    Ascii,
-    Latin1,
-    Windows1252,
-    /// UTF-16 with a byte order mark; big-endian if the mark is missing.
-    Utf16,
-    Utf16Be,
-    Utf16Le,
-}
-
-const CHARSETS: [(&str, Charset); 9] = [
-    ("UTF-8", Charset::Utf8),
-    ("US-ASCII", Charset::Ascii),
-    ("ASCII", Charset::Ascii),
-    ("ISO-8859-1", Charset::Latin1),
-    ("windows-1252", Charset::Windows1252),
-    ("Cp1252", Charset::Windows1252),
-    ("UTF-16", Charset::Utf16),
-    ("UTF-16BE", Charset::Utf16Be),
-    ("UTF-16LE", Charset::Utf16Le),
-];
-
-/// The windows-1252 characters for 0x80 to 0x9f, where ISO-8859-1 has control characters. Five of these bytes are
-/// unassigned.
-const WINDOWS_1252: [char; 32] = [
-    '€', '\u{fffd}', '‚', 'ƒ', '„', '…', '†', '‡', 'ˆ', '‰', 'Š', '‹', 'Œ', '\u{fffd}', 'Ž', '\u{fffd}', '\u{fffd}',
-    '‘', '’', '“', '”', '•', '–', '—', '˜', '™', 'š', '›', 'œ', '\u{fffd}', 'ž', 'Ÿ',
-];
-
 impl Bytes {
     fn new(spec: &ConnectorSpec) -> Result<Self> {
-        let name = spec.text("raw.charset").unwrap_or("UTF-8");
-        let Some((_, charset)) = CHARSETS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name.trim())) else {
-            let known = CHARSETS.map(|(name, _)| name).join("', '");
-            return Err(Error::invalid(format!("option 'raw.charset' does not take the value '{name}'"))
-                .with_detail(format!("It takes one of '{known}'.")));
-        };
-        Ok(Self { charset: *charset, is_little_endian: spec.text("raw.endianness") == Some("little-endian") })
+        let charset = Charset::of(spec, "raw.charset")?;
+        Ok(Self { charset, is_little_endian: spec.text("raw.endianness") == Some("little-endian") })
     }
 
     /// Returns the record's bytes in big-endian order, or `None` if it is not `N` bytes long.
@@ -75,58 +40,6 @@ impl Bytes {
         }
         out.extend_from_slice(&bytes);
     }
-}
-
-impl Charset {
-    /// Decodes a string. Returns `None` for invalid UTF-8; the other charsets replace invalid bytes with U+FFFD.
-    fn decode(self, bytes: &[u8]) -> Option<std::borrow::Cow<'_, str>> {
-        let single = |high: fn(u8) -> char| {
-            bytes.iter().map(|byte| if byte.is_ascii() { char::from(*byte) } else { high(*byte) }).collect::<String>()
-        };
-        Some(match self {
-            Self::Utf8 => return std::str::from_utf8(bytes).ok().map(Into::into),
-            Self::Ascii => single(|_| char::REPLACEMENT_CHARACTER).into(),
-            Self::Latin1 => single(char::from).into(),
-            Self::Windows1252 => {
-                single(|byte| WINDOWS_1252.get(usize::from(byte) - 0x80).copied().unwrap_or(char::from(byte))).into()
-            }
-            Self::Utf16 => match bytes {
-                [0xff, 0xfe, rest @ ..] => utf_16(rest, u16::from_le_bytes).into(),
-                [0xfe, 0xff, rest @ ..] => utf_16(rest, u16::from_be_bytes).into(),
-                bytes => utf_16(bytes, u16::from_be_bytes).into(),
-            },
-            Self::Utf16Be => utf_16(bytes, u16::from_be_bytes).into(),
-            Self::Utf16Le => utf_16(bytes, u16::from_le_bytes).into(),
-        })
-    }
-
-    /// Appends an encoded string. Unmappable characters become `?`, as in Java.
-    fn encode(self, text: &str, out: &mut Vec<u8>) {
-        match self {
-            Self::Utf8 => out.extend_from_slice(text.as_bytes()),
-            Self::Ascii => out.extend(text.chars().map(|next| if next.is_ascii() { next as u8 } else { b'?' })),
-            Self::Latin1 => out.extend(text.chars().map(|next| u8::try_from(next).unwrap_or(b'?'))),
-            Self::Windows1252 => out.extend(text.chars().map(|next| {
-                let place = WINDOWS_1252.iter().position(|known| *known == next && next != char::REPLACEMENT_CHARACTER);
-                match (place, u8::try_from(next)) {
-                    (Some(place), _) => 0x80 + place as u8,
-                    (None, Ok(byte)) if !(0x80..0xa0).contains(&byte) => byte,
-                    _ => b'?',
-                }
-            })),
-            Self::Utf16 => {
-                out.extend_from_slice(&[0xfe, 0xff]);
-                out.extend(text.encode_utf16().flat_map(u16::to_be_bytes));
-            }
-            Self::Utf16Be => out.extend(text.encode_utf16().flat_map(u16::to_be_bytes)),
-            Self::Utf16Le => out.extend(text.encode_utf16().flat_map(u16::to_le_bytes)),
-        }
-    }
-}
-
-fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
-    let units = bytes.chunks(2).map(|pair| if let [a, b] = pair { unit([*a, *b]) } else { 0xfffd });
-    char::decode_utf16(units).map(|next| next.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
 }
 
 fn check(schema: &SchemaRef) -> Result<()> {

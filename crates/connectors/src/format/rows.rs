@@ -45,6 +45,9 @@ pub(crate) trait Read: Send {
     fn read_text(&mut self, record: &str, rows: &mut Rows) -> Result<(), DecodeError> {
         self.read(record.as_bytes(), rows)
     }
+
+    /// Sets the column of each field, for a format whose fields have no names. An empty list restores the default order.
+    fn set_field_order(&mut self, _columns: Vec<usize>) {}
 }
 
 /// The rows decoded so far for the current batch.
@@ -390,6 +393,11 @@ impl Decoder {
     /// Sets the value encoding that all columns expect.
     pub(super) fn expect(&mut self, written: ValueEncoding) {
         self.rows.columns.all.iter_mut().for_each(|column| column.expect(written));
+    }
+
+    /// See [`Read::set_field_order`].
+    pub(crate) fn set_field_order(&mut self, columns: Vec<usize>) {
+        self.format.set_field_order(columns);
     }
 
     /// Accepts the values of a dialect.

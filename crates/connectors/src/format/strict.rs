@@ -4,14 +4,19 @@
 
 use arrow_schema::DataType;
 use serde_json::Value;
+use weir_formats::numbers::{decimal_digits, fits_double};
 use weir_functions::time::per_second;
 
 use super::columns::Values;
 use super::{Column, Columns};
 
-/// The hint for input that a strict table rejects.
-pub(super) const HINT: &str = "If the schema was inferred, its sample had no such record. SHOW CREATE TABLE prints the \
-    definition: correct its columns, and declare the table with it.";
+/// Returns the hint for a value that a strict table rejects. `column` is the top-level column that contains it.
+pub(super) fn hint(column: &str) -> String {
+    format!(
+        "If the schema was inferred, its sample had no such value. Set 'fields.{column}.type' to a type that holds it, such \
+         as 'STRING', or declare the table."
+    )
+}
 
 /// The length of `yyyy-MM-dd`.
 const DATE_BYTES: usize = 10;
@@ -21,24 +26,30 @@ const DOUBLE_DIGITS: usize = 15;
 /// Makes the columns strict. `declared` lists their fields as in [`weir_connector_kinds::formats::DECLARED_FIELDS`], or
 /// is null if the format has no named fields.
 pub(super) fn enable(columns: &mut Columns, declared: &Value) {
+    enable_fields(columns, declared, None);
+}
+
+fn enable_fields(columns: &mut Columns, declared: &Value, outer_column: Option<&str>) {
     columns.declared = declared.as_object().map(|fields| fields.keys().cloned().collect());
     for column in &mut columns.all {
         let nested = &declared[column.name()];
-        enable_column(column, nested);
+        let table_column = outer_column.unwrap_or(column.name()).to_owned();
+        enable_column(column, nested, &table_column);
     }
 }
 
-fn enable_column(column: &mut Column, declared: &Value) {
+fn enable_column(column: &mut Column, declared: &Value, table_column: &str) {
     column.is_strict = true;
+    column.table_column = Some(table_column.into());
     match &mut column.values {
-        Values::Rows(fields) => enable(fields, declared),
-        Values::Lists(elements, _) => enable_column(elements, declared),
-        Values::Maps(entries, _) => enable_column(&mut entries[1], declared),
+        Values::Rows(fields) => enable_fields(fields, declared, Some(table_column)),
+        Values::Lists(elements, _) => enable_column(elements, declared, table_column),
+        Values::Maps(entries, _) => enable_column(&mut entries[1], declared, table_column),
         _ => {}
     }
 }
 
-/// Returns whether parsing `text` as `data_type` would discard a time of day, a time zone or digits.
+/// Returns whether parsing `text` as `data_type` would discard a time of day or digits, or would discard or assume a time zone.
 pub(super) fn loses_information(text: &str, data_type: &DataType) -> bool {
     let text = text.trim_ascii();
     match data_type {
@@ -46,12 +57,14 @@ pub(super) fn loses_information(text: &str, data_type: &DataType) -> bool {
         DataType::Time32(unit) | DataType::Time64(unit) => has_finer_digits(text, per_second(*unit)),
         DataType::Timestamp(unit, zone) => {
             let time = text.get(DATE_BYTES..).unwrap_or_default();
-            has_finer_digits(time, per_second(*unit)) || (zone.is_none() && time.contains(['+', '-', 'Z', 'z']))
+            has_finer_digits(time, per_second(*unit)) || zone.is_some() != time.contains(['+', '-', 'Z', 'z'])
         }
-        DataType::Int64 | DataType::Float64 if is_code(text.as_bytes()) => true,
-        DataType::Float64 if text.len() > DOUBLE_DIGITS => {
-            text.parse::<i128>().is_ok_and(|integer| integer as f64 as i128 != integer)
+        DataType::Int64 | DataType::Float64 | DataType::Decimal128(..) if is_code(text.as_bytes()) => true,
+        DataType::Float64 => {
+            let is_rounded = |integer: i128| integer as f64 as i128 != integer;
+            (text.len() > DOUBLE_DIGITS && text.parse().is_ok_and(is_rounded)) || !fits_double(text)
         }
+        DataType::Decimal128(_, scale) => i16::from(decimal_digits(text).scale) > i16::from(*scale),
         _ => false,
     }
 }

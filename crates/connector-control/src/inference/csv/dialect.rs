@@ -1,11 +1,11 @@
 //! Detects the special characters of a CSV file, and splits its sample into records.
 
 use std::collections::BTreeMap;
-use std::iter::Peekable;
-use std::str::Chars;
 
 use weir_connector_kinds::file_schema::FileSchema;
-use weir_connector_kinds::formats::csv_character;
+use weir_formats::DecodeError;
+use weir_formats::csv_fields::Marks;
+use weir_formats::lines::{Framing, RecordReader, State};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
@@ -20,7 +20,7 @@ const TRIM_SPACES: &str = "csv.trim-spaces";
 const IGNORE_EMPTY_ROWS: &str = "csv.ignore-empty-rows";
 
 /// The delimiters that are tried. Of two that fit equally well, the earlier one is less likely to be part of a value.
-const DELIMITERS: [char; 4] = ['\t', ';', '|', ','];
+const DELIMITERS: [u8; 4] = *b"\t;|,";
 /// The number of records on which a dialect is tried.
 const TRIAL_RECORDS: usize = 200;
 /// The maximum length of a field that is kept. It exceeds that of any name, number or timestamp.
@@ -29,11 +29,7 @@ const FIELD_BYTES_MAX: usize = 1100;
 /// The options that divide a file into records and fields.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Dialect {
-    delimiter: char,
-    quote: Option<char>,
-    escape: Option<char>,
-    has_comments: bool,
-    trims_spaces: bool,
+    marks: Marks,
     skips_empty_rows: bool,
 }
 
@@ -52,6 +48,8 @@ struct Score {
 pub(super) struct Record {
     line: u64,
     pub(super) fields: Vec<String>,
+    /// Whether a field contains a quote without beginning with one.
+    has_stray_quote: bool,
 }
 
 impl Record {
@@ -92,12 +90,21 @@ impl Dialect {
             return Err(Error::new(Code::MalformedRecord, "the file is not text").with_hint("Set the option 'format'."));
         }
         let given = Self::of_options(table)?;
-        let delimiters = if table.text(DELIMITER).is_some() { &[given.delimiter][..] } else { &DELIMITERS[..] };
-        let candidates: Vec<(Score, Self)> =
-            delimiters.iter().map(|&delimiter| Self { delimiter, ..given }.refine(prefix, table)).collect();
+        let delimiters = if table.text(DELIMITER).is_some() { &[given.marks.delimiter][..] } else { &DELIMITERS[..] };
+        let candidates: Vec<(Score, Self)> = delimiters
+            .iter()
+            .map(|&delimiter| given.with_marks(Marks { delimiter, ..given.marks }).refine(prefix, table))
+            .collect();
         let best = candidates.iter().rev().filter(|(score, _)| score.has_delimiters).max_by_key(|(score, _)| *score);
-        let dialect = best.map_or(given, |(_, dialect)| *dialect);
-        let delimiter = dialect.delimiter.escape_default().to_string();
+        let mut dialect = best.map_or(given, |(_, dialect)| *dialect);
+        if may_guess_quotes(table)
+            && let Some(are_literal) = dialect.has_literal_quotes(prefix)
+        {
+            dialect.marks.quote = (!are_literal).then_some(b'"');
+            schema.options.insert(NO_QUOTES.to_owned(), are_literal.to_string());
+        }
+        let marks = dialect.marks;
+        let delimiter = char::from(marks.delimiter).escape_default().to_string();
         if candidates.iter().filter(|(score, _)| score.has_delimiters && score.is_consistent).count() > 1 {
             schema.warnings.push(format!(
                 "several delimiters fit the file, and '{delimiter}' is used; set '{DELIMITER}' to decide"
@@ -105,20 +112,21 @@ impl Dialect {
         }
         let mut body = prefix.text.lines().skip_while(|line| line.starts_with('#') || line.trim().is_empty());
         let has_unseen_lines = !prefix.is_whole_file || file_count > 1;
-        if dialect.has_comments
-            && !given.has_comments
-            && (has_unseen_lines || body.any(|line| line.starts_with('#') && line.contains(dialect.delimiter)))
+        if marks.has_comments
+            && !given.marks.has_comments
+            && (has_unseen_lines
+                || body.any(|line| line.starts_with('#') && line.contains(char::from(marks.delimiter))))
         {
             schema.warnings.push(format!(
                 "lines that begin with # are skipped as comments, but some may be data; set '{COMMENTS}' to decide"
             ));
         }
         let options = [
-            (dialect.delimiter != ',', DELIMITER, delimiter.as_str()),
-            (dialect.escape.is_some(), ESCAPE, "\\"),
-            (dialect.quote.is_none(), NO_QUOTES, "true"),
-            (dialect.has_comments, COMMENTS, "true"),
-            (dialect.trims_spaces, TRIM_SPACES, "true"),
+            (marks.delimiter != b',', DELIMITER, delimiter.as_str()),
+            (marks.escape.is_some(), ESCAPE, "\\"),
+            (marks.quote.is_none(), NO_QUOTES, "true"),
+            (marks.has_comments, COMMENTS, "true"),
+            (marks.trims_spaces, TRIM_SPACES, "true"),
             (dialect.skips_empty_rows, IGNORE_EMPTY_ROWS, "true"),
         ];
         for (_, key, value) in options.into_iter().filter(|(applies, ..)| *applies) {
@@ -128,17 +136,34 @@ impl Dialect {
     }
 
     fn of_options(table: &ConnectorSpec) -> Result<Self> {
-        let character = |option| csv_character(table, option).map(|byte| byte.map(char::from));
-        let quote =
-            if table.boolean(NO_QUOTES, false)? { None } else { character("csv.quote-character")?.or(Some('"')) };
-        Ok(Self {
-            delimiter: character(DELIMITER)?.unwrap_or(','),
-            quote,
-            escape: character(ESCAPE)?.filter(|escape| Some(*escape) != quote),
-            has_comments: table.boolean(COMMENTS, false)?,
-            trims_spaces: table.boolean(TRIM_SPACES, false)?,
-            skips_empty_rows: table.boolean(IGNORE_EMPTY_ROWS, false)?,
-        })
+        Ok(Self { marks: Marks::of(table)?, skips_empty_rows: table.boolean(IGNORE_EMPTY_ROWS, false)? })
+    }
+
+    fn with_marks(self, marks: Marks) -> Self {
+        Self { marks, ..self }
+    }
+
+    /// Returns whether the quotes in a tab-separated sample are ordinary characters, or `None` if it has no evidence.
+    fn has_literal_quotes(self, prefix: &TextPrefix) -> Option<bool> {
+        if self.marks.delimiter != b'\t' || self.marks.escape.is_some() || !prefix.text.contains('"') {
+            return None;
+        }
+        // Returns the number of records if all are valid and equally wide, and whether an unquoted field has a quote.
+        let survey = |quote| {
+            let mut width = None;
+            let mut records = self.with_marks(Marks { quote, ..self.marks }).records(prefix);
+            records.try_fold((0_usize, false), |(count, has_stray_quote), record| {
+                let record =
+                    record.ok().filter(|record| record.has_width(*width.get_or_insert(record.fields.len())))?;
+                Some((count + 1, has_stray_quote || record.has_stray_quote))
+            })
+        };
+        match (survey(Some(b'"')), survey(None)) {
+            // A writer that quotes fields would also have quoted the one with the stray quote.
+            (Some((quoted, has_stray_quote)), Some((unquoted, _))) => Some(has_stray_quote || quoted != unquoted),
+            (None, None) => None,
+            (_, unquoted) => Some(unquoted.is_some()),
+        }
     }
 
     /// Enables the options that the file needs with this delimiter, unless the table sets them.
@@ -148,13 +173,23 @@ impl Dialect {
             && first.fields.len() > 1
         {
             self.skips_empty_rows |= is_open(IGNORE_EMPTY_ROWS) && first.is_empty_row();
-            self.trims_spaces |= is_open(TRIM_SPACES) && first.fields[1..].iter().all(|field| field.starts_with(' '));
+            self.marks.trims_spaces |=
+                is_open(TRIM_SPACES) && first.fields[1..].iter().all(|field| field.starts_with(' '));
         }
         let variants = [
             (true, self),
-            (is_open(COMMENTS) && prefix.text.starts_with('#'), Self { has_comments: true, ..self }),
-            (is_open(ESCAPE) && prefix.text.contains("\\\""), Self { escape: Some('\\'), ..self }),
-            (is_open(NO_QUOTES) && self.delimiter == '\t', Self { quote: None, ..self }),
+            (
+                is_open(COMMENTS) && prefix.text.starts_with('#'),
+                self.with_marks(Marks { has_comments: true, ..self.marks }),
+            ),
+            (
+                is_open(ESCAPE) && prefix.text.contains("\\\""),
+                self.with_marks(Marks { escape: Some(b'\\'), ..self.marks }),
+            ),
+            (
+                may_guess_quotes(table) && self.marks.delimiter == b'\t',
+                self.with_marks(Marks { quote: None, ..self.marks }),
+            ),
         ];
         let mut scored =
             variants.into_iter().filter(|(applies, _)| *applies).map(|(_, variant)| (variant.score(prefix), variant));
@@ -179,98 +214,45 @@ impl Dialect {
 
     /// Returns the records of a sample, without blank lines and comments.
     pub(super) fn records(self, prefix: &TextPrefix) -> impl Iterator<Item = Result<Record>> {
-        let mut parser = Parser { dialect: self, rest: prefix.text.chars().peekable(), line: 1 };
-        std::iter::from_fn(move || {
-            loop {
-                if *parser.rest.peek()? == '#' && self.has_comments {
-                    parser.skip_line();
-                    continue;
+        let marks = self.marks;
+        let mut reader = Some(RecordReader::new(prefix.text.as_bytes(), Framing::Csv { marks, has_empty: false }, 0));
+        let records = std::iter::from_fn(move || {
+            let chunk = match reader.as_mut()?.next_chunk(1).transpose()? {
+                Ok(chunk) => chunk,
+                Err(error) => {
+                    reader = None;
+                    return Some(Err(error));
                 }
-                match parser.record() {
-                    Ok(record) if record.is_empty_row() && (record.fields.len() == 1 || self.skips_empty_rows) => {}
-                    // The sample may end within a quoted field.
-                    Err(error)
-                        if error.code == Code::MalformedRecord
-                            && !prefix.is_whole_file
-                            && parser.rest.peek().is_none() =>
-                    {
-                        return None;
-                    }
-                    record => return Some(record),
-                }
-            }
-        })
+            };
+            let text = chunk.texts()?.next()?;
+            let record = self.split(text.strip_prefix('\u{feff}').unwrap_or(text), chunk.line(0));
+            // The sample may end within a quoted field.
+            let is_cut_off = record.is_err()
+                && !prefix.is_whole_file
+                && text.bytes().fold(State::LineStart, |state, byte| state.after(byte, marks)) == State::Quoted;
+            (!is_cut_off).then_some(record)
+        });
+        let is_skipped =
+            move |record: &Record| record.is_empty_row() && (record.fields.len() == 1 || self.skips_empty_rows);
+        records.filter(move |record| !record.as_ref().is_ok_and(is_skipped))
+    }
+
+    fn split(self, text: &str, line: u64) -> Result<Record> {
+        let mut record = Record { line, fields: Vec::new(), has_stray_quote: false };
+        let split = self.marks.fields(text, &mut String::new(), |written, value| {
+            record.has_stray_quote |= written.find('"').is_some_and(|position| position > 0);
+            record.fields.push(value[..value.floor_char_boundary(FIELD_BYTES_MAX)].to_owned());
+            if record.fields.len() > FIELDS_MAX + 1 { Err(DecodeError::default()) } else { Ok(()) }
+        });
+        match split {
+            Ok(()) => Ok(record),
+            Err(_) if record.fields.len() > FIELDS_MAX + 1 => Err(too_many_fields()),
+            Err(error) => Err(Error::new(Code::MalformedRecord, format!("line {line}: {error}"))
+                .with_hint(format!("If quotes are ordinary characters in this file, set '{NO_QUOTES}' = 'true'."))),
+        }
     }
 }
 
-struct Parser<'t> {
-    dialect: Dialect,
-    rest: Peekable<Chars<'t>>,
-    line: u64,
-}
-
-impl Parser<'_> {
-    /// Parses a record, and consumes its last line even if it is invalid.
-    fn record(&mut self) -> Result<Record> {
-        let line = self.line;
-        let fields = self.fields();
-        self.skip_line();
-        Ok(Record { line, fields: fields? })
-    }
-
-    fn fields(&mut self) -> Result<Vec<String>> {
-        let mut fields = vec![self.field()?];
-        while self.rest.next_if_eq(&self.dialect.delimiter).is_some() {
-            if fields.len() > FIELDS_MAX {
-                return Err(too_many_fields());
-            }
-            fields.push(self.field()?);
-        }
-        Ok(fields)
-    }
-
-    fn field(&mut self) -> Result<String> {
-        let Dialect { delimiter, quote, escape, trims_spaces, .. } = self.dialect;
-        let ends_field = |character: &char| *character == delimiter || matches!(character, '\n' | '\r');
-        let line = self.line;
-        if trims_spaces {
-            self.skip_spaces();
-        }
-        let is_quoted = self.rest.next_if(|character| Some(*character) == quote).is_some();
-        let mut field = String::new();
-        while let Some(mut character) = self.rest.next_if(|character| is_quoted || !ends_field(character)) {
-            if Some(character) == escape {
-                character = self.rest.next().unwrap_or(character);
-            } else if is_quoted && Some(character) == quote && self.rest.next_if_eq(&character).is_none() {
-                self.skip_spaces();
-                let is_at_end = self.rest.peek().is_none_or(ends_field);
-                return if is_at_end { Ok(field) } else { Err(misquoted(line, "text follows a closing quote")) };
-            }
-            self.line += u64::from(character == '\n');
-            if field.len() < FIELD_BYTES_MAX {
-                field.push(character);
-            }
-        }
-        if is_quoted { Err(misquoted(line, "a closing quote is missing")) } else { Ok(field) }
-    }
-
-    fn skip_spaces(&mut self) {
-        while self
-            .rest
-            .next_if(|character| matches!(character, ' ' | '\t') && *character != self.dialect.delimiter)
-            .is_some()
-        {}
-    }
-
-    fn skip_line(&mut self) {
-        if self.rest.find(|character| matches!(character, '\n' | '\r')) == Some('\r') {
-            self.rest.next_if_eq(&'\n');
-        }
-        self.line += 1;
-    }
-}
-
-fn misquoted(line: u64, problem: &str) -> Error {
-    Error::new(Code::MalformedRecord, format!("line {line}: {problem}"))
-        .with_hint(format!("If quotes are ordinary characters in this file, set '{NO_QUOTES}' = 'true'."))
+fn may_guess_quotes(table: &ConnectorSpec) -> bool {
+    table.text(NO_QUOTES).is_none() && table.text("csv.quote-character").is_none()
 }

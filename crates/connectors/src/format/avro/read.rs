@@ -286,7 +286,7 @@ impl Row {
                 None => input.skip(schema, step.of, 0)?,
                 Some((place, how)) => {
                     let column = &mut columns.all[*place];
-                    how.read(schema, input, column, misfits).map_err(|flaw| flaw.of_column(column))?;
+                    how.read(schema, input, column, misfits).map_err(|flaw| flaw.of_column(column.name()))?;
                     column.apply_filter(&mut misfits.verdict);
                 }
             }

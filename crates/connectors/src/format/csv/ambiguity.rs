@@ -4,6 +4,8 @@
 use weir_types::Result;
 use weir_types::graph::ConnectorSpec;
 
+use super::CsvOptions;
+
 /// A kind of ambiguous input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ambiguity {
@@ -18,11 +20,19 @@ pub(super) enum Ambiguity {
     /// In a two-column table, `a,b,` has a trailing delimiter, or an unquoted delimiter in a value and an empty last
     /// column.
     TrailingDelimiter,
+    /// In a tab-separated file whose sample had no quotes, `"a"` is a quoted field, or a value with quotes.
+    QuoteBetweenTabs,
 }
 
 impl Ambiguity {
-    const ALL: [Self; 5] =
-        [Self::EmptyRow, Self::LeadingSpace, Self::Braces, Self::QuotedNull, Self::TrailingDelimiter];
+    const ALL: [Self; 6] = [
+        Self::EmptyRow,
+        Self::LeadingSpace,
+        Self::Braces,
+        Self::QuotedNull,
+        Self::TrailingDelimiter,
+        Self::QuoteBetweenTabs,
+    ];
 
     /// Returns the option that selects the meaning.
     pub(super) fn option(self) -> &'static str {
@@ -32,13 +42,14 @@ impl Ambiguity {
             Self::Braces => "csv.postgresql-arrays",
             Self::QuotedNull => "csv.allow-quoted-nulls",
             Self::TrailingDelimiter => "csv.allow-trailing-comma",
+            Self::QuoteBetweenTabs => "csv.disable-quote-character",
         }
     }
 
     /// Returns the option's value, or its default.
     pub(super) fn is_enabled(self, spec: &ConnectorSpec) -> Result<bool> {
         let default = match self {
-            Self::EmptyRow | Self::LeadingSpace | Self::Braces => false,
+            Self::EmptyRow | Self::LeadingSpace | Self::Braces | Self::QuoteBetweenTabs => false,
             // Writers whose NULL is an empty field, such as PostgreSQL, write the empty string as `""`.
             Self::QuotedNull => spec.text("csv.null-literal") != Some(""),
             Self::TrailingDelimiter => true,
@@ -70,6 +81,11 @@ impl Ambiguity {
                  columns after it are shifted; set 'csv.allow-trailing-comma' to 'false' to reject such records, or to 'true' \
                  to accept them without this warning"
             }
+            Self::QuoteBetweenTabs => {
+                "a tab-separated field begins with a quote, which is read as enclosing the value; set \
+                 'csv.disable-quote-character' to 'true' to keep quotes as they are, or to 'false' to remove them without \
+                 this warning"
+            }
         }
     }
 }
@@ -78,8 +94,11 @@ impl Ambiguity {
 pub(super) struct PendingWarnings([bool; Ambiguity::ALL.len()]);
 
 impl PendingWarnings {
-    pub(super) fn new(spec: &ConnectorSpec) -> Self {
-        Self(Ambiguity::ALL.map(|ambiguity| spec.text(ambiguity.option()).is_none()))
+    pub(super) fn new(spec: &ConnectorSpec, options: &CsvOptions) -> Self {
+        let has_guessed_quotes =
+            options.is_strict && options.marks.delimiter == b'\t' && spec.text("csv.quote-character").is_none();
+        let applies = |ambiguity| ambiguity != Ambiguity::QuoteBetweenTabs || has_guessed_quotes;
+        Self(Ambiguity::ALL.map(|ambiguity| applies(ambiguity) && spec.text(ambiguity.option()).is_none()))
     }
 
     #[inline(always)]

@@ -1,11 +1,12 @@
-//! Checks the header line of a CSV file. Columns are matched by position, so the names are used only to detect
-//! mistakes.
+//! Checks the header line of a CSV file. Unless it names all columns, they are matched by position, and the names are
+//! used only to detect mistakes.
 
-use weir_connector_kinds::file_schema::csv_column_names;
+use weir_connector_kinds::file_schema::{csv_column_names, csv_field_order};
+use weir_formats::charset::Charset;
 use weir_types::{Code, Error, Result};
 
 use super::super::csv_fields::Marks;
-use super::super::json;
+use super::text;
 
 const EMPTY_HEADER: &str = "the first line of a CSV file has only empty fields and is skipped as its header, so a header after \
     it is read as a row; set 'csv.ignore-empty-rows' to 'true' to skip empty rows before the header";
@@ -19,6 +20,7 @@ pub(crate) struct HeaderCheck {
     pub(super) ignore_empty_rows: bool,
     /// Whether the header must have the names of the columns.
     pub(super) is_strict: bool,
+    pub(super) charset: Charset,
 }
 
 impl HeaderCheck {
@@ -28,7 +30,12 @@ impl HeaderCheck {
     }
 
     fn is_empty_row(self, record: &[u8]) -> bool {
-        json::text(record).is_ok_and(|record| self.marks.is_empty_row(record))
+        text(record, self.charset).is_ok_and(|record| self.marks.is_empty_row(&record))
+    }
+
+    /// Returns the column of each field, if the header names all columns in another order.
+    pub(crate) fn field_order(self, header: &[u8], columns: &[String]) -> Option<Vec<usize>> {
+        csv_field_order(&self.names(header)?, columns)
     }
 
     /// Compares a header with the table's column names. Returns a warning for a likely mismatch.
@@ -56,13 +63,13 @@ impl HeaderCheck {
         }
         Err(Error::new(Code::MalformedRecord, "the column order of the file differs from that of the table")
             .with_detail(format!("The first line has {}; the table has {}.", names.join(", "), columns.join(", ")))
-            .with_hint("CSV columns are matched by position: declare them in the order of the file."))
+            .with_hint("Declare the columns in the order of the file, or give all of them the names in its header."))
     }
 
     /// Returns the lower-cased names in a header, or `None` if it cannot be parsed.
     fn names(self, header: &[u8]) -> Option<Vec<String>> {
         let mut names = Vec::new();
-        let parsed = self.marks.fields(json::text(header).ok()?, &mut String::new(), |_, name| {
+        let parsed = self.marks.fields(&text(header, self.charset).ok()?, &mut String::new(), |_, name| {
             names.push(name.trim().to_lowercase());
             Ok(())
         });

@@ -127,7 +127,7 @@ impl Message {
         }
         self.fields.iter().try_for_each(|field| {
             let column = &mut columns[field.place];
-            field.end(column, at, misfits).map_err(|flaw| flaw.of_column(column))
+            field.end(column, at, misfits).map_err(|flaw| flaw.of_column(column.name()))
         })
     }
 
@@ -173,7 +173,7 @@ impl Message {
                 }
                 column.truncate(at);
             }
-            field.read(wire, &mut input, column, misfits).map_err(|flaw| flaw.of_column(column))?;
+            field.read(wire, &mut input, column, misfits).map_err(|flaw| flaw.of_column(column.name()))?;
         }
         Ok(needs_merge)
     }

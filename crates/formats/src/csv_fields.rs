@@ -1,28 +1,32 @@
 //! Splits a CSV record into fields.
 
+use weir_connector_kinds::formats::csv_character;
 use weir_functions::scan;
+use weir_types::graph::ConnectorSpec;
+use weir_types::{Error, Result};
 
-use super::DecodeError;
+use crate::DecodeError;
 
 /// A CSV dialect: the special characters that a table's options define.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Marks {
-    pub(crate) delimiter: u8,
+pub struct Marks {
+    /// The character between fields.
+    pub delimiter: u8,
     /// The character that encloses fields containing delimiters, line breaks or quotes. It is doubled inside a field.
-    pub(crate) quote: Option<u8>,
+    pub quote: Option<u8>,
     /// The character that escapes the next character.
-    pub(crate) escape: Option<u8>,
+    pub escape: Option<u8>,
     /// Lines that begin with `#` are comments.
-    pub(crate) has_comments: bool,
+    pub has_comments: bool,
     /// Spaces and tabs around a field are not part of it.
-    pub(crate) trims_spaces: bool,
+    pub trims_spaces: bool,
     /// `\b`, `\f` and `\v` are control characters, as in the text format of PostgreSQL's `COPY`.
-    pub(crate) has_postgresql_escapes: bool,
+    pub has_postgresql_escapes: bool,
 }
 
 impl Marks {
     /// The dialect of RFC 4180.
-    pub(crate) const STANDARD: Self = Self {
+    pub const STANDARD: Self = Self {
         delimiter: b',',
         quote: Some(b'"'),
         escape: None,
@@ -31,15 +35,43 @@ impl Marks {
         has_postgresql_escapes: false,
     };
 
+    /// Reads the dialect from a table's options.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if the options are malformed or contradict each other.
+    pub fn of(spec: &ConnectorSpec) -> Result<Self> {
+        let delimiter = csv_character(spec, "csv.field-delimiter")?.unwrap_or(b',');
+        let escape = csv_character(spec, "csv.escape-character")?;
+        let quote =
+            match (csv_character(spec, "csv.quote-character")?, spec.boolean("csv.disable-quote-character", false)?) {
+                (Some(_), true) => {
+                    let what = "options 'csv.quote-character' and 'csv.disable-quote-character' are mutually exclusive";
+                    return Err(Error::invalid(what).with_hint("Remove one of them."));
+                }
+                (None, true) => None,
+                (given, false) => Some(given.unwrap_or(b'"')),
+            };
+        // Ignore an escape character that equals the quote, because doubled quotes are always recognised.
+        let escape = escape.filter(|escape| Some(*escape) != quote);
+        if quote == Some(delimiter) || escape == Some(delimiter) {
+            return Err(Error::invalid("the CSV field delimiter must differ from the quote and escape characters"));
+        }
+        let has_comments = spec.boolean("csv.allow-comments", false)?;
+        let trims_spaces = spec.boolean("csv.trim-spaces", false)?;
+        let null_literal = spec.text("csv.null-literal");
+        let has_postgresql_escapes = quote.is_none() && escape == Some(b'\\') && null_literal == Some("\\N");
+        Ok(Self { delimiter, quote, escape, has_comments, trims_spaces, has_postgresql_escapes })
+    }
+
     /// Returns whether `byte` is trimmed from the ends of a field.
     #[inline(always)]
-    pub(crate) fn is_padding(self, byte: u8) -> bool {
+    pub fn is_padding(self, byte: u8) -> bool {
         self.trims_spaces && matches!(byte, b' ' | b'\t') && byte != self.delimiter
     }
 
     /// Returns whether a record has several fields and all of them are blank.
     #[inline(always)]
-    pub(super) fn is_empty_row(self, record: &str) -> bool {
+    pub fn is_empty_row(self, record: &str) -> bool {
         // For almost all records this ends at the first or second byte.
         if !record.bytes().all(|byte| byte == self.delimiter || byte == b' ' || Some(byte) == self.quote) {
             return false;
@@ -58,7 +90,7 @@ impl Marks {
     ///
     /// # Errors
     /// Fails if `take` fails, or if a quote is missing or misplaced.
-    pub(super) fn fields(
+    pub fn fields(
         self,
         record: &str,
         unescaped: &mut String,
@@ -73,7 +105,7 @@ impl Marks {
 
     /// Calls `take` for the field that begins at `start`. Returns the start of the next field, if there is one.
     #[inline(always)]
-    pub(super) fn field(
+    pub fn field(
         self,
         record: &str,
         mut start: usize,
@@ -116,7 +148,7 @@ impl Marks {
     /// Parses the field at `start` if it is just a short integer. Returns the value and the start of the next field, if
     /// any.
     #[inline(always)]
-    pub(super) fn integer(self, record: &str, start: usize) -> Option<(i64, Option<usize>)> {
+    pub fn integer(self, record: &str, start: usize) -> Option<(i64, Option<usize>)> {
         let (value, length) = scan::integer(&record.as_bytes()[start..])?;
         match record.as_bytes().get(start + length) {
             Some(behind) => (*behind == self.delimiter).then_some((value, Some(start + length + 1))),

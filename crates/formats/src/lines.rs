@@ -8,50 +8,50 @@ use std::io::Read;
 use weir_functions::scan;
 use weir_types::{Code, Error, Result};
 
-use crate::format::RECORD_BYTES_MAX;
-use crate::format::csv_fields::Marks;
+use crate::RECORD_BYTES_MAX;
+use crate::csv_fields::Marks;
 
 /// The approximate number of record bytes per batch.
-pub(super) const CHUNK_BYTES: usize = 512 << 10;
+pub const CHUNK_BYTES: usize = 512 << 10;
 /// The size of one read, chosen so that the input and the decoded columns fit into a core's cache together.
 const READ_BYTES: usize = 128 << 10;
 
 /// A run of consecutive records from a file.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Chunk {
-    pub(super) bytes: Vec<u8>,
+pub struct Chunk {
+    pub bytes: Vec<u8>,
     /// The start and end of each record in `bytes`, and its one-based line number in the file.
-    pub(super) records: Vec<(usize, usize, u64)>,
+    pub records: Vec<(usize, usize, u64)>,
     /// The position after the last record, for formats whose positions are not record counts.
-    pub(super) next: Option<u64>,
+    pub next: Option<u64>,
 }
 
 impl Chunk {
-    pub(super) fn records(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+    pub fn records(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.records.iter().map(|(start, end, _)| &self.bytes[*start..*end])
     }
 
     /// Returns the records of a text file as strings, or `None` unless all of them are valid UTF-8.
-    pub(super) fn texts(&self) -> Option<impl Iterator<Item = &str>> {
+    pub fn texts(&self) -> Option<impl Iterator<Item = &str>> {
         let first = self.records.first()?.0;
         let last = self.records.last()?.1;
         let text = simdutf8::basic::from_utf8(&self.bytes[first..last]).ok()?;
         Some(self.records.iter().map(move |(start, end, _)| &text[start - first..end - first]))
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.records.len()
     }
 
     /// Returns the number of the line on which a record starts.
-    pub(super) fn line(&self, index: usize) -> u64 {
+    pub fn line(&self, index: usize) -> u64 {
         self.records.get(index).map_or(0, |(_, _, line)| *line)
     }
 }
 
 /// The rule that delimits records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Framing {
+pub enum Framing {
     /// One record per line. Lines end with LF or CRLF, or with a lone CR if the first line does.
     Lines {
         /// Whether an empty line counts as a record.
@@ -67,7 +67,7 @@ pub(super) enum Framing {
 
 /// The state of the CSV scanner within a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
+pub enum State {
     LineStart,
     Comment,
     FieldStart,
@@ -80,7 +80,7 @@ pub(super) enum State {
 }
 
 /// Reads records from bytes.
-pub(super) struct RecordReader<R> {
+pub struct RecordReader<R> {
     input: R,
     /// The number of bytes to read at a time.
     read_bytes: usize,
@@ -107,7 +107,7 @@ pub(super) struct RecordReader<R> {
 
 impl<R: Read> RecordReader<R> {
     /// Creates a reader that skips the first `skip` records.
-    pub(super) fn new(input: R, framing: Framing, skip: u64) -> Self {
+    pub fn new(input: R, framing: Framing, skip: u64) -> Self {
         Self {
             input,
             read_bytes: READ_BYTES,
@@ -128,12 +128,12 @@ impl<R: Read> RecordReader<R> {
     }
 
     /// Creates a reader for input that begins after an LF in the middle of a file.
-    pub(super) fn continuing(input: R, framing: Framing) -> Self {
+    pub fn continuing(input: R, framing: Framing) -> Self {
         Self { begun: true, ..Self::new(input, framing, 0) }
     }
 
     /// Skips the given number of upcoming records.
-    pub(super) fn pass(&mut self, records: u64) {
+    pub fn pass(&mut self, records: u64) {
         self.skip += records;
     }
 
@@ -142,7 +142,7 @@ impl<R: Read> RecordReader<R> {
     ///
     /// # Errors
     /// `IO` if the input cannot be read; `MALFORMED_RECORD` if a record exceeds the size limit.
-    pub(super) fn next_chunk(&mut self, records_max: usize) -> Result<Option<&Chunk>> {
+    pub fn next_chunk(&mut self, records_max: usize) -> Result<Option<&Chunk>> {
         if !self.begun {
             self.find_line_end()?;
             self.begun = true;
@@ -316,7 +316,7 @@ impl<R: Read> RecordReader<R> {
 impl State {
     /// Returns the state after `byte`. As in other CSV readers, a quote opens only at the start of a field, and a
     /// doubled quote inside quotes is a literal quote.
-    pub(super) fn after(self, byte: u8, marks: Marks) -> Self {
+    pub fn after(self, byte: u8, marks: Marks) -> Self {
         let Marks { delimiter, quote, escape, has_comments, .. } = marks;
         match (self, byte) {
             (State::QuotedEscaped, _) => State::Quoted,

@@ -5,14 +5,14 @@
 
 use weir_functions::scan;
 
-use super::DecodeError;
+use crate::DecodeError;
 
 /// The maximum nesting depth of objects and arrays.
 const DEPTH_MAX: usize = 512;
 
 /// A string that is expected in the input, prepared for word-wise comparison.
 #[derive(Default)]
-pub(super) struct Expected {
+pub struct Expected {
     text: String,
     /// The first bytes as blocks, each with a mask of the bits in use.
     blocks: [(u128, u128); 2],
@@ -22,7 +22,7 @@ pub(super) struct Expected {
 const BLOCK: usize = size_of::<u128>();
 
 impl Expected {
-    pub(super) fn set(&mut self, text: &str) {
+    pub fn set(&mut self, text: &str) {
         text.clone_into(&mut self.text);
         let mut pieces = text.as_bytes().chunks(BLOCK);
         self.blocks = std::array::from_fn(|_| {
@@ -58,30 +58,30 @@ impl Expected {
 
 /// A position in a JSON text.
 #[derive(Clone, Copy)]
-pub(super) struct Cursor<'a> {
+pub struct Cursor<'a> {
     text: &'a str,
     at: usize,
 }
 
 impl<'a> Cursor<'a> {
-    pub(super) fn new(text: &'a str) -> Self {
+    pub fn new(text: &'a str) -> Self {
         Self { text, at: 0 }
     }
 
     /// Moves to another position in the same text.
     #[inline(always)]
-    pub(super) fn go_to(&mut self, place: Self) {
+    pub fn go_to(&mut self, place: Self) {
         self.at = place.at;
     }
 
     /// Returns the text consumed since `start`.
-    pub(super) fn since(&self, start: Self) -> &'a str {
+    pub fn since(&self, start: Self) -> &'a str {
         &self.text[start.at..self.at]
     }
 
     /// Consumes `expected` if it comes next, and returns whether it did.
     #[inline(always)]
-    pub(super) fn pass_text(&mut self, expected: &Expected) -> bool {
+    pub fn pass_text(&mut self, expected: &Expected) -> bool {
         let comes = expected.begins(&self.text.as_bytes()[self.at..]);
         self.at += if comes { expected.text.len() } else { 0 };
         comes
@@ -89,14 +89,14 @@ impl<'a> Cursor<'a> {
 
     /// Returns the remaining input.
     #[inline(always)]
-    pub(super) fn rest(self) -> &'a [u8] {
+    pub fn rest(self) -> &'a [u8] {
         &self.text.as_bytes()[self.at..]
     }
 
     /// Validates a number scanned at the cursor, given as its value and length. Returns the value and the cursor after
     /// it if a delimiter follows and it has no leading zero.
     #[inline(always)]
-    pub(super) fn number<T>(self, found: Option<(T, usize)>) -> Option<(T, Self)> {
+    pub fn number<T>(self, found: Option<(T, usize)>) -> Option<(T, Self)> {
         let (value, length) = found?;
         let ends = matches!(self.rest().get(length), Some(b',' | b'}' | b']' | b' '));
         (ends && !has_leading_zero(self.rest())).then_some((value, Self { at: self.at + length, ..self }))
@@ -104,7 +104,7 @@ impl<'a> Cursor<'a> {
 
     /// Parses a short integer, and returns it with the cursor after it.
     #[inline(always)]
-    pub(super) fn small_integer(self) -> Option<(i64, Self)> {
+    pub fn small_integer(self) -> Option<(i64, Self)> {
         match self.short_natural() {
             None => self.number(scan::integer(self.rest())),
             found => found,
@@ -126,7 +126,7 @@ impl<'a> Cursor<'a> {
     /// Matches `expected` and an optional space. Returns the cursor after them and the byte at that position, or `None`
     /// if there is no match.
     #[inline(always)]
-    pub(super) fn behind(self, expected: &Expected) -> Option<(Self, u8)> {
+    pub fn behind(self, expected: &Expected) -> Option<(Self, u8)> {
         let bytes = self.text.as_bytes();
         let at = self.at + expected.text.len();
         if !expected.begins(&bytes[self.at..]) {
@@ -141,21 +141,21 @@ impl<'a> Cursor<'a> {
     /// Returns the length of the string at the cursor without its quotes, or `None` if the string has escapes or is
     /// unterminated.
     #[inline(always)]
-    pub(super) fn plain_string_length(self) -> Option<usize> {
+    pub fn plain_string_length(self) -> Option<usize> {
         let end = scan::find(self.text.as_bytes(), self.at + 1, [b'"', b'\\'])?;
         (self.text.as_bytes()[end] == b'"').then_some(end - self.at - 1)
     }
 
     /// Returns the cursor after the next value if it is `null` and a delimiter follows directly.
     #[inline(always)]
-    pub(super) fn null(self) -> Option<Self> {
+    pub fn null(self) -> Option<Self> {
         let (word, rest) = self.rest().split_first_chunk::<4>()?;
         (word == b"null" && matches!(rest, [b',' | b'}', ..])).then_some(self.advanced(word.len()))
     }
 
     /// Returns the cursor after the next value, which begins with the byte `first`, if it is a simple scalar.
     #[inline(always)]
-    pub(super) fn plain_value(self, first: u8) -> Option<Self> {
+    pub fn plain_value(self, first: u8) -> Option<Self> {
         match first {
             b'"' => self.plain_string_length().map(|length| self.advanced(length + 2)),
             b'n' => self.null(),
@@ -168,7 +168,7 @@ impl<'a> Cursor<'a> {
 
     /// Returns the cursor after the next `bytes` bytes, which must end at a character boundary.
     #[inline(always)]
-    pub(super) fn advanced(self, bytes: usize) -> Self {
+    pub fn advanced(self, bytes: usize) -> Self {
         Self { at: self.at + bytes, ..self }
     }
 
@@ -183,7 +183,7 @@ impl<'a> Cursor<'a> {
 
     /// Skips whitespace and returns the next byte without consuming it.
     #[inline(always)]
-    pub(super) fn peek(&mut self) -> Option<u8> {
+    pub fn peek(&mut self) -> Option<u8> {
         match self.text.as_bytes().get(self.at) {
             Some(first) if *first > b' ' => Some(*first),
             _ => self.peek_behind_blanks(),
@@ -198,7 +198,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Consumes the peeked byte.
-    pub(super) fn pass(&mut self) {
+    pub fn pass(&mut self) {
         self.at += 1;
     }
 
@@ -229,7 +229,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Returns whether another array element follows. If not, consumes the closing bracket.
-    pub(super) fn has_element(&mut self) -> Result<bool, DecodeError> {
+    pub fn has_element(&mut self) -> Result<bool, DecodeError> {
         self.next_item(b'[', b']')
     }
 
@@ -245,7 +245,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads the name of the next member. After the last member, consumes the closing brace and returns `None`.
-    pub(super) fn name<'s>(&mut self, unescaped: &'s mut String) -> Result<Option<&'s str>, DecodeError>
+    pub fn name<'s>(&mut self, unescaped: &'s mut String) -> Result<Option<&'s str>, DecodeError>
     where
         'a: 's,
     {
@@ -268,7 +268,7 @@ impl<'a> Cursor<'a> {
 
     /// Reads the string at the cursor, using `unescaped` as a buffer if it has escapes.
     #[inline(always)]
-    pub(super) fn string<'s>(&mut self, unescaped: &'s mut String) -> Result<&'s str, DecodeError>
+    pub fn string<'s>(&mut self, unescaped: &'s mut String) -> Result<&'s str, DecodeError>
     where
         'a: 's,
     {
@@ -349,7 +349,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads a number, boolean or null, and returns its raw text.
-    pub(super) fn word(&mut self) -> Result<&'a str, DecodeError> {
+    pub fn word(&mut self) -> Result<&'a str, DecodeError> {
         let rest = &self.text.as_bytes()[self.at..];
         if let [b'n', b'u', b'l', b'l', b',' | b'}', ..] = rest {
             self.at += 4;
@@ -370,7 +370,7 @@ impl<'a> Cursor<'a> {
 
     /// Skips the next value and returns its raw text.
     #[inline(always)]
-    pub(super) fn skip(&mut self) -> Result<&'a str, DecodeError> {
+    pub fn skip(&mut self) -> Result<&'a str, DecodeError> {
         self.peek();
         let start = *self;
         self.pass_value().map(|()| self.since(start))
@@ -378,7 +378,7 @@ impl<'a> Cursor<'a> {
 
     /// Skips the next value.
     #[inline(always)]
-    pub(super) fn pass_value(&mut self) -> Result<(), DecodeError> {
+    pub fn pass_value(&mut self) -> Result<(), DecodeError> {
         match self.peek() {
             Some(b'"') => self.pass_string(),
             Some(b'{' | b'[') => self.pass_nested(),
@@ -432,7 +432,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads the next object and returns the raw values of the named members. Missing and null members are `None`.
-    pub(super) fn members<const N: usize>(&mut self, names: [&str; N]) -> Result<[Option<&'a str>; N], DecodeError> {
+    pub fn members<const N: usize>(&mut self, names: [&str; N]) -> Result<[Option<&'a str>; N], DecodeError> {
         if self.peek() != Some(b'{') {
             return Err(DecodeError::of("not a JSON object"));
         }
@@ -491,7 +491,7 @@ fn is_number(word: &[u8]) -> bool {
 }
 
 /// Appends valid JSON with all whitespace outside of strings removed.
-pub(super) fn push_without_blanks(json: &str, out: &mut String) {
+pub fn push_without_blanks(json: &str, out: &mut String) {
     let mut in_string = false;
     let mut escaped = false;
     out.extend(json.chars().filter(|next| {

@@ -1,0 +1,15 @@
+//! The syntax of text formats. Decoders and schema inference share this code, so they cannot disagree about where a
+//! record, a field or a value ends.
+
+pub mod charset;
+pub mod csv_fields;
+pub mod dates;
+mod error;
+pub mod json_text;
+pub mod lines;
+pub mod numbers;
+
+pub use self::error::{DecodeError, Findings};
+
+/// The maximum size of a record, so that a missing quote cannot pull a whole file into memory.
+pub const RECORD_BYTES_MAX: usize = 16 << 20;
