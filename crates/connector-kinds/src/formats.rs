@@ -101,7 +101,7 @@ pub static JSON: Format = Format::new(
             OptionSpec::optional(
                 JSON_STRICT,
                 OptionKind::Boolean,
-                "source: reject unknown fields, and times and integers that their column would round; default false",
+                "source: reject unknown fields, and times and numbers that their column would round; default false",
             ),
             OptionSpec::optional(
                 JSON_MULTI_LINE,
@@ -153,7 +153,7 @@ pub static CSV: Format = Format {
             OptionSpec::optional(
                 CSV_STRICT,
                 OptionKind::Boolean,
-                "source: reject a header with other names, and times and integers that their column would round; \
+                "source: reject a header with other names, and times and numbers that their column would round; \
                  default false",
             ),
             OptionSpec::optional(

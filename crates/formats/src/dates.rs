@@ -24,16 +24,16 @@ const MONTHS: [&str; 12] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DateOrder {
     /// `2026/01/31`
-    YearFirst,
+    Ymd,
     /// `31/01/2026`
-    DayFirst,
+    Dmy,
     /// `01/31/2026`
-    MonthFirst,
+    Mdy,
 }
 
 impl DateOrder {
     /// All orders.
-    pub const ALL: [Self; 3] = [Self::YearFirst, Self::DayFirst, Self::MonthFirst];
+    pub const ALL: [Self; 3] = [Self::Ymd, Self::Dmy, Self::Mdy];
 
     /// Returns the order that a CSV table declares.
     pub fn of(spec: &ConnectorSpec) -> Option<Self> {
@@ -43,9 +43,9 @@ impl DateOrder {
     /// Returns the value of the option.
     pub fn name(self) -> &'static str {
         match self {
-            Self::YearFirst => "YMD",
-            Self::DayFirst => "DMY",
-            Self::MonthFirst => "MDY",
+            Self::Ymd => "YMD",
+            Self::Dmy => "DMY",
+            Self::Mdy => "MDY",
         }
     }
 
@@ -68,8 +68,8 @@ impl DateOrder {
             // `2026.1.2` is more likely a version.
             _ if first.len() == 4 && separator == "." && second.len() + third.len() < 4 => return None,
             _ if first.len() == 4 => (first, small_number(second)?, third),
-            _ if self == Self::DayFirst => (third, small_number(second)?, first),
-            _ if self == Self::MonthFirst => (third, small_number(first)?, second),
+            _ if self == Self::Dmy => (third, small_number(second)?, first),
+            _ if self == Self::Mdy => (third, small_number(first)?, second),
             _ => return None,
         };
         // Other years suggest a code. 9999 often stands for "never".

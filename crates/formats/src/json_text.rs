@@ -22,6 +22,7 @@ pub struct Expected {
 const BLOCK: usize = size_of::<u128>();
 
 impl Expected {
+    /// Replaces the string.
     pub fn set(&mut self, text: &str) {
         text.clone_into(&mut self.text);
         let mut pieces = text.as_bytes().chunks(BLOCK);
@@ -64,6 +65,7 @@ pub struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
+    /// Creates a cursor at the start of `text`.
     pub fn new(text: &'a str) -> Self {
         Self { text, at: 0 }
     }

@@ -1,6 +1,7 @@
-//! The syntax of text formats. Decoders and schema inference share this code, so they cannot disagree about where a
+//! The syntax of CSV, JSON and Avro. Decoders and schema inference share this code, so they cannot disagree about where a
 //! record, a field or a value ends.
 
+pub mod avro;
 pub mod charset;
 pub mod csv_fields;
 pub mod dates;

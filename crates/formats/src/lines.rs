@@ -19,6 +19,7 @@ const READ_BYTES: usize = 128 << 10;
 /// A run of consecutive records from a file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Chunk {
+    /// The buffer that contains the records.
     pub bytes: Vec<u8>,
     /// The start and end of each record in `bytes`, and its one-based line number in the file.
     pub records: Vec<(usize, usize, u64)>,
@@ -27,6 +28,7 @@ pub struct Chunk {
 }
 
 impl Chunk {
+    /// Iterates over the records.
     pub fn records(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.records.iter().map(|(start, end, _)| &self.bytes[*start..*end])
     }
@@ -39,8 +41,14 @@ impl Chunk {
         Some(self.records.iter().map(move |(start, end, _)| &text[start - first..end - first]))
     }
 
+    /// Returns the number of records.
     pub fn len(&self) -> usize {
         self.records.len()
+    }
+
+    /// Returns whether there is no record.
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty()
     }
 
     /// Returns the number of the line on which a record starts.
@@ -59,6 +67,7 @@ pub enum Framing {
     },
     /// CSV records, which end at an LF, CR or CRLF outside of quotes.
     Csv {
+        /// The dialect.
         marks: Marks,
         /// Whether an empty line counts as a record, as it does in a single-column table.
         has_empty: bool,
@@ -68,14 +77,21 @@ pub enum Framing {
 /// The state of the CSV scanner within a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
+    /// Before the first byte of a record.
     LineStart,
+    /// In a comment line.
     Comment,
+    /// After a delimiter.
     FieldStart,
+    /// In an unquoted field.
     Plain,
+    /// In a quoted field.
     Quoted,
+    /// After a quote that closes a field, unless another one follows.
     QuoteInQuoted,
-    /// After an escape character.
+    /// After an escape character in an unquoted field.
     PlainEscaped,
+    /// After an escape character in a quoted field.
     QuotedEscaped,
 }
 
@@ -164,14 +180,14 @@ impl<R: Read> RecordReader<R> {
                     continue;
                 }
                 self.chunk.records.push((start, end, line));
-            } else if self.ended || self.chunk.len() > 0 {
+            } else if self.ended || !self.chunk.is_empty() {
                 break;
             } else {
                 self.drop_read();
                 self.fill()?;
             }
         }
-        Ok(Some(&self.chunk).filter(|chunk| chunk.len() > 0))
+        Ok(Some(&self.chunk).filter(|chunk| !chunk.is_empty()))
     }
 
     /// Discards the consumed bytes from the buffer.

@@ -31,7 +31,7 @@ fn listed(columns: &[(String, String)]) -> String {
 fn avro_file(schema: &str) -> Vec<u8> {
     let length = 2 * schema.len();
     let length = [length as u8 | 0x80, (length >> 7) as u8 | 0x80, (length >> 14) as u8];
-    [b"Obj\x01\x02\x16avro.schema", &length[..], schema.as_bytes()].concat()
+    [b"Obj\x01\x02\x16avro.schema", &length[..], schema.as_bytes(), &[0; 17]].concat()
 }
 
 #[test]
@@ -133,12 +133,12 @@ fn avro_schemas_are_widened_or_rejected() {
     assert_eq!(listed(&schema_of(&[("a", &int), ("b", &file(r#""long""#))]).unwrap().columns), "v BIGINT");
     let conflict = schema_of(&[("a", &int), ("b", &file(r#""string""#))]).unwrap_err();
     assert!(conflict.message.ends_with("/b: field v: the types INT and STRING conflict"));
-    assert!(schema_of(&[("a", &file(r#"["null","r"]"#))]).unwrap_err().message.ends_with("recursive or undefined"));
+    assert!(schema_of(&[("a", &file(r#"["null","r"]"#))]).unwrap_err().message.ends_with("the type r is recursive"));
 }
 
 #[test]
 fn oversized_and_truncated_files_are_rejected() {
-    let mut doubling = r#"{"type":"enum","name":"t0"}"#.to_owned();
+    let mut doubling = r#"{"type":"enum","name":"t0","symbols":[]}"#.to_owned();
     for level in 0..15 {
         let fields = format!(r#"[{{"name":"a","type":{doubling}}},{{"name":"b","type":"t{level}"}}]"#);
         doubling = format!(r#"{{"type":"record","name":"t{}","fields":{fields}}}"#, level + 1);

@@ -1,5 +1,5 @@
-//! Decodes Thrift's compact protocol, in which Parquet stores its schema, and the variable-length integers that Avro
-//! shares with it. No length in the input causes an allocation, and every function returns `None` for invalid input.
+//! Decodes Thrift's compact protocol, in which Parquet stores its schema. No length in the input causes an allocation,
+//! and every function returns `None` for invalid input.
 
 /// The maximum nesting depth and number of fields of a struct. Those of Parquet's schema are much smaller.
 const DEPTH_MAX: usize = 8;
@@ -39,7 +39,7 @@ impl Value<'_> {
 pub(super) struct ByteReader<'b>(pub(super) &'b [u8]);
 
 impl<'b> ByteReader<'b> {
-    pub(super) fn bytes(&mut self, length: u64) -> Option<&'b [u8]> {
+    fn bytes(&mut self, length: u64) -> Option<&'b [u8]> {
         let (bytes, rest) = self.0.split_at_checked(length.try_into().ok()?)?;
         self.0 = rest;
         Some(bytes)
@@ -62,7 +62,7 @@ impl<'b> ByteReader<'b> {
     }
 
     /// Reads a zigzag-encoded integer.
-    pub(super) fn signed(&mut self) -> Option<i64> {
+    fn signed(&mut self) -> Option<i64> {
         self.unsigned().map(|value| (value >> 1) as i64 ^ -((value & 1) as i64))
     }
 

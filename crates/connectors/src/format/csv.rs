@@ -455,7 +455,7 @@ fn explained(flaw: DecodeError, column: &Column, text: &str, options: &CsvOption
     }
     if column.is_temporal()
         && options.date_order.is_none()
-        && DateOrder::DayFirst.to_iso(text).is_some_and(|iso| !text.starts_with(&iso[..5]))
+        && DateOrder::Dmy.to_iso(text).is_some_and(|iso| !text.starts_with(&iso[..5]))
     {
         return flaw
             .with_hint(format!("To read dates in this notation, set '{CSV_DATE_ORDER}' to 'DMY', 'MDY' or 'YMD'."));

@@ -61,11 +61,11 @@ pub(super) fn choose_types(
     let valid: Vec<_> = columns.iter().map(Candidates::valid_orders).collect();
     let mut required = valid.iter().filter(|orders| orders.len() == 1).flatten().copied();
     let detected = required.next().filter(|first| required.all(|other| other == *first));
-    let order = declared.or(detected).unwrap_or(DateOrder::YearFirst);
+    let order = declared.or(detected).unwrap_or(DateOrder::Ymd);
     let mut types = Vec::new();
     let mut has_regional_dates = false;
     for ((column, orders), name) in columns.iter().zip(&valid).zip(names) {
-        let is_ambiguous = declared.is_none() && orders[..] == [DateOrder::DayFirst, DateOrder::MonthFirst];
+        let is_ambiguous = declared.is_none() && orders[..] == [DateOrder::Dmy, DateOrder::Mdy];
         if orders.contains(&order) && !is_ambiguous {
             has_regional_dates = true;
             types.push(column.by_order[order as usize].clone());

@@ -5,7 +5,6 @@
 //! this decoder writes values directly into Arrow columns.
 
 mod changes;
-pub(crate) mod container;
 mod input;
 mod json;
 mod read;
@@ -14,7 +13,6 @@ pub(super) mod registered;
 mod registry_tests;
 #[cfg(test)]
 mod resolution_tests;
-mod schema;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -23,6 +21,8 @@ mod write;
 use arrow::array::{Array, RecordBatch, StructArray};
 use arrow_schema::SchemaRef;
 use weir_dataflow::element::RowOp;
+pub(crate) use weir_formats::avro::container;
+use weir_formats::avro::schema;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 

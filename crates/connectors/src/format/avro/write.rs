@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use arrow::array::{Array, AsArray};
 use arrow::datatypes::{Decimal128Type, Float32Type, Float64Type};
 use arrow_schema::{DataType, Fields};
+pub(super) use weir_formats::avro::{push_bytes, push_long};
 use weir_functions::time::per_second;
 use weir_functions::types;
 
@@ -47,20 +48,6 @@ pub(super) enum FieldSource {
     Column(usize, Put),
     /// The encoded default of a field that has no column.
     Default(Vec<u8>),
-}
-
-pub(super) fn push_long(value: i64, out: &mut Vec<u8>) {
-    let mut rest = ((value << 1) ^ (value >> 63)) as u64;
-    while rest >= 0x80 {
-        out.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest as u8);
-}
-
-pub(super) fn push_bytes(value: &[u8], out: &mut Vec<u8>) {
-    push_long(value.len() as i64, out);
-    out.extend_from_slice(value);
 }
 
 impl Put {

@@ -12,7 +12,7 @@ use flate2::Crc;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
-use super::write::{push_bytes, push_long};
+use super::{push_bytes, push_long};
 
 const MAGIC: &[u8] = b"Obj\x01";
 const MARK_BYTES: usize = 16;
@@ -23,12 +23,13 @@ const BLOCK_BYTES_MAX: u64 = 64 << 20;
 const BLOCK_BYTES: usize = 64 << 10;
 
 /// The tag bytes that tell the decoder whether an item read from a file is the schema or a block.
-pub(super) const SCHEMA: u8 = b'S';
+pub const SCHEMA: u8 = b'S';
 const BLOCK: u8 = b'B';
 
 /// The compression codec of blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Codec {
+#[expect(missing_docs, reason = "the variants are the codecs of the Avro specification")]
+pub enum Codec {
     Null,
     Deflate,
     Snappy,
@@ -46,7 +47,7 @@ const CODECS: [(&str, Codec); 5] = [
 
 impl Codec {
     /// Returns the table's codec. The default is Snappy, as in Flink.
-    pub(super) fn of(spec: &ConnectorSpec) -> Result<Self> {
+    pub fn of(spec: &ConnectorSpec) -> Result<Self> {
         Self::named(spec.text("avro.codec").unwrap_or("snappy"))
     }
 
@@ -126,7 +127,7 @@ fn too_large() -> io::Error {
 }
 
 /// The schema, codec and sync marker with which a table's files are written.
-pub(crate) struct Container {
+pub struct Container {
     schema: String,
     codec: Codec,
     mark: [u8; MARK_BYTES],
@@ -134,13 +135,14 @@ pub(crate) struct Container {
 
 /// The buffered records of an incomplete block.
 #[derive(Default)]
-pub(crate) struct Waiting {
+pub struct Waiting {
     count: i64,
     bytes: Vec<u8>,
 }
 
 impl Container {
-    pub(super) fn new(schema: String, codec: Codec) -> Self {
+    /// Creates the settings, with a random sync marker.
+    pub fn new(schema: String, codec: Codec) -> Self {
         // The sync marker only needs to be unlikely to occur in the data.
         let random = RandomState::new();
         let half = |place: u8| random.hash_one((&schema, place)).to_le_bytes();
@@ -151,7 +153,7 @@ impl Container {
     }
 
     /// Returns the file header.
-    pub(crate) fn header(&self) -> Vec<u8> {
+    pub fn header(&self) -> Vec<u8> {
         let codec = CODECS.iter().find(|(_, codec)| *codec == self.codec).map_or("null", |(name, _)| name);
         let mut header = MAGIC.to_vec();
         push_long(2, &mut header);
@@ -168,7 +170,7 @@ impl Container {
     ///
     /// # Errors
     /// Fails if a block cannot be compressed.
-    pub(crate) fn add<'a>(
+    pub fn add<'a>(
         &self,
         records: impl Iterator<Item = &'a [u8]>,
         to: &mut Waiting,
@@ -188,7 +190,7 @@ impl Container {
     ///
     /// # Errors
     /// Fails if the block cannot be compressed.
-    pub(crate) fn close(&self, waiting: &mut Waiting, out: &mut Vec<u8>) -> io::Result<()> {
+    pub fn close(&self, waiting: &mut Waiting, out: &mut Vec<u8>) -> io::Result<()> {
         if waiting.count == 0 {
             return Ok(());
         }
@@ -202,7 +204,7 @@ impl Container {
 }
 
 /// Reads a file block by block.
-pub(crate) struct Blocks<R> {
+pub struct Blocks<R> {
     input: BufReader<R>,
     /// The offset of the next byte to read.
     at: u64,
@@ -214,11 +216,11 @@ pub(crate) struct Blocks<R> {
 }
 
 /// A block that was read.
-pub(crate) struct Block {
+pub struct Block {
     /// The byte offset of the block.
-    pub(crate) at: u64,
+    pub at: u64,
     /// The number of records in the block.
-    pub(crate) records: u64,
+    pub records: u64,
 }
 
 impl<R: Read + Seek> Blocks<R> {
@@ -226,7 +228,7 @@ impl<R: Read + Seek> Blocks<R> {
     ///
     /// # Errors
     /// `MALFORMED_RECORD` if the input is not an Avro file; `UNSUPPORTED` for an unknown codec; `IO` if reading fails.
-    pub(crate) fn open(input: R) -> Result<Self> {
+    pub fn open(input: R) -> Result<Self> {
         let mut file = Self {
             input: BufReader::with_capacity(256 << 10, input),
             at: 0,
@@ -240,8 +242,13 @@ impl<R: Read + Seek> Blocks<R> {
         Ok(file)
     }
 
+    /// Returns the file's schema, as JSON.
+    pub fn schema_json(&self) -> &[u8] {
+        &self.schema
+    }
+
     /// Appends the tagged item that passes the file's schema to the decoder.
-    pub(crate) fn schema(&self, out: &mut Vec<u8>) {
+    pub fn schema(&self, out: &mut Vec<u8>) {
         out.push(SCHEMA);
         out.extend_from_slice(&self.schema);
     }
@@ -326,7 +333,7 @@ impl<R: Read + Seek> Blocks<R> {
     ///
     /// # Errors
     /// `IO` if the file cannot be read.
-    pub(crate) fn go_to(&mut self, position: u64) -> Result<()> {
+    pub fn go_to(&mut self, position: u64) -> Result<()> {
         if position <= self.at {
             return Ok(());
         }
@@ -358,7 +365,7 @@ impl<R: Read + Seek> Blocks<R> {
     ///
     /// # Errors
     /// `MALFORMED_RECORD` if the block is damaged; `IO` if it cannot be read.
-    pub(crate) fn next(&mut self, out: &mut Vec<u8>) -> Result<Option<Block>> {
+    pub fn next(&mut self, out: &mut Vec<u8>) -> Result<Option<Block>> {
         let at = self.at;
         let begun = out.len();
         let read = self.block(out).map_err(|error| self.failed(at, &error));
@@ -392,7 +399,7 @@ impl<R: Read + Seek> Blocks<R> {
     }
 
     /// Returns the offset of the next block.
-    pub(crate) fn position(&self) -> u64 {
+    pub fn position(&self) -> u64 {
         self.at
     }
 }

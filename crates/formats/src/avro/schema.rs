@@ -4,22 +4,28 @@ use std::collections::HashMap;
 
 use serde_json::Value;
 
-use super::super::DecodeError;
+use crate::DecodeError;
 
 /// The index of a type in a [`Schema`].
-pub(super) type Id = usize;
+pub type Id = usize;
 
 /// An Avro schema. Its types refer to each other by index, because they can be recursive.
 #[derive(Clone, Debug)]
-pub(super) struct Schema {
+pub struct Schema {
     types: Vec<Type>,
-    pub(super) root: Id,
+    /// The type of a whole record.
+    pub root: Id,
 }
 
+/// One type of a schema.
 #[derive(Clone, Debug)]
-pub(super) struct Type {
-    pub(super) kind: Kind,
-    pub(super) logical: Logical,
+pub struct Type {
+    /// The physical type.
+    pub kind: Kind,
+    /// The meaning of the values.
+    pub logical: Logical,
+    /// Whether a timestamp is declared to be in UTC.
+    pub is_utc: bool,
     /// The fully qualified name, if this is a named type.
     name: Option<String>,
     /// The former names of a named type.
@@ -28,7 +34,7 @@ pub(super) struct Type {
 
 impl Type {
     /// Returns the name that identifies the type in a union.
-    pub(super) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         self.name.as_deref().unwrap_or(self.kind.name())
     }
 
@@ -39,8 +45,10 @@ impl Type {
     }
 }
 
+/// The physical type of a value.
 #[derive(Clone, Debug)]
-pub(super) enum Kind {
+#[expect(missing_docs, reason = "the variants are the types of the Avro specification")]
+pub enum Kind {
     Null,
     Boolean,
     Int,
@@ -57,32 +65,40 @@ pub(super) enum Kind {
     Record(Vec<Field>),
 }
 
+/// A field of a record.
 #[derive(Clone, Debug)]
-pub(super) struct Field {
-    pub(super) name: String,
+pub struct Field {
+    /// The name.
+    pub name: String,
     /// The former names of the field.
-    pub(super) aliases: Vec<String>,
-    pub(super) of: Id,
+    pub aliases: Vec<String>,
+    /// The type.
+    pub of: Id,
     /// The value used when a record lacks the field.
-    pub(super) default: Option<Value>,
+    pub default: Option<Value>,
 }
 
 /// The logical type of a number or bytes value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Logical {
+pub enum Logical {
+    /// The value has no annotation.
     Plain,
     /// The unscaled value of a decimal.
     Decimal {
+        /// The number of digits, if the schema gives it.
         precision: Option<u32>,
+        /// The number of fractional digits.
         scale: i64,
     },
     /// Bytes that hold both the unscaled value and its scale.
     BigDecimal,
+    /// A number of days since the epoch.
     Date,
     /// A time of day, with this many units per second.
     Time(i64),
     /// A timestamp, with this many units per second.
     Timestamp(i64),
+    /// The 16 bytes of a UUID.
     Uuid,
 }
 
@@ -91,7 +107,7 @@ impl Schema {
     ///
     /// # Errors
     /// Fails if the schema is invalid.
-    pub(super) fn parse(text: &str) -> Result<Self, DecodeError> {
+    pub fn parse(text: &str) -> Result<Self, DecodeError> {
         Self::parse_last(&[text.to_owned()])
     }
 
@@ -99,7 +115,7 @@ impl Schema {
     ///
     /// # Errors
     /// Fails if any of the schemas is invalid.
-    pub(super) fn parse_last(texts: &[String]) -> Result<Self, DecodeError> {
+    pub fn parse_last(texts: &[String]) -> Result<Self, DecodeError> {
         let mut parser = Parser { types: Vec::new(), names: HashMap::new() };
         let Some((last, others)) = texts.split_last() else { return Err(DecodeError::of("there is no schema")) };
         let mut others: Vec<&String> = others.iter().collect();
@@ -123,23 +139,24 @@ impl Schema {
     }
 
     /// Returns a copy of the schema with a different root type.
-    pub(super) fn at(&self, root: Id) -> Self {
+    pub fn at(&self, root: Id) -> Self {
         Self { types: self.types.clone(), root }
     }
 
     /// Returns the schema of the root record's field `name`, or the whole schema if there is no such field.
-    pub(super) fn part(&self, name: &str) -> Self {
+    pub fn part(&self, name: &str) -> Self {
         let Kind::Record(fields) = &self.of(self.but_null(self.root)).kind else { return self.clone() };
         fields.iter().find(|field| field.name == name).map_or_else(|| self.clone(), |field| self.at(field.of))
     }
 
-    pub(super) fn of(&self, id: Id) -> &Type {
+    /// Returns the type with an index.
+    pub fn of(&self, id: Id) -> &Type {
         &self.types[id]
     }
 
     /// Returns the type that corresponds to a writer's type: `id` itself, or the branch with a matching name if `id` is
     /// a union of several types.
-    pub(super) fn counterpart(&self, id: Id, writer: &Type) -> Option<Id> {
+    pub fn counterpart(&self, id: Id, writer: &Type) -> Option<Id> {
         let id = self.but_null(id);
         let Kind::Union(branches) = &self.of(id).kind else { return Some(id) };
         let exact = branches.iter().find(|branch| self.of(**branch).name() == writer.name());
@@ -147,7 +164,7 @@ impl Schema {
     }
 
     /// Unwraps a union that has exactly one non-null branch. Returns any other type unchanged.
-    pub(super) fn but_null(&self, id: Id) -> Id {
+    pub fn but_null(&self, id: Id) -> Id {
         let Kind::Union(branches) = &self.of(id).kind else { return id };
         let mut others = branches.iter().filter(|branch| !matches!(self.of(**branch).kind, Kind::Null));
         match (others.next(), others.next()) {
@@ -159,7 +176,7 @@ impl Schema {
 
 impl Kind {
     /// Returns the type's name in the Avro specification.
-    pub(super) fn name(&self) -> &'static str {
+    pub fn name(&self) -> &'static str {
         match self {
             Self::Null => "null",
             Self::Boolean => "boolean",
@@ -211,7 +228,7 @@ impl Parser {
     }
 
     fn add(&mut self, kind: Kind, logical: Logical) -> Id {
-        self.types.push(Type { kind, logical, name: None, aliases: Vec::new() });
+        self.types.push(Type { kind, logical, is_utc: false, name: None, aliases: Vec::new() });
         self.types.len() - 1
     }
 
@@ -257,7 +274,9 @@ impl Parser {
             }
         };
         let logical = logical(json, &kind);
-        Ok(self.add(kind, logical))
+        let id = self.add(kind, logical);
+        self.types[id].is_utc = text(json, "logicalType").is_some_and(|name| name.starts_with("timestamp"));
+        Ok(id)
     }
 
     /// Parses the definition of a named type, which other types and the type itself may reference.
@@ -294,7 +313,7 @@ impl Parser {
         };
         let logical = logical(json, &kind);
         let name = if namespace.is_empty() { name.to_owned() } else { format!("{namespace}.{name}") };
-        self.types[id] = Type { kind, logical, name: Some(name), aliases: aliases(json) };
+        self.types[id] = Type { kind, logical, is_utc: false, name: Some(name), aliases: aliases(json) };
         Ok(id)
     }
 }
