@@ -32,8 +32,8 @@ use super::partitions::Partition;
 use crate::format::{Framing, Records};
 use crate::writer::BlockingOutput;
 
-/// The number of segments at which a file is rolled, which bounds the time of a merge.
-const SEGMENTS_MAX: usize = 10_000;
+/// The number of segments at which a subtask rolls all of its files, which bounds their memory and the time of a merge.
+const SEGMENTS_MAX: usize = 50_000;
 /// How often a merge is tried if a concurrent commit renames its segments.
 const MERGE_TRIES: u32 = 3;
 /// The maximum number of open files. At the limit, the rows of further partitions are deferred.
@@ -220,7 +220,6 @@ impl PartFiles {
         self.unfinished.get(path).is_some_and(|file| {
             file.segment_bytes + self.open.get(path).map_or(0, OpenFile::estimated_bytes) >= self.policy.file_bytes
                 || file.since.elapsed() >= self.policy.rollover_interval
-                || file.segments.len() >= SEGMENTS_MAX
         })
     }
 
@@ -445,6 +444,8 @@ impl BlockingOutput for PartFiles {
     }
 
     fn prepare(&mut self, at: BarrierId) -> Result<Option<String>> {
+        self.boundary.rolls_all |=
+            self.unfinished.values().map(|file| file.segments.len()).sum::<usize>() >= SEGMENTS_MAX;
         let mut prepared = Vec::new();
         std::mem::take(&mut self.deferred).drain(&self.table.storage.clone(), |path, due_ms, records| {
             if !self.open.contains_key(path) {

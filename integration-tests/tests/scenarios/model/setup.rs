@@ -59,6 +59,8 @@ choices! {
     Function { None: 4, Python: 1, }
     SinkMode { Changelog: 1, Upsert: 3, Append: 5, }
     Sink { Stream: 4, Directory: 4, Kafka: 2, Postgres: 4, MySql: 1, }
+    /// With `Spanning`, a part file continues across checkpoints.
+    PartFiles { PerCheckpoint: 1, Spanning: 2, }
     Delivery { ExactlyOnce: 3, AtLeastOnce: 1, }
     Parallelism { One: 1, Two: 1, Three: 1, }
     Ending { Drain: 2, Cancel: 1, }
@@ -131,6 +133,7 @@ setup! {
     partitions: Partitions,
     settings: Settings,
     interval: Interval,
+    part_files: PartFiles,
     barriers: Barriers,
     checkpoints: Checkpoints,
     memory: Memory,
@@ -158,7 +161,13 @@ impl Setup {
             SinkMode::Upsert => self.has_key() && matches!(self.sink, Sink::Stream | Sink::Postgres | Sink::MySql),
             SinkMode::Append => self.is_append_only(),
         };
-        let delivery_fits = self.delivery == Delivery::ExactlyOnce || self.sink != Sink::Directory;
+        let delivery_fits = match self.sink {
+            Sink::Directory => {
+                self.delivery == Delivery::ExactlyOnce
+                    && (is_default(&self.part_files) || self.interval == Interval::Short)
+            }
+            _ => is_default(&self.part_files),
+        };
         let settings = (self.interval, self.barriers, self.checkpoints, self.memory, self.ttl, self.restarts);
         let has_defaults = is_default(&settings) && is_default(&(self.watermarks, self.bad_input));
         let settings_fit = self.settings == Settings::Custom || has_defaults;

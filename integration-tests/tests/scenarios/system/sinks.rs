@@ -10,7 +10,7 @@ use weir_testkit::database::Product;
 
 use super::servers::{Database, Servers};
 use crate::model::job::Job;
-use crate::model::setup::{Delivery, Setup, Sink, SinkMode};
+use crate::model::setup::{Delivery, PartFiles, Setup, Sink, SinkMode};
 use crate::oracle::{ResultRow, Table, parse_table, sum_changes};
 
 pub(super) const RESULT_COLUMNS: &str = "c0 BIGINT, c1 BIGINT, c2 BIGINT, c3 BIGINT";
@@ -116,8 +116,12 @@ impl Directory {
 }
 
 impl Destination for Directory {
-    fn options(&self, _: &Job) -> String {
-        format!("'connector' = 'filesystem', 'path' = '{}', 'format' = 'json'", self.0)
+    fn options(&self, job: &Job) -> String {
+        let rolling = match job.setup.part_files {
+            PartFiles::PerCheckpoint => "",
+            PartFiles::Spanning => ", 'sink.rolling-policy.rollover-interval' = '1 s'",
+        };
+        format!("'connector' = 'filesystem', 'path' = '{}', 'format' = 'json'{rolling}", self.0)
     }
 
     fn read(&self, _: &Cluster) -> Table {
@@ -126,7 +130,7 @@ impl Destination for Directory {
     }
 
     fn leftovers(&self) -> Vec<String> {
-        self.files(".part-")
+        [".part-", ".segments-", ".staged"].into_iter().flat_map(|prefix| self.files(prefix)).collect()
     }
 }
 

@@ -175,3 +175,58 @@ fn a_table_without_keys_is_rejected_at_once_and_does_not_borrow_those_of_the_ser
         assert!(ran.stderr.contains("[PERMISSION_DENIED]: could not list s3://weir/t"), "{}", ran.stderr);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compacted_objects_appear_once_after_a_kill_a_savepoint_and_a_cancellation() {
+    let Some(server) = minio() else { return };
+    let mut cluster = Cluster::start(2, 1);
+    cluster.weir_json(&["stream", "create", "test/ids"]);
+    let script = format!(
+        "CREATE TEMPORARY TABLE ins (id INT) WITH ('connector' = 'stream-store', 'stream' = 'test/ids', 'format' = 'json');
+         {} SET 'execution.checkpointing.interval' = '1 h'; INSERT INTO outs SELECT id FROM ins;",
+        table(&server, "outs (id INT)", "out", "'format' = 'parquet', 'auto-compaction' = 'true'")
+    );
+    let job = submit(&cluster, &script, &[]);
+    let commit_row = async |cluster: &Cluster, id: usize| {
+        cluster.weir_json(&[
+            "stream",
+            "append",
+            "test/ids",
+            &cluster.write("row.jsonl", &json!({"id": id}).to_string()),
+        ]);
+        covering(cluster, &job, id + 1).await;
+    };
+    let check_files = |expected: &str| {
+        python(
+            &server,
+            &[
+                "files = pa.dataset.dataset('weir/out', filesystem=s3).get_fragments()",
+                "ids = sorted(file.to_table()['id'].to_pylist() for file in files)",
+                &format!("assert ids == {expected}, ids"),
+            ],
+        )
+    };
+    for id in 0..3 {
+        commit_row(&cluster, id).await;
+    }
+    check_files("[]");
+
+    let attempt = runs_after(&cluster, &job, 0).await;
+    let shown = cluster.weir_json(&["job", "show", &job]);
+    cluster.kill(shown["chains"][0]["subtasks"][0]["task_manager"].as_str().expect("a name"));
+    runs_after(&cluster, &job, attempt).await;
+    for id in 3..5 {
+        commit_row(&cluster, id).await;
+    }
+    cluster.weir_json(&["savepoint", &job]);
+    let requests = server.proxy().requests().len();
+    // A savepoint completes only after its commit, which has nothing to do.
+    cluster.weir_json(&["savepoint", &job]);
+    assert_eq!(server.proxy().requests()[requests..], [""; 0]);
+    check_files("[[0, 1, 2], [3, 4]]");
+
+    commit_row(&cluster, 5).await;
+    cluster.weir_json(&["cancel", &job]);
+    check_files("[[0, 1, 2], [3, 4], [5]]");
+    assert_eq!(server.keys("out/.s").expect("a listing"), [""; 0]);
+}
