@@ -264,6 +264,8 @@ impl Starting<'_> {
             ("--checkpoint-root", self.snapshots.join("checkpoints").to_string()),
             ("--savepoint-root", self.snapshots.join("savepoints").to_string()),
             ("--store", store.to_owned()),
+            // The servers run as the user, with the user's environment.
+            ("--set", "access.admins_use_server_identity=true".to_owned()),
         ];
         let mut arguments: Vec<String> =
             arguments.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]).collect();

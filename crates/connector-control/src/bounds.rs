@@ -57,7 +57,13 @@ mod tests {
 
     #[test]
     fn scripts_cannot_set_options_reserved_for_the_jobmanager() {
-        for key in [ROOTS, weir_net::outbound::HOSTS_OPTION, crate::secrets::NAMESPACE, crate::secrets::DIRECTORY] {
+        for key in [
+            ROOTS,
+            weir_storage::IDENTITY_OPTION,
+            weir_net::outbound::HOSTS_OPTION,
+            crate::secrets::NAMESPACE,
+            crate::secrets::DIRECTORY,
+        ] {
             assert!(ALL.iter().all(|kind| kind.descriptor().option(key).is_none()), "{key}");
         }
     }

@@ -5,6 +5,7 @@
 
 pub mod bounds;
 mod capabilities;
+pub mod cloud_identity;
 mod handle;
 pub mod inference;
 pub mod object_lines;

@@ -177,7 +177,7 @@ const OPTIONS: &[OptionSpec] = &[
     .affects(Operation),
     OptionSpec::optional("s3.endpoint", OptionKind::Text, "the URL of an S3-compatible server; default Amazon S3")
         .affects(OptionEffect::Location),
-    OptionSpec::optional("s3.region", OptionKind::Text, "the bucket's region; default us-east-1").affects(Operation),
+    OptionSpec::optional("s3.region", OptionKind::Text, "the bucket's region; default discovered").affects(Operation),
     OptionSpec::optional(
         "s3.path-style-access",
         OptionKind::Boolean,
@@ -193,6 +193,8 @@ const OPTIONS: &[OptionSpec] = &[
     )
     .affects(Operation),
     OptionSpec::optional("s3.sse-kms-key-id", OptionKind::Text, "sink: the KMS key that encrypts new objects")
+        .affects(Operation),
+    OptionSpec::optional("s3.checksum-algorithm", OptionKind::Choice(&["SHA256", "CRC64NVME"]), "sink: default none")
         .affects(Operation),
     OptionSpec::secret("s3.access-key", "the access key id; default none: requests are unsigned"),
     OptionSpec::secret("s3.secret-key", "the secret access key"),

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AwsCredential};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential, AwsCredentialProvider};
 use object_store::azure::{AzureAccessKey, AzureCredential, MicrosoftAzureBuilder, split_sas};
 use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder};
 use object_store::list::PaginatedListStore;
@@ -20,6 +20,8 @@ use weir_types::location::{Bucket, Provider};
 use weir_types::{Error, Result};
 
 use crate::StorageConfig;
+use crate::config::variable;
+use crate::regions::DEFAULT_REGION;
 use crate::transport::Transport;
 
 /// The cache is emptied at this size, so that the clients of replaced credentials do not accumulate.
@@ -34,6 +36,8 @@ impl<T: ObjectStore + MultipartStore + PaginatedListStore> BucketApi for T {}
 
 pub(crate) struct Client {
     pub(crate) api: Arc<dyn BucketApi>,
+    /// The source of the keys, if the bucket is in S3.
+    pub(crate) aws_credentials: Option<AwsCredentialProvider>,
     /// Whether conditional writes have been found to work.
     pub(crate) is_probed: AtomicBool,
 }
@@ -49,24 +53,30 @@ pub(crate) struct ClientKey {
 
 impl ClientKey {
     /// Returns the client. This sends no request.
-    pub(crate) fn client(self) -> Result<Arc<Client>> {
-        if let Some(client) = CLIENTS.lock().get(&self) {
+    pub(crate) fn client(&self) -> Result<Arc<Client>> {
+        if let Some(client) = CLIENTS.lock().get(self) {
             return Ok(Arc::clone(client));
         }
         // Metadata services have link-local addresses.
         let hosts = if self.uses_identity() { HostPolicy::parse(["*", "169.254.0.0/16"])? } else { self.hosts.clone() };
-        let transport = Transport::new(hosts, self.config.ca_file.as_deref(), self.timeout)?;
-        let api = match self.bucket.provider {
-            Provider::S3 => self.s3(transport),
-            Provider::Azure => self.azure(transport),
-            Provider::Gcs => self.gcs(transport),
-        }?;
+        let proxy = self.config.proxy(self.bucket.provider, variable)?;
+        let transport = Transport::new(hosts, proxy, self.config.ca_file.as_deref(), self.timeout)?;
+        let (aws_credentials, api): (_, Arc<dyn BucketApi>) = match self.bucket.provider {
+            Provider::S3 => {
+                let store = self.s3(transport)?;
+                (Some(Arc::clone(store.credentials())), Arc::new(store))
+            }
+            Provider::Azure => (None, self.azure(transport)?),
+            Provider::Gcs => (None, self.gcs(transport)?),
+        };
         let mut clients = CLIENTS.lock();
         if clients.len() >= CLIENTS_MAX {
             clients.clear();
         }
         Ok(Arc::clone(
-            clients.entry(self).or_insert_with(|| Arc::new(Client { api, is_probed: AtomicBool::new(false) })),
+            clients
+                .entry(self.clone())
+                .or_insert_with(|| Arc::new(Client { api, aws_credentials, is_probed: AtomicBool::new(false) })),
         ))
     }
 
@@ -74,7 +84,7 @@ impl ClientKey {
         self.config.machine_identity && !self.config.has_credentials(self.bucket.provider)
     }
 
-    fn s3(&self, transport: Transport) -> Result<Arc<dyn BucketApi>> {
+    fn s3(&self, transport: Transport) -> Result<AmazonS3> {
         let config = &self.config;
         if config.s3_access_key.is_some() != config.s3_secret_key.is_some() {
             return Err(self.invalid("the access key and the secret key must be set together"));
@@ -106,16 +116,20 @@ impl ClientKey {
             let separator = if is_path_style { "://".to_owned() } else { format!("://{name}.") };
             builder = builder.with_endpoint(url.to_string().trim_end_matches('/').replacen("://", &separator, 1));
         }
+        if let Some(algorithm) = &config.s3_checksum_algorithm {
+            let unknown = |_| self.invalid("the checksum algorithm must be SHA256 or CRC64NVME");
+            builder = builder.with_checksum_algorithm(algorithm.parse().map_err(unknown)?);
+        }
         let store = self
             .with_encryption(builder)?
             .with_bucket_name(name)
-            .with_region(self.host_label("region", config.s3_region.as_deref().unwrap_or("us-east-1"))?)
+            .with_region(self.host_label("region", config.s3_region.as_deref().unwrap_or(DEFAULT_REGION))?)
             .with_virtual_hosted_style_request(!is_path_style)
             .with_disable_bulk_delete(true)
             .with_retry(no_retries())
             .with_http_connector(transport)
             .build();
-        Ok(Arc::new(store.map_err(|error| self.invalid(&error.to_string()))?))
+        store.map_err(|error| self.invalid(&error.to_string()))
     }
 
     fn with_encryption(&self, builder: AmazonS3Builder) -> Result<AmazonS3Builder> {

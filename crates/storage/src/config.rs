@@ -1,17 +1,24 @@
 //! The endpoints and credentials of object stores.
 //!
 //! Invariant: only the configuration of the process can refer to the environment, to files or to the machine's identity.
-//! The options of a table are taken literally.
+//! The options of a table are taken literally, but an admin can lend it an [identity](crate::CloudIdentity).
 
 use std::fmt;
 use std::path::PathBuf;
 
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
+use weir_net::outbound::Proxy;
 use weir_types::location::Provider;
 use weir_types::{Code, Error, Result};
 
+use crate::profiles;
+
 static PROCESS: RwLock<Option<StorageConfig>> = RwLock::new(None);
+
+/// Explains when a table has other credentials than its own.
+pub(crate) const BORROWING_HINT: &str = "A table without an endpoint or keys of its own uses the variables with which a local \
+    cluster was started, or the identity that access.cloud_identities gives its namespace.";
 
 /// How a process reaches object stores. A credential of the form `file:PATH` is read from that file for every request.
 #[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -33,6 +40,8 @@ pub struct StorageConfig {
     pub s3_server_side_encryption: Option<String>,
     /// The KMS key that encrypts new S3 objects.
     pub s3_sse_kms_key_id: Option<String>,
+    /// The checksum that S3 verifies and stores for each upload: `SHA256` or `CRC64NVME`.
+    pub s3_checksum_algorithm: Option<String>,
     /// The URL of the Azure blob service.
     pub azure_endpoint: Option<String>,
     /// The Azure storage account.
@@ -47,6 +56,10 @@ pub struct StorageConfig {
     pub gcs_service_account_key: Option<String>,
     /// A PEM file with certificates that are trusted in addition to the system's.
     pub ca_file: Option<PathBuf>,
+    /// The URL of an HTTP proxy for all object stores, including those of tables.
+    pub proxy: Option<String>,
+    /// The comma-separated domains and addresses that are reached without the proxy.
+    pub no_proxy: Option<String>,
     /// Whether the machine's cloud identity is used where there are no credentials.
     pub machine_identity: bool,
 }
@@ -59,8 +72,42 @@ pub fn configure(config: &StorageConfig) {
 impl StorageConfig {
     /// Returns the configuration of the process, completed from the environment and from files.
     pub(crate) fn of_process(provider: Provider) -> Result<Self> {
-        let config = PROCESS.read().clone().unwrap_or_default();
-        config.resolve(provider, |name| std::env::var(name).ok().filter(|value| !value.is_empty()))
+        Self::configured().resolve(provider, variable)
+    }
+
+    /// Returns the configuration of the process as it was given.
+    pub(crate) fn configured() -> Self {
+        PROCESS.read().clone().unwrap_or_default()
+    }
+
+    /// Takes the settings that describe the network, and not a store, from `process`.
+    pub(crate) fn with_network_of(self, process: &Self) -> Self {
+        Self {
+            ca_file: process.ca_file.clone(),
+            proxy: process.proxy.clone(),
+            no_proxy: process.no_proxy.clone(),
+            ..self
+        }
+    }
+
+    /// Returns the proxy for a provider. That of the environment serves only public clouds, because an endpoint is
+    /// usually in the local network.
+    pub(crate) fn proxy(&self, provider: Provider, variable: impl Fn(&str) -> Option<String>) -> Result<Option<Proxy>> {
+        let either_case = |name: &str| variable(&name.to_ascii_lowercase()).or_else(|| variable(name));
+        let url = match &self.proxy {
+            None if self.endpoint(provider).is_none() => either_case("HTTPS_PROXY"),
+            configured => configured.clone(),
+        };
+        let bypassed = self.no_proxy.clone().or_else(|| either_case("NO_PROXY")).unwrap_or_default();
+        url.filter(|url| !url.is_empty()).map(|url| Ok(url.parse::<Proxy>()?.bypassing(&bypassed))).transpose()
+    }
+
+    pub(crate) fn endpoint(&self, provider: Provider) -> Option<&str> {
+        match provider {
+            Provider::S3 => self.s3_endpoint.as_deref(),
+            Provider::Azure => self.azure_endpoint.as_deref(),
+            Provider::Gcs => self.gcs_endpoint.as_deref(),
+        }
     }
 
     /// Reads the options of a table. Options that do not concern storage are ignored.
@@ -77,6 +124,7 @@ impl StorageConfig {
                 "s3.session-token" => config.s3_session_token = text,
                 "s3.server-side-encryption" => config.s3_server_side_encryption = text,
                 "s3.sse-kms-key-id" => config.s3_sse_kms_key_id = text,
+                "s3.checksum-algorithm" => config.s3_checksum_algorithm = text,
                 "azure.endpoint" => config.azure_endpoint = text,
                 "azure.account" => config.azure_account = text,
                 "azure.account-key" => config.azure_account_key = text,
@@ -103,23 +151,39 @@ impl StorageConfig {
     /// Rejects unsigned writes to a public cloud. If the user has only forgotten the endpoint, they would send the data
     /// to a stranger's bucket of the same name.
     pub(crate) fn check_writable(&self, provider: Provider) -> Result<()> {
-        let (endpoint, options) = match provider {
-            Provider::S3 => (&self.s3_endpoint, "'s3.access-key' and 's3.secret-key', or 's3.endpoint'"),
-            Provider::Azure => (&self.azure_endpoint, "'azure.account-key', 'azure.sas-token' or 'azure.endpoint'"),
-            Provider::Gcs => (&self.gcs_endpoint, "'gcs.service-account-key' or 'gcs.endpoint'"),
+        let options = match provider {
+            Provider::S3 => "'s3.access-key' and 's3.secret-key', or 's3.endpoint'",
+            Provider::Azure => "'azure.account-key', 'azure.sas-token' or 'azure.endpoint'",
+            Provider::Gcs => "'gcs.service-account-key' or 'gcs.endpoint'",
         };
-        if endpoint.is_some() || self.machine_identity || self.has_credentials(provider) {
+        if self.endpoint(provider).is_some() || self.machine_identity || self.has_credentials(provider) {
             return Ok(());
         }
         Err(Error::new(Code::Unauthenticated, "a table without credentials cannot be written to the default endpoint")
-            .with_hint(format!("Set {options}. A table does not use environment variables.")))
+            .with_hint(format!("Set {options}. {BORROWING_HINT}")))
+    }
+
+    pub(crate) fn check_credentials(&self, provider: Provider) -> Result<()> {
+        if self.has_credentials(provider) || self.machine_identity { Ok(()) } else { Err(no_credentials(provider)) }
+    }
+
+    /// Like [`StorageConfig::complete`], but requires credentials.
+    pub(crate) fn resolve(self, provider: Provider, variable: impl Fn(&str) -> Option<String>) -> Result<Self> {
+        let config = self.complete(provider, variable)?;
+        config.check_credentials(provider).map(|()| config)
+    }
+
+    /// Fills an unset S3 endpoint and region from environment variables.
+    pub(crate) fn complete_s3_location(&mut self, variable: &impl Fn(&str) -> Option<String>) {
+        let first = |names: &[&str]| names.iter().find_map(|name| variable(name));
+        self.s3_endpoint = self.s3_endpoint.take().or_else(|| first(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
+        self.s3_region = self.s3_region.take().or_else(|| first(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
     }
 
     /// Fills unset keys from environment variables, and reads the credentials that are in files.
-    pub(crate) fn resolve(mut self, provider: Provider, variable: impl Fn(&str) -> Option<String>) -> Result<Self> {
+    pub(crate) fn complete(mut self, provider: Provider, variable: impl Fn(&str) -> Option<String>) -> Result<Self> {
         let first = |names: &[&str]| names.iter().find_map(|name| variable(name));
-        self.s3_endpoint = self.s3_endpoint.or_else(|| first(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
-        self.s3_region = self.s3_region.or_else(|| first(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
+        self.complete_s3_location(&variable);
         self.s3_server_side_encryption =
             self.s3_server_side_encryption.or_else(|| variable("AWS_SERVER_SIDE_ENCRYPTION"));
         self.s3_sse_kms_key_id = self.s3_sse_kms_key_id.or_else(|| variable("AWS_SSE_KMS_KEY_ID"));
@@ -136,8 +200,12 @@ impl StorageConfig {
             self.gcs_service_account_key =
                 variable("GOOGLE_APPLICATION_CREDENTIALS").map(|path| format!("file:{path}"));
         }
-        if !self.has_credentials(provider) && !self.machine_identity {
-            return Err(no_credentials(provider));
+        if provider == Provider::S3
+            && !self.has_credentials(provider)
+            && !self.machine_identity
+            && let Some(profile) = variable("AWS_PROFILE")
+        {
+            profiles::apply(&profile, &mut self, &variable)?;
         }
         let credentials = match provider {
             Provider::S3 => vec![&mut self.s3_access_key, &mut self.s3_secret_key, &mut self.s3_session_token],
@@ -153,6 +221,11 @@ impl StorageConfig {
         }
         Ok(self)
     }
+}
+
+/// Returns an environment variable, unless it is empty.
+pub(crate) fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 fn no_credentials(provider: Provider) -> Error {
@@ -182,6 +255,20 @@ mod tests {
             assert_eq!(StorageConfig::default().resolve(provider, |_| None).unwrap_err().code, Code::Unauthenticated);
             StorageConfig { machine_identity: true, ..Default::default() }.resolve(provider, |_| None).unwrap();
         }
+    }
+
+    #[test]
+    fn the_proxy_of_the_environment_serves_only_public_clouds() {
+        let has_proxy = |config: StorageConfig| {
+            config
+                .proxy(Provider::S3, |name| (name == "HTTPS_PROXY").then(|| "proxy:3128".to_owned()))
+                .unwrap()
+                .is_some()
+        };
+        let private = StorageConfig::from_options([("s3.endpoint", "http://minio")]);
+        assert!(has_proxy(StorageConfig::default()) && !has_proxy(private.clone()));
+        assert!(has_proxy(StorageConfig { proxy: Some("proxy:8080".to_owned()), ..private }));
+        assert!(!has_proxy(StorageConfig { proxy: Some(String::new()), ..StorageConfig::default() }));
     }
 
     #[test]

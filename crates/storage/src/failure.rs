@@ -7,11 +7,14 @@ use hyper::http::response::Parts;
 use weir_types::location::ObjectUrl;
 use weir_types::{Code, Error};
 
+use crate::config::BORROWING_HINT;
+
 /// The reason why a request failed.
 #[derive(Clone, Debug)]
 pub(crate) enum Failure {
-    /// The store rejected the request. `reason` is the store's error code, such as `NoSuchKey`, or empty.
-    Rejected { status: u16, reason: String },
+    /// The store rejected the request. `reason` is the store's error code, such as `NoSuchKey`, or empty. `region`
+    /// is that of the bucket, if the request may have been rejected for addressing another one.
+    Rejected { status: u16, reason: String, region: Option<String> },
     /// The request could not be sent, or had no usable response.
     Other(Error),
 }
@@ -37,7 +40,15 @@ impl Failure {
         Err(Self::Rejected {
             status,
             reason: reason.chars().take_while(char::is_ascii_alphanumeric).take(64).collect(),
+            region: bucket_region(status, header("x-amz-bucket-region"), &text),
         })
+    }
+
+    pub(crate) fn region(&self) -> Option<&str> {
+        match self {
+            Self::Rejected { region, .. } => region.as_deref(),
+            Self::Other(_) => None,
+        }
     }
 
     pub(crate) fn status(&self) -> Option<u16> {
@@ -50,7 +61,7 @@ impl Failure {
     pub(crate) fn code(&self) -> Code {
         match self {
             Self::Other(error) => error.code,
-            Self::Rejected { status, reason } => match (status, reason.as_str()) {
+            Self::Rejected { status, reason, .. } => match (status, reason.as_str()) {
                 (_, "NoSuchBucket" | "ContainerNotFound" | "AuthorizationHeaderMalformed") | (300..=399, _) => {
                     Code::FailedPrecondition
                 }
@@ -81,13 +92,22 @@ impl Failure {
         let hint = match code {
             Code::NotFound => return Error::not_found(format!("file {url} does not exist")),
             Code::Unauthenticated | Code::PermissionDenied => {
-                "Check the credentials and their permissions. A table uses only the credentials in its own options."
+                &format!("Check the credentials and their permissions. {BORROWING_HINT}")
             }
             Code::Unavailable => "The object store is overloaded or failing. Try again later.",
             _ => "Check that the bucket exists, and that the endpoint and the region are correct.",
         };
         Error::new(code, format!("could not {verb} {url}")).with_detail(self.to_string().trim_end()).with_hint(hint)
     }
+}
+
+/// Returns the region that a redirect or a rejected signature names, in a header or in the body.
+fn bucket_region(status: u16, header: Option<&str>, body: &str) -> Option<String> {
+    let region = header.or_else(|| Some(body.split_once("<Region>")?.1.split_once('<')?.0))?;
+    // The region becomes part of a host name.
+    let is_valid =
+        (1..=64).contains(&region.len()) && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    (is_valid && matches!(status, 301 | 307 | 400)).then(|| region.to_owned())
 }
 
 impl From<Error> for Failure {
@@ -104,7 +124,7 @@ impl From<object_store::Error> for Failure {
             return failure.clone();
         }
         match error {
-            object_store::Error::NotFound { .. } => Self::Rejected { status: 404, reason: String::new() },
+            object_store::Error::NotFound { .. } => Self::Rejected { status: 404, reason: String::new(), region: None },
             error => Error::new(Code::Io, "the response is unexpected").with_detail(error.to_string()).into(),
         }
     }
@@ -113,7 +133,9 @@ impl From<object_store::Error> for Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Rejected { status, reason } => write!(f, "the object store responded with status {status} {reason}"),
+            Self::Rejected { status, reason, .. } => {
+                write!(f, "the object store responded with status {status} {reason}")
+            }
             Self::Other(error) => error.fmt(f),
         }
     }

@@ -6,9 +6,12 @@
 mod clients;
 mod config;
 mod failure;
+mod identity;
 mod local;
 mod objects;
+mod profiles;
 mod reader;
+mod regions;
 mod requests;
 mod storage;
 #[cfg(test)]
@@ -23,6 +26,7 @@ pub use weir_types::location::Location;
 
 pub use self::config::{StorageConfig, configure};
 pub use self::failure::io_error;
+pub use self::identity::{AwsKeys, CloudIdentity, IDENTITY_OPTION};
 pub use self::reader::FileReader;
 pub use self::storage::{Created, FileInfo, Listing, Storage};
 pub use self::threads::concurrently;

@@ -11,9 +11,9 @@ use weir_net::outbound::HostPolicy;
 use weir_types::location::{Bucket, ObjectUrl, Provider};
 use weir_types::{Error, Result};
 
-use crate::StorageConfig;
 use crate::clients::{BucketApi, Client, ClientKey};
 use crate::failure::Failure;
+use crate::{StorageConfig, regions};
 
 /// How long a request may make no progress.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -48,8 +48,13 @@ impl Requester {
     }
 
     pub(crate) fn client(&self, bucket: &Bucket) -> Result<Arc<Client>> {
-        let config = (self.config)(bucket.provider)?;
-        ClientKey { bucket: bucket.clone(), config, hosts: self.hosts.clone(), timeout: self.timeout }.client()
+        self.client_key(bucket)?.client()
+    }
+
+    fn client_key(&self, bucket: &Bucket) -> Result<ClientKey> {
+        let mut config = (self.config)(bucket.provider)?;
+        regions::apply(bucket, &mut config);
+        Ok(ClientKey { bucket: bucket.clone(), config, hosts: self.hosts.clone(), timeout: self.timeout })
     }
 
     pub(crate) fn check_writable(&self, bucket: &Bucket) -> Result<()> {
@@ -74,13 +79,21 @@ impl Requester {
         }
         let started = Instant::now();
         let mut retries = 0;
+        let mut is_redirected = false;
         loop {
-            let client = self.client(&url.bucket)?;
+            let key = self.client_key(&url.bucket)?;
+            let client = key.client()?;
             counter!("weir_object_store_requests_total", "operation" => operation).increment(1);
             let failure = match run(request.clone()(Arc::clone(&client.api), path.clone()))? {
                 Ok(response) => return Ok(response),
                 Err(error) => Failure::from(error),
             };
+            // A store that keeps naming other regions is not followed forever.
+            if !is_redirected && failure.region().is_some_and(|region| regions::learn(&url.bucket, &key.config, region))
+            {
+                is_redirected = true;
+                continue;
+            }
             if matches!(failure.status(), Some(429 | 503)) {
                 counter!("weir_object_store_throttled_total", "operation" => operation).increment(1);
             }
@@ -111,7 +124,7 @@ pub(crate) fn path_of(url: &ObjectUrl) -> Result<Path> {
 }
 
 /// Waits for a future. Unlike `block_on`, this also works on a thread of another runtime.
-fn run<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> Result<T> {
+pub(crate) fn run<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> Result<T> {
     let runtime =
         RUNTIME.as_ref().map_err(|error| Error::io("could not start the threads for object storage", error))?;
     let (sender, receiver) = mpsc::sync_channel(1);

@@ -12,10 +12,12 @@ use weir_net::outbound::HostPolicy;
 use weir_types::location::ObjectUrl;
 use weir_types::{Code, Error, Result};
 
+use crate::config::variable;
+use crate::identity::table_settings;
 use crate::local::{self, failed, if_found};
 use crate::objects::{Depth, file_info};
 use crate::requests::Requester;
-use crate::{FileReader, FileWriter, Location, StorageConfig, concurrently, io_error, upload};
+use crate::{CloudIdentity, FileReader, FileWriter, Location, StorageConfig, concurrently, io_error, upload};
 
 /// The outcome of a conditional create.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +70,19 @@ impl Storage {
     /// Uses only the settings that `current` returns, which is called for every request. Without credentials, requests
     /// are unsigned.
     pub fn for_table(hosts: HostPolicy, current: impl Fn() -> Result<StorageConfig> + Send + Sync + 'static) -> Self {
-        Self { requester: Requester::new(hosts, move |_| Ok(StorageConfig { machine_identity: false, ..current()? })) }
+        Self::for_table_with(None, hosts, current)
+    }
+
+    /// Like [`Storage::for_table`], but uses `identity` if the settings have neither credentials nor an endpoint.
+    pub fn for_table_with(
+        identity: Option<CloudIdentity>,
+        hosts: HostPolicy,
+        current: impl Fn() -> Result<StorageConfig> + Send + Sync + 'static,
+    ) -> Self {
+        let settings = move |provider| {
+            table_settings(current()?, identity.as_ref(), provider, &StorageConfig::configured(), variable)
+        };
+        Self { requester: Requester::new(hosts, settings) }
     }
 
     /// Like [`Storage::for_table`], with fixed table options.

@@ -217,3 +217,78 @@ fn puts_and_copies_request_the_configured_encryption() {
     }
     assert_eq!(with(("s3.server-side-encryption", "none")).put(&new, b"x").unwrap_err().code, Code::InvalidArgument);
 }
+
+#[test]
+fn uploads_with_checksums_are_accepted_whole_and_in_parts() {
+    let Some((server, _, root)) = start(ObjectServer::minio) else { return };
+    let with = |algorithm| {
+        let settings = server.settings().into_iter().chain([("s3.checksum-algorithm", algorithm)]);
+        Storage::from_settings(settings, HostPolicy::default())
+    };
+    let storage = with("SHA256");
+    for data in [vec![1], vec![2; PART_BYTES + 1]] {
+        let mut writer = storage.create(&root).unwrap();
+        writer.write_all(&data).unwrap();
+        writer.finish().unwrap();
+        assert!(storage.read(&root).unwrap() == data);
+    }
+    assert_eq!(with("md5").put(&root, b"x").unwrap_err().code, Code::InvalidArgument);
+}
+
+/// Starts a server that answers each request without a body by `respond`. Returns its URL and the requests.
+fn mock_server(respond: fn(&str) -> &'static str) -> (String, std::sync::mpsc::Receiver<String>) {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let (sender, requests) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let sender = sender.clone();
+            std::thread::spawn(move || {
+                let mut request = String::new();
+                let mut byte = [0];
+                while stream.read_exact(&mut byte).is_ok() {
+                    request.push(char::from(byte[0]));
+                    if request.ends_with("\r\n\r\n") {
+                        let head = respond(&request);
+                        sender.send(std::mem::take(&mut request)).unwrap();
+                        write!(stream, "HTTP/1.1 {head}\r\ncontent-length: 0\r\n\r\n").unwrap();
+                    }
+                }
+            });
+        }
+    });
+    (url, requests)
+}
+
+#[test]
+fn the_region_of_a_bucket_is_discovered_once() {
+    let (url, requests) = mock_server(|request| match request.contains("/eu-west-3/s3/") {
+        true => "404 Not Found",
+        false => "301 Moved\r\nx-amz-bucket-region: eu-west-3",
+    });
+    let settings = [("s3.endpoint", url.as_str()), ("s3.access-key", "a"), ("s3.secret-key", "b")];
+    for _ in 0..2 {
+        let storage = Storage::from_settings(settings, HostPolicy::default());
+        assert_eq!(storage.stat(&"s3://moved/x".parse().unwrap()), Ok(None));
+    }
+    assert_eq!(requests.try_iter().count(), 3);
+}
+
+#[test]
+fn a_proxy_tunnels_requests_to_allowed_hosts() {
+    let (proxy, requests) =
+        mock_server(|request| if request.starts_with("CONNECT") { "200 Connected" } else { "404 Not Found" });
+    let (endpoint, direct_requests) = mock_server(|_| "404 Not Found");
+    let stat = |hosts| {
+        let own = StorageConfig::from_options([("s3.endpoint", endpoint.as_str())]);
+        let config = StorageConfig { proxy: Some(proxy.clone()), no_proxy: Some(String::new()), ..own };
+        let storage = Storage { requester: requests::Requester::new(hosts, move |_| Ok(config.clone())) };
+        storage.stat(&"s3://lake/x".parse().unwrap()).map_err(|error| error.code)
+    };
+    assert_eq!(stat(HostPolicy::default()), Ok(None));
+    assert_eq!(stat(HostPolicy::parse(["other"]).unwrap()), Err(Code::PermissionDenied));
+    let lines: Vec<_> = requests.try_iter().map(|request| request.lines().next().unwrap().to_owned()).collect();
+    let target = endpoint.trim_start_matches("http://");
+    assert_eq!(lines, [format!("CONNECT {target} HTTP/1.1"), "HEAD /lake/x HTTP/1.1".to_owned()]);
+    assert_eq!(direct_requests.try_iter().count(), 0);
+}

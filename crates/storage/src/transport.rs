@@ -22,7 +22,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::time::{Instant, timeout};
-use weir_net::outbound::{HostPolicy, HttpClient, HttpUrl, OUTBOUND_HEADER};
+use weir_net::outbound::{HostPolicy, HttpClient, HttpUrl, OUTBOUND_HEADER, Proxy};
 use weir_types::{Code, Error, Result};
 
 use crate::failure::Failure;
@@ -44,6 +44,7 @@ static SYSTEM_ROOTS: LazyLock<RootCertStore> = LazyLock::new(|| {
 #[derive(Clone, Debug)]
 pub(crate) struct Transport {
     dialer: HttpClient,
+    proxy: Option<Proxy>,
     timeout: Duration,
     idle: Arc<Mutex<Vec<IdleConnection>>>,
 }
@@ -56,7 +57,12 @@ struct IdleConnection {
 }
 
 impl Transport {
-    pub(crate) fn new(hosts: HostPolicy, ca_file: Option<&Path>, timeout: Duration) -> Result<Self> {
+    pub(crate) fn new(
+        hosts: HostPolicy,
+        proxy: Option<Proxy>,
+        ca_file: Option<&Path>,
+        timeout: Duration,
+    ) -> Result<Self> {
         let mut roots = SYSTEM_ROOTS.clone();
         if let Some(path) = ca_file {
             let certificates = CertificateDer::pem_file_iter(path).into_iter().flatten().map_while(Result::ok);
@@ -72,7 +78,7 @@ impl Transport {
             .with_root_certificates(roots)
             .with_no_client_auth();
         let dialer = HttpClient { hosts, tls: Some(Arc::new(tls)), response_bytes_max: RESPONSE_BYTES_MAX };
-        Ok(Self { dialer, timeout, idle: Arc::default() })
+        Ok(Self { dialer, proxy, timeout, idle: Arc::default() })
     }
 
     fn take_idle(&self, origin: &HttpUrl) -> Option<SendRequest<HttpRequestBody>> {
@@ -88,7 +94,7 @@ impl Transport {
                 return Ok(sender);
             }
         }
-        let stream = Box::pin(self.dialer.open(origin)).await?;
+        let stream = Box::pin(self.dialer.open_through(self.proxy.as_ref(), origin)).await?;
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(interrupted)?;
         // The task ends when the sender is dropped, and the sender reports its errors.
         tokio::spawn(connection);

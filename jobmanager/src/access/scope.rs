@@ -12,10 +12,12 @@ use std::sync::Arc;
 
 use weir_access::Caller;
 use weir_connector_control::bounds::{self, Bounds};
+use weir_connector_control::cloud_identity::{self, IdentityUse};
 use weir_connector_control::secrets;
 use weir_coordination::metadata::State;
 use weir_coordination::restore::Restoring;
 use weir_net::outbound::HOSTS_OPTION;
+use weir_storage::{CloudIdentity, IDENTITY_OPTION};
 use weir_store_client::StoreClient;
 use weir_types::access::Role;
 use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec, TableRows};
@@ -36,6 +38,7 @@ pub(crate) struct AccessScope {
     namespace: String,
     bounds: Bounds,
     hosts: String,
+    cloud_identity: Option<CloudIdentity>,
     secrets_dir: Option<PathBuf>,
     function_user: Option<String>,
 }
@@ -43,7 +46,9 @@ pub(crate) struct AccessScope {
 impl AccessScope {
     pub(crate) fn new(config: &AccessConfig, caller: Arc<Caller>, namespace: &str) -> Self {
         let namespace = or_default(namespace.to_owned());
+        let uses_servers = config.admins_use_server_identity && caller.rights.is_admin();
         Self {
+            cloud_identity: config.cloud_identity(&namespace).or(uses_servers.then_some(CloudIdentity::Servers)),
             caller,
             bounds: config.bounds(&namespace),
             hosts: config.hosts_of(&namespace),
@@ -99,6 +104,7 @@ impl AccessScope {
                 self.check_secrets(table)?;
             }
             self.restrict_hosts(table);
+            self.lend_identity(table);
             secrets::place(table, &self.namespace, self.secrets_dir.as_deref().and_then(Path::to_str));
             if bounds::paths(table).next().is_some() && self.is_bounded()? {
                 self.bounds.impose(table);
@@ -120,7 +126,10 @@ impl AccessScope {
             Err(_) => false,
         };
         let mut tables = tables.clone();
-        tables.values_mut().for_each(|table| self.restrict_hosts(table));
+        for table in tables.values_mut() {
+            self.restrict_hosts(table);
+            self.lend_identity(table);
+        }
         let tables: Vec<_> = tables.iter().filter(may_be_read).collect();
         weir_connector_control::sizes(store, &tables, &self.bounds).await
     }
@@ -129,6 +138,22 @@ impl AccessScope {
     fn restrict_hosts(&self, table: &mut ConnectorSpec) {
         if !self.hosts.is_empty() {
             table.options.insert(HOSTS_OPTION.to_owned(), self.hosts.clone());
+        }
+    }
+
+    /// Stores the namespace's cloud identity in a table. Only admins may use it where no roots or hosts restrict it.
+    fn lend_identity(&self, table: &mut ConnectorSpec) {
+        // A resumed job has the identity that its predecessor was given.
+        table.options.remove(IDENTITY_OPTION);
+        let is_restricted = match cloud_identity::use_of(table) {
+            None => return,
+            Some(IdentityUse::Bucket) => !self.bounds.is_everywhere(),
+            Some(IdentityUse::Login) => !self.hosts.is_empty(),
+        };
+        if let Some(identity) = &self.cloud_identity
+            && (is_restricted || self.caller.rights.is_admin())
+        {
+            table.options.insert(IDENTITY_OPTION.to_owned(), identity.to_string());
         }
     }
 

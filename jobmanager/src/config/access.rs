@@ -1,12 +1,13 @@
 //! The configuration of authentication, and of the paths and secrets that jobs may access.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use weir_access::jwt::Issuer;
 use weir_connector_control::bounds::Bounds;
 use weir_net::outbound::HostPolicy;
+use weir_storage::CloudIdentity;
 use weir_types::access::Rights;
 use weir_types::location::{Location, is_object_url};
 use weir_types::quota::check_namespace;
@@ -28,6 +29,11 @@ pub struct AccessConfig {
     /// The hosts that tables may connect to: `HOST` for all namespaces, or `NAMESPACE=HOST` for one. A namespace without
     /// entries may connect to any address that is not link-local.
     pub hosts: Vec<String>,
+    /// The identity that tables without credentials use: `IDENTITY` for all namespaces, or `NAMESPACE=IDENTITY` for one. An
+    /// identity is `servers` or `profile:NAME`.
+    pub cloud_identities: Vec<String>,
+    /// Whether the tables of admins use the servers' identity in a namespace that has none.
+    pub admins_use_server_identity: bool,
     /// The directory of secrets on JobManagers and TaskManagers. `'secret:NAME'` is read from `<dir>/<namespace>/NAME`.
     pub secrets_dir: Option<PathBuf>,
     /// The operating system users that run Python and Java functions, as `NAMESPACE=USER`. In a namespace without an
@@ -107,6 +113,18 @@ impl AccessConfig {
             }
             HostPolicy::parse([host])?;
         }
+        let mut namespaces = BTreeSet::new();
+        for entry in &self.cloud_identities {
+            let (namespace, identity) = split(entry);
+            let is_valid =
+                identity.parse::<CloudIdentity>().is_ok() && namespace.is_none_or(|name| check_namespace(name).is_ok());
+            if !is_valid || !namespaces.insert(namespace) {
+                return Err(Error::invalid(format!(
+                    "access.cloud_identities has an invalid or duplicate entry {entry:?}"
+                ))
+                .with_hint("Write NAMESPACE=servers or NAMESPACE=profile:NAME, once for each namespace."));
+            }
+        }
         for entry in &self.function_users {
             let is_valid = entry.split_once('=').is_some_and(|(namespace, user)| {
                 check_namespace(namespace).is_ok() && !user.is_empty() && self.function_user(namespace) == Some(user)
@@ -126,6 +144,14 @@ impl AccessConfig {
         self.function_users.iter().find_map(|entry| entry.strip_prefix(namespace)?.strip_prefix('='))
     }
 
+    /// Returns the identity that the tables of a namespace may use. Its own entry takes precedence over the common one.
+    pub(crate) fn cloud_identity(&self, namespace: &str) -> Option<CloudIdentity> {
+        let entries = self.cloud_identities.iter().map(|entry| split(entry));
+        let (_, identity) =
+            entries.filter(|(of, _)| of.is_none_or(|of| of == namespace)).max_by_key(|(of, _)| of.is_some())?;
+        identity.parse().ok()
+    }
+
     /// Returns the allowed hosts of a namespace, in the form that [`HostPolicy::of`] reads.
     pub(crate) fn hosts_of(&self, namespace: &str) -> String {
         let entries = self.hosts.iter().map(|entry| split(entry)).filter(|(of, _)| of.is_none_or(|of| of == namespace));
@@ -139,7 +165,7 @@ impl AccessConfig {
     }
 }
 
-/// Splits an entry of `roots` or `hosts` into its optional namespace and its value.
+/// Splits an entry of a list such as `roots` into its optional namespace and its value.
 fn split(root: &str) -> (Option<&str>, &str) {
     match root.split_once('=') {
         Some((namespace, directory)) if !root.starts_with('/') && !is_object_url(root) => (Some(namespace), directory),

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use weir_connector_kinds::filesystem::{location, path};
 use weir_net::outbound::HostPolicy;
-use weir_storage::{Location, Storage, StorageConfig};
+use weir_storage::{CloudIdentity, Location, Storage, StorageConfig};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
@@ -102,8 +102,9 @@ impl fmt::Display for Directory {
 pub(super) fn storage_of(table: &ConnectorSpec) -> Result<Storage> {
     let hosts = HostPolicy::of(table)?;
     let has_roots = !Bounds::of(table).is_everywhere();
+    let identity = CloudIdentity::of(table)?;
     let table = table.clone();
-    Ok(Storage::for_table(hosts, move || {
+    Ok(Storage::for_table_with(identity, hosts, move || {
         let options = secrets::resolved(&table)?.options;
         let config = StorageConfig::from_options(options.iter().map(|(key, value)| (key.as_str(), value.as_str())));
         if has_roots {

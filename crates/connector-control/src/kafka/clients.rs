@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use weir_connector_kinds::kafka::properties;
 use weir_kafka_client::{Client, Config};
 use weir_net::outbound::HostPolicy;
+use weir_storage::CloudIdentity;
 use weir_types::Result;
 use weir_types::graph::ConnectorSpec;
 
@@ -20,6 +21,7 @@ const CLIENTS_MAX: usize = 256;
 #[derive(PartialEq, Eq)]
 struct ClientKey {
     hosts: HostPolicy,
+    identity: Option<CloudIdentity>,
     /// The client properties, including the values of secrets.
     properties: BTreeMap<String, String>,
     /// When the trust store and the key store were modified. A renewed certificate gets a new client.
@@ -27,10 +29,10 @@ struct ClientKey {
 }
 
 impl ClientKey {
-    fn new(hosts: HostPolicy, properties: BTreeMap<String, String>) -> Self {
+    fn new(hosts: HostPolicy, identity: Option<CloudIdentity>, properties: BTreeMap<String, String>) -> Self {
         let files = properties.iter().filter(|(name, _)| name.ends_with(".location"));
         let modified = |(_, path): (_, &String)| std::fs::metadata(path).and_then(|file| file.modified()).ok();
-        Self { hosts, files_modified: files.map(modified).collect(), properties }
+        Self { hosts, identity, files_modified: files.map(modified).collect(), properties }
     }
 }
 
@@ -50,11 +52,12 @@ pub(super) fn get(table: &ConnectorSpec) -> Result<Client> {
     properties.entry("default.api.timeout.ms".to_owned()).or_insert_with(|| "15000".to_owned());
     // The consumer group is an argument of each call, and differs between tables by default.
     properties.remove("group.id");
-    let key = ClientKey::new(HostPolicy::of(table)?, properties.clone());
+    let key = ClientKey::new(HostPolicy::of(table)?, CloudIdentity::of(table)?, properties.clone());
     if let Some(client) = find(&key) {
         return Ok(client);
     }
-    let client = Client::new(Config::from_properties(&properties)?.with_hosts(key.hosts.clone()));
+    let config = Config::from_properties(&properties)?.with_hosts(key.hosts.clone());
+    let client = Client::new(crate::cloud_identity::lend(key.identity.clone(), config));
     let mut clients = CLIENTS.lock();
     if clients.len() >= CLIENTS_MAX {
         clients.remove(0);

@@ -165,6 +165,7 @@ const BUILT_IN_CLASSES: &[(&str, &str)] = &[
     ("partitioner.class", "org.apache.kafka.clients.producer.UniformStickyPartitioner"),
     (LOGIN_HANDLER, "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler"),
     (LOGIN_HANDLER, "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerLoginCallbackHandler"),
+    ("sasl.client.callback.handler.class", "software.amazon.msk.auth.iam.IAMClientCallbackHandler"),
 ];
 
 /// Returns one warning for each property of a table that has no effect. No warning contains a value that could be a secret.

@@ -16,11 +16,13 @@ mod upsert_buffer;
 
 use async_trait::async_trait;
 use tracing::warn;
+use weir_connector_control::cloud_identity;
 use weir_connector_kinds::kafka::{guarantee, properties};
 use weir_dataflow::sink::{Sink, SinkContext};
 use weir_dataflow::source::{Source, SourceContext};
 use weir_kafka_client::{Client, Config};
 use weir_net::outbound::HostPolicy;
+use weir_storage::CloudIdentity;
 use weir_types::backoff::Backoff;
 use weir_types::graph::ConnectorSpec;
 use weir_types::output::EXACTLY_ONCE;
@@ -35,7 +37,8 @@ fn client(table: &ConnectorSpec) -> Result<Client> {
         // Rows reach a sink in batches, and further rows accumulate while a request is in flight.
         properties.entry("linger.ms".to_owned()).or_insert_with(|| "0".to_owned());
     }
-    Ok(Client::new(Config::from_properties(&properties)?.with_hosts(HostPolicy::of(table)?)))
+    let config = Config::from_properties(&properties)?.with_hosts(HostPolicy::of(table)?);
+    Ok(Client::new(cloud_identity::lend(CloudIdentity::of(table)?, config)))
 }
 
 /// Backs off before retrying a request while the brokers are unavailable.

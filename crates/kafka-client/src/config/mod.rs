@@ -1,18 +1,22 @@
 //! Client configuration, using the same property names as Kafka's own clients.
 
 mod jaas;
+mod msk_iam;
 mod properties;
 mod sasl;
 mod security;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use weir_net::outbound::HostPolicy;
 use weir_types::{Error, Result};
 
 use crate::records::Compression;
+pub(crate) use msk_iam::IamLogin;
+pub use msk_iam::{AwsKeys, MSK_IAM};
 use properties::Properties;
 pub(crate) use sasl::{Login, Scram, TokenEndpoint, TokenSource};
 pub(crate) use security::Security;
@@ -194,6 +198,15 @@ impl Config {
             endpoint.hosts = hosts.clone();
         }
         Self { hosts, ..self }
+    }
+
+    /// Supplies the keys of an IAM login whose login module has none. `keys` is called for each login, and may block.
+    #[must_use]
+    pub fn with_aws_identity(mut self, keys: impl Fn() -> Result<AwsKeys> + Send + Sync + 'static) -> Self {
+        if let Some(Login::MskIam(login)) = &mut self.security.login {
+            login.keys.get_or_insert(Arc::new(keys));
+        }
+        self
     }
 }
 

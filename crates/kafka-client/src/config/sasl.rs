@@ -8,11 +8,13 @@ use weir_types::{Code, Error, Result};
 
 use super::Secret;
 use super::jaas::Jaas;
+use super::msk_iam::{IamLogin, MSK_IAM};
 use super::properties::Properties;
 use crate::tls::{Store, TlsOptions};
 
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
-const MECHANISMS_HINT: &str = "Set 'sasl.mechanism' to PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER.";
+const MECHANISMS_HINT: &str =
+    "Set 'sasl.mechanism' to PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or AWS_MSK_IAM.";
 
 /// The options of the login module in `sasl.jaas.config`.
 type ModuleOptions = BTreeMap<String, Secret>;
@@ -36,6 +38,7 @@ pub(crate) enum Login {
         /// Names and values that follow the token (KIP-342).
         extensions: Vec<(String, Secret)>,
     },
+    MskIam(IamLogin),
 }
 
 /// The hash function of SCRAM.
@@ -88,6 +91,9 @@ impl Login {
                 let options = module(given)?.map(|jaas| jaas.options).unwrap_or_default();
                 let extensions = extensions(&options)?;
                 Ok(Self::OAuth { source: TokenSource::from_properties(given, options, trust_store)?, extensions })
+            }
+            MSK_IAM => {
+                IamLogin::from_module(module(given)?.map(|jaas| jaas.options).unwrap_or_default()).map(Self::MskIam)
             }
             "GSSAPI" => unsupported("Kerberos (GSSAPI)"),
             _ => unsupported(mechanism),

@@ -11,25 +11,26 @@ use weir_types::{Code, Error, Result};
 
 use super::Connection;
 use super::scram::Exchange;
-use super::token;
+use super::{msk_iam, token};
 use crate::answers;
-use crate::config::{Login, Scram, Secret, TokenSource};
+use crate::config::{Login, MSK_IAM, Scram, Secret, TokenSource};
 use crate::failure::check;
 
 /// An effectively unlimited request timeout. The connection timeout already bounds authentication.
 const PATIENCE: Duration = Duration::from_secs(3600);
 
 impl Connection {
-    /// Authenticates with the broker.
+    /// Authenticates with the broker at `host`.
     ///
     /// # Errors
     /// `FAILED_PRECONDITION` if the broker rejects the credentials.
-    pub(super) async fn log_in(&mut self, login: &Login) -> Result<()> {
+    pub(super) async fn log_in(&mut self, login: &Login, host: &str) -> Result<()> {
         let mechanism = match login {
             Login::Plain { .. } => "PLAIN",
             Login::Scram { hash: Scram::Sha256, .. } => "SCRAM-SHA-256",
             Login::Scram { hash: Scram::Sha512, .. } => "SCRAM-SHA-512",
             Login::OAuth { .. } => "OAUTHBEARER",
+            Login::MskIam(_) => MSK_IAM,
         };
         let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
         let (code, known) = self.call(&handshake, 1, PATIENCE, answers::mechanisms).await?;
@@ -46,6 +47,7 @@ impl Connection {
                 lifetime_ms
             }
             Login::OAuth { source, extensions } => self.present_token(source, extensions).await?,
+            Login::MskIam(login) => self.authenticate(msk_iam::message(login, host).await?).await?.1,
         };
         // Stop using the connection after 80% of the session lifetime, before the broker requires re-authentication.
         let lifetime = u64::try_from(lifetime_ms).ok().filter(|ms| *ms > 0);

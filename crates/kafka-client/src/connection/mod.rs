@@ -1,6 +1,7 @@
 //! A connection to one broker, with one request in flight at a time.
 
 mod login;
+mod msk_iam;
 mod scram;
 mod tls;
 mod token;
@@ -84,7 +85,7 @@ impl Connector {
             _ => error,
         })?;
         if let Some(login) = &self.config.security.login {
-            connection.log_in(login).await?;
+            connection.log_in(login, &address.host).await?;
         }
         Ok(connection)
     }

@@ -1,8 +1,9 @@
-//! Tests the messages of an OAuth login and how often it requests a token.
+//! Tests the messages of OAuth and IAM logins, and how often a token is requested.
 
 use kafka_protocol::error::ResponseError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
+use weir_kafka_client::config::AwsKeys;
 use weir_kafka_client::{Client, OffsetAt, TopicPartition};
 use weir_net::outbound::HostPolicy;
 use weir_types::{Code, Result};
@@ -106,4 +107,26 @@ async fn an_unlisted_advertised_broker_is_denied() {
     let error = client.offsets(&[TopicPartition::new("t", 0)], OffsetAt::Earliest).await.unwrap_err();
     assert_eq!(error.code, Code::PermissionDenied, "{error}");
     assert!(error.to_string().contains("of 127.0.0.1 are not allowed"), "{error}");
+}
+
+#[tokio::test]
+async fn an_iam_login_uses_its_own_keys_or_else_those_of_its_identity() {
+    let broker = FakeBroker::start().await;
+    let config = |keys: &str| {
+        let jaas = format!("software.amazon.msk.auth.iam.IAMLoginModule required awsRegion=\"eu-west-1\" {keys};");
+        let properties =
+            [("security.protocol", "SASL_PLAINTEXT"), ("sasl.mechanism", "AWS_MSK_IAM"), ("sasl.jaas.config", &jaas)];
+        crate::config(&broker.address.to_string(), &properties)
+    };
+    let lent = || Ok(AwsKeys { id: "lent".to_owned(), secret: "s".to_owned(), token: Some("a/b".to_owned()) });
+    for (keys, id, token) in [("awsAccessKeyId=own awsSecretAccessKey=s", "own", None), ("", "lent", Some("a/b"))] {
+        Client::new(config(keys).unwrap().with_aws_identity(lent)).topics().await.unwrap();
+        let message: serde_json::Value = serde_json::from_str(&logins(&broker).pop().unwrap()).unwrap();
+        let day = &message["x-amz-date"].as_str().unwrap()[..8];
+        assert_eq!(message["x-amz-credential"], format!("{id}/{day}/eu-west-1/kafka-cluster/aws4_request"));
+        assert_eq!(message["x-amz-security-token"].as_str(), token);
+        assert_eq!([&message["action"], &message["host"]], ["kafka-cluster:Connect", "127.0.0.1"]);
+    }
+    assert_eq!(Client::new(config("").unwrap()).topics().await.unwrap_err().code, Code::FailedPrecondition);
+    assert_eq!(config("awsRoleArn=r").unwrap_err().code, Code::Unsupported);
 }

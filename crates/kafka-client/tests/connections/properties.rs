@@ -32,7 +32,7 @@ fn unsupported_mechanisms_and_stores_are_rejected_by_name() {
     for (property, name) in [
         (("client.id", "no mechanism"), "Kerberos"),
         (("sasl.mechanism", "GSSAPI"), "Kerberos"),
-        (("sasl.mechanism", "AWS_MSK_IAM"), "AWS_MSK_IAM"),
+        (("sasl.mechanism", "DIGEST-MD5"), "DIGEST-MD5"),
     ] {
         let error = config(&[("security.protocol", "SASL_SSL"), property]).unwrap_err();
         assert!(error.code == Code::Unsupported && error.message.contains(name), "{error}");

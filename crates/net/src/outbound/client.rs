@@ -16,7 +16,7 @@ use rustls::{CertificateError, ClientConfig};
 use tokio_rustls::TlsConnector;
 use weir_types::{Error, Result};
 
-use super::{HostPolicy, HttpUrl, connect};
+use super::{HostPolicy, HttpUrl, Proxy, connect};
 use crate::{Connection, Peer, tls};
 
 /// Marks every request of this client. Weir's HTTP servers reject such requests, which also protects the servers on other
@@ -78,7 +78,18 @@ impl HttpClient {
     /// # Errors
     /// As for [`HttpClient::send`].
     pub async fn open(&self, url: &HttpUrl) -> Result<Connection> {
-        let stream = connect(&self.hosts, url.host(), url.port()).await?;
+        self.open_through(None, url).await
+    }
+
+    /// Like [`HttpClient::open`], through a proxy unless the host bypasses it.
+    ///
+    /// # Errors
+    /// As for [`HttpClient::send`].
+    pub async fn open_through(&self, proxy: Option<&Proxy>, url: &HttpUrl) -> Result<Connection> {
+        let stream = match proxy.filter(|proxy| proxy.serves(url.host())) {
+            Some(proxy) => proxy.connect(&self.hosts, url).await?,
+            None => connect(&self.hosts, url.host(), url.port()).await?,
+        };
         let address = stream.peer_addr().map_err(|error| no_response(url, &error))?;
         let peer = Peer {
             address,

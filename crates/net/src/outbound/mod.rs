@@ -3,13 +3,14 @@
 //! Users choose these addresses, so every such connection is opened by [`connect`], or to an address from
 //! [`resolve`]. This guarantees the following:
 //!
-//! - The host name is resolved once, and only addresses that the [`HostPolicy`] allows are dialled.
+//! - The host name is resolved once, and only addresses that the [`HostPolicy`] allows are dialled. A [`Proxy`] resolves it again.
 //! - No port of a Weir process on this machine is dialled. That process would take the connection for a local admin's.
 //! - The connection carries neither the certificate nor the token of this process.
 
 mod client;
 mod paced;
 mod policy;
+mod proxy;
 mod url;
 
 use std::io;
@@ -24,6 +25,7 @@ use weir_types::{Code, Error, Result};
 pub use self::client::{HttpClient, OUTBOUND_HEADER};
 pub use self::paced::PacedStream;
 pub use self::policy::{HOSTS_OPTION, HostPolicy};
+pub use self::proxy::Proxy;
 pub use self::url::HttpUrl;
 use crate::{connect_plain, own_ports};
 

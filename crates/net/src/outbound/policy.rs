@@ -71,6 +71,19 @@ impl HostPolicy {
         Err(Error::new(Code::PermissionDenied, message).with_hint(hint))
     }
 
+    /// Checks a host whose addresses are unknown, so that only rules for names can allow it.
+    pub(super) fn check_name(&self, host: &str, port: u16) -> Result<()> {
+        // The address stands for any that is neither loopback nor link-local.
+        let address = SocketAddr::from((Ipv4Addr::BROADCAST, port));
+        let names = self.0.iter().filter(|rule| !matches!(rule.hosts, HostPattern::Network { .. }));
+        let names = Self(names.cloned().collect());
+        if self.0.is_empty() || (!names.0.is_empty() && names.allows(&normalize(host), address)) {
+            return Ok(());
+        }
+        Err(Error::new(Code::PermissionDenied, format!("connections to port {port} of {host} are not allowed"))
+            .with_hint("An admin can add the host's name to access.hosts. Then submit the job again."))
+    }
+
     fn allows(&self, name: &str, address: SocketAddr) -> bool {
         if self.0.is_empty() {
             return HostPattern::Any.matches(name, address.ip());
@@ -144,7 +157,7 @@ fn normalize(name: &str) -> String {
     name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()
 }
 
-fn is_link_local(ip: IpAddr) -> bool {
+pub(super) fn is_link_local(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),

@@ -9,8 +9,8 @@ use crate::graph::ConnectorSpec;
 const LOGIN_OPTIONS: [&str; 3] = ["username", "$namespace", "$secrets"];
 
 /// The options that the planner and the JobManager add only to restrict access or to speed up a scan.
-const INTERNAL_HINTS: [&str; 7] =
-    ["$declared-fields", "$hosts", "$namespace", "$roots", "$row-filter", "$row-groups", "$secrets"];
+const INTERNAL_HINTS: [&str; 8] =
+    ["$declared-fields", "$hosts", "$identity", "$namespace", "$roots", "$row-filter", "$row-groups", "$secrets"];
 
 /// The ability of a source to give a second reader the rows that the first one has read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

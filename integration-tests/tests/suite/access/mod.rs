@@ -3,6 +3,7 @@
 
 mod audit;
 mod calls;
+mod cloud_identities;
 mod dashboard;
 mod declarations;
 mod functions;
