@@ -29,7 +29,8 @@ const FIXED_SEEDS: [u64; 18] =
 
 #[test]
 fn fixed_seeds_include_every_connector_operation_and_kind_of_input() {
-    let kinds = ["source=", "sink=", "operation=", "partitions=", "watermarks=", "bad_input="];
+    let kinds =
+        ["source=", "sink=", "operation=", "partitions=", "watermarks=", "bad_input=", "step=Expire", "step=Rollback"];
     let features = |seed| Scenario::generate(seed).features();
     let mut absent: BTreeSet<String> = (0..500).flat_map(features).collect();
     FIXED_SEEDS.into_iter().flat_map(features).for_each(|feature| _ = absent.remove(&feature));

@@ -17,7 +17,7 @@ pub(crate) type Table = BTreeMap<ResultRow, i64>;
 /// A version of the job that an update has replaced.
 pub(crate) struct FormerVersion {
     pub(crate) job: Job,
-    /// The event time of the first row that this version cannot have read.
+    /// The event time from which this version cannot have written results.
     pub(crate) until: i64,
 }
 

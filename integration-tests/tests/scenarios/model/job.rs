@@ -30,6 +30,13 @@ choices! {
         RenameSinkHost: 4,
         AddTopic: 8,
     }
+    /// An edit that needs past input, although its results are the same if it applies to new rows only.
+    FromNowEdit {
+        /// Filters the first table with a condition that all rows so far satisfy.
+        FilterNewRows: 1,
+        /// Adds the second table to the input.
+        AddOperand: 1,
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -44,6 +51,8 @@ pub(crate) struct Job {
     pub(crate) destinations: Vec<&'static str>,
     pub(crate) sink_host: &'static str,
     pub(crate) has_second_topic: bool,
+    /// The id from which a filter applies to the rows of the first table.
+    pub(crate) filtered_from: Option<i64>,
 }
 
 impl Job {
@@ -57,6 +66,7 @@ impl Job {
             destinations: vec!["results"],
             sink_host: "127.0.0.1",
             has_second_topic: false,
+            filtered_from: None,
         }
     }
 
@@ -64,11 +74,29 @@ impl Job {
     /// the output after the update would depend on timing.
     pub(crate) fn edited(&self, edits: &[(Edit, usize)]) -> Option<Self> {
         let new = edits.iter().try_fold(self.clone(), |job, (edit, selector)| job.with_edit(*edit, *selector))?;
+        let has_same_data = self.setup.uses_event_time() == new.setup.uses_event_time();
+        (new.setup.is_valid() && has_same_data && self.can_become(&new)).then_some(new)
+    }
+
+    /// Returns whether the output after an update to `new` is independent of timing.
+    pub(crate) fn can_become(&self, new: &Self) -> bool {
         let is_corrected = self.is_updating() && new.is_updating();
         let is_continued = self.emits_in_time_slices() && new.emits_in_time_slices();
-        let is_predictable = self.has_results_of(&new) || is_corrected || is_continued;
-        let has_same_data = self.setup.uses_event_time() == new.setup.uses_event_time();
-        (new.setup.is_valid() && has_same_data && is_predictable).then_some(new)
+        self.has_results_of(new) || is_corrected || is_continued
+    }
+
+    /// Applies an edit before the row with the id `next_id`. Returns `None` if the edit does not apply to the job.
+    pub(crate) fn edited_from_now(&self, edit: FromNowEdit, next_id: i64) -> Option<Self> {
+        let mut new = self.clone();
+        match edit {
+            FromNowEdit::FilterNewRows if self.filtered_from.is_none() => new.filtered_from = Some(next_id),
+            // In event time, the past rows of the second table would be late.
+            FromNowEdit::AddOperand if self.setup.input == Input::Table && !self.setup.uses_event_time() => {
+                new.setup.input = Input::Union;
+            }
+            _ => return None,
+        }
+        (new.setup.is_valid() && self.setup.has_expiring_input()).then_some(new)
     }
 
     fn with_edit(&self, edit: Edit, selector: usize) -> Option<Self> {
@@ -86,7 +114,9 @@ impl Job {
             Edit::RemoveFilters => clauses.filters.clear(),
             Edit::ChangeKey => clauses.key = selector,
             Edit::ChangeLimit if !setup.operation.is_window() => clauses.limit = selector,
-            Edit::ResizeWindow if setup.operation == Operation::Tumble => clauses.limit += 1,
+            Edit::ResizeWindow if setup.operation.is_window() && setup.operation != Operation::Session => {
+                clauses.limit += 1
+            }
             Edit::ChangeInput => {
                 let neighbour = (setup.input as usize + selector % 2 * 2).checked_sub(1)?;
                 setup.input = Input::WEIGHTS.get(neighbour)?.0;
@@ -135,7 +165,8 @@ impl Job {
         let is_replayable = !needs_past_changes && self.setup.ttl == Ttl::None;
         match edit {
             Edit::RenameTables | Edit::RaiseTtl => false,
-            Edit::MoveSink | Edit::RenameSinkHost | Edit::AddTopic | Edit::ResizeWindow | Edit::ChangeParameter => true,
+            Edit::MoveSink | Edit::RenameSinkHost | Edit::AddTopic | Edit::ChangeParameter => true,
+            Edit::ResizeWindow if self.setup.sink_mode == SinkMode::Append => false,
             Edit::ChangeInput if self.setup.uses_event_time() => true,
             // A table may return whose earlier rows only one of the sinks has.
             Edit::ChangeInput if self.setup.is_append_only() && self.destinations.len() > 1 => true,

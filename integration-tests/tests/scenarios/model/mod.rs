@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use weir_integration_tests::random::Random;
 
 use choice::{Choice, generator};
-use job::{Edit, Job};
+use job::{Edit, FromNowEdit, Job};
 use query::Clauses;
 use setup::Setup;
 use step::{Step, Volume};
@@ -61,7 +61,23 @@ impl Scenario {
                 }
             }
         }
+        scenario.add_expiry_and_rollback(&mut generator(seed, "expiry"));
         scenario
+    }
+
+    /// Lets the input expire before one of the steps, and returns from the last update.
+    fn add_expiry_and_rollback(&mut self, random: &mut Random) {
+        if self.setup.has_expiring_input() && random.below(3) == 0 {
+            let edit = (random.below(3) > 0).then(|| Step::UpdateFromNow(FromNowEdit::draw(random)));
+            let position = 1 + random.below(self.steps.len() as u64) as usize;
+            self.steps.splice(position..position, [Step::Expire].into_iter().chain(edit));
+        }
+        if let Some(last) =
+            self.steps.iter().rposition(|step| matches!(step, Step::Update(..) | Step::UpdateFromNow(_)))
+            && random.below(4) == 0
+        {
+            self.steps.splice(last + 1..last + 1, [Step::feed(random), Step::Check, Step::Rollback]);
+        }
     }
 
     /// Returns the first version of the job.

@@ -93,7 +93,12 @@ pub(crate) fn views(job: &Job, dialect: Dialect) -> String {
         let ranked = "SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY ts DESC) n FROM $b";
         views.push(format!("b_versions AS SELECT k, g, ts FROM ({ranked}) t WHERE n = 1"));
     }
-    views.push(format!("input_rows AS SELECT id, k, g, {value}{time} FROM ({}) i", input(job.setup.input, dialect)));
+    let mut input = input(job.setup.input, dialect);
+    if let Some(id) = job.filtered_from {
+        views.push(format!("a_filtered AS SELECT * FROM $a WHERE id < {id} OR v > 2"));
+        input = input.replace("$a", "a_filtered");
+    }
+    views.push(format!("input_rows AS SELECT id, k, g, {value}{time} FROM ({input}) i"));
     let rows = operation(job, dialect);
     let group = if job.setup.uses_event_time() { format!("c0 - MOD(c0, {PERIOD})") } else { "MOD(c0, 4)".to_owned() };
     views.push(match job.setup.summary {

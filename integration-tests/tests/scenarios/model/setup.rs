@@ -189,6 +189,11 @@ impl Setup {
         self.summary == Summary::No && (self.operation.is_window() || (keeps_rows && !has_updates))
     }
 
+    /// Returns whether the input is an append-only log, whose old records can be deleted once the job has read all of it.
+    pub(crate) fn has_expiring_input(&self) -> bool {
+        matches!(self.source, Source::Stream | Source::Kafka) && self.watermarks != Watermarks::MaxDrift
+    }
+
     /// Returns whether the first column is unique in the result.
     fn has_key(&self) -> bool {
         let selects_ids = self.operation == Operation::Select && self.input.has_unique_ids();

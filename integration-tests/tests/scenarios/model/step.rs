@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use weir_integration_tests::random::Random;
 
 use super::choice::{Choice, choices, weighted};
-use super::job::{Edit, Job};
+use super::job::{Edit, FromNowEdit, Job};
 use super::query::selector;
 use super::setup::{Delivery, Layout, Parallelism, Restarts, Sink, Source, Watermarks};
 
@@ -51,6 +51,12 @@ pub(crate) enum Step {
     Rescale(Parallelism),
     /// Updates the job, and feeds it meanwhile.
     Update(Vec<(Edit, usize)>, Option<UpdateFault>),
+    /// Waits until the job has read all input, and deletes the records of the first table.
+    Expire,
+    /// Updates the job with `--from-now`.
+    UpdateFromNow(FromNowEdit),
+    /// Undoes the last update with `--rollback`.
+    Rollback,
     Migrate(Migration),
     /// Kills a process, feeds the job, and starts the process again.
     Kill(Process),
@@ -115,6 +121,9 @@ impl Step {
             Self::Update(edits, fault) => {
                 job.edited(edits).is_some() && (fault.is_none() || (is_exactly_once && tolerates_faults))
             }
+            Self::Expire => setup.has_expiring_input(),
+            Self::UpdateFromNow(edit) => job.edited_from_now(*edit, 0).is_some(),
+            Self::Rollback => true,
             Self::Migrate(Migration::Truncate) => setup.source.is_database() && !setup.uses_event_time(),
             Self::Migrate(_) => setup.source.is_database(),
             Self::Resume => is_exactly_once,

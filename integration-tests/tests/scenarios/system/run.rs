@@ -1,5 +1,7 @@
 //! Executes the steps of a scenario, and checks the output and the cleanup.
 
+mod updates;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -14,9 +16,9 @@ use super::sources::{self, Origin};
 use super::{Failure, Result, Symptom};
 use crate::model::Scenario;
 use crate::model::data::{Change, Dataset};
-use crate::model::job::{Edit, Job};
+use crate::model::job::Job;
 use crate::model::setup::{BadInput, Delivery, Ending, Memory, Setup, Watermarks};
-use crate::model::step::{Lag, Migration, Process, Step, UpdateFault, Volume};
+use crate::model::step::{Lag, Migration, Process, Step, Volume};
 use crate::oracle::{Expectation, FormerVersion};
 
 /// The ids of bad records count down from this number, so that all have the same length.
@@ -64,6 +66,9 @@ struct Run<'a> {
     kept_snapshots: Vec<String>,
     has_spilled: bool,
     has_begun_update: bool,
+    has_expired_input: bool,
+    /// The number of rows that have been written to each table.
+    rows_written: [usize; 2],
     /// The number of bad records that have been written.
     bad_records: i64,
     outcome: &'a mut Outcome,
@@ -74,6 +79,8 @@ enum Effect {
     Applied,
     /// Weir rejected the step with this error, and the job continues.
     Rejected(String),
+    /// The step has no meaning or no predictable outcome at this point.
+    Omitted,
     /// The job ended with this error instead of producing wrong results.
     Ended(String),
 }
@@ -97,6 +104,8 @@ impl<'a> Run<'a> {
             kept_snapshots: Vec::new(),
             has_spilled: false,
             has_begun_update: false,
+            has_expired_input: false,
+            rows_written: [0; 2],
             bad_records: 0,
             outcome,
         }
@@ -123,6 +132,7 @@ impl<'a> Run<'a> {
             }
             match self.step(step)? {
                 Effect::Applied => features.extend(step.features()),
+                Effect::Omitted => {}
                 Effect::Rejected(error) => self.reject(step.features(), error),
                 Effect::Ended(error) => {
                     self.reject(step.features(), error);
@@ -170,6 +180,9 @@ impl<'a> Run<'a> {
             }
             Step::Rescale(parallelism) => _ = self.deployment.operate(&["rescale", "-p", parallelism.argument()])?,
             Step::Update(edits, fault) => return self.update(edits, *fault),
+            Step::Expire => self.expire()?,
+            Step::UpdateFromNow(edit) => return self.update_from_now(*edit),
+            Step::Rollback => return self.roll_back(),
             Step::Migrate(migration) => return self.migrate(*migration),
             Step::Kill(process) => {
                 self.deployment.kill(*process);
@@ -220,7 +233,8 @@ impl<'a> Run<'a> {
         self.origin.write_record(&self.deployment.cluster, "a", self.bad_records, &record);
     }
 
-    fn write(&self, changes: &[Vec<Change>]) {
+    fn write(&mut self, changes: &[Vec<Change>]) {
+        self.rows_written.iter_mut().zip(changes).for_each(|(written, changes)| *written += changes.len());
         let write = || {
             for (table, changes) in self.data.tables.iter().zip(changes).filter(|(_, changes)| !changes.is_empty()) {
                 self.origin.write(&self.deployment.cluster, table.name, changes);
@@ -239,49 +253,6 @@ impl<'a> Run<'a> {
         let destinations: Vec<_> = job.destinations.iter().map(|name| self.destinations[name].as_ref()).collect();
         self.outcome.sql = script(job, self.origin.as_ref(), &destinations);
         self.outcome.sql.clone()
-    }
-
-    fn update(&mut self, edits: &[(Edit, usize)], fault: Option<UpdateFault>) -> Result<Effect> {
-        let new = self.job.edited(edits).expect("applicable edits");
-        let sql = self.prepare(&new);
-        let file = self.deployment.cluster.write("new.sql", &sql);
-        let job_id = self.deployment.job_id.clone();
-        // A checkpoint shows that the job has recovered from earlier faults, so that they cannot fail the update.
-        self.deployment.operate(&["checkpoint"])?;
-        self.has_begun_update = true;
-        let is_crashing = matches!(fault, Some(UpdateFault::Crash(_)));
-        if let Err(failure) =
-            self.deployment.weir(&["update", &job_id, &file, if is_crashing { "--plan" } else { "-d" }])
-        {
-            let is_rejection = failure.symptom == Symptom::CommandFailed && !failure.detail.contains("INTERNAL");
-            let is_allowed = is_rejection && edits.iter().any(|(edit, _)| self.job.may_reject(*edit));
-            return if is_allowed { Ok(Effect::Rejected(failure.detail)) } else { Err(failure) };
-        }
-        self.feed(Volume::Small, Lag::None);
-        match fault {
-            None => {}
-            Some(UpdateFault::Kill(process, state)) => {
-                self.deployment.update_in(&format!("{state:?}").to_uppercase())?;
-                self.deployment.kill(process);
-                self.deployment.restart(process);
-            }
-            Some(UpdateFault::Crash(stage)) => {
-                self.deployment.set_fail_point(&format!("update.{stage:?}").to_lowercase());
-                self.deployment.crash_with(&["update", &job_id, &file])?;
-            }
-        }
-        let status = self.deployment.update_in("COMPLETED")?;
-        if status["state"] == "FAILED" {
-            // A fault may fail the update, but the old version must then continue and accept it again.
-            let has_new_partition = status["failure"].to_string().contains("cannot read the new partition");
-            return match fault {
-                Some(_) => self.update(edits, None),
-                None if has_new_partition => self.check().and_then(|()| self.update(edits, None)),
-                None => Err(Symptom::CommandFailed.with(format!("the update failed: {}", status["failure"]))),
-            };
-        }
-        self.history.push(FormerVersion { job: std::mem::replace(&mut self.job, new), until: self.data.now() });
-        Ok(Effect::Applied)
     }
 
     fn migrate(&mut self, migration: Migration) -> Result<Effect> {

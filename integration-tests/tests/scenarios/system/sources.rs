@@ -12,6 +12,7 @@ use weir_store_client::partition_of;
 use weir_testkit::database::Product;
 use weir_types::ids::Parallelism;
 
+use super::deployment::items;
 use super::servers::{Database, Servers};
 use crate::model::data::{Change, Row};
 use crate::model::job::Job;
@@ -36,6 +37,11 @@ pub(super) trait Origin {
     /// Raises the number of partitions of a table.
     fn grow(&self, table: &str, _partitions: usize) {
         panic!("table {table} is no topic");
+    }
+
+    /// Deletes all records of a table, as retention does. The table has this many partitions.
+    fn expire(&self, _: &Cluster, table: &str, _partitions: usize) {
+        panic!("table {table} is no log");
     }
 
     fn migrate(&mut self, migration: Migration) {
@@ -115,6 +121,14 @@ impl Origin for Streams {
     fn write_record(&self, cluster: &Cluster, table: &str, _: i64, record: &str) {
         let file = cluster.write("record.txt", record);
         cluster.weir_json(&["stream", "append", &format!("test/{table}"), &file, "--raw"]);
+    }
+
+    fn expire(&self, cluster: &Cluster, table: &str, _: usize) {
+        let stream = format!("test/{table}");
+        for partition in items(&cluster.weir_json(&["stream", "describe", &stream])["partitions"]) {
+            let end = format!("{}={}", partition["partition"], partition["end"]);
+            cluster.weir_json(&["stream", "truncate", &stream, "--before", &end, "--force"]);
+        }
     }
 }
 
@@ -201,6 +215,18 @@ impl Origin for KafkaTopics<'_> {
 
     fn grow(&self, table: &str, partitions: usize) {
         self.servers.runtime.block_on(self.servers.kafka().grow(&format!("{}{table}", self.prefix), partitions as i32));
+    }
+
+    fn expire(&self, cluster: &Cluster, table: &str, partitions: usize) {
+        let topic = format!("{}{table}", self.prefix);
+        // The offset -1 stands for the end of a partition.
+        let ends: Vec<_> =
+            (0..partitions).map(|number| json!({"topic": topic, "partition": number, "offset": -1})).collect();
+        let file = cluster.write("ends.json", &json!({"version": 1, "partitions": ends}).to_string());
+        let topics = self.servers.kafka();
+        let mut command = topics.kafka.tool("org.apache.kafka.tools.DeleteRecordsCommand");
+        let output = command.args(["--bootstrap-server", &topics.brokers, "--offset-json-file", &file]).output();
+        assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
     }
 }
 

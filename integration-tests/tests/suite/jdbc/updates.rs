@@ -104,7 +104,7 @@ fn edits_of_a_captured_mariadb_table_are_exact() {
 }
 
 #[test]
-fn a_scanned_table_is_read_again_and_a_second_slot_is_rejected() {
+fn a_scanned_table_is_read_again_and_a_first_slot_comes_and_goes() {
     let Some(site) = Site::start(Product::Postgres) else { return };
     let rates = table_pair(&site, "rates", "rate INT", "rate INT");
     site.server
@@ -124,6 +124,15 @@ fn a_scanned_table_is_read_again_and_a_second_slot_is_rejected() {
     update_during(&site, &job, &script("amount * rate", "rates_copy"), "SELECT ?");
     append(&site.cluster, "test/orders", &[order(2, 100)]);
     await_totals(&site, "VALUES (2, 363)");
-    let error = rejection(&site, &job, &script("amount * rate", "rates"));
-    assert!(error.contains("cannot start to read replication slot"), "{error}");
+
+    site.server.sql("INSERT INTO rates VALUES (1, 5)");
+    update_during(&site, &job, &script("amount * rate", "rates"), "SELECT ?");
+    site.server.sql("INSERT INTO rates VALUES (2, 1)");
+    await_totals(&site, "VALUES (1, 50), (2, 121)");
+    let rollback = asked(&site.cluster, &["update", &job, "--rollback"]);
+    await_totals(&site, "VALUES (2, 363)");
+    let slots = || site.server.sql("SELECT COUNT(*) FROM pg_replication_slots");
+    assert_eq!(slots(), ["1"], "the savepoint of the replaced version needs the slot");
+    asked(&site.cluster, &["snapshots", "delete", rollback["savepoint"].as_str().expect("a savepoint")]);
+    becomes(vec!["0".to_owned()], slots);
 }

@@ -3,6 +3,7 @@
 mod partial;
 mod tables;
 mod versions;
+mod window_cuts;
 
 use std::time::{Duration, Instant};
 
@@ -280,7 +281,7 @@ async fn windows_need_only_the_input_of_those_that_are_open() {
     job.assert_rejects(&sums, "try again when the open windows have closed");
     job.append(&[(1, 3), (1, 10), (1, 11)]);
     assert_eq!(job.new_output().await, ["+1=3"]);
-    job.assert_rejects(&sums.replace("'10'", "'20'"), "at different event times");
+    job.assert_rejects(&sums.replace("'10'", "'20'"), "apply to the old windows before the cut too");
     job.assert_rejects("INSERT INTO appended SELECT k, v FROM input;", "only one version waits for the watermark");
     assert_eq!(job.update(&sums), ["replayed", "rebuilt", "continued"]);
     job.append(&[(1, 12), (1, 25)]);

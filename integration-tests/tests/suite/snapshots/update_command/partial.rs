@@ -29,6 +29,26 @@ async fn new_calls_and_filters_apply_from_now_on_beside_the_old_totals() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn totals_outlast_a_new_union_operand_and_another_stream() {
+    let mut job = UpdatedJob::start(SUMS, &[(1, 1), (1, 8)]).await;
+    job.cluster.weir_json(&["stream", "truncate", "test/in", "--before", "0=2", "--force"]);
+    for (stream, value, from, changes, rows_read) in [
+        ("extra", 10, "(SELECT k, v FROM input UNION ALL SELECT k, v FROM extra)", ["+1=19", "-1=9"], 3),
+        ("moved", 100, "moved", ["+1=119", "-1=19"], 1),
+    ] {
+        let name = format!("test/{stream}");
+        job.cluster.weir_json(&["stream", "create", &name, "--partitions", "1"]);
+        let row = job.cluster.write("row.jsonl", &json!({ "k": 1, "v": value }).to_string());
+        job.cluster.weir_json(&["stream", "append", &name, &row]);
+        let edited =
+            format!("CREATE TABLE {stream} WITH ('stream' = '{name}') LIKE input; {}", SUMS.replace("input", from));
+        assert!(job.update_with(&edited, &["--from-now"]).contains(&"partial".to_owned()));
+        job.rows_appended = rows_read;
+        assert_eq!(job.new_output().await, changes);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn open_windows_survive_another_watermark_delay_and_a_new_call() {
     let query = |delay: u32, call: &str| {
         format!(

@@ -104,4 +104,12 @@ async fn check_replaced_table(server: &DatabaseServer, job: &mut UpdatedJob) {
     server.sql("UPDATE totals SET v = 100");
     job.update(&totals("two", "SUM(ABS(v))"));
     assert_eq!((server.sql("SELECT v FROM totals"), warnings(job)), (vec!["3".to_owned()], "[]".to_owned()));
+
+    // An exactly-once sink stages its rows, so only the commit meets the constraint.
+    let staged = |total| totals("two", total).replace("'two'", "'two', 'sink.delivery-guarantee' = 'exactly-once'");
+    let failed = job.cluster.weir(&["update", &job.id, &job.file(&staged("-SUM(ABS(v))"))]);
+    assert!(failed.stderr.contains("has failed") && failed.stderr.contains("totals_v_check"), "{}", failed.stderr);
+    job.update(&staged("SUM(ABS(v)) + 1"));
+    job.new_output().await;
+    assert_eq!(server.sql("SELECT v FROM totals"), ["4"]);
 }

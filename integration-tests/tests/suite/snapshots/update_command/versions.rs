@@ -58,6 +58,28 @@ async fn a_rollback_corrects_an_updating_sink_and_repeats_no_appended_row() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_needs_only_the_input_since_the_update() {
+    let first = format!(
+        "CREATE TABLE copies WITH ('stream' = 'test/copies') LIKE appended; {SUMS} INSERT INTO copies SELECT k, v FROM input;"
+    );
+    let mut job = UpdatedJob::start(&first, &[(1, 1), (2, 2)]).await;
+    job.cluster.weir_json(&["stream", "truncate", "test/in", "--before", "0=2", "--force"]);
+    job.update(&first.replace("GROUP BY", "WHERE k <> 1 GROUP BY"));
+    job.append(&[(1, 3)]);
+    assert_eq!(job.new_output().await, ["-1=1"]);
+    job.roll_back();
+    assert_eq!(job.new_output().await, ["+1=4"]);
+
+    job.update(SUMS);
+    job.append(&[(2, 4)]);
+    job.new_output().await;
+    job.roll_back();
+    job.append(&[(2, 5)]);
+    let copies: Vec<_> = job.committed("test/copies").await.iter().filter_map(|row| row["v"].as_i64()).collect();
+    assert_eq!(copies, [1, 2, 3, 4, 5]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_append_only_sink_receives_each_row_of_a_returning_source_once() {
     let copy = |from: &str| {
         format!(

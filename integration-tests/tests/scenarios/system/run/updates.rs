@@ -1,0 +1,118 @@
+//! Executes the steps of a scenario that update the job, or that limit the input which an update can read.
+
+use super::{Effect, Run};
+use crate::model::job::{Edit, FromNowEdit, Job};
+use crate::model::query::PERIOD;
+use crate::model::setup::Operation;
+use crate::model::step::{Lag, UpdateFault, Volume};
+use crate::oracle::FormerVersion;
+use crate::system::deployment::items;
+use crate::system::{Failure, Result, Symptom};
+
+/// Parts of the errors for edits that must wait until event time has passed a change of the windows.
+const AWAITS_CUT: [&str; 2] = ["changes its windows at a cut", "still has windows from before"];
+
+fn is_rejection(failure: &Failure) -> bool {
+    failure.symptom == Symptom::CommandFailed && !failure.detail.contains("INTERNAL")
+}
+
+impl Run<'_> {
+    pub(super) fn update(&mut self, edits: &[(Edit, usize)], fault: Option<UpdateFault>) -> Result<Effect> {
+        let new = self.job.edited(edits).expect("applicable edits");
+        let file = self.script_file(&new);
+        let job_id = self.deployment.job_id.clone();
+        let is_crashing = matches!(fault, Some(UpdateFault::Crash(_)));
+        if let Err(failure) = self.begin_update(&[&file, if is_crashing { "--plan" } else { "-d" }])? {
+            let needs_no_input = |edit| matches!(edit, Edit::RenameTables | Edit::RaiseTtl);
+            let may_reject = |edit| self.job.may_reject(edit) || (self.has_expired_input && !needs_no_input(edit));
+            let is_second_edit = edits.len() > 1 || !self.history.is_empty();
+            let awaits_cut = is_second_edit && AWAITS_CUT.iter().any(|part| failure.detail.contains(part));
+            let is_allowed = is_rejection(&failure) && (awaits_cut || edits.iter().any(|(edit, _)| may_reject(*edit)));
+            return if is_allowed { Ok(Effect::Rejected(failure.detail)) } else { Err(failure) };
+        }
+        self.feed(Volume::Small, Lag::None);
+        match fault {
+            None => {}
+            Some(UpdateFault::Kill(process, state)) => {
+                self.deployment.update_in(&format!("{state:?}").to_uppercase())?;
+                self.deployment.kill(process);
+                self.deployment.restart(process);
+            }
+            Some(UpdateFault::Crash(stage)) => {
+                self.deployment.set_fail_point(&format!("update.{stage:?}").to_lowercase());
+                self.deployment.crash_with(&["update", &job_id, &file])?;
+            }
+        }
+        // A fault may fail the update, but the old version must then continue and accept it again.
+        if fault.is_some() && self.deployment.update_in("COMPLETED")?["state"] == "FAILED" {
+            return self.update(edits, None);
+        }
+        self.complete_update(new)
+    }
+
+    pub(super) fn update_from_now(&mut self, edit: FromNowEdit) -> Result<Effect> {
+        let changes = self.data.advance(Volume::Small, Lag::None);
+        let new = self.job.edited_from_now(edit, self.data.now()).expect("an applicable edit");
+        let file = self.script_file(&new);
+        self.begin_update(&[&file, "-d", "--from-now"])??;
+        self.write(&changes);
+        self.complete_update(new)
+    }
+
+    pub(super) fn roll_back(&mut self) -> Result<Effect> {
+        let previous = self.history.last().map(|version| version.job.clone());
+        let Some(previous) = previous.filter(|previous| self.job.can_become(previous)) else {
+            return Ok(Effect::Omitted);
+        };
+        self.script_file(&previous);
+        if let Err(failure) = self.begin_update(&["--rollback", "-d"])? {
+            return if is_rejection(&failure) { Ok(Effect::Rejected(failure.detail)) } else { Err(failure) };
+        }
+        self.feed(Volume::Small, Lag::None);
+        self.complete_update(previous)
+    }
+
+    /// Deletes the records of the first table, once a checkpoint covers all input.
+    pub(super) fn expire(&mut self) -> Result {
+        let tables = 1 + usize::from(self.job.setup.input.reads_both_tables());
+        let written = self.rows_written[..tables].iter().sum::<usize>() as i64 + self.bad_records;
+        self.deployment.eventually(|| {
+            let checkpoint = self.deployment.operate(&["checkpoint"])?;
+            let read: i64 = items(&checkpoint["sources"]).filter_map(|split| split["offset"].as_i64()).sum();
+            if read == written {
+                Ok(())
+            } else {
+                Err(Symptom::NoProgress.with(format!("read {read} of {written} records")))
+            }
+        })?;
+        self.origin.expire(&self.deployment.cluster, "a", self.data.partitions);
+        self.has_expired_input = true;
+        Ok(())
+    }
+
+    fn script_file(&mut self, job: &Job) -> String {
+        let sql = self.prepare(job);
+        self.deployment.cluster.write("new.sql", &sql)
+    }
+
+    /// Runs `weir update`. The inner result is that of the command.
+    fn begin_update(&mut self, arguments: &[&str]) -> Result<Result> {
+        // A checkpoint shows that the job has recovered from earlier faults, so that they cannot fail the update.
+        self.deployment.operate(&["checkpoint"])?;
+        self.has_begun_update = true;
+        Ok(self.deployment.weir(&[&["update", &self.deployment.job_id], arguments].concat()).map(drop))
+    }
+
+    fn complete_update(&mut self, new: Job) -> Result<Effect> {
+        let status = self.deployment.update_in("COMPLETED")?;
+        if status["state"] == "FAILED" {
+            return Err(Symptom::CommandFailed.with(format!("the update failed: {}", status["failure"])));
+        }
+        // The cut of windows that span several slices can lie beyond the slice of the newest row.
+        let is_resized = new.clauses.window_size() != self.job.clauses.window_size();
+        let is_deferred = is_resized && matches!(new.setup.operation, Operation::Hop | Operation::Cumulate);
+        let until = self.data.now() + if is_deferred { PERIOD } else { 0 };
+        self.history.push(FormerVersion { job: std::mem::replace(&mut self.job, new), until });
+        Ok(Effect::Applied)
+    }
+}

@@ -1,0 +1,43 @@
+//! Tests that an append-only sink counts every row once when an update changes the windows before it.
+
+use super::*;
+
+/// Counts the rows of each window. The key of a result is the start of its window in seconds.
+fn counts(seconds: u32) -> String {
+    format!(
+        "INSERT INTO appended SELECT 60 * MINUTE(window_start) + SECOND(window_start), COUNT(*)
+         FROM TABLE(TUMBLE(TABLE input, DESCRIPTOR(t), INTERVAL '{seconds}' SECOND)) GROUP BY window_start, window_end;"
+    )
+}
+
+fn rows(seconds: std::ops::Range<i64>) -> Vec<(i64, i64)> {
+    seconds.map(|second| (1, second)).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn windows_change_at_a_common_boundary_without_past_input() {
+    let mut job = UpdatedJob::start(&counts(60), &rows(0..106)).await;
+    job.cluster.weir_json(&["stream", "truncate", "test/in", "--before", "0=106", "--force"]);
+    for (edited, reason) in [
+        ("INSERT INTO appended SELECT k, v FROM input;".to_owned(), "would lose the rows that"),
+        (counts(10).replace("GROUP BY", "GROUP BY k,"), "would lose the rows that"),
+        (counts(60).replace("SECOND))", "SECOND, INTERVAL '5' SECOND))"), "never end at the same time"),
+    ] {
+        let ran = job.cluster.weir(&["update", &job.id, &job.file(&edited), "--from-now"]);
+        assert!(ran.code != 0 && ran.stderr.contains(reason), "{}{}", ran.stdout, ran.stderr);
+    }
+    assert_eq!(job.update(&counts(10)), ["kept", "migrated", "continued"]);
+    let status = job.cluster.weir(&["update", &job.id, "--status"]).stderr;
+    assert!(status.contains("previous windows up to 1970-01-01 00:02:00"), "{status}");
+
+    // A restore of the same script must not take the stored minute for a window of ten seconds.
+    let savepoint = job.cluster.weir_json(&["stop", &job.id])["id"].take();
+    job.id = submit(&job.cluster, &script(&counts(10)), &["-p", "2", "-s", savepoint.as_str().expect("an id")]);
+    job.assert_rejects(&counts(10).replace("COUNT(*)", "COUNT(*) / 10"), "apply to the old windows before the cut too");
+    job.append(&rows(106..145));
+    assert_eq!(job.new_output().await, ["+120=10", "+130=10", "+60=60"]);
+
+    job.update(&counts(60));
+    job.append(&rows(145..241));
+    assert_eq!(job.new_output().await, ["+140=10", "+150=10", "+160=10", "+170=10", "+180=60"]);
+}
