@@ -12,7 +12,7 @@ use weir_types::migration::{
 
 use crate::definition::Definition;
 use crate::layout::Substitutes;
-use crate::matching::{MatchOutcome, StateMatch, match_state};
+use crate::matching::{MatchOutcome, StateMatch, intact_input, match_state};
 use crate::replaced_inputs::{as_received, input_tables, shares_table};
 use crate::rows::{Branch, aligned, other_input};
 use crate::stateless;
@@ -102,6 +102,8 @@ struct Shortfall {
     replaced_columns: Vec<String>,
     /// Whether such an operator feeds the same sink, so that empty state would lose the other calls and columns too.
     has_needed_state: bool,
+    /// See [`OperatorComparison::intact_input`].
+    intact_input: Option<(usize, StateMigration)>,
 }
 
 /// The first part of an old operator that differs from a new one. Later parts make better explanations.
@@ -234,6 +236,7 @@ impl<'a> Comparer<'a> {
             has_same_keys: false,
             migration: None,
             replaced_columns: Vec::new(),
+            intact_input: None,
         };
         let has_new_uid = operator.uid.is_some() && compared.from.is_none();
         let follows_new_uid = graph.inputs(operator.id).any(|edge| self.after_new_uid.contains(&edge.from));
@@ -306,6 +309,7 @@ impl<'a> Comparer<'a> {
         }
         if matches!(compared.state, StateVerdict::Rebuilt { .. }) {
             self.after_rebuild.insert(operator.id);
+            compared.intact_input = shortfall.intact_input;
         }
         compared.from = compared.migration.as_ref().and_then(|migration| migration.from.clone());
         Ok(Some(compared))
@@ -366,6 +370,9 @@ impl<'a> Comparer<'a> {
             let old_results = old.output();
             let new = Definition::new(&mut self.terms, graph, operator, old_results.origin, ordered, swap == 1)?;
             let has_same_uid = old.operator.uid == operator.uid && swap == 0;
+            if shortfall.intact_input.is_none() {
+                shortfall.intact_input = intact_input(&mut self.terms, old, &new)?;
+            }
             let (tolerance, substitutes) = allowances(self.tolerance, old, &new);
             let mismatch = match match_state(&mut self.terms, old, &new, tolerance, substitutes)? {
                 MatchOutcome::OtherClause(reason) => (MismatchLevel::Clause, reason),

@@ -104,12 +104,25 @@ impl StateLayout {
         new: &Definition<'_>,
         substitutes: Substitutes,
     ) -> Result<Self, MissingState> {
+        Self::of_inputs(old, new, substitutes, &[0, 1])
+    }
+
+    /// Maps only the tables that some inputs of the new operator fill.
+    pub(crate) fn of_inputs(
+        old: &Definition<'_>,
+        new: &Definition<'_>,
+        substitutes: Substitutes,
+        inputs: &[usize],
+    ) -> Result<Self, MissingState> {
         let mut layout = Self::default();
         let calls = layout.map_calls(old, new, substitutes.for_input(new, 0))?;
         let mut stored = tables_of(old);
         for (name, schema) in inherited_tables(old, new) {
             let mut table = TableMigration { from: name.clone(), to: name.clone(), ..TableMigration::default() };
             let input = usize::from(name == JOIN_TABLES[1]);
+            if !inputs.contains(&input) {
+                continue;
+            }
             let kind = name.trim_end_matches(|character: char| character.is_ascii_digit());
             let number: usize = name[kind.len()..].parse().unwrap_or(0);
             match kind {

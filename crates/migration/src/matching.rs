@@ -4,7 +4,7 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::prelude::Expr;
 use weir_functions::encode_expr;
 use weir_types::Result;
-use weir_types::graph::{AggregateFunction, OperatorSpec, RowChanges};
+use weir_types::graph::{AggregateFunction, JoinKind, OperatorSpec, RowChanges};
 use weir_types::migration::{StateMigration, Tolerance};
 
 use crate::conditions::Condition;
@@ -71,6 +71,29 @@ pub(crate) fn match_state(
     }
     found.output.difference = found.difference.clone().or(found.output.difference.take());
     Ok(MatchOutcome::Usable(Box::new(found)))
+}
+
+/// Returns an input of an inner join for which the old join has stored exactly the right rows, with their conversion. The
+/// new join could have received all of these rows before any of its other input.
+pub(crate) fn intact_input(
+    terms: &mut Terms,
+    old: &Definition<'_>,
+    new: &Definition<'_>,
+) -> Result<Option<(usize, StateMigration)>> {
+    let is_inner = matches!(&new.operator.spec, OperatorSpec::Join(join) if join.kind == JoinKind::Inner);
+    if !is_inner || new.uses_event_time || old.clauses.iter().zip(&new.clauses).any(|(old, new)| old.id != new.id) {
+        return Ok(None);
+    }
+    for number in 0..new.inputs.len() {
+        let Ok(layout) = StateLayout::of_inputs(old, new, Substitutes::None, &[number]) else { continue };
+        let mut found = StateMatch { layout, tolerance: Tolerance::Exact, difference: None, output: new.output() };
+        found.compare_input(terms, old, new, number)?;
+        if found.difference.is_none() {
+            let tables = found.layout.tables.into_iter().map(|(_, table)| table).collect();
+            return Ok(Some((number, StateMigration { from: old.operator.uid.clone(), tables })));
+        }
+    }
+    Ok(None)
 }
 
 impl StateMatch {

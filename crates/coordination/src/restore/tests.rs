@@ -504,6 +504,7 @@ fn rebuilt(uid: &str, replaced_columns: Vec<String>) -> Option<PlanComparison> {
         has_same_keys: false,
         migration: None,
         replaced_columns,
+        intact_input: None,
     };
     Some(PlanComparison { operators: vec![operator] })
 }

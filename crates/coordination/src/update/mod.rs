@@ -41,7 +41,7 @@ use former_sources::FormerSources;
 pub use handover::progress;
 pub(crate) use handover::{has_equal_event_times, is_caught_up, lay_out_handover};
 pub use history::output_history;
-use shadow::Branch;
+use shadow::{Branch, KeptInputs};
 use sink_table::{Sink, SinkTable};
 use sinks::{SinkEffect, SinkPlan};
 pub use sources::{Compaction, SourceHistory, source_histories};
@@ -156,7 +156,12 @@ pub fn plan(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
         )
         .with_hint("Pass the job's whole script, including its INSERT INTO statements."));
     }
-    design(input).map_err(|error| {
+    // A whole replay is simpler, and also repairs partial state, so a join keeps an input only if that is not possible.
+    let designed = design(input, BTreeMap::new()).or_else(|error| match shadow::intact_inputs(input) {
+        intact if intact.is_empty() => Err(error),
+        intact => design(input, intact).map_err(|_| error),
+    });
+    designed.map_err(|error| {
         error.with_detail(steps::changes(input)).with_hint(
             "The job is unchanged. Undo this part of the edit; or run the script as a new job with new sinks; or accept results \
              that differ, with `weir stop` and `weir run -s SAVEPOINT -n`.",
@@ -168,8 +173,9 @@ fn only_prints(graph: &JobGraph) -> bool {
     Sink::all(graph).all(|sink| sink.storage() == SinkStorage::Displayed)
 }
 
-fn design(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
+fn design(input: &UpdateInput<'_>, kept_inputs: KeptInputs) -> Result<UpdateDesign> {
     let mut next = Branch::new(input.graph, ShadowRole::Next);
+    next.kept_inputs = kept_inputs;
     let mut past = Branch::new(&input.job.graph, ShadowRole::Past);
     for operator in input.graph.operators.iter().filter(|operator| operators::is_stateful(operator)) {
         let compared = input.comparison.operator(operators::uid(operator));

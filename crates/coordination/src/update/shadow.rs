@@ -16,7 +16,7 @@ use weir_types::Result;
 use weir_types::function::FunctionId;
 use weir_types::graph::{Edge, Frame, JobGraph, Operator, OperatorSpec, OverMode, RowChanges, join_side};
 use weir_types::ids::OperatorId;
-use weir_types::migration::JOB_PARAMETERS;
+use weir_types::migration::{JOB_PARAMETERS, StateMigration};
 use weir_types::update::{ResultPath, SHADOW_SUFFIX, ShadowRole, UpdateRecipe};
 
 use super::operators::{expressions, has_ttl, holds_results, is_stateful, is_timed, needs_history, uid, upstream};
@@ -32,6 +32,21 @@ enum Demand {
     Everything,
 }
 
+/// The joins that keep the stored rows of one input while they are rebuilt, with that input and the conversion of its rows.
+pub(super) type KeptInputs = BTreeMap<OperatorId, (usize, StateMigration)>;
+
+/// Returns the inputs that rebuilt joins could keep, because their stored rows are those that a replay would yield.
+pub(super) fn intact_inputs(input: &UpdateInput<'_>) -> KeptInputs {
+    let intact = |operator: &Operator| {
+        let (number, migration) = input.comparison.operator(uid(operator))?.intact_input.clone()?;
+        let from = migration.from.as_ref()?;
+        let has_other_rows =
+            input.was_partial(from) || input.output.former_sources.iter().any(|former| former.consumers.contains(from));
+        (!has_other_rows && input.savepoint.is_none()).then_some((operator.id, (number, migration)))
+    };
+    input.graph.operators.iter().filter_map(intact).collect()
+}
+
 /// One version of the query, of which a part runs in the combined graph.
 #[derive(Debug)]
 pub(super) struct Branch {
@@ -41,6 +56,7 @@ pub(super) struct Branch {
     pub(super) rebuilt: BTreeSet<OperatorId>,
     /// The sinks that collectors have replaced.
     pub(super) collectors: BTreeSet<OperatorId>,
+    pub(super) kept_inputs: KeptInputs,
     role: ShadowRole,
     /// The ids of the shadows in the combined graph.
     shadows: BTreeMap<(OperatorId, Demand), OperatorId>,
@@ -52,18 +68,44 @@ impl Branch {
             graph: graph.clone(),
             rebuilt: BTreeSet::new(),
             collectors: BTreeSet::new(),
+            kept_inputs: KeptInputs::new(),
             role,
             shadows: BTreeMap::new(),
+        }
+    }
+
+    fn is_kept(&self, edge: &Edge) -> bool {
+        self.kept_inputs.get(&edge.to).is_some_and(|(input, _)| *input == edge.input)
+    }
+
+    /// Returns the graph without the edges that need to carry no past rows, because a join has kept these.
+    pub(super) fn without_kept_inputs(&self) -> JobGraph {
+        let mut graph = self.graph.clone();
+        graph.edges.retain(|edge| !self.is_kept(edge));
+        graph
+    }
+
+    /// Extends the rebuild, and gives up the kept inputs that would receive their past rows again.
+    fn settle_rebuild(&mut self, is_saved: bool) {
+        loop {
+            self.extend_rebuild(is_saved);
+            let is_replayed = |edge: &&Edge| {
+                let feeders = upstream(&self.graph, edge.from, |_| false).into_iter().map(|feeder| feeder.id);
+                self.is_kept(edge) && feeders.chain([edge.from]).any(|feeder| self.rebuilt.contains(&feeder))
+            };
+            let Some(join) = self.graph.edges.iter().find(is_replayed).map(|edge| edge.to) else { return };
+            self.kept_inputs.remove(&join);
         }
     }
 
     /// Also rebuilds the operators that cannot fill a rebuilt one from state, and all that are downstream of a rebuilt one.
     /// Saved state already includes the past results of its feeders, so these start from the savepoint too.
     fn extend_rebuild(&mut self, is_saved: bool) {
+        let needed = self.without_kept_inputs();
         loop {
             let before = self.rebuilt.len();
             for operator in self.graph.operators.iter().filter(|operator| is_stateful(operator)) {
-                let feeders = upstream(&self.graph, operator.id, is_stateful);
+                let feeders = upstream(&needed, operator.id, is_stateful);
                 if feeders.iter().any(|feeder| self.rebuilt.contains(&feeder.id)) {
                     self.rebuilt.insert(operator.id);
                 }
@@ -75,7 +117,7 @@ impl Branch {
                     matches!(&operator.spec, OperatorSpec::Rank(rank) if rank.input == RowChanges::Inserts);
                 let is_ordered =
                     is_saved || (needs_history(operator) && (has_inserts || !self.collectors.contains(&operator.id)));
-                let feeders = if is_ordered { upstream(&self.graph, operator.id, |_| false) } else { feeders };
+                let feeders = if is_ordered { upstream(&needed, operator.id, |_| false) } else { feeders };
                 for feeder in feeders.into_iter().filter(|feeder| is_stateful(feeder)) {
                     if is_ordered || !holds_results(&self.graph, feeder) {
                         self.rebuilt.insert(feeder.id);
@@ -97,6 +139,11 @@ impl Branch {
         }
     }
 
+    /// Returns the demand on one input of an operator whose own variant has `demand`.
+    fn demand_on(&self, edge: &Edge, demand: Demand) -> Demand {
+        if self.is_kept(edge) { Demand::Changes } else { demand }
+    }
+
     /// Returns the variants that must run. The new version needs all of its state, and the old one only its collectors.
     fn variants(&self) -> BTreeSet<(OperatorId, Demand)> {
         let is_needed = |operator: &&Operator| match self.role {
@@ -108,7 +155,7 @@ impl Branch {
         let mut variants = BTreeSet::new();
         while let Some((id, demand)) = pending.pop() {
             if variants.insert((id, demand)) {
-                pending.extend(self.graph.inputs(id).map(|edge| self.variant(edge.from, demand)));
+                pending.extend(self.graph.inputs(id).map(|edge| self.variant(edge.from, self.demand_on(edge, demand))));
             }
         }
         variants
@@ -130,7 +177,7 @@ impl Branch {
                 .map(|operator| operator.id)
                 .collect();
         } else {
-            self.extend_rebuild(input.savepoint.is_some());
+            self.settle_rebuild(input.savepoint.is_some());
             window_cuts::inherit(input, &mut self.graph, &self.rebuilt);
         }
         for (original, demand) in self.variants() {
@@ -147,17 +194,20 @@ impl Branch {
             };
             if is_stateful(operator) {
                 self.copy_ttls(uid(operator), uid(&shadow), combined);
-                let migration =
-                    input.comparison.operator(uid(operator)).and_then(|compared| compared.migration.clone());
-                if demand == Demand::Changes
-                    && let Some(migration) = migration
-                {
+                let migration = match demand {
+                    Demand::Changes => {
+                        input.comparison.operator(uid(operator)).and_then(|compared| compared.migration.clone())
+                    }
+                    Demand::Everything => self.kept_inputs.get(&original).map(|(_, migration)| migration.clone()),
+                };
+                if let Some(migration) = migration {
                     combined.options.state_migrations.insert(uid(&shadow).to_owned(), migration);
                 }
             }
             self.copy_functions(&mut shadow.spec, combined)?;
             combined.operators.push(shadow);
             for edge in self.graph.inputs(original) {
+                let demand = self.demand_on(edge, demand);
                 let feeder = self.variant(edge.from, demand);
                 if feeder.1 != demand {
                     recipe.seeded_edges.push(combined.edges.len() as u32);

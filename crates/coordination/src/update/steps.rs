@@ -166,6 +166,9 @@ fn origins(input: &UpdateInput<'_>, next: &Branch, operator: &Operator) -> Strin
         _ => is_copied(operator).then(|| format!("the state of {}", operator.name)),
     };
     let saved = input.savepoint.iter().map(|savepoint| format!("savepoint {}", savepoint.id));
-    let feeders = upstream(&next.graph, operator.id, is_copied).into_iter().rev().filter_map(origin);
-    saved.chain(feeders).collect::<Vec<_>>().join(" and ")
+    let needed = next.without_kept_inputs();
+    let feeders = upstream(&needed, operator.id, is_copied);
+    let joins = feeders.iter().copied().chain([operator]).filter(|join| next.kept_inputs.contains_key(&join.id));
+    let kept = joins.map(|join| format!("the stored rows of one input of {}", join.name));
+    saved.chain(kept).chain(feeders.iter().copied().rev().filter_map(origin)).collect::<Vec<_>>().join(" and ")
 }

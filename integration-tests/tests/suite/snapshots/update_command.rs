@@ -226,6 +226,28 @@ async fn without_past_input_only_updates_that_use_state_are_accepted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_join_is_rebuilt_from_the_stored_rows_of_an_expired_input() {
+    let cluster = Cluster::start(1, 2);
+    for (stream, row) in [("test/in", json!({ "k": 1, "v": 2 })), ("test/rates", json!({ "k": 1, "v": 10 }))] {
+        cluster.weir_json(&["stream", "create", stream, "--partitions", "1"]);
+        cluster.weir_json(&["stream", "append", stream, &cluster.write("row.jsonl", &row.to_string())]);
+    }
+    let totals = |value: &str| {
+        format!(
+            "CREATE TABLE rates WITH ('stream' = 'test/rates') LIKE input;
+             INSERT INTO changes SELECT i.k, SUM({value}) FROM input i JOIN rates r ON i.k = r.k GROUP BY i.k;"
+        )
+    };
+    let id = submit(&cluster, &script(&totals("i.v")), &["-p", "2"]);
+    let mut job = UpdatedJob { cluster, id, rows_appended: 2, records_seen: 0 };
+    assert_eq!(job.new_output().await, ["+1=2"]);
+    job.cluster.weir_json(&["stream", "truncate", "test/in", "--before", "0=1", "--force"]);
+    assert_eq!(job.update(&totals("i.v * r.v")), ["kept", "replayed", "rebuilt", "rebuilt", "corrected"]);
+    job.append(&[(1, 3)]);
+    assert_eq!(job.new_output().await, ["+1=20", "+1=50", "-1=2", "-1=20"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn closed_windows_are_corrected_in_a_changelog_and_not_repeated_in_an_append_only_sink() {
     for (sink, correction) in [("appended", &[][..]), ("changes", &["+1=3", "-1=2"])] {
         let mut job = UpdatedJob::start(&windows(sink, "COUNT(*)"), &[(1, 1), (1, 2), (1, 11)]).await;
