@@ -15,7 +15,7 @@ pub const LISTING_SPLIT: &str = "files";
 pub const FILES_TABLE: &str = "source_files";
 
 /// The number of characters to which [`ListingState::root`] is shortened, so that it fits into a [`SplitState`].
-const ROOT_CHARS_MAX: usize = 120;
+const ROOT_CHARS_MAX: usize = 100;
 
 /// The state of a listing split.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,12 +29,47 @@ pub struct ListingState {
     pub listed_for: Option<u64>,
     /// Whether there has been a moment at which all known files had been read.
     pub has_caught_up: bool,
-    /// The greatest watermark of the files that were read, and have been changed or forgotten since.
-    pub lost_ms: Option<i64>,
-    /// The greatest watermark of the files that were read, and were absent from the last listing.
-    pub missing_ms: Option<i64>,
-    /// The replay of an update skips the files up to this watermark.
-    pub skip_until_ms: Option<i64>,
+    /// Whether a file is partly read.
+    pub is_within_file: bool,
+    /// The last barrier that the source has passed. The barriers of earlier jobs count too, so it never decreases.
+    pub barrier: u64,
+    /// Identifies the job that has passed that barrier, and gives the number of barriers before that job's first.
+    pub job: Option<(u64, u64)>,
+    /// The latest end of the files that were read, and have been changed or forgotten since.
+    pub lost: Option<FileEnd>,
+    /// The latest end of the files that were read, and were absent from the last listing.
+    pub missing: Option<FileEnd>,
+    /// The files that the replay of an update does not need.
+    pub skipped: Option<Skipped>,
+}
+
+/// The point at which a source finished a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileEnd {
+    /// The file's watermark.
+    pub watermark_ms: i64,
+    /// The source's [`ListingState::barrier`] at that time.
+    pub barrier: u64,
+}
+
+impl FileEnd {
+    /// Returns the earliest point that precedes neither of the two.
+    pub fn latest(one: Option<Self>, other: Option<Self>) -> Option<Self> {
+        one.into_iter().chain(other).reduce(|one, other| Self {
+            watermark_ms: one.watermark_ms.max(other.watermark_ms),
+            barrier: one.barrier.max(other.barrier),
+        })
+    }
+}
+
+/// The files that a replay skips.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Skipped {
+    /// Those up to this watermark, whose windows have closed.
+    UntilMs(i64),
+    /// Those that a snapshot with this [`ListingState::barrier`] includes.
+    BeforeBarrier(u64),
 }
 
 impl ListingState {
@@ -53,6 +88,16 @@ impl ListingState {
         let mut position = SplitPosition::new(LISTING_SPLIT.to_owned(), 0, None);
         position.context.state = SplitState::from_wire(&serde_json::to_vec(&self).unwrap_or_default());
         position
+    }
+
+    /// Returns whether a replay with this state skips a file.
+    pub fn skips(&self, end: FileEnd) -> bool {
+        match self.skipped {
+            // A file has no watermark if the table had none when it was read.
+            Some(Skipped::UntilMs(until_ms)) => end.watermark_ms > i64::MIN && end.watermark_ms <= until_ms,
+            Some(Skipped::BeforeBarrier(barrier)) => end.barrier < barrier,
+            None => false,
+        }
     }
 
     /// Returns whether the two tables may have files in common.
@@ -80,8 +125,9 @@ fn merge(one: SplitPosition, other: SplitPosition) -> SplitPosition {
     let state = ListingState {
         listed_for: if left.listed_for == right.listed_for { left.listed_for } else { None },
         has_caught_up: left.has_caught_up && right.has_caught_up,
-        lost_ms: left.lost_ms.max(right.lost_ms),
-        missing_ms: left.missing_ms.max(right.missing_ms),
+        is_within_file: left.is_within_file || right.is_within_file,
+        lost: FileEnd::latest(left.lost, right.lost),
+        missing: FileEnd::latest(left.missing, right.missing),
         ..left
     };
     SplitPosition {
@@ -98,23 +144,27 @@ mod tests {
 
     #[test]
     fn the_shares_of_the_subtasks_combine_into_one_position() {
-        let share = |offset, listed_for, lost_ms| SplitPosition {
+        let share = |offset, listed_for, lost| SplitPosition {
             offset,
             finished: offset > 3,
-            ..ListingState { listed_for, lost_ms, ..ListingState::default() }.into_position()
+            ..ListingState { listed_for, lost, ..ListingState::default() }.into_position()
         };
         let file = SplitPosition::new("file-a".to_owned(), 1, None);
-        let reported = [share(3, Some(1), Some(9)), file.clone(), share(4, None, None)];
-        assert_eq!(combine(&reported), [file, SplitPosition { finished: false, ..share(7, None, Some(9)) }]);
+        let end = |watermark_ms, barrier| Some(FileEnd { watermark_ms, barrier });
+        let reported = [share(3, Some(1), end(9, 1)), file.clone(), share(4, None, end(5, 2))];
+        assert_eq!(combine(&reported), [file, SplitPosition { finished: false, ..share(7, None, end(9, 2)) }]);
     }
 
     #[test]
     fn the_state_fits_into_a_split_whatever_the_root() {
+        let end = Some(FileEnd { watermark_ms: i64::MIN, barrier: u64::MAX });
         let extreme = ListingState {
             listed_for: Some(u64::MAX),
-            lost_ms: Some(i64::MIN),
-            missing_ms: Some(i64::MIN),
-            skip_until_ms: Some(i64::MIN),
+            barrier: u64::MAX,
+            job: Some((u64::MAX, u64::MAX)),
+            lost: end,
+            missing: end,
+            skipped: Some(Skipped::BeforeBarrier(u64::MAX)),
             ..ListingState::of(&ListingState::start(&"\u{1}".repeat(5000))).unwrap()
         };
         assert!(extreme.into_position().context.state.as_bytes().len() <= SplitState::BYTES_MAX);

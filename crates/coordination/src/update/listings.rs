@@ -2,29 +2,38 @@
 
 use weir_types::Result;
 use weir_types::graph::SourceSpec;
-use weir_types::listing::ListingState;
+use weir_types::listing::{FileEnd, ListingState, Skipped};
 use weir_types::snapshot::SplitPosition;
 
 use super::obstacle;
 
-/// Returns the position from which a shadow replays the files of `table`. It skips those that end before `sample`.
+/// Returns the position from which a shadow replays the files of `table` that are not `skipped`.
 ///
 /// # Errors
-/// If the old version, whose position is `newest`, has read a later file that is gone or has changed.
+/// If the old version, whose position is `newest`, has read such a file that is gone or has changed.
 pub(super) fn replay_start(
     table: &str,
     newest: &SplitPosition,
-    sample: Option<&SplitPosition>,
+    skipped: Option<Skipped>,
     advice: &str,
 ) -> Result<SplitPosition> {
-    let ListingState { root, lost_ms, missing_ms, .. } = ListingState::of(newest).unwrap_or_default();
-    let skip_until_ms = sample.map(|sample| sample.watermark_ms);
-    if lost_ms.max(missing_ms) > skip_until_ms {
+    let ListingState { root, barrier, job, lost, missing, .. } = ListingState::of(newest).unwrap_or_default();
+    let start = ListingState { root, barrier, job, skipped, ..ListingState::default() };
+    if FileEnd::latest(lost, missing).is_some_and(|end| !start.skips(end)) {
         return Err(obstacle(format!(
             "a file of table {table} no longer exists or has changed since the job found it{advice}"
         )));
     }
-    Ok(ListingState { root, skip_until_ms, ..ListingState::default() }.into_position())
+    Ok(start.into_position())
+}
+
+/// Returns the files that a replay from `position`, which is in one of the job's snapshots, skips.
+pub(super) fn read_before(table: &str, position: &SplitPosition) -> Result<Skipped> {
+    let state = ListingState::of(position).unwrap_or_default();
+    if state.is_within_file {
+        return Err(obstacle(format!("table {table} cannot be read again from the middle of a file")));
+    }
+    Ok(Skipped::BeforeBarrier(state.barrier))
 }
 
 /// Rejects a new version that may need event times from the partitions that the old version has not listed.
@@ -52,15 +61,16 @@ mod tests {
 
     #[test]
     fn a_replay_needs_every_file_that_it_does_not_skip() {
-        let start = |lost_ms, missing_ms, sample_ms: Option<i64>| {
-            let newest = ListingState { lost_ms, missing_ms, ..ListingState::default() }.into_position();
-            let sample = sample_ms.map(|watermark_ms| SplitPosition { watermark_ms, ..newest.clone() });
-            let start = replay_start("t", &newest, sample.as_ref(), "").ok()?;
-            Some(ListingState::of(&start)?.skip_until_ms)
+        let end = |watermark_ms, barrier| Some(FileEnd { watermark_ms, barrier });
+        let is_possible = |lost, missing, skipped| {
+            let newest = ListingState { lost, missing, ..ListingState::default() }.into_position();
+            replay_start("t", &newest, skipped, "").is_ok()
         };
-        assert_eq!(start(None, None, None), Some(None));
-        assert_eq!(start(Some(i64::MIN), None, None), None);
-        assert_eq!(start(Some(5), Some(7), Some(7)), Some(Some(7)));
-        assert_eq!(start(Some(5), Some(8), Some(7)), None);
+        assert!(is_possible(None, None, None));
+        assert!(!is_possible(end(i64::MIN, 0), None, None));
+        assert!(is_possible(end(5, 4), end(7, 3), Some(Skipped::UntilMs(7))));
+        assert!(!is_possible(end(5, 4), end(8, 3), Some(Skipped::UntilMs(7))));
+        assert!(is_possible(end(5, 4), end(8, 3), Some(Skipped::BeforeBarrier(5))));
+        assert!(!is_possible(end(5, 4), end(8, 3), Some(Skipped::BeforeBarrier(4))));
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use weir_types::connector::Replay;
 use weir_types::graph::{JobGraph, Operator, OperatorSpec, SourceSpec};
 use weir_types::ids::{GroupName, OperatorUid};
+use weir_types::listing::Skipped;
 use weir_types::snapshot::{OffsetContext, SplitPosition};
 use weir_types::update::{ShadowRole, UpdateRecipe};
 use weir_types::{Error, Result};
@@ -180,8 +181,8 @@ fn rewind(
         let mut samples = input.time_index.samples(&source.uid, &name).iter();
         let sample = windows.and_then(|windows| samples.rfind(|sample| windows.can_start_at(sample)));
         if split.is_listing() {
-            let newest = input.histories.get(&source.uid).and_then(|history| history.positions.get(&name));
-            *split = listings::replay_start(table, newest.unwrap_or(split), sample, advice)?;
+            let skipped = sample.map(|sample| Skipped::UntilMs(sample.watermark_ms));
+            *split = listings::replay_start(table, newest_position(input, &source.uid, split), skipped, advice)?;
             skips_input |= sample.is_some();
             continue;
         }
@@ -213,12 +214,13 @@ fn rewind_to(
     start: &[SplitPosition],
     source: &mut SourceRecord,
 ) -> Result<()> {
-    if source.has_listing_split() {
-        return Err(obstacle(format!("the files that table {} has gained since then are not known", spec.table)));
-    }
     let mut positions: BTreeMap<_, _> = start.iter().map(|position| (&position.split, position)).collect();
     for split in &mut source.splits {
-        if let Some(position) = positions.remove(&split.split) {
+        let position = positions.remove(&split.split);
+        if split.is_listing() {
+            let skipped = position.map(|position| listings::read_before(&spec.table, position)).transpose()?;
+            *split = listings::replay_start(&spec.table, newest_position(input, &source.uid, split), skipped, "")?;
+        } else if let Some(position) = position {
             split.clone_from(position);
         }
     }
@@ -226,6 +228,11 @@ fn rewind_to(
         return Err(obstacle(format!("the job no longer reads split {name} of table {}", spec.table)));
     }
     check_available(input, spec, source, "")
+}
+
+/// Returns the position in the job's newest snapshot of the split that begins at `start`.
+fn newest_position<'a>(input: &'a UpdateInput<'_>, source: &str, start: &'a SplitPosition) -> &'a SplitPosition {
+    input.histories.get(source).and_then(|history| history.positions.get(&start.split)).unwrap_or(start)
 }
 
 /// Returns the splits that a table has now, by name, if the new version reads it.

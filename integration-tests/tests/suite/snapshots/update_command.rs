@@ -61,6 +61,13 @@ impl UpdatedJob {
         self.rows_appended += rows.len();
     }
 
+    /// Adds a row with the key 1 to the directory `in`, in a file that is named after its value.
+    fn put_file(&mut self, value: i64) {
+        let file = self.cluster.write("new.csv", &format!("1,{value}\n"));
+        std::fs::rename(file, self.cluster.path(&format!("in/{value}"))).expect("one file system");
+        self.rows_appended += 1;
+    }
+
     fn file(&self, inserts: &str) -> String {
         self.cluster.write("new.sql", &script(inserts))
     }
@@ -337,6 +344,31 @@ async fn a_rewritten_file_is_not_replayed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_needs_only_the_files_since_the_update() {
+    let cluster = Cluster::start(1, 2);
+    std::fs::create_dir(cluster.path("in")).expect("a directory");
+    let table = format!(
+        "CREATE TABLE lines (k BIGINT, v BIGINT)
+           WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'csv', 'source.monitor-interval' = '100 ms');",
+        cluster.path("in")
+    );
+    let from_files = |inserts: &str| table.clone() + &inserts.replace("input", "lines");
+    let id = submit(&cluster, &script(&from_files(SUMS)), &["-p", "2"]);
+    let mut job = UpdatedJob { cluster, id, rows_appended: 0, records_seen: 0 };
+    (1..=4).for_each(|value| job.put_file(value));
+    job.new_output().await;
+    job.update(&from_files(MAXIMA));
+    assert_eq!(job.new_output().await, ["+1=4", "-1=10"]);
+    std::fs::remove_file(job.cluster.path("in/1")).expect("a file");
+    // Each subtask finds a new file, and notices the deletion in the same listing.
+    (5..=12).for_each(|value| job.put_file(value));
+    job.new_output().await;
+    job.assert_rejects(&from_files(SUMS), "no longer exists");
+    assert_eq!(job.cluster.weir_json(&["update", &job.id, "--rollback"])["state"], "COMPLETED");
+    assert_eq!(job.new_output().await, ["+1=78", "-1=12"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn windows_need_only_the_files_of_those_that_are_open() {
     let cluster = Cluster::start(1, 2);
     let directory = cluster.path("in");
@@ -349,22 +381,17 @@ async fn windows_need_only_the_files_of_those_that_are_open() {
             windows("appended", call).replace("input", "lines")
         )
     };
-    let put = |job: &mut UpdatedJob, second: i64| {
-        let file = job.cluster.write("new.csv", &format!("1,{second}\n"));
-        std::fs::rename(file, format!("{directory}/{second}")).expect("one file system");
-        job.rows_appended += 1;
-    };
     let id = submit(&cluster, &script(&from_files("COUNT(*)")), &["-p", "2"]);
     let mut job = UpdatedJob { cluster, id, rows_appended: 0, records_seen: 0 };
-    put(&mut job, 1);
+    job.put_file(1);
     assert!(job.new_output().await.is_empty());
     std::fs::remove_file(format!("{directory}/1")).expect("a file");
-    put(&mut job, 11);
-    put(&mut job, 12);
+    job.put_file(11);
+    job.put_file(12);
     assert_eq!(job.next_output().await, ["+1=1"]);
     assert_eq!(job.update(&from_files("SUM(v)")), ["replayed", "rebuilt", "continued"]);
-    put(&mut job, 13);
-    put(&mut job, 25);
+    job.put_file(13);
+    job.put_file(25);
     assert_eq!(job.next_output().await, ["+1=36"]);
 }
 

@@ -223,6 +223,7 @@ impl SourceReader {
             // Both versions must have the same event time at the switch.
             self.release_watermark(work);
         }
+        self.files.iter_mut().for_each(|files| files.on_barrier(barrier.id));
         self.publish_mark(barrier.id);
         let mut is_idle = false;
         if let Some(Follower { target: Some(target), has_same_watermarks: true, .. }) = self.pairing.follower.as_deref()

@@ -5,7 +5,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use weir_types::listing::ListingState;
+use weir_types::listing::{FileEnd, ListingState};
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
 
@@ -145,19 +145,19 @@ impl Inventory {
     }
 
     fn on_absent(&mut self, absent: &[FileId], may_forget: bool, now_ms: i64) -> Result<()> {
-        self.state.missing_ms = None;
+        self.state.missing = None;
         for &id in absent {
             let file = *self.table.get(id);
             match file.missing_since_ms {
                 Some(since_ms) if may_forget && now_ms.saturating_sub(since_ms) >= RETENTION_MS => {
-                    self.state.lost_ms = self.state.lost_ms.max(needed_until_ms(&file));
+                    self.state.lost = FileEnd::latest(self.state.lost, file.end_of_records());
                     self.table.remove(id)?;
                     continue;
                 }
                 Some(_) => {}
                 None => self.table.get_mut(id).missing_since_ms = Some(now_ms),
             }
-            self.state.missing_ms = self.state.missing_ms.max(needed_until_ms(&file));
+            self.state.missing = FileEnd::latest(self.state.missing, file.end_of_records());
         }
         Ok(())
     }
@@ -171,7 +171,7 @@ impl Inventory {
                         self.has_deferred |= change == FileChange::New;
                         continue;
                     }
-                    self.state.lost_ms = self.state.lost_ms.max(needed_until_ms(self.table.get(id)));
+                    self.state.lost = FileEnd::latest(self.state.lost, self.table.get(id).end_of_records());
                 }
                 if change != FileChange::New {
                     self.table.get_mut(id).version = file.version;
@@ -190,7 +190,7 @@ impl Inventory {
         if own.is_some_and(|own| own.status != Status::Unfinished) {
             return Ok(());
         }
-        let is_skipped = old.watermark_ms > i64::MIN && Some(old.watermark_ms) <= self.state.skip_until_ms;
+        let is_skipped = old.end().is_some_and(|end| self.state.skips(end));
         let is_gone_unread = old.offset == 0 && old.missing_since_ms.is_some();
         if old.status == Status::HasSplits || is_skipped || is_gone_unread {
             self.finished_ms = self.finished_ms.max(old.watermark_ms);
@@ -204,7 +204,7 @@ impl Inventory {
 
     /// Checks that a replay can read all input that the old version, whose listing split is at `old`, has read.
     pub(super) fn check_replay(&self, old: &SplitPosition) -> Result<()> {
-        if ListingState::of(old).and_then(|old| old.lost_ms) <= self.state.skip_until_ms {
+        if ListingState::of(old).and_then(|old| old.lost).is_none_or(|end| self.state.skips(end)) {
             return Ok(());
         }
         Err(Error::new(Code::FailedPrecondition, "a file has changed since the job found it")
@@ -213,8 +213,8 @@ impl Inventory {
 
     /// Takes over the position of the old version, whose files this shadow has all read.
     pub(super) fn on_caught_up(&mut self, old: &SplitPosition) {
-        let ListingState { lost_ms, missing_ms, .. } = ListingState::of(old).unwrap_or_default();
-        self.state = ListingState { lost_ms, missing_ms, ..self.state.clone() };
+        let ListingState { lost, missing, .. } = ListingState::of(old).unwrap_or_default();
+        self.state = ListingState { lost, missing, ..self.state.clone() };
         self.offset = old.offset;
     }
 
@@ -260,6 +260,8 @@ impl Inventory {
         record.version = opened.unwrap_or(record.version);
         if position.finished {
             record.status = Status::Finished;
+            // A shadow keeps the barrier of the old version.
+            record.barrier.get_or_insert(self.state.barrier);
             self.finished_ms = self.finished_ms.max(position.watermark_ms);
             if let Some(journal) = &self.journal {
                 let entry = (self.table.path(file).to_owned(), *self.table.get(file));
@@ -267,11 +269,6 @@ impl Inventory {
             }
         }
     }
-}
-
-/// Returns the watermark up to which a replay must skip its input to do without a file, or `None` if it has no rows.
-fn needed_until_ms(file: &FileRecord) -> Option<i64> {
-    (file.offset > 0).then_some(file.watermark_ms)
 }
 
 #[cfg(test)]

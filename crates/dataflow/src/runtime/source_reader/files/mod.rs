@@ -24,6 +24,7 @@ use weir_state::memory::Memory;
 use weir_state::{FrozenTable, Since};
 use weir_types::event_time::{Alignment, EventClock, PeerTime};
 use weir_types::graph::{Operator, SourceSpec};
+use weir_types::ids::BarrierId;
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Error, Result};
@@ -133,6 +134,10 @@ impl Files {
         if let Some((ahead_ms, clock)) = plan.graph.options.event_time.reset_ahead_ms.zip(clock) {
             inventory.reset_watermarks_after(clock.time_ms(Clock::Machine.now_ms().saturating_add_unsigned(ahead_ms)));
         }
+        let job = xxh3_64(plan.id.job.as_str().as_bytes());
+        if inventory.state.job.is_none_or(|(known, _)| known != job) {
+            inventory.state.job = Some((job, inventory.state.barrier));
+        }
         let interval = lister.interval();
         let filter = spec.split_filter.as_ref().map_or("", |filter| &filter.text);
         let selection = xxh3_64(format!("{} {filter}", plan.id.job).as_bytes());
@@ -161,7 +166,7 @@ impl Files {
             self.inventory.state.listed_for = None;
             return;
         }
-        self.inventory.state.skip_until_ms = None;
+        self.inventory.state.skipped = None;
         self.begun = self.inventory.resume();
         if is_followed {
             self.inventory.start_journal();
@@ -247,6 +252,13 @@ impl Files {
             Origin::Journal { mark, .. } => mark.as_ref().is_some_and(|mark| mark.position.finished),
         };
         is_complete && !self.has_unread()
+    }
+
+    /// Records that the source passes a barrier, before its position is taken.
+    pub(super) fn on_barrier(&mut self, barrier: BarrierId) {
+        let Inventory { state, table, .. } = &mut self.inventory;
+        state.barrier = barrier.0.saturating_add(state.job.map_or(0, |(_, earlier)| earlier));
+        state.is_within_file = self.active.values().any(|file| table.get(file.id).offset > 0);
     }
 
     pub(super) fn position(&self) -> SplitPosition {

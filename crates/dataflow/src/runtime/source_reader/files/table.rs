@@ -12,7 +12,7 @@ use weir_state::memory::Memory;
 use weir_state::pages::{Cell, Pages};
 use weir_state::values::{BytesArray, Data, Form, Values};
 use weir_state::{FrozenTable, RestoredRows, Since};
-use weir_types::listing::FILES_TABLE;
+use weir_types::listing::{FILES_TABLE, FileEnd};
 use weir_types::{Code, Error, Result};
 
 use crate::listing::{FileVersion, path_hash};
@@ -40,6 +40,8 @@ pub(super) struct FileRecord {
     pub(super) version: FileVersion,
     /// The time since which listings have not included the file.
     pub(super) missing_since_ms: Option<i64>,
+    /// The last barrier before the file was finished.
+    pub(super) barrier: Option<u64>,
 }
 
 impl Cell for FileRecord {}
@@ -47,7 +49,7 @@ impl Cell for FileRecord {}
 type Getter = fn(&FileRecord) -> Option<i64>;
 
 /// The value columns, in the order in which [`FileRecord::from_columns`] takes them.
-const COLUMNS: [(&str, Getter); 8] = [
+const COLUMNS: [(&str, Getter); 9] = [
     ("status", |file| Some(file.status as i64)),
     ("number", |file| Some(file.number)),
     ("next_offset", |file| Some(file.offset.cast_signed())),
@@ -56,11 +58,12 @@ const COLUMNS: [(&str, Getter); 8] = [
     ("modified_ms", |file| Some(file.version.modified_ms)),
     ("checksum", |file| file.version.checksum.map(u64::cast_signed)),
     ("missing_since_ms", |file| file.missing_since_ms),
+    ("barrier", |file| file.barrier.map(u64::cast_signed)),
 ];
 
 impl FileRecord {
     fn from_columns(values: [Option<i64>; COLUMNS.len()]) -> Option<Self> {
-        let [status, number, offset, watermark_ms, bytes, modified_ms, checksum, missing_since_ms] = values;
+        let [status, number, offset, watermark_ms, bytes, modified_ms, checksum, missing_since_ms, barrier] = values;
         let statuses = [Status::Unfinished, Status::Finished, Status::HasSplits];
         Some(Self {
             status: statuses.into_iter().find(|known| Some(*known as i64) == status)?,
@@ -73,7 +76,18 @@ impl FileRecord {
                 checksum: checksum.map(i64::cast_unsigned),
             },
             missing_since_ms,
+            barrier: barrier.map(i64::cast_unsigned),
         })
+    }
+
+    /// Returns the end of a finished file.
+    pub(super) fn end(&self) -> Option<FileEnd> {
+        Some(FileEnd { watermark_ms: self.watermark_ms, barrier: self.barrier? })
+    }
+
+    /// Returns the end of a finished file that has records. A replay cannot do without such a file unless it skips it.
+    pub(super) fn end_of_records(&self) -> Option<FileEnd> {
+        if self.offset > 0 { self.end() } else { None }
     }
 }
 
@@ -120,7 +134,7 @@ impl FileTable {
     /// Returns the record of a file that has just been found.
     pub(super) fn new_record(&self, status: Status, version: FileVersion) -> FileRecord {
         let number = self.next_number;
-        FileRecord { status, number, offset: 0, watermark_ms: i64::MIN, version, missing_since_ms: None }
+        FileRecord { status, number, offset: 0, watermark_ms: i64::MIN, version, missing_since_ms: None, barrier: None }
     }
 
     /// Adds or replaces a record.

@@ -1,11 +1,16 @@
 //! Tests which files the inventory queues, remembers and forgets.
 
 use tokio::time::Instant;
+use weir_types::listing::Skipped;
 
 use super::*;
 
 fn file(path: &str, modified_ms: i64) -> ListedFile {
     ListedFile { path: path.to_owned(), version: FileVersion { bytes: 10, modified_ms, checksum: None } }
+}
+
+fn end_ms(end: Option<FileEnd>) -> Option<i64> {
+    end.map(|end| end.watermark_ms)
 }
 
 fn empty() -> Inventory {
@@ -46,7 +51,7 @@ fn a_name_is_read_again_only_for_other_contents_or_after_a_deletion() {
     assert_eq!(step(&[file("a", 4)], FileChange::New), 1);
     assert_eq!(step(&[], FileChange::New) + step(&[file("a", 4)], FileChange::New), 0, "it was only moved away");
     assert_eq!(step(&[], FileChange::New) + step(&[file("a", 5)], FileChange::Unchanged), 1);
-    assert_eq!((inventory.position(false).offset, inventory.state.lost_ms), (9, Some(4)));
+    assert_eq!((inventory.position(false).offset, end_ms(inventory.state.lost)), (9, Some(4)));
 }
 
 #[test]
@@ -56,7 +61,7 @@ fn a_deleted_file_is_forgotten_after_a_day_unless_the_directory_may_be_unmounted
     read(&mut inventory);
     let mut step = |files: &[ListedFile], now_ms| {
         list(&mut inventory, files, FileChange::New, now_ms);
-        (inventory.table.files().count(), inventory.state.missing_ms, inventory.state.lost_ms)
+        (inventory.table.files().count(), end_ms(inventory.state.missing), end_ms(inventory.state.lost))
     };
     assert_eq!(step(&[], 0), (3, Some(2), None));
     assert_eq!(step(&[], 2 * RETENTION_MS), (3, Some(2), None));
@@ -94,7 +99,7 @@ fn a_replay_reads_the_journal_without_the_files_that_it_skips_or_has_splits_for(
     assert_eq!(read(&mut old), ["new"], "a replaced file waits for the end of the rebuild");
     assert!(old.has_deferred());
 
-    let start = ListingState { skip_until_ms: Some(5), ..ListingState::default() }.into_position();
+    let start = ListingState { skipped: Some(Skipped::UntilMs(5)), ..ListingState::default() }.into_position();
     let mut shadow = Inventory::new(FileTable::default(), &start);
     for expected in [&["late", "new"][..], &[]] {
         for (path, record) in old.journal.as_ref().unwrap().lock().unwrap().iter() {
@@ -103,6 +108,8 @@ fn a_replay_reads_the_journal_without_the_files_that_it_skips_or_has_splits_for(
         assert_eq!(read(&mut shadow), expected);
     }
     assert_eq!(shadow.table.files().count(), 4);
-    let lost = |lost_ms| ListingState { lost_ms: Some(lost_ms), ..ListingState::default() }.into_position();
+    let lost = |watermark_ms| {
+        ListingState { lost: Some(FileEnd { watermark_ms, barrier: 0 }), ..ListingState::default() }.into_position()
+    };
     assert_eq!([5, 6].map(|lost_ms| shadow.check_replay(&lost(lost_ms)).is_ok()), [true, false]);
 }
