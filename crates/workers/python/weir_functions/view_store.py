@@ -1,7 +1,10 @@
 """Stores large views entry by entry in the server's state, and reads the entries that a request touches.
 
 A small view is pickled with its accumulator. A large one is pickled as a reference, which has its number within the
-accumulator. Nothing is kept from one request to the next.
+accumulator.
+
+The entries that a request has read or written are cached for the next one. An accumulator with large views ends with a
+random stamp, which is replaced whenever it is saved, so a cache entry is valid if its stamp is presented again.
 """
 
 from __future__ import annotations
@@ -10,7 +13,9 @@ import io
 import itertools
 import math
 import numbers
+import os
 import pickle
+from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from decimal import Decimal
@@ -27,38 +32,87 @@ PICKLE_PROTOCOL = 4
 INLINE_ENTRIES_MAX = 32
 # Reading one entry takes about as long as reading this many in bulk.
 ENTRIES_PER_READ = 64
+CACHE_BYTES_MAX = 64 << 20
+ENTRY_OVERHEAD_BYTES = 120
+STAMP_BYTES = 16
+# The byte after a stamp. A pickle ends with a full stop, and ignores what follows.
+STAMP_MARK = b"#"
 BYTES = DataType("BYTES")
 
 # The number of a view, the key of an entry, and its new value or None.
 Change = tuple[int, bytes, Optional[bytes]]
 
 
+class KnownEntries:
+    """The entries of a view that the worker has seen. A key that the view does not have can map to None."""
+
+    def __init__(self, *, is_complete: bool) -> None:
+        self.values: dict[bytes, bytes | None] = {}
+        self.is_complete = is_complete
+        self.size_bytes = ENTRY_OVERHEAD_BYTES
+
+    def put(self, key: bytes, value: bytes | None) -> None:
+        if key in self.values:
+            self.size_bytes -= ENTRY_OVERHEAD_BYTES + len(key) + len(self.values.pop(key) or b"")
+        if value is not None or not self.is_complete:
+            self.values[key] = value
+            self.size_bytes += ENTRY_OVERHEAD_BYTES + len(key) + len(value or b"")
+
+
+class ViewCache:
+    """The known entries of the most recently saved accumulators, by stamp and by the number of the view."""
+
+    def __init__(self) -> None:
+        self._views: OrderedDict[bytes, dict[int, KnownEntries]] = OrderedDict()
+        self._size_bytes = 0
+
+    def take(self, stamp: bytes) -> dict[int, KnownEntries]:
+        views = self._views.pop(stamp, {})
+        self._size_bytes -= sum(known.size_bytes for known in views.values())
+        return views
+
+    def add(self, views: dict[int, KnownEntries]) -> bytes:
+        """Returns the new stamp."""
+        stamp = os.urandom(STAMP_BYTES) + STAMP_MARK
+        size_bytes = sum(known.size_bytes for known in views.values())
+        if size_bytes <= CACHE_BYTES_MAX:
+            self._views[stamp] = views
+            self._size_bytes += size_bytes
+        while self._size_bytes > CACHE_BYTES_MAX:
+            self.take(next(iter(self._views)))
+        return stamp
+
+
+CACHE = ViewCache()
+
+
 class StoredEntries:
     """The entries that the server had for one view when the request began."""
 
-    def __init__(self, group: GroupViews, number: int, size: int) -> None:
+    def __init__(self, group: GroupViews, number: int, size: int, known: KnownEntries | None) -> None:
         self.group = group
         self.number = number
-        self._size = size
-        self._known: dict[bytes, bytes | None] = {}
-        self._is_complete = size == 0
+        self.known = known or KnownEntries(is_complete=size == 0)
+        self._reads_left = size // ENTRIES_PER_READ + 1
 
     def get(self, key: bytes) -> bytes | None:
-        if not self._is_complete and key not in self._known:
-            if len(self._known) * ENTRIES_PER_READ >= self._size:
-                self._read_all()
+        if not self.known.is_complete and key not in self.known.values:
+            if self._reads_left:
+                self._reads_left -= 1
+                self.known.put(key, self.group.read(self.number, key).get(key))
             else:
-                self._known[key] = self.group.read(self.number, key).get(key)
-        return self._known.get(key)
+                self._read_all()
+        return self.known.values.get(key)
 
     def items(self) -> list[tuple[bytes, bytes]]:
         self._read_all()
-        return [(key, value) for key, value in self._known.items() if value is not None]
+        return [(key, value) for key, value in self.known.values.items() if value is not None]
 
     def _read_all(self) -> None:
-        if not self._is_complete:
-            self._known.update(self.group.read(self.number, None))
-            self._is_complete = True
+        if not self.known.is_complete:
+            self.known = KnownEntries(is_complete=True)
+            for key, value in self.group.read(self.number, None).items():
+                self.known.put(key, value)
 
 
 class GroupViews:
@@ -73,9 +127,12 @@ class GroupViews:
         self._group = group
         self._stored: list[StoredEntries] = []
         self._written: set[int] = set()
+        self._cached: dict[int, KnownEntries] = {}
 
     def load(self, data: bytes) -> Any:
         """Unpickles the accumulator."""
+        if data.endswith(STAMP_MARK):
+            self._cached = CACHE.take(bytes(data[-STAMP_BYTES - len(STAMP_MARK) :]))
         with pickling_for(self):
             return pickle.loads(data)
 
@@ -87,10 +144,16 @@ class GroupViews:
         for entries in self._stored:
             if entries.number not in self._written:
                 self.changes += [(entries.number, key, None) for key, _ in entries.items()]
-        return data
+        if not self._written:
+            return data
+        views = {entries.number: entries.known for entries in self._stored if entries.number in self._written}
+        for number, key, value in self.changes:
+            if number in views:
+                views[number].put(key, value)
+        return data + CACHE.add(views)
 
     def open(self, number: int, size: int) -> StoredEntries:
-        self._stored.append(StoredEntries(self, number, size))
+        self._stored.append(StoredEntries(self, number, size, self._cached.pop(number, None)))
         return self._stored[-1]
 
     def create(self) -> StoredEntries:

@@ -3,8 +3,10 @@ package weir.worker;
 import java.io.IOException;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Deque;
 import java.util.List;
+import java.util.UUID;
 import java.util.function.IntFunction;
 import org.apache.flink.api.common.typeutils.TypeSerializer;
 import org.apache.flink.core.memory.DataInputDeserializer;
@@ -20,7 +22,8 @@ import org.apache.flink.table.types.logical.utils.LogicalTypeChecks;
  *
  * <p>A stored accumulator consists of a hash of its type's structure, and of the output of Flink's serialiser. That
  * output does not describe itself, so without the hash a changed class would silently misread a snapshot. If
- * the accumulator has large views, the number of stored entries of each of its views follows.
+ * the accumulator has large views, the stamp of its {@link KnownEntries} follows, and the number of stored entries
+ * of each view.
  */
 final class AggregateCall extends Call {
     private static final WireType STORED_TYPE = WireType.plain(WireType.Name.BYTES);
@@ -101,11 +104,15 @@ final class AggregateCall extends Call {
             throw new UsageException("the type of its accumulator has changed since the snapshot was taken");
         }
         Object accumulator = serializer.deserialize(input);
-        for (int view = 0; view < stores.length && input.available() > 0; view++) {
-            int size = input.readInt();
-            if (size > 0) {
-                stores[view] = new ViewStore(channel, viewRequests, index, view, size);
-                views.get(view).attach(accumulator, stores[view]);
+        if (input.available() > 0) {
+            KnownEntries[] cached = KnownEntries.take(new UUID(input.readLong(), input.readLong()));
+            for (int view = 0; view < stores.length; view++) {
+                int size = input.readInt();
+                if (size > 0) {
+                    KnownEntries known = cached == null ? null : cached[view];
+                    stores[view] = new ViewStore(channel, viewRequests, index, view, size, known);
+                    views.get(view).attach(accumulator, stores[view]);
+                }
             }
         }
         return new Group(index, accumulator, stores);
@@ -115,11 +122,13 @@ final class AggregateCall extends Call {
     private byte[] save(Group group, List<Object> changes) throws IOException {
         Object accumulator = group.accumulator();
         int[] sizes = new int[views.size()];
+        ViewStore[] saved = new ViewStore[views.size()];
         for (int view = 0; view < sizes.length; view++) {
             ViewStore store = group.stores()[view];
             if (views.get(view).isLarge(accumulator)) {
-                store = store == null ? new ViewStore(channel, viewRequests, group.index(), view, 0) : store;
+                store = store == null ? new ViewStore(channel, viewRequests, group.index(), view, 0, null) : store;
                 sizes[view] = views.get(view).save(accumulator, store, changes);
+                saved[view] = store;
             } else if (store != null) {
                 for (byte[] key : store.all().keySet()) {
                     changes.add(store.change(key, null));
@@ -136,6 +145,11 @@ final class AggregateCall extends Call {
         output.writeInt(layoutHash);
         serializer.serialize(accumulator, output);
         if (!refills.isEmpty()) {
+            UUID stamp = KnownEntries.keep(Arrays.stream(saved)
+                    .map(store -> store == null ? null : store.after(changes))
+                    .toArray(KnownEntries[]::new));
+            output.writeLong(stamp.getMostSignificantBits());
+            output.writeLong(stamp.getLeastSignificantBits());
             for (int size : sizes) {
                 output.writeInt(size);
             }

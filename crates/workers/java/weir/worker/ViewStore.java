@@ -2,10 +2,8 @@ package weir.worker;
 
 import java.io.IOException;
 import java.io.UncheckedIOException;
-import java.util.Arrays;
 import java.util.List;
 import java.util.NavigableMap;
-import java.util.TreeMap;
 import java.util.function.IntFunction;
 
 /** The serialised entries that the server had for one view of one group when the request began. */
@@ -27,17 +25,17 @@ final class ViewStore {
     private final int group;
     private final int view;
     private final int size;
-    /** The entries that have been read. A key that the server does not have maps to null. */
-    private final NavigableMap<byte[], byte[]> known = new TreeMap<>(Arrays::compareUnsigned);
-    private boolean isComplete;
+    private KnownEntries known;
+    private int reads;
 
-    ViewStore(Channel channel, ColumnWriter writer, int group, int view, int size) {
+    /** Creates a store. {@code cached} has the entries that earlier requests have seen, or is null. */
+    ViewStore(Channel channel, ColumnWriter writer, int group, int view, int size, KnownEntries cached) {
         this.channel = channel;
         this.writer = writer;
         this.group = group;
         this.view = view;
         this.size = size;
-        isComplete = size == 0;
+        known = cached == null ? new KnownEntries(size == 0) : cached;
     }
 
     int size() {
@@ -46,22 +44,32 @@ final class ViewStore {
 
     /** Returns the value of a key, or null. */
     byte[] get(byte[] key) {
-        if (!isComplete && !known.containsKey(key)) {
-            if ((long) known.size() * ENTRIES_PER_READ >= size) {
+        if (!known.isComplete && !known.values.containsKey(key)) {
+            if ((long) reads++ * ENTRIES_PER_READ >= size) {
                 return all().get(key);
             }
             known.put(key, null);
             read(key);
         }
-        return known.get(key);
+        return known.values.get(key);
     }
 
     /** Returns all entries in the order of their keys. */
     NavigableMap<byte[], byte[]> all() {
-        if (!isComplete) {
-            known.clear();
+        if (!known.isComplete) {
+            known = new KnownEntries(true);
             read(null);
-            isComplete = true;
+        }
+        return known.values;
+    }
+
+    /** Returns the known entries as they are after the group's {@code changes}. The store must not be used again. */
+    KnownEntries after(List<Object> changes) {
+        for (Object change : changes) {
+            Object[] fields = (Object[]) change;
+            if (fields[0].equals(view)) {
+                known.put((byte[]) fields[1], (byte[]) fields[2]);
+            }
         }
         return known;
     }
