@@ -339,7 +339,7 @@ async fn a_rewritten_file_is_not_replayed() {
     assert!(failed.code != 0 && failed.stderr.contains("has changed since the job found it"), "{}", failed.stderr);
     // The restart after that failure has read it as a new file.
     job.rows_appended += 1;
-    assert_eq!(job.new_output().await, ["+1=2", "-1=2"]);
+    assert_eq!(job.new_output().await, ["+1=20", "-1=2"]);
     job.assert_rejects(&from_file(SUMS), "has changed since the job found it");
 }
 

@@ -9,6 +9,7 @@
 mod common_subexpressions;
 mod eager_case;
 mod failures;
+mod partial_rows;
 mod unsettled;
 
 use std::collections::BTreeMap;
@@ -21,9 +22,9 @@ use arrow::datatypes::UInt8Type;
 use arrow_schema::{Field, Schema, SchemaRef};
 use datafusion::common::ScalarValue;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
-use datafusion::logical_expr::{ColumnarValue, Operator as BinaryOperator};
+use datafusion::logical_expr::ColumnarValue;
 use datafusion::physical_expr::PhysicalExpr;
-use datafusion::physical_expr::expressions::{BinaryExpr, Column};
+use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_expr::utils::collect_columns;
 use weir_functions::value_bytes;
 use weir_state::memory::Memory;
@@ -125,25 +126,6 @@ impl Expr {
             return Err(self.refused("The results are too large to fit in one batch."));
         }
         value.into_array(count).map_err(|error| self.failed(&error))
-    }
-
-    /// Returns whether a predicate is false or NULL for a row, whatever the values of its `unknown` columns are.
-    pub fn rules_out(&self, row: &RecordBatch, unknown: &[usize]) -> bool {
-        let part = |physical: &Arc<dyn PhysicalExpr>| Self::new(Arc::clone(physical), "").rules_out(row, unknown);
-        match self.physical.downcast_ref::<BinaryExpr>().map(|binary| (binary.op(), binary.left(), binary.right())) {
-            Some((BinaryOperator::And, left, right)) => part(left) || part(right),
-            Some((BinaryOperator::Or, left, right)) => part(left) && part(right),
-            _ if collect_columns(&self.physical).iter().any(|column| unknown.contains(&column.index())) => false,
-            _ => {
-                let holds = self.evaluate_array(row);
-                holds.is_ok_and(|holds| holds.as_boolean_opt().is_some_and(|holds| holds.true_count() == 0))
-            }
-        }
-    }
-
-    /// Returns the indexes of the columns that the expression reads.
-    pub fn columns(&self) -> Vec<usize> {
-        collect_columns(&self.physical).iter().map(Column::index).collect()
     }
 
     /// Returns the columns that the expression reads, and the expression rewritten for a batch of only those columns,
