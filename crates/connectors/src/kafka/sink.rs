@@ -371,19 +371,20 @@ impl Sender {
             }
         }
         if let Some(rejections) = &self.rejections {
-            letters.extend(broker_rejections(producer));
-            rejections.record(piece.values.iter().len().saturating_sub(letters.len()), letters)?;
+            report_outcomes(producer, rejections, letters)?;
         }
         send(producer, &run).await
     }
 }
 
-/// Takes the dead letters of the records that brokers have rejected since the last call.
-fn broker_rejections(producer: &Producer) -> Vec<DeadLetter> {
+/// Reports `letters`, and the records that brokers have written or rejected since the last call.
+fn report_outcomes(producer: &Producer, rejections: &Rejections, mut letters: Vec<DeadLetter>) -> Result<()> {
     let letter = |RejectedRecord { error, value }| {
         DeadLetter::of_rejected_record(error, value.as_deref().unwrap_or_default(), value.is_none())
     };
-    producer.take_rejected().into_iter().map(letter).collect()
+    let (written, rejected) = producer.take_outcomes();
+    letters.extend(rejected.into_iter().map(letter));
+    rejections.record(written, letters)
 }
 
 /// Queues records, retrying for as long as the brokers are unavailable. Any other error is returned immediately.
@@ -451,7 +452,7 @@ impl Output for Sender {
         let Some((producer, rejections)) = self.producer.as_mut().zip(self.rejections.as_ref()) else { return Ok(()) };
         match (producer.flush().await, &self.transactions) {
             (Err(error), Some(transactions)) => Err(transactions.explain(&self.client, error)),
-            (flushed, _) => flushed.and_then(|()| rejections.record(0, broker_rejections(producer))),
+            (flushed, _) => flushed.and_then(|()| report_outcomes(producer, rejections, Vec::new())),
         }
     }
 

@@ -133,6 +133,7 @@ impl Driver {
                     lane.written = Some(lane.written.flatten().or(offset));
                     lane.accepted_bytes_max = lane.accepted_bytes_max.max(sent.parcel.filled.len());
                     state.debloater.record(sent.parcel.filled.len(), None, Instant::now().into_std());
+                    state.written_records = state.written_records.saturating_add(sent.parcel.filled.count() as usize);
                     release(state, &sent);
                 }
                 Outcome::LeaderFound => lane.waiting.push_front(sent.parcel),

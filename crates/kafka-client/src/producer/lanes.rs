@@ -48,6 +48,7 @@ pub(super) struct State {
     /// Whether a record that a broker rejects is added to `rejected` instead of failing the producer.
     pub(super) skips_rejected: bool,
     pub(super) rejected: Vec<RejectedRecord>,
+    pub(super) written_records: usize,
 }
 
 /// The producer id, epoch and transactional id under which batches are written.

@@ -155,14 +155,16 @@ impl Producer {
     }
 
     /// Makes the producer skip the records that a broker rejects, instead of failing. The caller must collect them
-    /// regularly with [`Producer::take_rejected`].
+    /// regularly with [`Producer::take_outcomes`].
     pub fn skip_rejected(&self) {
         self.shared.state.lock().skips_rejected = true;
     }
 
-    /// Takes the skipped records. After a flush, they include all that were queued before it.
-    pub fn take_rejected(&self) -> Vec<RejectedRecord> {
-        std::mem::take(&mut self.shared.state.lock().rejected)
+    /// Returns the number of written records and the skipped records since the last call. After a flush, they include
+    /// all that were queued before it.
+    pub fn take_outcomes(&self) -> (usize, Vec<RejectedRecord>) {
+        let mut state = self.shared.state.lock();
+        (std::mem::take(&mut state.written_records), std::mem::take(&mut state.rejected))
     }
 
     /// Returns a topic's partition count, for use by a custom partitioner. The count is cached for
