@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use weir_types::changelog::Changelog;
+use weir_types::dead_letters::ErrorMode;
 use weir_types::graph::{CalcSpec, JobGraph, OperatorSpec, SinkSpec};
 use weir_types::ids::OperatorId;
 use weir_types::update::ShadowRole;
@@ -120,7 +121,11 @@ fn leftovers(graph: &JobGraph, source: OperatorId) -> Leftovers {
         let inputs = all_inputs.get(&operator.id).into_iter().flatten();
         let output = match (&operator.spec, inputs.filter_map(|edge| reached.get(&edge.from).copied()).max()) {
             (OperatorSpec::Source(scan), _) if operator.id == source && scan.connector.brings().delete => {
-                scan.calc.as_ref().map_or(Leftovers::Deleted, of_calc)
+                // Like a filter, an error mode can leave out the new row of an update.
+                match scan.connector.error_mode() {
+                    ErrorMode::Fail => scan.calc.as_ref().map_or(Leftovers::Deleted, of_calc),
+                    ErrorMode::Ignore | ErrorMode::Log => Leftovers::DeletedOrUpdated,
+                }
             }
             (OperatorSpec::Calc(calc), Some(input)) => input.max(of_calc(calc)),
             (OperatorSpec::Call(_), Some(input)) => input,

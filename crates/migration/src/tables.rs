@@ -74,7 +74,7 @@ pub(crate) fn required_columns(scan: &SourceSpec) -> BTreeSet<String> {
 
 /// Returns why two scans of one table can produce different rows, or different values in a column that both read.
 pub(crate) fn changed_scan(old: &SourceSpec, new: &SourceSpec) -> Option<String> {
-    let has_skipped = old.connector.error_mode() != ErrorMode::Fail && old.connector.format().is_some();
+    let has_skipped = old.connector.error_mode() != ErrorMode::Fail;
     // A malformed record would have failed the old version, so ignoring such records changes no past row.
     if !has_skipped && !ignores_parse_errors(&old.connector) && ignores_parse_errors(&new.connector) {
         let mut strict = new.clone();
@@ -104,6 +104,9 @@ pub(crate) fn changed_scan(old: &SourceSpec, new: &SourceSpec) -> Option<String>
         {
             let [from, to] = [*old, field].map(|field| types::name(field.data_type()));
             return Some(format!("column {} of table {table} changed from {from} to {to}", field.name()));
+        }
+        if has_skipped && before.get(&label).is_some_and(|old| old.is_nullable() != field.is_nullable()) {
+            return Some(format!("NOT NULL of column {} of table {table} has changed", field.name()));
         }
     }
     (required_columns(old) != required_columns(new))

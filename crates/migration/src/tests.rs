@@ -189,6 +189,20 @@ fn tables_and_settings_affect_only_the_state_that_depends_on_them() {
 }
 
 #[test]
+fn a_wider_column_of_a_database_table_recovers_skipped_rows() {
+    let verdict = |column: &str, mode: &str| {
+        let table = format!(
+            "CREATE TABLE t (k INT, v {column}) WITH ('connector' = 'jdbc', 'url' = 'jdbc:postgresql://127.0.0.1/shop',
+             'table-name' = 't', 'error-handling.mode' = '{mode}');"
+        );
+        verdicts(&table, "SELECT k, MAX(v) m FROM t GROUP BY k")
+    };
+    assert!(!verdict("[INT|BIGINT]", "fail").starts_with("rebuilt"));
+    assert!(verdict("[INT|BIGINT]", "ignore").starts_with("rebuilt: column v of table t changed from INT to BIGINT"));
+    assert!(verdict("INT [NOT NULL|]", "ignore").starts_with("rebuilt"));
+}
+
+#[test]
 fn an_update_recognises_another_spelling_of_a_stream() {
     for (stream, aliases) in [("'[t|default/t]'", 1), ("'[t|other/t]'", 0)] {
         let [old, new] = versions(&script(&TABLES.replace("'t'", stream), SUMS));
