@@ -1,12 +1,14 @@
 //! Tests the state of aggregates: large views, and accumulators with `OVER`.
 
+use std::ops::Range;
+
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::Cluster;
 use weir_testkit::functions::{build_jar, flink_lib, has_python};
 
 use super::failures::add_changes;
 use super::{MODULE, python_functions};
-use crate::support::{append, covering, drain, has_read, read, runs_after, submit};
+use crate::support::{covering, drain, has_read, read, runs_after, submit};
 
 /// `summary` returns the number and the sum of the values in its map, and the length of the list of all insertions.
 const PYTHON_SUMMARY: &str = "CREATE TEMPORARY FUNCTION summary AS $$
@@ -76,12 +78,13 @@ async fn large_views_survive_a_kill_and_a_rescale(declaration: &str) {
     let last = cluster.weir_json(&["stop", &job]);
     let last = last["id"].as_str().expect("an id");
 
-    let expected = [0, 1, 2].map(|part| {
+    let mut expected = [0, 1, 2].map(|part| {
         let inserted: Vec<u32> = (0..1110).filter(|n| n % 10 % 3 == part).collect();
         let present: Vec<u32> = inserted.iter().copied().filter(|n| *n >= 600).collect();
         format!("{}/{}/{}", present.len(), present.iter().sum::<u32>(), inserted.len())
     });
-    let results = query_snapshot(&cluster, last, "checked", "SELECT checked['result'] FROM TABLE ORDER BY part");
+    expected.sort();
+    let results = query_snapshot(&cluster, last, "checked", "SELECT checked['result'] FROM TABLE ORDER BY 1");
     assert_eq!(results, expected.join(" "));
     // The maps have 510 entries, and the lists 1,110.
     assert_eq!(query_snapshot(&cluster, last, "entry_value", "SELECT COUNT(*) FROM TABLE"), "1620");
@@ -120,12 +123,18 @@ async fn a_running_aggregate_continues_from_an_accumulator_and_from_stored_rows(
                 SELECT total(n) OVER (PARTITION BY n % 2 ORDER BY ts) AS running FROM t;",
             python_functions(&cluster, MODULE)
         );
+        // One partition lets the watermark pass the first rows before the savepoint.
         assert_eq!(cluster.weir(&["stream", "create", &input]).code, 0);
-        append(&cluster, &input, &[1, 2, 3, 4].map(|n| json!({"n": n})));
+        let append = |numbers: Range<u32>| {
+            let lines: Vec<String> = numbers.map(|n| json!({"n": n}).to_string()).collect();
+            let file = cluster.write("rows.jsonl", &lines.join("\n"));
+            assert_eq!(cluster.weir(&["stream", "append", &input, &file]).code, 0);
+        };
+        append(1..5);
         let job = submit(&cluster, &script, &["-D", &format!("table.exec.function.over-state={state}")]);
         covering(&cluster, &job, 4).await;
         let savepoint = cluster.weir_json(&["stop", &job]);
-        append(&cluster, &input, &[5, 6].map(|n| json!({"n": n})));
+        append(5..7);
         let job = submit(&cluster, &script, &["-p", "2", "-s", savepoint["id"].as_str().unwrap()]);
         covering(&cluster, &job, 6).await;
         drain(&cluster, &job).await;
