@@ -191,7 +191,8 @@ impl Setup {
 
     /// Returns whether the input is an append-only log, whose old records can be deleted once the job has read all of it.
     pub(crate) fn has_expiring_input(&self) -> bool {
-        matches!(self.source, Source::Stream | Source::Kafka) && self.watermarks != Watermarks::MaxDrift
+        let reads_all_input = self.watermarks != Watermarks::MaxDrift && self.partitions == Partitions::Fixed;
+        matches!(self.source, Source::Stream | Source::Kafka) && reads_all_input
     }
 
     /// Returns whether the first column is unique in the result.
