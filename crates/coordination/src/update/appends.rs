@@ -163,7 +163,7 @@ pub(super) fn align_event_time(
 }
 
 /// Returns whether an old and a new source may read the same records. Different paths can include the same files.
-fn shares_data(input: &UpdateInput<'_>, old: &SourceRecord, new: &SourceRecord) -> bool {
+pub(super) fn shares_data(input: &UpdateInput<'_>, old: &SourceRecord, new: &SourceRecord) -> bool {
     let table = |graph, source: &SourceRecord| Some(find(graph, &source.uid)?.spec.table()?.1);
     let tables = table(&input.job.graph, old).zip(table(input.graph, new));
     tables.is_some_and(|(old, new)| input.identities.relation(old, new) != TableRelation::Different)
@@ -173,7 +173,7 @@ fn shares_data(input: &UpdateInput<'_>, old: &SourceRecord, new: &SourceRecord) 
             .any(|split| old.splits.iter().any(|old| is_same(old, split) || listings::may_share_files(old, split)))
 }
 
-fn reads(graph: &JobGraph, operator: &Operator, source: &SourceRecord) -> bool {
+pub(super) fn reads(graph: &JobGraph, operator: &Operator, source: &SourceRecord) -> bool {
     upstream(graph, operator.id, |_| false).iter().any(|feeder| uid(feeder) == source.uid)
 }
 

@@ -14,6 +14,7 @@ mod history;
 mod listings;
 mod open_windows;
 mod operators;
+mod overlaps;
 mod results;
 mod rollback;
 mod shadow;
@@ -218,6 +219,7 @@ fn design(input: &UpdateInput<'_>, kept_inputs: KeptInputs) -> Result<UpdateDesi
         combined = Some(sources::combine(input, both, &starts, &mut recipe)?);
     }
     appends::check_pending_results(input, &next, &sinks)?;
+    overlaps::check(input, &next)?;
     window_cuts::inherit(input, &mut graph, &next.rebuilt);
     let new = continuation::carry_over(input, graph)?;
     recipe.output = history::extend(input, &tables, &next, &sinks);
