@@ -5,22 +5,29 @@
 mod snapshot_io;
 mod table_io;
 
+use std::time::Duration;
+
 use weir_coordination::checkpoint::{Contents, Event as Step};
 use weir_coordination::leader::{Draft, Effect, Event as Decide};
 use weir_coordination::metadata::{JobRecord, SnapshotEntry};
+use weir_replication::Node;
 use weir_service::failpoint;
 use weir_state::manifest::Manifest;
 use weir_types::deployment::Placement;
 use weir_types::ids::{JobId, SnapshotId};
 use weir_types::transaction::SinkTransaction;
-use weir_types::{Code, Result};
+use weir_types::{Code, Error, Result};
 
 use super::{Leader, Then};
+use crate::cluster::metadata::Machine;
 use crate::event::Event;
 use crate::snapshots::storage;
 use crate::tables::{output, sources};
 use snapshot_io::SnapshotIo;
 use table_io::TableIo;
+
+/// How often a trial commit checks whether its update has ended.
+const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Leader {
     pub(super) fn carry_out(&mut self, effect: Effect) {
@@ -140,7 +147,11 @@ impl Leader {
             // A complete snapshot ends the way back of an update, and its commit can then only be repeated.
             if let Some(record) = switching {
                 let prepared = SinkTransaction::in_snapshot(&manifest.operators);
-                if let Err(error) = output::try_commit(&store, &record, &prepared).await {
+                let tried = tokio::select! {
+                    tried = output::try_commit(&store, &record, &prepared) => tried,
+                    error = end_of_switch(&node, &job) => Err(error),
+                };
+                if let Err(error) = tried {
                     return Decide::TrialCommitFailed { job, attempt: record.attempt, snapshot, error };
                 }
             }
@@ -161,6 +172,15 @@ impl Leader {
             Decide::Step(job, step)
         });
     }
+}
+
+/// Waits until a job's update no longer needs its trial commit, and returns the error with which the snapshot fails. The
+/// old version cannot restart while that snapshot is in progress.
+async fn end_of_switch(node: &Node<Machine>, job: &JobId) -> Error {
+    while node.read(|machine| machine.0.jobs.get(job).is_some_and(|record| record.reversal().is_some())) {
+        tokio::time::sleep(SWITCH_POLL_INTERVAL).await;
+    }
+    Error::new(Code::Cancelled, "the update ended during its trial commit")
 }
 
 /// Starts an effect without a result. The garbage collector removes anything that it leaves.

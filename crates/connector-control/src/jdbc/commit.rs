@@ -1,7 +1,7 @@
 //! Commits and aborts [staged](super::staging) output. A snapshot's changes to one database become visible in one transaction.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use tracing::warn;
@@ -21,6 +21,9 @@ use crate::{OutputCommitter, check_lost};
 
 /// The time limit of one statement. It is long because a commit may move the whole output of a batch job.
 const STATEMENT_TIMEOUT: Duration = Duration::from_hours(1);
+/// How long a trial commit waits for a lock before it starts again. The database does not notice that a waiting session has
+/// been dropped, so the locks of a cancelled trial delay the old version for this long.
+const TRIAL_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[async_trait]
 impl OutputCommitter for Jdbc {
@@ -86,15 +89,25 @@ impl OutputCommitter for Jdbc {
     async fn try_commit(&self, sinks: &[(&CommittedSink, Vec<PreparedTransaction>)]) -> Result<()> {
         let ranges = Handles::decode(sinks.iter().flat_map(|(_, transactions)| transactions)).ranges;
         let Some((first, _)) = sinks.first().filter(|_| !ranges.is_empty()) else { return Ok(()) };
-        let mut session = open(first).await?;
-        let ending = match session.dialect() {
-            Dialect::Postgres => "SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK",
-            Dialect::MySql => "ROLLBACK",
-        };
-        // The hints advise on a commit that has been decided.
-        commit(&mut session, &ranges, ending).await.map_err(|error| Error { hint: None, ..error })?;
-        session.close();
-        Ok(())
+        let started = Instant::now();
+        loop {
+            let mut session = open(first).await?;
+            let seconds = TRIAL_LOCK_TIMEOUT.as_secs();
+            let (setup, ending) = match session.dialect() {
+                Dialect::Postgres => (format!("SET lock_timeout = '{seconds}s'"), "SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK"),
+                Dialect::MySql => (format!("SET innodb_lock_wait_timeout = {seconds}, lock_wait_timeout = {seconds}"), "ROLLBACK"),
+            };
+            session.execute(&setup).await?;
+            match commit(&mut session, &ranges, ending).await {
+                Ok(_) => {
+                    session.close();
+                    return Ok(());
+                }
+                Err(error) if error.code == Code::Timeout && started.elapsed() < STATEMENT_TIMEOUT => {}
+                // The hints advise on a commit that has been decided.
+                Err(error) => return Err(Error { hint: None, ..error }),
+            }
+        }
     }
 
     async fn restore_warning(&self, sink: &CommittedSink, transactions: &[PreparedTransaction]) -> Option<String> {
