@@ -14,7 +14,7 @@ use crate::access::AccessScope;
 use crate::cluster::metadata::now;
 use crate::disconnect::WaitingCalls;
 use crate::event::{Answer, Event, UpdateCaller};
-use crate::planning::updates::{UpdateOrder, cut_notices, partial_warnings};
+use crate::planning::updates::{UpdateOrder, commit_warning, cut_notices, partial_warnings};
 
 impl Leader {
     pub(super) fn update(&mut self, request: pb::UpdateJobRequest, caller: UpdateCaller, to: Answer<pb::JobUpdate>) {
@@ -63,9 +63,14 @@ impl Leader {
             caller: caller.caller.clone(),
             slots: self.core.scheduler().slots_within_reach(&id),
             time_index: self.state(|state| self.core.time_index(&id).with_retained(state, &job)),
+            output_error: self.commit_failure(&id),
             job,
             request,
         })
+    }
+
+    fn commit_failure(&self, job: &JobId) -> Option<Error> {
+        self.core.output_error(job).map(|error| error.clone().without_record_data())
     }
 
     pub(super) fn cancel_update(&mut self, wanted: &pb::JobRequest, to: Answer<pb::JobUpdate>) {
@@ -114,6 +119,9 @@ impl Leader {
                 .ok_or_else(|| Error::new(Code::FailedPrecondition, format!("job {job} has never been updated")))?;
             let savepoint = update.savepoint.as_ref().and_then(|savepoint| state.snapshots.get(savepoint));
             let (records_read, records_total) = progress(state, record);
+            let mut warnings = partial_warnings(&record.graph, &update.history.output);
+            warnings.extend(cut_notices(&record.graph));
+            warnings.extend(self.commit_failure(job).filter(|_| record.awaits_switch()).as_ref().map(commit_warning));
             Ok(pb::JobUpdate {
                 job_id: job.to_string(),
                 number: update.number,
@@ -126,8 +134,7 @@ impl Leader {
                 records_read,
                 records_total,
                 failure: update.failure.as_ref().map(Into::into),
-                warnings: [partial_warnings(&record.graph, &update.history.output), cut_notices(&record.graph)]
-                    .concat(),
+                warnings,
             })
         })
     }

@@ -46,6 +46,8 @@ pub(crate) struct UpdateOrder {
     /// The slots that the job can use, including its own.
     pub(crate) slots: usize,
     pub(crate) time_index: TimeIndex,
+    /// The reason why the job's output could not be committed yet, without record data.
+    pub(crate) output_error: Option<Error>,
 }
 
 /// The new version as it is planned for a new job, with the facts that do not depend on the tolerance.
@@ -119,6 +121,13 @@ impl Planner {
         let store = &self.store.only(home.as_ref())?;
         let renews_logins = Box::pin(identities::renew_logins(store, &mut order.job.graph, &script.graph)).await;
         let UpdateOrder { id, request, job, number, .. } = &order;
+        // A new login may be all that the commit needs.
+        if let Some(cause) = order.output_error.as_ref().filter(|_| !renews_logins) {
+            if !request.plan_only && !cause.code.is_retryable() {
+                return Err(blocked_output(job, cause));
+            }
+            script.warnings.push(commit_warning(cause));
+        }
         script.identities = identities::identify(store, &job.graph, &script.graph).await?;
         let mut warnings = std::mem::take(&mut script.warnings);
         warnings.extend(checks::couple_related_sinks(store, &mut script.graph).await);
@@ -324,6 +333,22 @@ async fn check_restartable(store: &StoreClient, old: &JobGraph, script: &NewScri
         Ok(_) => Ok(()),
         Err(error) => Err(obstacle(format!("it cannot use {}", error.message))),
     }
+}
+
+/// Returns the error for an update of a job whose sink rejects a commit. No version can withdraw a decided commit.
+fn blocked_output(job: &JobRecord, cause: &Error) -> Error {
+    let id = &job.id;
+    let remedy = cause.hint.as_deref().unwrap_or("Remove the cause in the sink; the commit is retried.");
+    Error::new(
+        Code::FailedPrecondition,
+        format!("job {id} cannot be updated until its output is committed: {}", cause.message),
+    )
+    .with_hint(format!("{remedy} Then repeat this command. `weir job show {id}` has the details."))
+}
+
+/// Returns the warning for an update that waits for a commit which has failed with `cause`.
+pub(crate) fn commit_warning(cause: &Error) -> String {
+    format!("the update waits until the job's output is committed (see `weir job show`): {}", cause.message)
 }
 
 /// Describes how a job that keeps failing is updated.
