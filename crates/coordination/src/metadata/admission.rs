@@ -160,7 +160,9 @@ impl State {
             return check(level, QuotaDimension::Savepoints, limits.savepoints, 0, 1)
                 .map_err(|error| self.name_deletable(error, level, &entry.namespace, Naming::Oldest));
         };
-        check(level, QuotaDimension::Savepoints, limits.savepoints, sums.savepoints.len() as u64, 1)
+        let replaced = self.replaced_savepoint(entry).is_some_and(|replaced| replaced.falls_under(level));
+        let counted = (sums.savepoints.len() as u64).saturating_sub(u64::from(replaced));
+        check(level, QuotaDimension::Savepoints, limits.savepoints, counted, 1)
             .map_err(|error| self.name_deletable(error, level, &entry.namespace, Naming::Oldest))?;
         if let (Some(limit), Some(((_, last), _))) = (limits.minimum_interval_ms, sums.savepoints.last())
             && self.clock.since(now, *last) < limit
@@ -185,6 +187,14 @@ impl State {
             return Err(self.name_deletable(error, level, &entry.namespace, Naming::OlderThan(since)));
         }
         Ok(())
+    }
+
+    /// Returns the savepoint that a rollback reads, if `entry` is the rollback's own. It cannot be evicted yet, and would
+    /// otherwise block the only way back.
+    fn replaced_savepoint(&self, entry: &SnapshotEntry) -> Option<&SnapshotEntry> {
+        let plan = self.jobs.get(&entry.job)?.update.as_ref()?.plan.as_ref()?;
+        let saved = plan.recipe.saved_state.as_ref().filter(|_| entry.trigger == Trigger::Update)?;
+        self.snapshots.get(&saved.savepoint)
     }
 
     /// When the oldest completed savepoint of a level was admitted.
