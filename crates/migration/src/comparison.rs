@@ -123,6 +123,14 @@ pub(crate) fn inputs_of(graph: &JobGraph, outputs: &Outputs, operator: &Operator
     (0..operator.spec.inputs()).map(input).collect()
 }
 
+/// Returns whether one of the new `inputs` has no origin in common with the input of `old` that it replaces.
+fn is_matched_by_name(old: &Definition<'_>, inputs: &[Vec<Branch>], swap: usize) -> bool {
+    inputs.iter().enumerate().any(|(number, branches)| {
+        let before = &old.inputs[number ^ swap].branches;
+        branches.iter().all(|new| before.iter().all(|old| old.origin != new.origin))
+    })
+}
+
 /// Returns the sinks that an operator feeds.
 fn sinks_of<'a>(definition: &Definition<'a>) -> Vec<&'a Operator> {
     sinks_after(definition.graph, definition.operator)
@@ -375,6 +383,10 @@ impl<'a> Comparer<'a> {
             }
             let (tolerance, substitutes) = allowances(self.tolerance, old, &new);
             let mismatch = match match_state(&mut self.terms, old, &new, tolerance, substitutes)? {
+                MatchOutcome::OtherClause(reason) if is_matched_by_name(old, inputs, swap) => (
+                    MismatchLevel::Clause,
+                    format!("{reason} (the columns of a replaced input are matched by name, so they must keep their names)"),
+                ),
                 MatchOutcome::OtherClause(reason) => (MismatchLevel::Clause, reason),
                 MatchOutcome::Incomplete(missing) => {
                     if has_same_uid {
