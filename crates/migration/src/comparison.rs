@@ -385,7 +385,9 @@ impl<'a> Comparer<'a> {
             let mismatch = match match_state(&mut self.terms, old, &new, tolerance, substitutes)? {
                 MatchOutcome::OtherClause(reason) if is_matched_by_name(old, inputs, swap) => (
                     MismatchLevel::Clause,
-                    format!("{reason} (the columns of a replaced input are matched by name, so they must keep their names)"),
+                    format!(
+                        "{reason} (the columns of a replaced input are matched by name, so they must keep their names)"
+                    ),
                 ),
                 MatchOutcome::OtherClause(reason) => (MismatchLevel::Clause, reason),
                 MatchOutcome::Incomplete(missing) => {

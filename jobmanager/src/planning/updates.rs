@@ -338,12 +338,14 @@ async fn check_restartable(store: &StoreClient, old: &JobGraph, script: &NewScri
 /// Returns the error for an update of a job whose sink rejects a commit. No version can withdraw a decided commit.
 fn blocked_output(job: &JobRecord, cause: &Error) -> Error {
     let id = &job.id;
-    let remedy = cause.hint.as_deref().unwrap_or("Remove the cause in the sink; the commit is retried.");
     Error::new(
         Code::FailedPrecondition,
         format!("job {id} cannot be updated until its output is committed: {}", cause.message),
     )
-    .with_hint(format!("{remedy} Then repeat this command. `weir job show {id}` has the details."))
+    .with_hint(format!(
+        "The commit is retried until the sink accepts it. Remove the cause there, such as a constraint, or follow the advice \
+         of `weir job show {id}`. Then repeat this command."
+    ))
 }
 
 /// Returns the warning for an update that waits for a commit which has failed with `cause`.

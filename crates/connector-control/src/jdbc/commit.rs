@@ -94,8 +94,12 @@ impl OutputCommitter for Jdbc {
             let mut session = open(first).await?;
             let seconds = TRIAL_LOCK_TIMEOUT.as_secs();
             let (setup, ending) = match session.dialect() {
-                Dialect::Postgres => (format!("SET lock_timeout = '{seconds}s'"), "SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK"),
-                Dialect::MySql => (format!("SET innodb_lock_wait_timeout = {seconds}, lock_wait_timeout = {seconds}"), "ROLLBACK"),
+                Dialect::Postgres => {
+                    (format!("SET lock_timeout = '{seconds}s'"), "SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK")
+                }
+                Dialect::MySql => {
+                    (format!("SET innodb_lock_wait_timeout = {seconds}, lock_wait_timeout = {seconds}"), "ROLLBACK")
+                }
             };
             session.execute(&setup).await?;
             match commit(&mut session, &ranges, ending).await {

@@ -49,6 +49,16 @@ async fn totals_outlast_a_new_union_operand_and_another_stream() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_second_declaration_of_a_counted_stream_is_rejected() {
+    let job = UpdatedJob::start(SUMS, &[(1, 1), (1, 8)]).await;
+    let union = "(SELECT k, v FROM input WHERE v >= 5 UNION ALL SELECT k, v FROM lesser WHERE v < 5)";
+    let edited =
+        format!("CREATE TABLE lesser WITH ('stream' = 'test/in') LIKE input; {}", SUMS.replace("input", union));
+    let rejected = job.cluster.weir(&["update", &job.id, &job.file(&edited), "--from-now"]).stderr;
+    assert!(rejected.contains("would include them twice"), "{rejected}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn open_windows_survive_another_watermark_delay_and_a_new_call() {
     let query = |delay: u32, call: &str| {
         format!(
