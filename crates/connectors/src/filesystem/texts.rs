@@ -50,6 +50,12 @@ impl Texts {
         let path = file.location();
         let guard = RewriteGuard::new(file);
         let in_file = |error| in_file(path, error);
+        let is_later_range = range.is_some_and(|range| range.start > 0);
+        // The header decides the order of the fields, and the reader of the first range reports its warning. It is read
+        // before the range is opened, because the streams of a local file share one position.
+        if is_later_range && self.header.is_some() {
+            self.skip_header(&mut RecordReader::new(self.open_whole(file)?, self.framing, 0), path).map_err(in_file)?;
+        }
         let (mut reader, start) = match range {
             None => (RecordReader::new(self.open_whole(file)?, self.framing, 0), 0),
             Some(range) => ranges::open(file, self.framing, range)
@@ -57,13 +63,8 @@ impl Texts {
         };
         let mut warning = None;
         let mut line_origin = String::new();
-        if range.is_some_and(|range| range.start > 0) {
+        if is_later_range {
             line_origin = format!(" (counted from byte {start})");
-            // The header decides the order of the fields. The reader of the first range reports its warning.
-            if self.header.is_some() {
-                self.skip_header(&mut RecordReader::new(self.open_whole(file)?, self.framing, 0), path)
-                    .map_err(in_file)?;
-            }
         } else {
             warning = self.skip_header(&mut reader, path).map_err(in_file)?;
         }
