@@ -12,11 +12,21 @@ use weir_types::{Error, Result};
 
 use super::routes::RequestBody;
 
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
+
 /// A body whose objects have not been parsed yet.
 pub(super) struct JsonObjects(Vec<u8>);
 
 impl RequestBody for JsonObjects {
-    fn parse(body: Vec<u8>) -> Result<Self> {
+    fn parse(mut body: Vec<u8>) -> Result<Self> {
+        if body.starts_with(GZIP_MAGIC) {
+            return Err(Error::invalid("the body is compressed with gzip, which is not supported")
+                .with_hint("Disable compression in the sender."));
+        }
+        if body.starts_with(BYTE_ORDER_MARK) {
+            body.drain(..BYTE_ORDER_MARK.len());
+        }
         if body.trim_ascii().is_empty() { Err(Error::invalid("the body is empty")) } else { Ok(Self(body)) }
     }
 }

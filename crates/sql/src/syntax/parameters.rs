@@ -3,7 +3,11 @@
 //! Invariant: a value becomes exactly one literal expression, whatever it contains. Placeholders are found in the tokens
 //! that the parser reads, so a question mark in a string, an identifier or a comment is not one.
 
+use std::collections::BTreeMap;
+
+use arrow::datatypes::DataType;
 use serde_json::Value;
+use serde_json::value::RawValue;
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 use weir_types::{Error, Result};
 
@@ -17,7 +21,7 @@ const FORMS: &str = r#"A parameter is a string, a number, a boolean, null, an ar
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` if the numbers of placeholders and parameters differ, or a parameter has no literal.
-pub fn bind_parameters(script: &str, parameters: &[Value]) -> Result<String> {
+pub fn bind_parameters(script: &str, parameters: &[Box<RawValue>]) -> Result<String> {
     let script = if script.contains('\n') { script.to_owned() } else { script.replace('\r', "\n") };
     let places = placeholders(&characters::tokens(&script)?);
     if places.len() != parameters.len() {
@@ -67,25 +71,50 @@ fn placeholders(tokens: &[TokenWithSpan]) -> Vec<Location> {
     places
 }
 
-fn literal(value: &Value) -> Result<String, String> {
-    Ok(match value {
+/// Returns the literal of a value. A number keeps its own text, and so its digits and its type.
+fn literal(raw: &RawValue) -> Result<String, String> {
+    let text = raw.get();
+    // The parser limits the depth of a `Value`, and thereby this recursion.
+    Ok(match serde_json::from_str::<Value>(text).map_err(|error| error.to_string())? {
         Value::Null => "NULL".to_owned(),
-        Value::Bool(value) => if *value { "TRUE" } else { "FALSE" }.to_owned(),
-        Value::Number(number) if number.to_string().starts_with('-') => format!("({number})"),
-        Value::Number(number) => number.to_string(),
+        Value::Bool(value) => if value { "TRUE" } else { "FALSE" }.to_owned(),
+        Value::Number(_) if text.starts_with('-') => format!("({text})"),
+        Value::Number(_) => text.to_owned(),
         Value::String(text) => format!("'{}'", text.replace('\'', "''")),
         Value::Array(elements) if elements.is_empty() => return Err("SQL has no literal for an empty array".to_owned()),
-        Value::Array(elements) => {
-            format!("ARRAY[{}]", elements.iter().map(literal).collect::<Result<Vec<_>, _>>()?.join(", "))
+        Value::Array(_) => {
+            let elements: Vec<&RawValue> = serde_json::from_str(text).map_err(|error| error.to_string())?;
+            format!("ARRAY[{}]", elements.into_iter().map(literal).collect::<Result<Vec<_>, _>>()?.join(", "))
         }
-        Value::Object(members) => match (members.get("type"), members.get("value"), members.len()) {
-            (Some(Value::String(data_type)), Some(value), 2) => typed(data_type, value)?,
-            _ => return Err("an object must have exactly the members type and value".to_owned()),
-        },
+        Value::Object(members) => {
+            let raw_members: BTreeMap<String, &RawValue> =
+                serde_json::from_str(text).map_err(|error| error.to_string())?;
+            match (members.get("type"), members.get("value").zip(raw_members.get("value")), members.len()) {
+                (Some(Value::String(data_type)), Some((value, raw)), 2) => typed(data_type, value, raw)?,
+                _ => return Err("an object must have exactly the members type and value".to_owned()),
+            }
+        }
     })
 }
 
-fn typed(name: &str, value: &Value) -> Result<String, String> {
+/// Returns whether a cast of `value` to `data_type` would wrap around.
+fn overflows(value: &Value, data_type: &DataType) -> bool {
+    match (value, data_type) {
+        (Value::Array(values), DataType::List(element)) => {
+            values.iter().any(|value| overflows(value, element.data_type()))
+        }
+        (Value::Number(number), _) if data_type.is_signed_integer() => {
+            let limit = 1_i128 << (8 * data_type.primitive_width().unwrap_or(8) - 1);
+            match number.as_i64() {
+                Some(whole) => !(-limit..limit).contains(&i128::from(whole)),
+                None => number.as_f64().is_none_or(|real| real.abs() >= limit as f64),
+            }
+        }
+        _ => false,
+    }
+}
+
+fn typed(name: &str, value: &Value, raw: &RawValue) -> Result<String, String> {
     // Without quotes and comments, the text cannot have more than the parser of types has seen.
     let is_plain = name.chars().all(|character| character.is_ascii_alphanumeric() || " _(),<>".contains(character));
     let parsed = parse_type(name, Location::empty()).ok().filter(|_| is_plain);
@@ -97,7 +126,8 @@ fn typed(name: &str, value: &Value) -> Result<String, String> {
             }
             format!("X'{digits}'")
         }
-        value => literal(value)?,
+        value if overflows(value, &parsed.data_type) => return Err(format!("the value is out of range for {name}")),
+        _ => literal(raw)?,
     };
     Ok(format!("CAST({value} AS {name})"))
 }
@@ -107,6 +137,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    fn bind(script: &str, parameters: &str) -> Result<String> {
+        bind_parameters(script, &serde_json::from_str::<Vec<Box<RawValue>>>(parameters).unwrap())
+    }
+
+    #[test]
+    fn numbers_keep_their_text() {
+        for number in ["0.9999999999999999", "0.000003", "12345678901234567890123", "1e3"] {
+            let parameters = format!(r#"[ {number} , {{"type": "STRING", "value": {number} }}]"#);
+            assert_eq!(bind("?,?", &parameters).unwrap(), format!(" {number} , CAST({number} AS STRING) "));
+        }
+    }
 
     #[test]
     fn each_value_becomes_one_literal() {
@@ -120,14 +162,14 @@ mod tests {
             (json!({"type": "DECIMAL(3, 1)", "value": "1.5"}), "CAST('1.5' AS DECIMAL(3, 1))"),
             (json!({"type": "BYTES", "value": "00fF"}), "CAST(X'00fF' AS BYTES)"),
         ] {
-            assert_eq!(bind_parameters("SELECT -?", &[value]).unwrap(), format!("SELECT - {literal} "));
+            assert_eq!(bind("SELECT -?", &format!("[{value}]")).unwrap(), format!("SELECT - {literal} "));
         }
     }
 
     #[test]
     fn other_question_marks_are_not_placeholders() {
         let script = "SELECT 'é?', `?` /* ? */ -- ?\n// ?\nFROM t MATCH_RECOGNIZE (PATTERN ((A?) B*?) DEFINE A AS x = ";
-        assert_eq!(bind_parameters(&format!("{script}?)"), &[json!(1)]).unwrap(), format!("{script} 1 )"));
+        assert_eq!(bind(&format!("{script}?)"), "[1]").unwrap(), format!("{script} 1 )"));
     }
 
     #[test]
@@ -139,8 +181,10 @@ mod tests {
             (json!([{"type": "INT) + (1", "value": 1}]), "\"INT) + (1\" is not a type"),
             (json!([{"type": "INT --", "value": 1}]), "\"INT --\" is not a type"),
             (json!([{"type": "BYTES", "value": "0'"}]), "pairs of hexadecimal digits"),
+            (json!([{"type": "INT", "value": 3_000_000_000_i64}]), "the value is out of range for INT"),
+            (json!([{"type": "ARRAY<TINYINT>", "value": [-128, 128]}]), "out of range for ARRAY<TINYINT>"),
         ] {
-            let error = bind_parameters("SELECT ?", parameters.as_array().unwrap()).unwrap_err();
+            let error = bind("SELECT ?", &parameters.to_string()).unwrap_err();
             assert!(error.message.ends_with(message), "{error}");
         }
     }

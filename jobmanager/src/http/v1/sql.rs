@@ -12,6 +12,7 @@ use futures::TryStreamExt;
 use futures::stream::BoxStream;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use serde_json::value::RawValue;
 use utoipa::{IntoParams, ToSchema};
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::execute_reply::Event as ExecuteEvent;
@@ -40,7 +41,8 @@ struct Statement {
     sql: String,
     /// The values of the `?` placeholders in `sql`, in order. An object such as `{"type": "DATE", "value": "2026-01-31"}`
     /// gives a value an SQL type.
-    parameters: Option<Vec<Value>>,
+    #[schema(value_type = Option<Vec<Value>>)]
+    parameters: Option<Vec<Box<RawValue>>>,
     /// The session from the previous statement's `done` event.
     session: Option<Session>,
     /// Job options, which override the session's settings.
