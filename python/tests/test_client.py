@@ -119,6 +119,20 @@ def test_parameters_keep_their_values():
         admin.query("SELECT ?", [])
 
 
+def test_maps_of_data_frames_can_be_appended():
+    query = "SELECT ARRAY[MAP['a', 1]] AS m"
+    admin.create_stream("records/maps")
+    admin.append("records/maps", admin.query(query).to_arrow())
+    admin.append("records/maps", admin.query(query).to_pandas())
+    admin.append("records/maps", [{"m": pd.NaT}])
+    result = admin.query(
+        """CREATE TEMPORARY TABLE maps (m ARRAY<MAP<STRING, INT>>)
+        WITH ('connector' = 'stream-store', 'stream' = 'records/maps', 'scan.bounded.mode' = 'latest');
+        SELECT m[1]['a'] AS a FROM maps"""
+    )
+    assert sorted(result.to_arrow()["a"].to_pylist(), key=str) == [1, 1, None]
+
+
 def test_dates_decimals_and_data_frames_can_be_appended():
     row = {
         "n": 9007199254740993,
