@@ -97,7 +97,7 @@ final class AggregateCall extends Call {
     private Group load(int index, byte[] bytes) throws IOException {
         ViewStore[] stores = new ViewStore[views.size()];
         if (bytes == null) {
-            return new Group(index, function.createAccumulator(), stores);
+            return newGroup(index, function.createAccumulator(), stores);
         }
         DataInputDeserializer input = new DataInputDeserializer(bytes);
         if (bytes.length < Integer.BYTES || input.readInt() != layoutHash) {
@@ -114,6 +114,15 @@ final class AggregateCall extends Call {
                     views.get(view).attach(accumulator, stores[view]);
                 }
             }
+        }
+        return newGroup(index, accumulator, stores);
+    }
+
+    private Group newGroup(int index, Object accumulator, ViewStore[] stores) {
+        for (int view = 0; view < stores.length; view++) {
+            int number = view;
+            views.get(view).compareKeysByContent(
+                    accumulator, () -> new ViewStore(channel, viewRequests, index, number, 0, null));
         }
         return new Group(index, accumulator, stores);
     }

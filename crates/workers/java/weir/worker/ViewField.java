@@ -5,6 +5,7 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.function.Supplier;
 import java.util.function.UnaryOperator;
 import org.apache.flink.table.api.dataview.ListView;
 import org.apache.flink.table.api.dataview.MapView;
@@ -27,10 +28,12 @@ final class ViewField {
     private final UnaryOperator<Object> getter;
     /** The codecs of the keys and the values of a map, or the codec of the values of a list. */
     private final List<StoredView.Codec> codecs;
+    private final boolean hasArrayKeys;
 
     private ViewField(DataType type, UnaryOperator<Object> getter) {
         this.getter = getter;
         codecs = type.getChildren().get(0).getChildren().stream().map(StoredView.Codec::new).toList();
+        hasArrayKeys = isMap() && type.getChildren().get(0).getChildren().get(0).getConversionClass().isArray();
     }
 
     /** Returns the views of an accumulator. Snapshots identify a view by its index in this list. */
@@ -56,6 +59,15 @@ final class ViewField {
     /** Lets the view of a deserialised accumulator read its entries from {@code store}. */
     void attach(Object accumulator, ViewStore store) {
         setContents(getter.apply(accumulator), isMap() ? storedMap(store) : storedList(store));
+    }
+
+    /** Makes a small map compare array keys by content, as a large one does. A {@code HashMap} uses their identity. */
+    void compareKeysByContent(Object accumulator, Supplier<ViewStore> emptyStore) {
+        if (hasArrayKeys && contents(accumulator) instanceof Map<?, ?> entries && !(entries instanceof StoredMap)) {
+            StoredMap map = storedMap(emptyStore.get());
+            map.putAll(entries);
+            setContents(getter.apply(accumulator), map);
+        }
     }
 
     /** Returns whether the entries of the view must be stored individually. */
