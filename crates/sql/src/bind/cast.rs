@@ -65,6 +65,9 @@ impl Context<'_> {
         } else {
             self.convert(value, &target.data_type, attempt)?
         };
+        if is_legacy && from == DataType::Boolean && target.data_type == DataType::Utf8 {
+            return Ok(Value { expr: self.udf("lower", vec![cast.expr])?, ..cast });
+        }
         let cast = match (target.digits, own_digits) {
             (_, Some(digits)) if target.data_type == DataType::Utf8 => {
                 Value { expr: self.udf("$cut_zeros", vec![cast.expr, lit(digits as i32)])?, ..cast }
