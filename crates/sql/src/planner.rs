@@ -42,7 +42,7 @@ use crate::syntax::{
     Insert, Show, Shown, Statement, StatementKind, create_function, legacy, script, table_like, temporary,
 };
 use crate::tables::inferred::{FileSchemas, SchemaRequest};
-use crate::tables::{Catalog, Entry, fixtures};
+use crate::tables::{Catalog, Entry};
 use crate::{explain, show};
 use inherited::{DeclaredStatements, Inherited};
 use jobs::{Boundary, Job};
@@ -329,6 +329,7 @@ impl<'a> Planner<'a> {
             }
             StatementKind::Insert(insert) => {
                 let write = self.insert(insert)?;
+                self.check_overwrite_in_test(insert, &write)?;
                 self.add_write(write, insert.statement_set);
             }
             StatementKind::Show(show) => self.show(show)?,
@@ -387,10 +388,11 @@ impl<'a> Planner<'a> {
         if insert.overwrites {
             self.mark_overwritten(&mut table, insert.location)?;
         }
-        table = self.catalog.replacements.sink(&table)?;
+        let declared = table;
+        let mut table = self.catalog.replacements.sink(&declared)?;
         let query = self.written_query(&insert.query, insert.location)?;
         let indices = table.writable();
-        let writable: Vec<&Column> = indices.iter().map(|index| &table.columns[*index]).collect();
+        let writable: Vec<&Column> = indices.iter().map(|index| &declared.columns[*index]).collect();
         let targets = targets(insert, &writable)?;
         let expected = targets.iter().filter(|source| matches!(source, ColumnSource::Selected(_))).count();
         if query.columns.len() != expected {
@@ -431,6 +433,9 @@ impl<'a> Planner<'a> {
             let target = &Column { length: target.length.filter(|_| !is_uncut), ..Column::clone(target) };
             let value = Context { at, ..cx }.assign(Assignment { value, name, target })?;
             let (value, is_checked) = if self.settings.drops_nulls { unchecked(value) } else { (value, true) };
+            // The file that replaces a table in a test has strings as the keys of its maps.
+            let stored_type = &table.columns[*index].data_type;
+            let value = if *stored_type == target.data_type { value } else { cx.cast(value, stored_type)? };
             let (expr, column) = table.written(*index, value)?;
             if !is_checked {
                 dropped_nulls.push(column.name.clone());
@@ -446,7 +451,6 @@ impl<'a> Planner<'a> {
             batch::mark_static_partition(&mut table, insert, &columns, &exprs)?;
         }
         let rel = Arc::new(Rel { kind: Kind::Calc { input: query, predicate: None, exprs }, columns });
-        let rel = if self.settings.fixtures.is_some() { fixtures::stored_rows(&table, rel)? } else { rel };
         Ok(Write { table, rel, at, is_batch: self.settings.is_batch, restore: self.settings.restore.clone() })
     }
 

@@ -57,6 +57,11 @@ fn collect(directory: &Path, cases: &mut Vec<Case>) -> Result<()> {
             return Err(Error::invalid(format!("{} has two fixtures for table {table}", directory.display())));
         }
     }
+    for (table, path) in &fixtures.inputs {
+        let bytes = std::fs::read(path).map_err(|error| unreadable(Path::new(path), &error))?;
+        let has_changes = path.ends_with(Fixtures::CHANGES_SUFFIX);
+        fixtures.members.insert(table.clone(), rows::input_member_names(&String::from_utf8_lossy(&bytes), has_changes));
+    }
     if !fixtures.inputs.is_empty() || !fixtures.expected.is_empty() {
         cases.push(Case { directory: directory.to_owned(), fixtures });
     }
@@ -78,12 +83,15 @@ impl Case {
                 directories.get(&format!("{table}{suffix}")).map_or(Ok(String::new()), |path| contents(path))
             };
             let file = self.fixtures.expected.get(table).map(Path::new);
-            let columns = file.map(|file| rows::member_names(&read(file)?)).transpose()?.unwrap_or_default();
+            let given = file.map(read).transpose()?.unwrap_or_default();
+            let copy = text(Fixtures::COPIED_ROWS)?;
+            rows::check_nested_members(&given, &copy)?;
+            let columns = rows::member_names(&given)?;
             let mut actual = Rows::new(columns.clone());
             actual.add_rows(&text(Fixtures::WRITTEN_ROWS)?)?;
             actual.add_changes(&text(Fixtures::WRITTEN_CHANGES)?)?;
             let mut expected = Rows::new(columns);
-            expected.add_rows(&text(Fixtures::COPIED_ROWS)?)?;
+            expected.add_rows(&copy)?;
             if file.is_some() || !actual.lines().is_empty() {
                 results.insert(table.to_owned(), TableResult { actual, expected: file.map(|_| expected) });
             }

@@ -1,11 +1,13 @@
 //! Compares the rows of a table as a multiset.
 //!
-//! Rows are compared as text. That is exact because one encoder has written both the actual and the expected rows.
+//! Rows are compared as text. That is exact because one encoder has written both the actual and the expected rows, and
+//! the entries of maps are sorted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 use serde_json::value::RawValue;
 use weir_types::{Error, Result};
 
@@ -79,6 +81,77 @@ pub(super) fn member_names(text: &str) -> Result<Vec<String>> {
     Ok(names)
 }
 
+/// Returns the names of the members of the rows of an input. Malformed lines are left to the job.
+pub(super) fn input_member_names(text: &str, has_changes: bool) -> Vec<String> {
+    let mut rows: Vec<Members> = Vec::new();
+    for line in text.lines() {
+        if has_changes {
+            let changes = parsed::<Change>(line).unwrap_or_default();
+            rows.extend(changes.into_iter().flat_map(|change| [change.before, change.after]).flatten());
+        } else {
+            rows.extend(parsed::<Members>(line).unwrap_or_default());
+        }
+    }
+    let names: BTreeSet<String> = rows.into_iter().flat_map(|row| row.0).map(|(name, _)| name).collect();
+    names.into_iter().collect()
+}
+
+/// Rejects a nested member of the `expected` rows that their `copy` lacks, because it is not a field of its ROW.
+pub(super) fn check_nested_members(expected: &str, copy: &str) -> Result<()> {
+    let known = member_paths(copy)?;
+    // An object that is read into a STRING column has no members in the copy.
+    let objects: BTreeSet<&[String]> = known.iter().map(|path| &path[..path.len() - 1]).collect();
+    let given = member_paths(expected)?;
+    match given.difference(&known).find(|path| path.len() > 1 && objects.contains(&path[..path.len() - 1])) {
+        Some(path) => {
+            Err(Error::invalid(format!("an expected row has the member {:?}, which is not a field", path.join("."))))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the paths of all members of the rows in `text`, without the indices of arrays.
+fn member_paths(text: &str) -> Result<BTreeSet<Vec<String>>> {
+    let mut paths = BTreeSet::new();
+    let mut pending: Vec<(Vec<String>, Value)> =
+        parsed::<Value>(text)?.into_iter().map(|row| (Vec::new(), row)).collect();
+    while let Some((path, value)) = pending.pop() {
+        match value {
+            Value::Array(elements) => pending.extend(elements.into_iter().map(|element| (path.clone(), element))),
+            Value::Object(members) => {
+                for (name, member) in members {
+                    let mut inner = path.clone();
+                    inner.push(name);
+                    paths.insert(inner.clone());
+                    pending.push((inner, member));
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok(paths)
+}
+
+/// Returns the text of a value with the members of its objects sorted, because the entries of a map have no order.
+fn sorted(value: &RawValue) -> Result<String> {
+    let text = value.get();
+    let mut parts = Vec::new();
+    if text.starts_with('{') {
+        for (name, member) in parsed::<Members>(text)?.into_iter().flat_map(|object| object.0) {
+            parts.push(format!("{}:{}", Value::from(name), sorted(&member)?));
+        }
+        parts.sort();
+        Ok(format!("{{{}}}", parts.join(",")))
+    } else if text.starts_with('[') {
+        for element in parsed::<Vec<Box<RawValue>>>(text)?.into_iter().flatten() {
+            parts.push(sorted(&element)?);
+        }
+        Ok(format!("[{}]", parts.join(",")))
+    } else {
+        Ok(text.to_owned())
+    }
+}
+
 impl Rows {
     pub(super) fn new(columns: Vec<String>) -> Self {
         Self { columns, counts: BTreeMap::new() }
@@ -107,7 +180,9 @@ impl Rows {
             .with_detail(format!("the columns are {}", names.join(", "))));
         }
         let kept = row.iter().filter(|(name, _)| self.columns.is_empty() || self.columns.contains(name));
-        let members: Vec<String> = kept.map(|(name, value)| format!("{}: {value}", serde_json::json!(name))).collect();
+        let member =
+            |name: &str, value: &RawValue| sorted(value).map(|value| format!("{}: {value}", Value::from(name)));
+        let members = kept.map(|(name, value)| member(name, value)).collect::<Result<Vec<_>>>()?;
         *self.counts.entry(format!("{{{}}}", members.join(", "))).or_default() += count;
         Ok(())
     }

@@ -10,7 +10,7 @@ mod row_filter;
 mod row_groups;
 mod scan;
 mod schema;
-mod spec;
+pub(crate) mod spec;
 mod splits;
 mod watermarks;
 

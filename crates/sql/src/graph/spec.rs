@@ -1,6 +1,6 @@
 //! Converts nodes to operator specs and operator names, and encodes their expressions.
 
-mod formats;
+pub(crate) mod formats;
 
 use arrow::datatypes::SchemaRef;
 use datafusion::common::Column as DfColumn;

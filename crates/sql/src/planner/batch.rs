@@ -21,6 +21,7 @@ use crate::relations::simplify::simplify;
 use crate::relations::{Column, Rel, Table, internal};
 use crate::settings::Settings;
 use crate::syntax::Insert;
+use crate::tables::fixtures::Replacements;
 
 /// The default restart strategy. It is limited, because a batch job must end even if every attempt fails.
 const RESTART_STRATEGY: RestartStrategy = RestartStrategy::FixedDelay { attempts_max: Some(3), delay_ms: 5_000 };
@@ -81,10 +82,12 @@ pub(super) fn is_batch_job(writes: &[Write]) -> Result<bool> {
 }
 
 /// Checks that every source is bounded, and that no other part of the job uses a directory that is overwritten.
-pub(super) fn check_tables(nodes: &[Node]) -> Result<()> {
+pub(super) fn check_tables(nodes: &[Node], replacements: &Replacements) -> Result<()> {
     for node in nodes {
         match &node.kind {
-            NodeKind::Source(table) if !table.kind().is_bounded(&table.connector) => {
+            NodeKind::Source(table)
+                if !table.kind().is_bounded(&table.connector) || replacements.is_unbounded(&table.name) =>
+            {
                 let what = format!("table {} is unbounded, so it cannot be read in batch mode", table.name);
                 return Err(Error::new(Code::InvalidSql, what).with_hint(
                     "Give it an end, for example with 'scan.bounded.mode' or 'number-of-rows', or SET \

@@ -1,12 +1,67 @@
 //! Completes the job of a test. See [`crate::tables::fixtures`].
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use weir_types::{Error, Result};
 
 use super::{Planner, Write};
-use crate::error::nearest;
-use crate::tables::Entry;
+use crate::error::{nearest, unsupported};
+use crate::relations::{Kind, Rel};
+use crate::syntax::Insert;
+use crate::tables::{Entry, fixtures};
 
 impl Planner<'_> {
+    /// Rejects an overwrite that may replace the rows of an earlier INSERT, because the files of a test only grow.
+    pub(super) fn check_overwrite_in_test(&mut self, insert: &Insert, write: &Write) -> Result<()> {
+        if self.settings.fixtures.is_none() {
+            return Ok(());
+        }
+        let name = &write.table.name;
+        let partition: BTreeMap<String, String> =
+            insert.partition.iter().map(|(column, value)| (column.value.clone(), value.to_string())).collect();
+        let overlaps = |other: &BTreeMap<String, String>| {
+            other.iter().all(|(column, value)| partition.get(column).is_none_or(|own| own == value))
+        };
+        let inserts = &mut self.catalog.replacements.inserts;
+        if insert.overwrites && inserts.iter().any(|(table, other)| table == name && overlaps(other)) {
+            let what = format!("a test that overwrites the rows of an earlier INSERT into table {name}");
+            return Err(unsupported(write.at, what, "Test the two statements in separate scripts."));
+        }
+        inserts.push((name.clone(), partition));
+        Ok(())
+    }
+
+    /// Returns the writes of a job with one write for each keyed sink, which keeps the last row of each key. Returns
+    /// `None` outside of a test.
+    pub(super) fn stored_in_test(&self, writes: &[Write]) -> Result<Option<Vec<Write>>> {
+        if self.settings.fixtures.is_none() {
+            return Ok(None);
+        }
+        let mut stored: Vec<Write> = Vec::new();
+        for write in writes {
+            let name = &write.table.name;
+            if !fixtures::is_keyed(&write.table) {
+                stored.push(write.clone());
+            } else if stored.iter().all(|other| other.table.name != *name) {
+                let same_sink = writes.iter().filter(|other| other.table == write.table);
+                let inputs: Vec<Arc<Rel>> = same_sink.map(|other| Arc::clone(&other.rel)).collect();
+                if self.writes.iter().filter(|other| other.table.name == *name).count() > inputs.len() {
+                    let what = format!("a test in which several jobs write table {name}, which has a primary key,");
+                    let hint = "Put the INSERTs into one statement set, or test them in separate scripts.";
+                    return Err(unsupported(write.at, what, hint));
+                }
+                let rows = if inputs.len() == 1 {
+                    Arc::clone(&write.rel)
+                } else {
+                    Arc::new(Rel { kind: Kind::Union(inputs), columns: write.rel.columns.clone() })
+                };
+                stored.push(Write { rel: fixtures::stored_rows(&write.table, rows)?, ..write.clone() });
+            }
+        }
+        Ok(Some(stored))
+    }
+
     /// Checks that each fixture belongs to a table, and adds the writes that copy the expected rows.
     pub(super) fn copy_expected_rows(&mut self) -> Result<()> {
         let Some(fixtures) = self.settings.fixtures.clone() else { return Ok(()) };

@@ -114,6 +114,8 @@ impl Planner<'_> {
 
     pub(super) fn job(&self, writes: &[Write], settings: &Settings) -> Result<Job> {
         let is_batch = batch::is_batch_job(writes)?;
+        let stored = self.stored_in_test(writes)?;
+        let writes = stored.as_deref().unwrap_or(writes);
         let queries: Vec<Arc<Rel>> = writes.iter().map(|write| Arc::clone(&write.rel)).collect();
         let queries = if is_batch { with_rows_for_empty_inputs(&queries) } else { queries };
         let written: Vec<&Arc<Rel>> = queries.iter().collect();
@@ -146,7 +148,7 @@ impl Planner<'_> {
             nodes.iter().filter_map(|node| if let NodeKind::Source(table) = &node.kind { Some(table) } else { None });
         options.source_idle_timeout_ms = longest_idle_timeout_ms(read, options.source_idle_timeout_ms);
         if is_batch {
-            batch::check_tables(&nodes)?;
+            batch::check_tables(&nodes, &self.catalog.replacements)?;
             batch::adjust_options(&mut options, settings, writes);
         }
         for warning in changelog::infer(&mut nodes)? {

@@ -7,16 +7,19 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::lit;
 use serde_json::json;
 use weir_types::Result;
 use weir_types::access::Secret;
 use weir_types::changelog::Takes;
+use weir_types::connector::{CHANGELOG_MODE, UPSERT};
 use weir_types::dead_letters::{ERROR_MODE, ERROR_TARGET};
 
 use super::{options, upsert};
-use crate::error::invalid;
+use crate::error::{invalid, nearest};
+use crate::graph::spec::formats;
 use crate::relations::{Column, Kind, Origin, Rel, Role, Table, column};
 use crate::syntax::TableOption;
 
@@ -25,6 +28,8 @@ use crate::syntax::TableOption;
 pub struct Fixtures {
     /// The files that are read. A name that ends with [`Fixtures::CHANGES_SUFFIX`] has change events instead of rows.
     pub inputs: BTreeMap<String, String>,
+    /// The names of the members that the rows of each input have.
+    pub members: BTreeMap<String, Vec<String>>,
     /// The files with expected rows. The job copies them, so that they are formatted like the rows that it writes.
     pub expected: BTreeMap<String, String>,
     /// The directory in which each table gets a directory with one of the suffixes below.
@@ -45,12 +50,12 @@ impl Fixtures {
 
     /// Returns the value of [`Fixtures::OPTION`].
     pub fn to_option(&self) -> String {
-        json!([self.inputs, self.expected, self.output]).to_string()
+        json!([self.inputs, self.members, self.expected, self.output]).to_string()
     }
 
     pub(crate) fn parse(option: &str) -> Option<Self> {
-        let (inputs, expected, output) = serde_json::from_str(option).ok()?;
-        Some(Self { inputs, expected, output })
+        let (inputs, members, expected, output) = serde_json::from_str(option).ok()?;
+        Some(Self { inputs, members, expected, output })
     }
 
     /// Returns the table that is read instead of `table`. Without a file, no job can use it.
@@ -67,9 +72,32 @@ impl Fixtures {
                 .with_hint(format!("Put its rows into {name}.jsonl.")));
         }
         let mut source = in_files(table, path, has_changes)?;
+        source.unusable = source.unusable.or(self.check_members(table).err());
+        if has_changes && table.connector.is_upsert() {
+            source.connector.options.insert(CHANGELOG_MODE.to_owned(), UPSERT.to_owned());
+        }
+        let is_of_values = |key: &str| key.ends_with(".ignore-parse-errors") && !key.starts_with("key.");
+        if let Some((_, value)) = table.connector.options.iter().find(|(key, _)| is_of_values(key)) {
+            source.connector.options.insert("json.ignore-parse-errors".to_owned(), value.clone());
+        }
         let error_options = [ERROR_MODE, ERROR_TARGET].map(|key| table.connector.options.get_key_value(key));
         source.connector.options.extend(error_options.into_iter().flatten().map(|(k, v)| (k.clone(), v.clone())));
         Ok(source)
+    }
+
+    /// Rejects a member that is not read, because a misspelt one would make its column NULL.
+    fn check_members(&self, table: &Table) -> Result<()> {
+        let stored =
+            table.columns.iter().zip(&table.origins).filter(|(_, origin)| !matches!(origin, Origin::Computed(_)));
+        let names: Vec<&str> = stored.map(|(column, _)| column.name.as_str()).collect();
+        let mut members = self.members.get(&table.name).into_iter().flatten();
+        let Some(unknown) = members.find(|member| !names.contains(&member.as_str())) else { return Ok(()) };
+        let what =
+            format!("the fixture of table {} has the member {unknown:?}, which is not a stored column", table.name);
+        Err(invalid(table.location, what).with_hint(match nearest(unknown, names.iter().copied()) {
+            Some(near) => format!("Did you mean {near}?"),
+            None => format!("Remove it. The columns are {}.", names.join(", ")),
+        }))
     }
 
     /// Returns the table that is written instead of `table`. It accepts updates only if `table` does.
@@ -77,6 +105,15 @@ impl Fixtures {
         let has_changes = table.connector.takes() != Takes::Inserts;
         let path = self.directory(table, if has_changes { Self::WRITTEN_CHANGES } else { Self::WRITTEN_ROWS });
         let mut sink = in_files(table, &path, has_changes)?;
+        for column in &mut sink.columns {
+            column.data_type = with_string_keys(&column.data_type);
+        }
+        // The table's own format must accept the maps that only its replacement converts.
+        let converted = (0..table.columns.len()).filter(|index| {
+            table.origins[*index] == Origin::Physical
+                && table.columns[*index].data_type != sink.columns[*index].data_type
+        });
+        formats::check(table, converted.map(|index| &table.columns[index]))?;
         for (origin, own) in sink.origins.iter_mut().zip(&table.origins) {
             if matches!(own, Origin::Metadata { is_virtual: true, .. }) {
                 *origin = Origin::Computed(lit(ScalarValue::Null));
@@ -90,7 +127,7 @@ impl Fixtures {
         let plain = |index: usize| {
             let column = &table.columns[index];
             let role = if column.role == Role::Multiset { Role::Multiset } else { Role::Plain };
-            Column { role, nullable: true, ..column.clone() }
+            Column { role, data_type: with_string_keys(&column.data_type), nullable: true, ..column.clone() }
         };
         let columns: Vec<Column> = table.writable().into_iter().map(plain).collect();
         let stored = Table {
@@ -117,6 +154,8 @@ pub(crate) struct Replacements {
     pub(crate) fixtures: Option<Arc<Fixtures>>,
     /// Each table with its replacement and the rows of that, so that all readers share one scan.
     sources: RefCell<Vec<(Arc<Table>, Source)>>,
+    /// The table of each INSERT so far, with the constants of its PARTITION clause.
+    pub(crate) inserts: Vec<(String, BTreeMap<String, String>)>,
 }
 
 type Source = (Arc<Table>, Arc<Rel>);
@@ -131,11 +170,22 @@ impl Replacements {
         }
         let source = Arc::new(fixtures.source(table)?);
         let mut rows = Arc::new(Rel { kind: Kind::Scan(Arc::clone(&source)), columns: source.columns.clone() });
-        if is_updating(table) && !source.primary_key.is_empty() {
+        if source.connector.is_upsert() {
+            rows = upsert::rows(&source)?;
+        } else if is_updating(table) && !source.primary_key.is_empty() {
             rows = upsert::latest_changes(&source, rows)?;
         }
         sources.push((Arc::clone(table), (Arc::clone(&source), Arc::clone(&rows))));
         Ok(Some((source, rows)))
+    }
+
+    /// Returns whether the table `name` is unbounded outside of the test.
+    pub(crate) fn is_unbounded(&self, name: &str) -> bool {
+        let sources = self.sources.borrow();
+        // A hint can make one use of a table bounded.
+        let uses: Vec<&Arc<Table>> =
+            sources.iter().map(|(table, _)| table).filter(|table| table.name == name).collect();
+        !uses.is_empty() && uses.iter().all(|table| !table.kind().is_bounded(&table.connector))
     }
 
     /// Returns the table that is written instead of `table`, which is the same outside of a test.
@@ -144,15 +194,35 @@ impl Replacements {
     }
 }
 
-/// Returns the rows that remain in a sink of [`Fixtures::sink`]: if it has changes, a row replaces the one with its key.
+/// Returns whether a row replaces the one with its key in a sink of [`Fixtures::sink`].
+pub(crate) fn is_keyed(sink: &Table) -> bool {
+    !sink.primary_key.is_empty() && sink.connector.has_change_format()
+}
+
+/// Returns the rows that remain in a sink for which [`is_keyed`] holds.
 pub(crate) fn stored_rows(sink: &Table, rows: Arc<Rel>) -> Result<Arc<Rel>> {
-    if sink.primary_key.is_empty() || !sink.connector.has_change_format() {
-        return Ok(rows);
-    }
     let writable = sink.writable();
     let key: Vec<usize> = (0..writable.len()).filter(|index| sink.primary_key.contains(&writable[*index])).collect();
     let columns = rows.columns.clone();
     Ok(upsert::last_of_each_key(&key, rows, sink.location)?.project((0..).map(column).zip(columns)))
+}
+
+/// Returns the type with strings as the keys of its maps, as JSON requires.
+fn with_string_keys(data_type: &DataType) -> DataType {
+    let typed = |field: &FieldRef, data_type: DataType| Arc::new(Field::clone(field).with_data_type(data_type));
+    let converted = |field: &FieldRef| typed(field, with_string_keys(field.data_type()));
+    match data_type {
+        DataType::Struct(fields) => DataType::Struct(fields.iter().map(converted).collect()),
+        DataType::List(element) => DataType::List(converted(element)),
+        DataType::Map(entries, is_sorted) => match entries.data_type() {
+            DataType::Struct(parts) if parts.len() == 2 => {
+                let parts = vec![typed(&parts[0], DataType::Utf8), converted(&parts[1])];
+                DataType::Map(typed(entries, DataType::Struct(parts.into())), *is_sorted)
+            }
+            _ => data_type.clone(),
+        },
+        _ => data_type.clone(),
+    }
 }
 
 fn is_updating(table: &Table) -> bool {

@@ -90,3 +90,33 @@ FAIL shop.test/c
     assert_eq!(updated("totals"), "{\"name\": \"ann\", \"total\": 54.50}\n");
     assert_eq!(updated("latest"), "{\"customer\": 7, \"id\": 2}\n");
 }
+
+#[test]
+fn verdicts_follow_the_real_tables() {
+    let tables = "
+        CREATE TABLE i (id INT PRIMARY KEY NOT ENFORCED, v INT) WITH ('connector' = 'stream-store', 'stream' = 'shop/i',
+            'changelog.mode' = 'upsert');
+        CREATE TABLE o (id INT PRIMARY KEY NOT ENFORCED, m MAP<INT, INT>) WITH ('connector' = 'print');
+        CREATE TABLE f (id INT) WITH ('connector' = 'filesystem', 'path' = 'f', 'format' = 'csv');";
+    let insert = "INSERT INTO o SELECT id, MAP[1, v, 2, v] FROM i;";
+    let batch = "SET 'execution.runtime-mode' = 'batch'; SET 'table.dml-sync' = 'true';";
+    let events = r#"{"op": "c", "after": {"id": 1, "v": 5}}
+        {"op": "c", "after": {"id": 2, "v": 6}}
+        {"op": "d", "before": {"id": 2}}"#;
+    let misspelt = r#"{"op": "c", "after": {"id": 1, "vv": 5}}"#;
+    for (statements, input, verdict) in [
+        (format!("{insert} {insert}"), events, "PASS"),
+        (insert.to_owned(), misspelt, "the member \"vv\", which is not a stored column"),
+        (format!("{batch} {insert}"), events, "table i is unbounded"),
+        (format!("{batch} INSERT INTO f VALUES (1); INSERT OVERWRITE f VALUES (2);"), "", "an earlier INSERT"),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        fs::create_dir(directory.join("s.test")).unwrap();
+        fs::write(directory.join("s.sql"), format!("{tables} {statements}")).unwrap();
+        fs::write(directory.join("s.test/i.debezium.jsonl"), input).unwrap();
+        fs::write(directory.join("s.test/o.expected.jsonl"), r#"{"id": 1, "m": {"2": 5, "1": 5}}"#).unwrap();
+        let (_, shown) = weir_test(directory, &["s.sql"]);
+        assert!(shown.contains(verdict), "{statements}: {shown}");
+    }
+}

@@ -11,7 +11,7 @@ use crate::error::{invalid, unsupported};
 use crate::relations::{Column, Origin, Table};
 
 /// Rejects columns that the table's format cannot represent.
-pub(super) fn check<'c>(table: &Table, columns: impl IntoIterator<Item = &'c Column>) -> Result<()> {
+pub(crate) fn check<'c>(table: &Table, columns: impl IntoIterator<Item = &'c Column>) -> Result<()> {
     let Some(format) = table.connector.options.get("format") else { return Ok(()) };
     let stored = table.origins.iter().filter(|origin| **origin == Origin::Physical).count();
     if format == "raw" && stored != 1 && !table.connector.options.contains_key(KEY_FIELDS) {
