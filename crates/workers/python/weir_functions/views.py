@@ -7,6 +7,7 @@ Pickled accumulators refer to this module, its classes and its functions by name
 from __future__ import annotations
 
 import copyreg
+import json
 import pickle
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping, MutableSequence
 from typing import Any, SupportsIndex
@@ -272,3 +273,16 @@ def opened(view: ListView | MapView, number: int, size: int) -> ListView | MapVi
     view._stored = GroupViews.current.open(number, size)
     view._unread = size
     return view
+
+
+def teach_json() -> None:
+    """Lets `json.dumps` encode views, which functions may treat as a list and a dict."""
+    reject = json.JSONEncoder.default
+
+    def default(encoder: json.JSONEncoder, value: Any) -> Any:
+        return value.copy() if isinstance(value, (ListView, MapView)) else reject(encoder, value)
+
+    json.JSONEncoder.default = default  # type: ignore[method-assign,assignment]
+
+
+teach_json()
