@@ -341,7 +341,13 @@ impl FilesystemSource {
                     let missing = missing.with_hint(
                         "It existed when the job was created. Every TaskManager must see it under the same path.",
                     );
-                    if may_be_gone { pass_over(&table, &files.root, &path, missing) } else { Err(missing) }
+                    let skipped =
+                        if may_be_gone { pass_over(&table, &files.root, &path, missing) } else { Err(missing) };
+                    if skipped.is_ok() && expected.is_some() {
+                        // Without a version, the file counts as new if a later listing has it again.
+                        let _cancelled = sender.blocking_send(Ok(Read::Opened(FileVersion::default())));
+                    }
+                    skipped
                 }
                 Err(error) => Err(error),
             };

@@ -126,10 +126,11 @@ impl Inventory {
             let has_no_rows = known.status == Status::Finished && known.offset == 0;
             // The splits of the earliest releases have no version, so their files cannot be told from new ones.
             let was_deleted = known.missing_since_ms.is_some() && known.version != FileVersion::default();
+            let may_be_copy = known.version.checksum.is_some() && known.version.bytes == file.version.bytes;
             match known.status {
                 // A file that is replaced while it is being read is compared again afterwards.
                 Status::Unfinished => {}
-                _ if !is_same && (has_no_rows || was_deleted) => candidates.push((file, None)),
+                _ if !is_same && (has_no_rows || (was_deleted && !may_be_copy)) => candidates.push((file, None)),
                 Status::Finished if is_same => {}
                 Status::HasSplits if is_same && known.version.checksum.is_some() => {}
                 Status::Finished | Status::HasSplits => candidates.push((file, Some(known.version))),
@@ -174,7 +175,9 @@ impl Inventory {
                     self.state.lost = FileEnd::latest(self.state.lost, self.table.get(id).end_of_records());
                 }
                 if change != FileChange::New {
-                    self.table.get_mut(id).version = file.version;
+                    let record = self.table.get_mut(id);
+                    record.version = file.version;
+                    record.missing_since_ms = None;
                     continue;
                 }
             }
@@ -191,7 +194,8 @@ impl Inventory {
             return Ok(());
         }
         let is_skipped = old.end().is_some_and(|end| self.state.skips(end));
-        let is_gone_unread = old.offset == 0 && old.missing_since_ms.is_some();
+        let is_gone_unread =
+            old.offset == 0 && (old.missing_since_ms.is_some() || old.version == FileVersion::default());
         if old.status == Status::HasSplits || is_skipped || is_gone_unread {
             self.finished_ms = self.finished_ms.max(old.watermark_ms);
             return self.table.put(path, *old).map(drop);

@@ -36,7 +36,7 @@ pub(super) struct FileRecord {
     pub(super) number: i64,
     pub(super) offset: u64,
     pub(super) watermark_ms: i64,
-    /// The version that was opened, or else the one that was listed.
+    /// The version that was opened, or else the one that was listed. It is the default if the file was gone by then.
     pub(super) version: FileVersion,
     /// The time since which listings have not included the file.
     pub(super) missing_since_ms: Option<i64>,

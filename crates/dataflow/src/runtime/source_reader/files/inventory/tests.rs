@@ -55,6 +55,28 @@ fn a_name_is_read_again_only_for_other_contents_or_after_a_deletion() {
 }
 
 #[test]
+fn a_file_that_returns_is_read_unless_its_contents_have_been_read() {
+    let checked = FileVersion { checksum: Some(7), ..file("a", 1).version };
+    let longer = ListedFile { version: FileVersion { bytes: 11, ..file("a", 2).version }, ..file("a", 2) };
+    for (records, opened, returned, change, expected) in [
+        // The file was gone when its turn came.
+        (0, FileVersion::default(), file("a", 1), FileChange::Unchanged, 1),
+        (3, checked, file("a", 2), FileChange::Unchanged, 0),
+        (3, checked, file("a", 2), FileChange::New, 1),
+        (3, checked, longer, FileChange::Modified, 1),
+    ] {
+        let mut inventory = empty();
+        list(&mut inventory, &[file("a", 1)], FileChange::New, 0);
+        let id = inventory.pop().unwrap();
+        let end = SplitPosition { finished: true, ..SplitPosition::new(String::new(), records, None) };
+        inventory.on_progress(id, &end, Some(opened));
+        list(&mut inventory, &[], change, 0);
+        list(&mut inventory, &[returned], change, 0);
+        assert_eq!(read(&mut inventory).len(), expected, "{records} records, {change:?}");
+    }
+}
+
+#[test]
 fn a_deleted_file_is_forgotten_after_a_day_unless_the_directory_may_be_unmounted() {
     let mut inventory = empty();
     list(&mut inventory, &[file("a", 1), file("b", 2), file("pruned", 3)], FileChange::New, 0);
