@@ -8,6 +8,7 @@
 //! retry must find them.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 
 use serde::{Deserialize, Serialize};
 use weir_storage::concurrently;
@@ -32,9 +33,9 @@ pub struct PreparedFiles {
     pub subtask: u32,
     /// The number of files.
     pub files: usize,
-    /// Whether the subtask has rows in [segments](super::segments) at the barrier.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_segments: bool,
+    /// The number of [segments](super::segments) that the subtask has at the barrier, if it has any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub segments: Option<NonZeroUsize>,
     /// Whether the subtask has nothing to commit.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_idle: bool,
@@ -108,6 +109,9 @@ fn commit_listed(table: &Directory, family: &str, transactions: &[PreparedTransa
     }
     if newest > progress.verified {
         progress.verified = newest;
+        let at_newest = transactions.iter().filter(|transaction| transaction.barrier == newest);
+        let counts = at_newest.filter_map(|transaction| PreparedFiles::decode(transaction)?.segments);
+        progress.segments = counts.map(NonZeroUsize::get).fold(0, usize::saturating_add);
         marker::set_progress(table, family, &progress)?;
     }
     rename_all(table, family, waiting, &progress)
@@ -138,7 +142,7 @@ fn rename_all(table: &Directory, family: &str, files: Vec<String>, progress: &Co
     }
     let mut recorded = Ok(());
     if unrenamed != progress.unrenamed {
-        recorded = marker::set_progress(table, family, &CommitProgress { verified: progress.verified, unrenamed });
+        recorded = marker::set_progress(table, family, &CommitProgress { unrenamed, ..progress.clone() });
     }
     failure.map_or(recorded, Err).map(|()| lost)
 }
@@ -186,6 +190,8 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+    use crate::bounds::Bounds;
+    use crate::filesystem::segments::{self, Segment};
 
     const FAMILY: &str = "j-u";
     const CHAIN: ChainId = ChainId(0);
@@ -224,6 +230,40 @@ mod tests {
         assert_eq!(commit(table.path(), &transactions), ["1 of 2 files named .part-j-u-1-0-*.prepared-4 were deleted"]);
         assert!(table.path().join("dt=1").join(part(1).to_string()).exists());
         assert_eq!(commit(table.path(), &transactions).len(), 1);
+    }
+
+    #[test]
+    fn a_deleted_segment_is_reported_once_but_a_published_one_is_not() {
+        for is_deleted in [false, true] {
+            let directory = tempfile::tempdir().unwrap();
+            let table = Directory::local(directory.path());
+            marker::put(&table, FAMILY, Attempt(1)).unwrap();
+            let segment = |number| Segment { layout: "a".to_owned(), partition: String::new(), part: part(number) };
+            let staging = directory.path().join(staged::STAGED).join(segment(0).directory());
+            fs::create_dir_all(&staging).unwrap();
+            for number in 0..2 {
+                fs::write(staging.join(segment(number).name().prepared(BarrierId(4))), "").unwrap();
+            }
+            let handle = PreparedFiles {
+                family: FAMILY.to_owned(),
+                attempt: 1,
+                files: 2,
+                segments: NonZeroUsize::new(2),
+                ..PreparedFiles::default()
+            };
+            let transactions = [PreparedTransaction { barrier: BarrierId(4), handle: handle.encode().unwrap() }];
+            assert_eq!(commit(directory.path(), &transactions), Vec::<String>::new());
+            marker::put(&table, FAMILY, Attempt(2)).unwrap();
+            if is_deleted {
+                fs::remove_file(directory.path().join(segment(0).path())).unwrap();
+            }
+            let (_, settlement) = of_restored(CHAIN, &transactions).unwrap();
+            for losses in [usize::from(is_deleted), 0] {
+                let lost = segments::publish(&table, FAMILY, &Bounds::default(), settlement.commit.as_ref(), |_| true);
+                assert_eq!(lost.unwrap().iter().count(), losses);
+                assert!(directory.path().join(part(1).to_string()).exists());
+            }
+        }
     }
 
     /// Makes one commit attempt, whose rename into the partition fails because a file has the partition's name.

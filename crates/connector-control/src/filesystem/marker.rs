@@ -16,6 +16,8 @@ use weir_types::{Code, Error, Result};
 use super::directory::Directory;
 
 const MARKER: &str = ".beacon-";
+/// The start of the line with the number of segments.
+const SEGMENTS: &str = "segments ";
 
 /// The progress of a sink's commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,15 +26,23 @@ pub(super) struct CommitProgress {
     pub(super) verified: BarrierId,
     /// The prepared files that the last try could not rename, relative to the table's directory.
     pub(super) unrenamed: Vec<String>,
+    /// The least number of [segments](super::segments) that exist once the barrier is committed.
+    pub(super) segments: usize,
 }
 
 impl CommitProgress {
-    /// The barrier is in the first line, and the files follow as a JSON array. Bytes after that are left over from a longer array.
+    /// The barrier is in the first line, the files are a JSON array in the second, and the number of segments is in the
+    /// third. Bytes after that are left over from a longer array.
     fn parse(bytes: &[u8]) -> Self {
         let text = String::from_utf8_lossy(bytes);
         let (barrier, files) = text.split_once('\n').unwrap_or((&text, ""));
         let unrenamed = serde_json::Deserializer::from_str(files).into_iter().next().and_then(Result::ok);
-        Self { verified: BarrierId(barrier.trim().parse().unwrap_or(0)), unrenamed: unrenamed.unwrap_or_default() }
+        let segments = files.lines().nth(1).and_then(|line| line.strip_prefix(SEGMENTS)?.parse::<usize>().ok());
+        Self {
+            verified: BarrierId(barrier.trim().parse().unwrap_or(0)),
+            unrenamed: unrenamed.unwrap_or_default(),
+            segments: segments.unwrap_or(0),
+        }
     }
 }
 
@@ -59,10 +69,12 @@ pub fn put(directory: &Directory, family: &str, attempt: Attempt) -> Result<()> 
 
 /// Returns the progress that the marker files record.
 pub(super) fn progress(directory: &Directory, family: &str) -> Result<CommitProgress> {
-    let mut newest = CommitProgress { verified: BarrierId(0), unrenamed: Vec::new() };
-    for attempt in marked(directory, family)? {
+    let mut newest = CommitProgress { verified: BarrierId(0), unrenamed: Vec::new(), segments: 0 };
+    let mut attempts = marked(directory, family)?;
+    attempts.sort_unstable();
+    for attempt in attempts {
         match directory.storage.read(&path(directory, family, attempt)).map(|bytes| CommitProgress::parse(&bytes)) {
-            Ok(found) if found.verified > newest.verified => newest = found,
+            Ok(found) if found.verified >= newest.verified => newest = found,
             Ok(_) => {}
             // A new attempt has just replaced the marker file.
             Err(error) if error.code == Code::NotFound && !marked(directory, family)?.contains(&attempt) => {
@@ -86,7 +98,8 @@ pub(super) fn set_progress(directory: &Directory, family: &str, progress: &Commi
 /// Overwrites the beginning of the file. It is not truncated first, because a crash could leave it empty.
 fn write_progress(directory: &Directory, marker: &Location, progress: &CommitProgress) -> Result<()> {
     let unrenamed = serde_json::Value::from(progress.unrenamed.clone());
-    directory.storage.overwrite(marker, format!("{:020}\n{unrenamed}\n", progress.verified.0).as_bytes())
+    let text = format!("{:020}\n{unrenamed}\n{SEGMENTS}{}\n", progress.verified.0, progress.segments);
+    directory.storage.overwrite(marker, text.as_bytes())
 }
 
 /// Returns whether `directory` has the marker file of `attempt` or of a later attempt. A missing directory has none.

@@ -32,7 +32,7 @@ use weir_connector_kinds::filesystem::{monitor_interval, path, text_split_bytes,
 use weir_coordination::metadata::JobRecord;
 use weir_types::connector::SECRET;
 use weir_types::graph::ConnectorSpec;
-use weir_types::ids::Attempt;
+use weir_types::ids::{Attempt, SubtaskIndex};
 use weir_types::output::{CommittedSink, Settlement};
 use weir_types::snapshot::SplitPosition;
 use weir_types::splits::SPLITS_MAX;
@@ -45,6 +45,7 @@ use self::listing::TableFiles;
 use self::overwrite::Replacement;
 use self::overwrite_lock::OverwriteLock;
 use self::parts::file_family;
+use self::segments::Segment;
 use crate::bounds::Bounds;
 use crate::{
     Capabilities, DiscoveredSplits, Handle, NewSource, OutputCommitter, Reads, Registration, SplitEnumerator,
@@ -189,11 +190,17 @@ impl OutputCommitter for Files {
             let bounds = Bounds::of(&sink.table);
             staged::check_within(&bounds, &path, &family)?;
             check_in_sight(&path, &family, writer)?;
+            let is_final = |Segment { part, .. }: &Segment| {
+                let writer = (sink.chain, SubtaskIndex(part.subtask));
+                let is_replaced = settlement.below.as_ref().is_some_and(|below| part.attempt < below.started(writer));
+                ends_job || (is_replaced && sink.table.has_change_format())
+            };
             let publish = || {
                 let lost = commit::resolve_output(&path, &family, sink.chain, &settlement, &transactions);
-                let lost = lost.map_err(|error| unsettled(&path, error))?;
-                if ends_job {
-                    segments::publish_all(&path, &family, &bounds).map_err(|error| unsettled(&path, error))?;
+                let mut lost = lost.map_err(|error| unsettled(&path, error))?;
+                if ends_job || (settlement.below.is_some() && settlement.commit.is_some()) {
+                    let deleted = segments::publish(&path, &family, &bounds, settlement.commit.as_ref(), is_final);
+                    lost.extend(deleted.map_err(|error| unsettled(&path, error))?);
                 }
                 // The directory may have been unmounted meanwhile.
                 check_in_sight(&path, &family, writer)?;
@@ -224,11 +231,13 @@ impl OutputCommitter for Files {
             if !is_unsettled()? {
                 return Ok(());
             }
-            let has_segments = transactions.iter().filter_map(PreparedFiles::decode).any(|handle| handle.has_segments);
-            let lost = commit::resolve_output(&path, &family, sink.chain, &settlement, &transactions);
-            if lost.is_ok() && has_segments {
-                segments::publish_all(&path, &family, &Bounds::of(&sink.table))
-                    .map_err(|error| unsettled(&path, error))?;
+            let has_segments =
+                transactions.iter().filter_map(PreparedFiles::decode).any(|handle| handle.segments.is_some());
+            let mut lost = commit::resolve_output(&path, &family, sink.chain, &settlement, &transactions);
+            if has_segments && let Ok(lost) = &mut lost {
+                let bounds = Bounds::of(&sink.table);
+                let deleted = segments::publish(&path, &family, &bounds, settlement.commit.as_ref(), |_| true);
+                lost.extend(deleted.map_err(|error| unsettled(&path, error))?);
             }
             if !is_unsettled()? {
                 return Ok(());
@@ -241,14 +250,18 @@ impl OutputCommitter for Files {
     async fn publish_committed(&self, job: &JobRecord, sink: &CommittedSink) -> Result<()> {
         let (path, family) = directory(job, sink)?;
         let bounds = Bounds::of(&sink.table);
-        blocking(move || segments::publish_all(&path, &family, &bounds).map_err(|error| unsettled(&path, error))).await
+        blocking(move || {
+            let published = segments::publish(&path, &family, &bounds, None, |_| true);
+            published.map(drop).map_err(|error| unsettled(&path, error))
+        })
+        .await
     }
 
     async fn restore_warning(&self, sink: &CommittedSink, transactions: &[PreparedTransaction]) -> Option<String> {
         let handle = transactions
             .iter()
             .filter_map(PreparedFiles::decode)
-            .find(|handle| handle.files > 0 || handle.has_segments)?;
+            .find(|handle| handle.files > 0 || handle.segments.is_some())?;
         let root = PathBuf::from(path(&sink.table).ok()?);
         let table = sink.table.clone();
         let warning = format!(

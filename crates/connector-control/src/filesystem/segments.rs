@@ -11,15 +11,19 @@
 //! ```
 //!
 //! Invariant: after a settlement, each committed row is in exactly one visible file or segment. A subtask merges the
-//! segments that its predecessor has left, and the end of a job makes the remaining ones visible as they are.
+//! segments that its predecessor has left, and the end of a job makes the remaining ones visible as they are. So does
+//! every restart of a sink with a change format: a merged file would be named after the new attempt, and after a rescale
+//! it could follow newer changes of its keys.
 
 use std::collections::BTreeSet;
 
 use weir_storage::concurrently;
 use weir_types::ids::BarrierId;
+use weir_types::output::CommitMark;
 use weir_types::{Code, Error, Result};
 
 use super::directory::Directory;
+use super::marker::{self, CommitProgress};
 use super::parts::{PartName, gone_is_fine};
 use crate::bounds::Bounds;
 
@@ -114,8 +118,40 @@ pub(super) fn delete_replaced(table: &Directory, family: &str) -> Result<()> {
     if lists.is_empty() { Ok(()) } else { remove_empty_directories(&root) }
 }
 
-/// Makes the segments of a sink visible, because no subtask will merge them. This is idempotent.
-pub(super) fn publish_all(table: &Directory, family: &str, bounds: &Bounds) -> Result<()> {
+/// Makes the segments visible that no subtask will merge, as `is_final` tells. This is idempotent.
+///
+/// Returns a description of the loss if there are fewer segments than `commit`, which must have been carried out, has
+/// left. A loss is reported only once, so that the job can end.
+pub(super) fn publish(
+    table: &Directory,
+    family: &str,
+    bounds: &Bounds,
+    commit: Option<&CommitMark>,
+    is_final: impl Fn(&Segment) -> bool,
+) -> Result<Option<String>> {
+    let mut segments = committed(table, family)?;
+    // Read the progress after listing, because a concurrent commit records it before it deletes segments.
+    let progress = marker::progress(table, family)?;
+    let expected = if commit.is_some_and(|commit| progress.verified <= commit.barrier) { progress.segments } else { 0 };
+    let deleted = expected.saturating_sub(segments.len());
+    let clear_count = || marker::set_progress(table, family, &CommitProgress { segments: 0, ..progress.clone() });
+    segments.retain(is_final);
+    // A retry must not mistake published segments for deleted ones, but it must still find a loss.
+    if deleted == 0 && progress.segments > 0 && !segments.is_empty() {
+        clear_count()?;
+    }
+    make_visible(table, family, bounds, &segments)?;
+    if deleted == 0 {
+        return Ok(None);
+    }
+    clear_count()?;
+    let root = root(family);
+    Ok(Some(format!(
+        "{deleted} of {expected} segments in {root} were deleted, whose rows can be from earlier checkpoints"
+    )))
+}
+
+fn make_visible(table: &Directory, family: &str, bounds: &Bounds, segments: &[Segment]) -> Result<()> {
     let publish = |segment: &Segment| {
         let from = table.file(&segment.path());
         let partition = table.child(&segment.partition);
@@ -124,7 +160,6 @@ pub(super) fn publish_all(table: &Directory, family: &str, bounds: &Bounds) -> R
         partition.create()?;
         table.storage.rename(&from, &partition.file(&segment.part.to_string())).or_else(gone_is_fine)
     };
-    let segments = committed(table, family)?;
     if table.location.is_local() {
         segments.iter().try_for_each(publish)?;
     } else {

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -327,24 +328,45 @@ impl PartFiles {
         deleted.map_err(|error| self.storage_failed("delete a temporary file", error))
     }
 
-    /// Merges `inputs` into a closed file that replaces `segments`, which are of one writer and partition.
+    /// Merges `inputs` into a closed file that replaces `segments`, which are of one writer and partition. The inputs
+    /// begin with those of the segments.
     fn merge(&mut self, segments: Vec<Segment>, inputs: &[MergeInput]) -> Result<()> {
         let Some(Segment { layout, partition, part }) = segments.first() else { return Ok(()) };
         let mut tries = 0;
+        let mut remaining = inputs.to_vec();
         let merged = loop {
+            if remaining.is_empty() {
+                return Ok(());
+            }
             let mut out = self.create(partition, part.extension.clone())?;
             tries += 1;
-            match merge::merge(inputs, layout, &self.framing, &self.bounds, &mut out) {
+            match merge::merge(&remaining, layout, &self.framing, &self.bounds, &mut out) {
                 Ok(()) => break out,
                 Err(error) if error.code != Code::NotFound => return Err(self.storage_failed("merge files", error)),
                 Err(error) if tries == MERGE_TRIES => return Err(self.segment_lost(&error)),
-                Err(_) => {}
+                Err(_) => remaining = self.unpublished(&segments, inputs)?,
             }
         };
         let closed = merged.finish().map_err(|error| self.storage_failed("finish a part file", error))?;
         self.closed.push(closed);
         self.replaced.extend(segments);
         Ok(())
+    }
+
+    /// Returns `inputs` without the segments that another job has made visible, by starting from a checkpoint of this one.
+    fn unpublished(&self, segments: &[Segment], inputs: &[MergeInput]) -> Result<Vec<MergeInput>> {
+        let mut unpublished = Vec::new();
+        for (index, input) in inputs.iter().enumerate() {
+            if let Some(segment) = segments.get(index) {
+                let visible = self.table.child(&segment.partition).file(&segment.part.to_string());
+                let found = self.table.storage.stat(&visible);
+                if found.map_err(|error| self.storage_failed("look for a part file", error))?.is_some() {
+                    continue;
+                }
+            }
+            unpublished.push(input.clone());
+        }
+        Ok(unpublished)
     }
 
     /// Explains a missing segment. The error ends the job, because a restart would continue without the segment's rows.
@@ -377,6 +399,10 @@ impl PartFiles {
             self.merge(segments, &inputs)?;
         }
         Ok(())
+    }
+
+    fn segment_count(&self) -> usize {
+        self.unfinished.values().map(|file| file.segments.len()).sum()
     }
 
     fn bound_row_groups(&mut self) -> std::io::Result<()> {
@@ -444,8 +470,7 @@ impl BlockingOutput for PartFiles {
     }
 
     fn prepare(&mut self, at: BarrierId) -> Result<Option<String>> {
-        self.boundary.rolls_all |=
-            self.unfinished.values().map(|file| file.segments.len()).sum::<usize>() >= SEGMENTS_MAX;
+        self.boundary.rolls_all |= self.segment_count() >= SEGMENTS_MAX;
         let mut prepared = Vec::new();
         std::mem::take(&mut self.deferred).drain(&self.table.storage.clone(), |path, due_ms, records| {
             if !self.open.contains_key(path) {
@@ -473,8 +498,8 @@ impl BlockingOutput for PartFiles {
                 self.note_clock(at)?;
             }
         }
-        let has_segments = !self.unfinished.is_empty();
-        if is_idle && !has_segments && self.mark.is_none() {
+        let segments = NonZeroUsize::new(self.segment_count());
+        if is_idle && segments.is_none() && self.mark.is_none() {
             return Ok(None);
         }
         let handle = PreparedFiles {
@@ -482,7 +507,7 @@ impl BlockingOutput for PartFiles {
             attempt: self.next.attempt.0,
             subtask: self.next.subtask,
             files: prepared.len(),
-            has_segments,
+            segments,
             is_idle,
             clock_ms: self.mark.is_some().then(|| self.boundary.clock_ms.unwrap_or(-1)),
         };

@@ -79,7 +79,8 @@ async fn every_format_continues_a_file_across_checkpoints_and_failures() {
         let mut sink = table.sink(1, 0).unwrap();
         for id in 1..=3 {
             write(&table, &mut *sink, id - 1..id);
-            assert!(checkpoint(&table, &mut *sink, 1, id as u64).await.unwrap().has_segments);
+            let handle = checkpoint(&table, &mut *sink, 1, id as u64).await.unwrap();
+            assert_eq!(handle.segments.unwrap().get(), id as usize);
         }
         // The savepoint merges the file, but fails together with its attempt.
         write(&table, &mut *sink, 3..4);
@@ -166,6 +167,22 @@ async fn a_partition_is_rolled_before_it_is_marked_complete() {
     let files = all_files(directory.path());
     assert_eq!(files, ["day=1970-01-01/_SUCCESS", "day=1970-01-01/part-job0-sink_1__-1-0-2.csv"]);
     assert_eq!(std::fs::read_to_string(directory.path().join(&files[1])).unwrap(), "0\n1\n");
+}
+
+#[tokio::test]
+async fn a_segment_that_another_job_has_published_is_not_merged() {
+    let directory = tempfile::tempdir().unwrap();
+    let table = table(directory.path(), &[CSV, COMPACTION]);
+    let mut sink = table.sink(1, 0).unwrap();
+    for id in 0..2 {
+        write(&table, &mut *sink, id..id + 1);
+        checkpoint(&table, &mut *sink, 1, id as u64 + 1).await;
+    }
+    let first = segments::committed(&Directory::local(directory.path()), FAMILY).unwrap().remove(0);
+    std::fs::rename(directory.path().join(first.path()), directory.path().join(first.part.to_string())).unwrap();
+    sink.finish().await.unwrap();
+    settle(&table, 1, END_OF_INPUT, Some(2));
+    assert_eq!(visible_ids(&table, directory.path()).await, [[0], [1]]);
 }
 
 #[tokio::test]
