@@ -19,7 +19,7 @@ pub mod parts;
 pub mod segments;
 mod splits;
 pub mod staged;
-pub(crate) mod table_formats;
+pub mod table_formats;
 pub mod version;
 
 use std::collections::BTreeSet;
