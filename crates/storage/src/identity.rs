@@ -1,7 +1,7 @@
 //! The identities that an admin can lend to the tables of a namespace.
 //!
 //! Invariant: a borrowed identity is sent only to its own endpoint. A table that names an endpoint, an account or a
-//! credential of its own borrows nothing.
+//! credential of its own borrows no credential.
 
 use std::fmt;
 use std::str::FromStr;
@@ -75,7 +75,6 @@ impl CloudIdentity {
             Self::Servers => process.clone().complete(provider, variable),
             Self::Profile(name) if provider == Provider::S3 => {
                 profiles::apply(name, &mut config, &variable)?;
-                config.complete_s3_location(&variable);
                 Ok(config)
             }
             Self::Profile(_) => Ok(config),
@@ -85,7 +84,7 @@ impl CloudIdentity {
 
 /// Returns the settings of a table whose own options are `own`.
 pub(crate) fn table_settings(
-    own: StorageConfig,
+    mut own: StorageConfig,
     identity: Option<&CloudIdentity>,
     provider: Provider,
     process: &StorageConfig,
@@ -94,9 +93,26 @@ pub(crate) fn table_settings(
     let names_account = provider == Provider::Azure && own.azure_account.is_some();
     let is_self_sufficient = own.has_credentials(provider) || own.endpoint(provider).is_some() || names_account;
     let Some(identity) = identity.filter(|_| !is_self_sufficient) else {
-        return Ok(StorageConfig { machine_identity: false, ca_file: None, ..own.with_network_of(process) });
+        let mut ca_file = None;
+        // Flink scripts name only their keys, and leave the endpoint to the cluster's configuration.
+        if provider == Provider::S3 && own.s3_endpoint.is_none() && identity == Some(&CloudIdentity::Servers) {
+            own.s3_endpoint.clone_from(&process.s3_endpoint);
+            own.s3_region = own.s3_region.take().or_else(|| process.s3_region.clone());
+            own.s3_path_style = own.s3_path_style.or(process.s3_path_style);
+            own.complete_s3_location(&variable);
+            ca_file.clone_from(&process.ca_file);
+        }
+        return Ok(StorageConfig { machine_identity: false, ca_file, ..own.with_network_of(process) });
     };
     let mut config = identity.settings(provider, process, variable)?;
+    // A store that expects the bucket in the path would take the start of the key for it, which bypasses the roots.
+    let expects_path_style =
+        provider == Provider::S3 && config.s3_endpoint.is_some() && config.s3_path_style != Some(false);
+    if expects_path_style && own.s3_path_style == Some(false) {
+        return Err(Error::invalid("a table cannot disable path-style access to the endpoint of a cloud identity")
+            .with_hint("Remove the option, or give the table its own endpoint and keys."));
+    }
+    config.s3_path_style = own.s3_path_style.or(config.s3_path_style);
     config.s3_region = own.s3_region.or(config.s3_region);
     config.s3_checksum_algorithm = own.s3_checksum_algorithm.or(config.s3_checksum_algorithm);
     if own.s3_server_side_encryption.is_some() || own.s3_sse_kms_key_id.is_some() {
@@ -145,7 +161,20 @@ mod tests {
         let servers = || Some(CloudIdentity::Servers);
         assert_eq!(settings(servers(), &[("s3.region", "r")]), "AWS_ENDPOINT_URL_S3, AWS_ACCESS_KEY_ID, true");
         assert_eq!(settings(servers(), &[("s3.endpoint", "mine")]), "mine, , false");
-        assert_eq!(settings(servers(), &[("s3.access-key", "mine")]), ", mine, false");
+        assert_eq!(settings(servers(), &[("s3.access-key", "mine")]), "AWS_ENDPOINT_URL_S3, mine, false");
+        assert_eq!(settings(None, &[("s3.access-key", "mine")]), ", mine, false");
         assert_eq!(settings(None, &[]), ", , false");
+    }
+
+    #[test]
+    fn a_table_that_borrows_an_identity_keeps_its_addressing_style_or_is_rejected() {
+        let path_style = |value: &str, servers: &[(&str, &str)]| {
+            let own = StorageConfig::from_options([("s3.path.style.access", value)]);
+            let process = StorageConfig::from_options(servers.iter().copied());
+            let config = table_settings(own, Some(&CloudIdentity::Servers), Provider::S3, &process, |_| None);
+            config.map(|config| config.s3_path_style).map_err(|error| error.code)
+        };
+        assert_eq!(path_style("true", &[]), Ok(Some(true)));
+        assert_eq!(path_style("false", &[("s3.endpoint", "http://minio")]), Err(Code::InvalidArgument));
     }
 }
