@@ -25,7 +25,7 @@ use weir_types::transaction::PreparedTransaction;
 use crate::testing::{Table, barrier, batch};
 
 const FAMILY: &str = "job0-sink_1__";
-const COMPACTION: (&str, &str) = ("auto-compaction", "true");
+const ROLLOVER: (&str, &str) = ("sink.rolling-policy.rollover-interval", "1 h");
 const CSV: (&str, &str) = ("format", "csv");
 
 fn table(directory: &Path, options: &[(&str, &str)]) -> Table {
@@ -75,7 +75,7 @@ async fn every_format_continues_a_file_across_checkpoints_and_failures() {
     let header = ("csv.ignore-first-line", "true");
     for format in [&[CSV, header][..], &[("format", "json")], &[("format", "avro")], &[("format", "parquet")]] {
         let directory = tempfile::tempdir().unwrap();
-        let table = table(directory.path(), &[format, &[COMPACTION]].concat());
+        let table = table(directory.path(), &[format, &[ROLLOVER]].concat());
         let mut sink = table.sink(1, 0).unwrap();
         for id in 1..=3 {
             write(&table, &mut *sink, id - 1..id);
@@ -110,7 +110,7 @@ async fn every_format_continues_a_file_across_checkpoints_and_failures() {
 async fn the_size_limit_includes_the_rows_of_earlier_checkpoints() {
     let directory = tempfile::tempdir().unwrap();
     // Each line has 13 bytes.
-    let table = table(directory.path(), &[CSV, ("sink.rolling-policy.file-size", "39")]);
+    let table = table(directory.path(), &[CSV, ROLLOVER, ("sink.rolling-policy.file-size", "39")]);
     let mut sink = table.sink(1, 0).unwrap();
     for id in 0..7 {
         write(&table, &mut *sink, id..id + 1);
@@ -123,7 +123,7 @@ async fn the_size_limit_includes_the_rows_of_earlier_checkpoints() {
 #[tokio::test]
 async fn each_inherited_segment_has_one_heir_after_a_rescale_or_a_change_of_format() {
     let directory = tempfile::tempdir().unwrap();
-    let old = table(directory.path(), &[("format", "parquet"), COMPACTION]);
+    let old = table(directory.path(), &[("format", "parquet"), ROLLOVER]);
     for subtask in 0..3 {
         let mut sink = old.sink(1, subtask).unwrap();
         for step in 0..2 {
@@ -147,7 +147,7 @@ async fn a_partition_is_rolled_before_it_is_marked_complete() {
     let directory = tempfile::tempdir().unwrap();
     let options = [
         CSV,
-        COMPACTION,
+        ROLLOVER,
         ("sink.partition-commit.policy.kind", "success-file"),
         ("sink.partition-commit.trigger", "partition-time"),
         ("sink.partition-commit.delay", "1 d"),
@@ -172,7 +172,7 @@ async fn a_partition_is_rolled_before_it_is_marked_complete() {
 #[tokio::test]
 async fn a_segment_that_another_job_has_published_is_not_merged() {
     let directory = tempfile::tempdir().unwrap();
-    let table = table(directory.path(), &[CSV, COMPACTION]);
+    let table = table(directory.path(), &[CSV, ROLLOVER]);
     let mut sink = table.sink(1, 0).unwrap();
     for id in 0..2 {
         write(&table, &mut *sink, id..id + 1);
@@ -188,7 +188,7 @@ async fn a_segment_that_another_job_has_published_is_not_merged() {
 #[tokio::test]
 async fn a_deleted_segment_fails_the_job() {
     let directory = tempfile::tempdir().unwrap();
-    let table = table(directory.path(), &[CSV, COMPACTION]);
+    let table = table(directory.path(), &[CSV, ROLLOVER]);
     let mut sink = table.sink(1, 0).unwrap();
     write(&table, &mut *sink, 0..1);
     checkpoint(&table, &mut *sink, 1, 1).await;

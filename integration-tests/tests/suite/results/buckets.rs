@@ -184,7 +184,7 @@ async fn compacted_objects_appear_once_after_a_kill_a_savepoint_and_a_cancellati
     let script = format!(
         "CREATE TEMPORARY TABLE ins (id INT) WITH ('connector' = 'stream-store', 'stream' = 'test/ids', 'format' = 'json');
          {} SET 'execution.checkpointing.interval' = '1 h'; INSERT INTO outs SELECT id FROM ins;",
-        table(&server, "outs (id INT)", "out", "'format' = 'parquet', 'auto-compaction' = 'true'")
+        table(&server, "outs (id INT)", "out", "'format' = 'parquet', 'auto-compaction' = 'true', 'sink.rolling-policy.rollover-interval' = '1 h'")
     );
     let job = submit(&cluster, &script, &[]);
     let commit_row = async |cluster: &Cluster, id: usize| {
