@@ -258,9 +258,9 @@ mod tests {
                 fs::remove_file(directory.path().join(segment(0).path())).unwrap();
             }
             let (_, settlement) = of_restored(CHAIN, &transactions).unwrap();
-            for losses in [usize::from(is_deleted), 0] {
+            for is_reported in [is_deleted, false] {
                 let lost = segments::publish(&table, FAMILY, &Bounds::default(), settlement.commit.as_ref(), |_| true);
-                assert_eq!(lost.unwrap().iter().count(), losses);
+                assert_eq!(lost.unwrap().is_some(), is_reported);
                 assert!(directory.path().join(part(1).to_string()).exists());
             }
         }

@@ -191,6 +191,14 @@ fn lakehouse_tables_are_rejected_unless_a_pattern_selects_their_files() {
 }
 
 #[test]
+fn a_partition_of_a_lakehouse_table_is_rejected() {
+    with_table(&[("data/p=1/a.parquet", PARQUET), ("metadata/v1.metadata.json", b"{}")], |mut table, deadline| {
+        table.options.get_mut("path").unwrap().push_str("/data/p=1");
+        assert!(infer(&table, deadline).unwrap_err().message.contains("Iceberg"));
+    });
+}
+
+#[test]
 fn dates_whose_order_is_open_remain_strings_until_the_table_decides() {
     with_table(&[("a.csv", b"n,day\n1,01/02/2026\n")], |mut table, deadline| {
         let schema = infer(&table, deadline).unwrap();

@@ -178,7 +178,7 @@ async fn a_segment_that_another_job_has_published_is_not_merged() {
         write(&table, &mut *sink, id..id + 1);
         checkpoint(&table, &mut *sink, 1, id as u64 + 1).await;
     }
-    let first = segments::committed(&Directory::local(directory.path()), FAMILY).unwrap().remove(0);
+    let first = segments::committed(&Directory::of(&table.connector).unwrap(), FAMILY).unwrap().remove(0);
     std::fs::rename(directory.path().join(first.path()), directory.path().join(first.part.to_string())).unwrap();
     sink.finish().await.unwrap();
     settle(&table, 1, END_OF_INPUT, Some(2));
