@@ -25,6 +25,7 @@ impl Oracle {
         if window.slices_ms().is_some() || self.window.slices_ms().is_some() {
             let Some(until_ms) = self.next_cut(window) else { return false };
             self.former_windows.push(FormerWindow { window: self.window, until_ms });
+            self.open.retain(|(_, end, _), _| *end <= until_ms);
         }
         self.window = window;
         true
