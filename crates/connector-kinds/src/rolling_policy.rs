@@ -17,7 +17,7 @@ pub(crate) const FILE_SIZE: OptionSpec = OptionSpec::optional(
 pub(crate) const ROLLOVER_INTERVAL: OptionSpec = OptionSpec::optional(
     "sink.rolling-policy.rollover-interval",
     OptionKind::Duration,
-    "sink: the age at which a file is rolled; without it, files are rolled at each checkpoint",
+    "sink: the age at which a file is rolled; default 30 min, or each checkpoint if no rolling option is set",
 )
 .affects(Operation);
 
@@ -31,7 +31,7 @@ pub(crate) const INACTIVITY_INTERVAL: OptionSpec = OptionSpec::optional(
 pub(crate) const AUTO_COMPACTION: OptionSpec = OptionSpec::optional(
     "auto-compaction",
     OptionKind::Boolean,
-    "sink: merge the checkpoints within the rollover interval into files of 'compaction.file-size'; default false",
+    "sink: merge the files of several checkpoints before they become visible; default false",
 )
 .affects(Operation);
 
@@ -59,8 +59,7 @@ pub struct RollingPolicy {
 }
 
 impl RollingPolicy {
-    /// Reads the policy of a table. Files span checkpoints only if the table sets the rollover interval, because
-    /// no other option says how long rows may stay invisible.
+    /// Reads the policy of a table. Files span checkpoints only if the table sets a limit or enables compaction.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` for a malformed option.
@@ -69,11 +68,12 @@ impl RollingPolicy {
             |option: OptionSpec| table.duration_ms(option.key, DEFAULT_INTERVAL_MS).map(Duration::from_millis);
         let compacts = table.boolean(AUTO_COMPACTION.key, false)?;
         let rolled_bytes = table.size(FILE_SIZE.key, DEFAULT_BYTES)?;
+        let limits = [FILE_SIZE, ROLLOVER_INTERVAL, INACTIVITY_INTERVAL];
         Ok(Self {
             file_bytes: if compacts { table.size(COMPACTION_FILE_SIZE.key, rolled_bytes)? } else { rolled_bytes },
             rollover_interval: interval(ROLLOVER_INTERVAL)?,
             inactivity_interval: interval(INACTIVITY_INTERVAL)?,
-            spans_checkpoints: table.text(ROLLOVER_INTERVAL.key).is_some(),
+            spans_checkpoints: compacts || limits.iter().any(|limit| table.text(limit.key).is_some()),
         })
     }
 }
@@ -93,9 +93,8 @@ mod tests {
         let compacted = (COMPACTION_FILE_SIZE.key, "7");
         assert_eq!(policy(&[]), (false, DEFAULT_BYTES));
         assert_eq!(policy(&[(AUTO_COMPACTION.key, "false"), compacted]), (false, DEFAULT_BYTES));
-        assert_eq!(policy(&[(AUTO_COMPACTION.key, "true"), (FILE_SIZE.key, "5")]), (false, 5));
-        assert_eq!(policy(&[(AUTO_COMPACTION.key, "true"), (FILE_SIZE.key, "5"), compacted]), (false, 7));
-        assert_eq!(policy(&[(INACTIVITY_INTERVAL.key, "1 min")]), (false, DEFAULT_BYTES));
-        assert_eq!(policy(&[(ROLLOVER_INTERVAL.key, "1 min")]), (true, DEFAULT_BYTES));
+        assert_eq!(policy(&[(AUTO_COMPACTION.key, "true"), (FILE_SIZE.key, "5")]), (true, 5));
+        assert_eq!(policy(&[(AUTO_COMPACTION.key, "true"), (FILE_SIZE.key, "5"), compacted]), (true, 7));
+        assert_eq!(policy(&[(INACTIVITY_INTERVAL.key, "1 min")]), (true, DEFAULT_BYTES));
     }
 }
