@@ -170,11 +170,13 @@ impl Planner {
             let graph = planned.graph.take().ok_or_else(|| Error::internal("the script no longer has a job"))?;
             fresh = (planned, graph);
         }
-        let plan = |request: pb::SubmitRequest, joins: Joins| {
+        let plan = |options: Vec<(String, String)>, joins: Joins| {
+            let mut request = request.clone();
+            request.options.extend(options);
             let uid_aliases = uid_aliases.clone();
             async move { self.plan_with(&request, joins, held.manifest.table_rows.clone(), uid_aliases, schemas).await }
         };
-        Ok(fit::fitted(held, request, fresh, plan).await)
+        Ok(fit::fitted(held, |key: &str| mentions_option(request, key), fresh, plan).await)
     }
 
     /// Returns the snapshot's uids for the tables of `graph` that were renamed, or whose brokers or topics were edited.
@@ -499,6 +501,11 @@ pub(crate) async fn plan_restore(
     let mut plan = restore::planned(store, &restoring, held, &graph, sources).await?.plan;
     plan.warnings.extend(warnings);
     Ok(plan)
+}
+
+/// Returns whether a request or its script may set the option `key`.
+fn mentions_option(request: &pb::SubmitRequest, key: &str) -> bool {
+    request.options.contains_key(key) || request.sql.contains(key)
 }
 
 /// Checks a restore against the planned job, and adds any reasons for rejecting it.

@@ -1,5 +1,6 @@
 //! Translates `SET 'key' = 'value'` statements, which use Flink's keys, to job options.
 
+mod fixtures;
 mod functions;
 mod ignored;
 mod restart;
@@ -14,8 +15,8 @@ use weir_types::restore::ClaimMode;
 use weir_types::transaction::IGNORE_LOST_OUTPUT;
 use weir_types::{Error, Result, units};
 
+pub use self::fixtures::Fixtures;
 use crate::error::nearest;
-use crate::tables::fixtures::Fixtures;
 pub use functions::OVER_STATE;
 pub(crate) use functions::{FunctionSettings, JARS};
 

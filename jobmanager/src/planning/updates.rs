@@ -267,14 +267,14 @@ impl Planner {
         let Some((request, schemas)) = &script.submission else {
             return Ok((weir_migration::with_uid_aliases(&script.graph, &aliases), script.explain.clone()));
         };
-        let may_have_rows = FRAME_ROWS.is_candidate(request, &script.graph);
+        let may_have_rows = FRAME_ROWS.is_candidate(&script.graph, |key| super::mentions_option(request, key));
         if aliases.is_empty() && sizes == script.graph.options.table_rows() && !may_have_rows {
             return Ok((script.graph.clone(), script.explain.clone()));
         }
         let mut planned = self.plan_with(request, Joins::Anew, sizes.clone(), aliases.clone(), schemas).await?;
         if may_have_rows {
             let mut request = request.clone();
-            FRAME_ROWS.apply(&mut request);
+            request.options.extend([FRAME_ROWS.option()]);
             let earlier = self.plan_with(&request, Joins::Anew, sizes, aliases, schemas).await?;
             let uids: BTreeSet<_> = job.graph.operators.iter().filter_map(|operator| operator.uid.as_ref()).collect();
             let continued = |planned: &Planned| {

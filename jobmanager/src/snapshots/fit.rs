@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 
 use weir_functions::types;
-use weir_proto::pb::client::v1 as pb;
 use weir_sql::{Joins, LEGACY_TYPES, OVER_STATE, Planned};
 use weir_state::schema::kept_tables;
 use weir_types::Result;
@@ -38,17 +37,17 @@ pub(crate) const FRAME_ROWS: EarlierRule =
     EarlierRule { key: OVER_STATE, value: "ROWS", kept: "the rows of OVER frames, instead of accumulators," };
 
 impl EarlierRule {
-    /// Returns whether the rule can change `graph`, the plan of `request`, and the user has not chosen a value.
-    pub(crate) fn is_candidate(self, request: &pb::SubmitRequest, graph: &JobGraph) -> bool {
+    /// Returns whether the rule can change `graph`, and the user has not chosen a value for its option.
+    pub(crate) fn is_candidate(self, graph: &JobGraph, is_chosen: impl Fn(&str) -> bool) -> bool {
         let accumulates =
             |spec: &OperatorSpec| matches!(spec, OperatorSpec::Over(_)) && !spec.user_functions().is_empty();
-        !request.options.contains_key(self.key)
-            && !request.sql.contains(self.key)
+        !is_chosen(self.key)
             && (self.key != OVER_STATE || graph.operators.iter().any(|operator| accumulates(&operator.spec)))
     }
 
-    pub(crate) fn apply(self, request: &mut pb::SubmitRequest) {
-        request.options.insert(self.key.to_owned(), self.value.to_owned());
+    /// Returns the key and the value of the rule's option.
+    pub(crate) fn option(self) -> (String, String) {
+        (self.key.to_owned(), self.value.to_owned())
     }
 
     fn warning(self) -> String {
@@ -60,12 +59,12 @@ impl EarlierRule {
 /// Returns the plan that best matches the snapshot, among the fresh plan and the earlier variants that the user's
 /// settings allow. The first plan wins a tie.
 ///
-/// `plan` plans a variant of `request` with the given join strategy and the snapshot's table sizes.
+/// `plan` plans the script with further options, a join strategy and the snapshot's table sizes.
 pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
     held: &OpenedSnapshot,
-    request: &pb::SubmitRequest,
+    is_chosen: impl Fn(&str) -> bool,
     fresh: (Planned, JobGraph),
-    plan: impl Fn(pb::SubmitRequest, Joins) -> Planning,
+    plan: impl Fn(Vec<(String, String)>, Joins) -> Planning,
 ) -> (Planned, JobGraph) {
     let uids = held.uids();
     // `None` is a perfect match: the job uses all of the snapshot's state, and the snapshot has all of the job's state.
@@ -76,7 +75,7 @@ pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
     let joins = [Joins::Anew, Joins::Like(uids.clone()), Joins::AsWritten];
     let joins = &joins[..if fresh.0.keeps_joins { joins.len() } else { 1 }];
     let mut rule_sets = vec![Vec::new()];
-    for rule in [NARROW_DECIMALS, FRAME_ROWS].into_iter().filter(|rule| rule.is_candidate(request, &fresh.1)) {
+    for rule in [NARROW_DECIMALS, FRAME_ROWS].into_iter().filter(|rule| rule.is_candidate(&fresh.1, &is_chosen)) {
         let with_rule: Vec<_> = rule_sets.iter().map(|rules| [rules.as_slice(), &[rule]].concat()).collect();
         rule_sets.extend(with_rule);
     }
@@ -90,10 +89,9 @@ pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
         if least.is_none() {
             break;
         }
-        let mut request = request.clone();
-        rules.iter().for_each(|rule| rule.apply(&mut request));
+        let options = rules.iter().map(|rule| rule.option()).collect();
         // If the script cannot be planned by the earlier rules, the snapshot cannot have come from such a plan.
-        let Ok(mut planned) = plan(request, joins.clone()).await else { continue };
+        let Ok(mut planned) = plan(options, joins.clone()).await else { continue };
         let Some((misfit, graph)) = planned.graph.take().map(|graph| (misfit(&graph), graph)) else { continue };
         if misfit < least {
             let keeps_joins = *joins != Joins::Anew || (!has_same_sizes && rules.is_empty());

@@ -10,7 +10,7 @@ mod row_filter;
 mod row_groups;
 mod scan;
 mod schema;
-pub(crate) mod spec;
+mod spec;
 mod splits;
 mod watermarks;
 

@@ -1,7 +1,5 @@
 //! Converts nodes to operator specs and operator names, and encodes their expressions.
 
-pub(crate) mod formats;
-
 use arrow::datatypes::SchemaRef;
 use datafusion::common::Column as DfColumn;
 use datafusion::prelude::Expr;
@@ -24,6 +22,7 @@ use crate::relations::simplify::{guard, guard_predicate, simplify};
 use crate::relations::text::{duration, text};
 use crate::relations::user_call::has_user_calls;
 use crate::relations::{Column, Origin, Table, substitute};
+use crate::tables::formats;
 
 /// The maximum depth of an expression in a job, including implicit casts and inlined views. Evaluation is recursive.
 const EVALUATED_DEPTH_MAX: usize = 1_000;

@@ -10,54 +10,19 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::lit;
-use serde_json::json;
 use weir_types::Result;
 use weir_types::access::Secret;
 use weir_types::changelog::Takes;
 use weir_types::connector::{CHANGELOG_MODE, UPSERT};
 use weir_types::dead_letters::{ERROR_MODE, ERROR_TARGET};
 
-use super::{options, upsert};
+use super::{formats, options, upsert};
 use crate::error::{invalid, nearest};
-use crate::graph::spec::formats;
 use crate::relations::{Column, Kind, Origin, Rel, Role, Table, column};
+use crate::settings::Fixtures;
 use crate::syntax::TableOption;
 
-/// The files that stand in for the tables of a script. The keys of the maps are the names of tables.
-#[derive(Clone, Debug, Default)]
-pub struct Fixtures {
-    /// The files that are read. A name that ends with [`Fixtures::CHANGES_SUFFIX`] has change events instead of rows.
-    pub inputs: BTreeMap<String, String>,
-    /// The names of the members that the rows of each input have.
-    pub members: BTreeMap<String, Vec<String>>,
-    /// The files with expected rows. The job copies them, so that they are formatted like the rows that it writes.
-    pub expected: BTreeMap<String, String>,
-    /// The directory in which each table gets a directory with one of the suffixes below.
-    pub output: String,
-}
-
 impl Fixtures {
-    /// The job option that has [`Fixtures::to_option`] as its value.
-    pub const OPTION: &str = "sql-client.test-fixtures";
-    /// The end of the name of an input file in the format `debezium-json`.
-    pub const CHANGES_SUFFIX: &str = ".debezium.jsonl";
-    /// The suffix of a directory of written rows in the format `json`.
-    pub const WRITTEN_ROWS: &str = ".rows";
-    /// The suffix of a directory of written changes in the format `debezium-json`.
-    pub const WRITTEN_CHANGES: &str = ".changes";
-    /// The suffix of a directory with the copy of expected rows.
-    pub const COPIED_ROWS: &str = ".expected";
-
-    /// Returns the value of [`Fixtures::OPTION`].
-    pub fn to_option(&self) -> String {
-        json!([self.inputs, self.members, self.expected, self.output]).to_string()
-    }
-
-    pub(crate) fn parse(option: &str) -> Option<Self> {
-        let (inputs, members, expected, output) = serde_json::from_str(option).ok()?;
-        Some(Self { inputs, members, expected, output })
-    }
-
     /// Returns the table that is read instead of `table`. Without a file, no job can use it.
     fn source(&self, table: &Table) -> Result<Table> {
         let name = &table.name;

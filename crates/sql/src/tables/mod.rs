@@ -5,6 +5,7 @@ pub(crate) mod create;
 mod declared;
 pub(crate) mod fixtures;
 pub(crate) mod flink_options;
+pub(crate) mod formats;
 pub(crate) mod inferred;
 pub(crate) mod jdbc_catalog;
 mod legacy_options;

@@ -44,7 +44,7 @@ pub(crate) fn check<'c>(table: &Table, columns: impl IntoIterator<Item = &'c Col
 }
 
 /// Returns the value of [`weir_connector_kinds::formats::DECLARED_FIELDS`] for a table.
-pub(super) fn declared_fields(table: &Table) -> String {
+pub(crate) fn declared_fields(table: &Table) -> String {
     let columns = table.columns.iter().map(|column| (column.name.clone(), nested_fields(&column.data_type)));
     Value::Object(columns.collect()).to_string()
 }
