@@ -70,7 +70,7 @@ pub(crate) fn with_inner_calls(rel: &Rel, join: &Join) -> Result<Option<Arc<Rel>
     Ok(Some(result.project(output.zip(rel.columns.iter().cloned()))))
 }
 
-/// Returns whether each reader of `rel` filters its rows anew, with a result that can differ.
+/// Returns whether `rel` has a non-deterministic filter, which could pass different rows to each of its consumers.
 fn has_volatile_filter(mut rel: &Rel) -> bool {
     loop {
         match &rel.kind {
