@@ -126,7 +126,7 @@ class Aggregation:
         calls: Iterator[Any]
         if any(request.retractions):
             changes = zip(request.retractions, zip(targets, *arguments))
-            retract = self.call.function.with_defaults(instance.retract)
+            retract = self.call.function.by_position(instance.retract)
             calls = ((retract if is_retraction else accumulate)(*row) for is_retraction, row in changes)
         else:
             calls = map(accumulate, targets, *arguments)

@@ -9,6 +9,7 @@ Pickled accumulators refer to this module and to its functions by name.
 from __future__ import annotations
 
 import pickle
+import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping, MutableSequence
 from contextlib import contextmanager
@@ -19,10 +20,16 @@ from .view_store import INLINE_ENTRIES_MAX, PICKLE_PROTOCOL, GroupViews, StoredE
 
 INDEX_BYTES = 8
 MISSING: Any = object()
+CONTAINER = re.compile("lazy|view|list|dict|sequence|mapping", re.IGNORECASE)
 
 
 class RealViewNeeded(BaseException):
     """Not an `Exception`, so that the handlers in a function do not catch it."""
+
+
+def may_reject_view(error: BaseException) -> bool:
+    """A TypeError names the type that it expected or received, so one about another value, such as None, is harmless."""
+    return isinstance(error, RealViewNeeded) or (isinstance(error, TypeError) and bool(CONTAINER.search(str(error))))
 
 
 @contextmanager
@@ -32,7 +39,7 @@ def detecting_rejections() -> Iterator[None]:
 
     def trace_frame(_frame: FrameType, event: str, argument: Any) -> Any:
         nonlocal is_rejected
-        if event == "exception" and issubclass(argument[0], (TypeError, RealViewNeeded)):
+        if event == "exception" and may_reject_view(argument[1]):
             is_rejected = True
         return trace_frame
 

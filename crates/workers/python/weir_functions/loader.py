@@ -15,6 +15,7 @@ import typing
 import zipfile
 from collections import abc
 from contextlib import suppress
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -48,7 +49,8 @@ def load(definition: dict[str, Any]) -> UserFunction:
     found = getattr(module, name)
     # The only literals of a Python call are the arguments that it omits.
     omitted = [int(position) for position in definition["literals"]]
-    return UserFunction(found if isinstance(found, Declaration) else Declaration(found), omitted)
+    declaration = found if isinstance(found, Declaration) else Declaration(found)
+    return UserFunction(declaration, len(definition["arguments"]), omitted)
 
 
 def add_to_path(file: Path) -> None:
@@ -76,8 +78,9 @@ def write_module(function: str, source: str) -> str:
 class UserFunction:
     """An instance of a function, with the properties that its declaration states or implies."""
 
-    def __init__(self, declaration: Declaration, omitted: list[int]) -> None:
+    def __init__(self, declaration: Declaration, argument_count: int, omitted: list[int]) -> None:
         self.declaration = declaration
+        self.argument_count = argument_count
         self.omitted = omitted
         self.instance = instantiate(declaration.target)
         self.has_accumulator = hasattr(self.instance, "create_accumulator")
@@ -98,21 +101,27 @@ class UserFunction:
         if self.func_type not in ("general", *VECTOR_LIBRARIES.values()):
             raise UsageError(f"func_type is {self.func_type!r}, but must be 'general', 'pandas' or 'arrow'")
         self.kind = self._infer_kind()
-        self.method = self.with_defaults(self.method)
+        self.parameters = single_parameters(self.method)[self.has_accumulator :]
+        self.method = self.by_position(self.method)
 
-    def with_defaults(self, method: Any) -> Any:
-        """Returns a method that receives the defaults instead of the placeholders for omitted arguments."""
-        if not self.omitted:
+    def by_position(self, method: Any) -> Any:
+        """Returns a method that takes all arguments by position, and replaces those that were omitted with defaults."""
+        keywords = self._keyword_names()
+        if not self.omitted and not keywords:
             return method
-        parameters = list(inspect.signature(self.method).parameters.values())
-        indexes = [position + self.has_accumulator for position in self.omitted]
-        defaults = {index: parameters[index].default for index in indexes}
+        defaults = {position + self.has_accumulator: self.parameters[position].default for position in self.omitted}
 
         @functools.wraps(method, updated=())
         def call(*arguments: Any) -> Any:
-            return method(*map(defaults.get, range(len(arguments)), arguments))
+            values = list(map(defaults.get, range(len(arguments)), arguments))
+            positional = len(values) - len(keywords)
+            return method(*values[:positional], **dict(zip(keywords, values[positional:])))
 
         return call
+
+    def _keyword_names(self) -> list[str]:
+        """Returns the names of the keyword-only parameters that the last arguments of the call belong to."""
+        return [item.name for item in self.parameters[: self.argument_count] if item.kind is item.KEYWORD_ONLY]
 
     def open(self, context: FunctionContext) -> None:
         if hasattr(self.instance, "open"):
@@ -145,13 +154,7 @@ class UserFunction:
             return True
 
     def named_parameters(self) -> list[dict[str, Any]]:
-        """Lists the parameters that take one argument by position."""
-        try:
-            parameters = list(inspect.signature(self.method).parameters.values())[self.has_accumulator :]
-        except ValueError:
-            return []
-        named = [item for item in parameters if item.kind in (item.POSITIONAL_ONLY, item.POSITIONAL_OR_KEYWORD)]
-        return [{"name": item.name, "is_optional": item.default is not item.empty} for item in named]
+        return [{"name": item.name, "is_optional": item.default is not item.empty} for item in self.parameters]
 
     def _infer_kind(self) -> str:
         declared = self.declaration.kind
@@ -184,12 +187,18 @@ class UserFunction:
         declared = self.declaration.input_types
         if declared is not None:
             declared = declared if isinstance(declared, (list, tuple)) else [declared]
-            if len(declared) != len(given):
+            without_argument = self.parameters[len(given) : len(declared)]
+            optional = sum(item.default is not item.empty for item in without_argument)
+            is_untyped = any(position not in self.omitted for position in range(len(declared), len(given)))
+            if is_untyped or len(given) + optional < len(declared):
                 raise UsageError(f"it takes {len(declared)} arguments, not {len(given)}")
-            return list(map(declared_type, declared))
+            return [*map(declared_type, declared[: len(given)]), *given[len(declared) :]]
         accumulator = [()] if self.has_accumulator else []
+        keywords = self._keyword_names()
+        positional = len(given) - len(keywords)
         try:
-            bound = inspect.signature(self.method).bind(*accumulator, *given)
+            signature = inspect.signature(self.method)
+            bound = signature.bind(*accumulator, *given[:positional], **dict(zip(keywords, given[positional:])))
         except TypeError as error:
             raise UsageError(f"the call does not match its parameters: {error}") from None
         except ValueError:
@@ -200,6 +209,15 @@ class UserFunction:
             values = value if isinstance(value, tuple) else (value,)
             expected += [argument_type(self.hints.get(name), item) for item in values if isinstance(item, DataType)]
         return expected
+
+
+def single_parameters(method: Any) -> list[inspect.Parameter]:
+    """Lists the parameters that precede `*args` and `**kwargs`. Some native functions have no signature."""
+    try:
+        parameters = inspect.signature(method).parameters.values()
+    except ValueError:
+        return []
+    return list(takewhile(lambda item: item.kind not in (item.VAR_POSITIONAL, item.VAR_KEYWORD), parameters))
 
 
 def has_working_merge(instance: Any) -> bool:

@@ -105,6 +105,11 @@ fn aggregate_functions_work_in_groups_windows_and_frames() {
             "11 17 30 30 6",
         ),
         ("SELECT total(s) OVER (PARTITION BY k ORDER BY ts ROWS 1 PRECEDING) FROM t", "1 14 3 3 32"),
+        (
+            "SET 'table.exec.function.aggregate-state' = 'CUMULATIVE';
+             SELECT total(s) OVER (PARTITION BY k ORDER BY ts ROWS 1 PRECEDING) FROM t",
+            "1 14 3 3 32",
+        ),
     ]);
 }
 
@@ -229,6 +234,17 @@ fn functions_take_named_arguments_and_compute_event_times() {
             "789,153,423,729",
         ),
         (
+            "CREATE TEMPORARY FUNCTION digits AS $$
+                def digits(a: int, *, b: int = 2, c: int) -> int: return 100 * a + 10 * b + c
+             $$ LANGUAGE PYTHON;
+             CREATE TEMPORARY FUNCTION typed AS $$
+                from pyflink.table.udf import udf
+                typed = udf(lambda a, b=2, c=3: 100 * a + 10 * b + c, input_types=['INT', 'INT'], result_type='INT')
+             $$ LANGUAGE PYTHON;
+             SELECT digits(7, c => 9), digits(c => 1, b => 5, a => 1), typed(b => 5, a => 1), typed(4)",
+            "729,151,153,423",
+        ),
+        (
             "CREATE TEMPORARY TABLE u (later AS TO_TIMESTAMP_LTZ(plus(plus(s, 4), 4), 0), WATERMARK FOR later AS later)
                 LIKE t (EXCLUDING WATERMARKS);
              SELECT SUM(s) FROM u GROUP BY TUMBLE(later, INTERVAL '10' SECOND)",
@@ -332,6 +348,7 @@ fn java_functions_of_each_kind_run_from_a_jar() {
                 public Sum createAccumulator() { return new Sum(); }
                 public void accumulate(Sum sum, Long n) { sum.value += n; }
                 public Long getValue(Sum sum) { return sum.value; }
+                public void merge(Sum sum, Iterable<Sum> others) {}
             }
         }";
     if flink_lib().is_none() {
@@ -340,17 +357,20 @@ fn java_functions_of_each_kind_run_from_a_jar() {
     let directory = tempfile::tempdir().unwrap();
     let jar = build_jar(directory.path(), &[("Examples.java", SOURCE)]).unwrap();
     let cluster = Cluster::start(1, 1);
-    let script = format!(
+    let declarations = format!(
         "{} ADD JAR '{}';
          CREATE TEMPORARY FUNCTION twice AS 'Examples$Twice';
          CREATE TEMPORARY FUNCTION upto AS 'Examples$Upto';
          CREATE TEMPORARY FUNCTION total AS 'Examples$Total' LANGUAGE JAVA;
          CREATE TEMPORARY FUNCTION third AS 'Examples$Third';
-         CREATE TEMPORARY FUNCTION if_missing AS 'Examples$IfMissing';
-         SELECT k, total(twice(i)), third(1), third(-3), if_missing(CAST(NULL AS DATE), 7)
-         FROM t, LATERAL TABLE(upto(n)) u(i) GROUP BY k",
+         CREATE TEMPORARY FUNCTION if_missing AS 'Examples$IfMissing';",
         table(&cluster),
         jar.display()
     );
-    assert_eq!(rows(&cluster, &script), "a,14,0.3,0.333,7 b,12,0.3,0.333,7");
+    let calls = "SELECT k, total(twice(i)), third(1), third(-3), if_missing(CAST(NULL AS DATE), 7)
+        FROM t, LATERAL TABLE(upto(n)) u(i) GROUP BY k";
+    assert_eq!(rows(&cluster, &format!("{declarations}{calls}")), "a,14,0.3,0.333,7 b,12,0.3,0.333,7");
+    // A call of the empty `merge` would lose all but one slice of each window.
+    let sliding = "SELECT total(s) FROM t GROUP BY HOP(ts, INTERVAL '10' SECOND, INTERVAL '20' SECOND)";
+    assert_eq!(rows(&cluster, &format!("{declarations}{sliding}")), "11 17 30 30 6");
 }
