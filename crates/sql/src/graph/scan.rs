@@ -22,6 +22,7 @@ use crate::lower::{Node, NodeKind, source_column};
 use crate::relations::shapes::{equality, integer, path_of};
 use crate::relations::simplify::{conjunction, conjuncts, simplify};
 use crate::relations::{Column, Origin, Table, column, column_index, columns_of, internal, substitute};
+use crate::tables::fixtures;
 
 /// A scan, ready to become a source operator.
 #[derive(Debug)]
@@ -98,6 +99,9 @@ pub(crate) fn finish(nodes: &mut [Node], index: usize) -> Result<Scan> {
         }
     }
     let scan = scan_columns(nodes, &consumers, &table, &used, &computed, push_down);
+    for (_, column, key) in scan.values() {
+        key.iter().try_for_each(|key| fixtures::check_scanned_metadata(&table, column, key))?;
+    }
     let outputs = Outputs::of(nodes, &consumers, &table, &used);
     for consumer in &consumers {
         if let NodeKind::Calc { predicate, exprs } = &mut nodes[*consumer].kind {

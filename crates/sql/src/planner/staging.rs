@@ -22,8 +22,13 @@ impl Planner<'_> {
         // Each sink with a table that must be complete before it is written.
         let mut dependencies = Vec::new();
         for write in writes {
-            for table in replacements.read_without_fixture(&write.rel) {
-                if is_written(writes, &table) && replacements.is_unbounded(&table.name) {
+            for table in replacements.read_by(&write.rel) {
+                let is_staging = is_written(writes, &table) && replacements.is_unbounded(&table.name);
+                if replacements.has_fixture(&table.name) {
+                    if is_staging || is_written(earlier, &table) {
+                        return Err(hidden_by_fixture(&table));
+                    }
+                } else if is_staging {
                     dependencies.push((&write.table.name, table));
                 } else if !is_written(earlier, &table) {
                     let error = no_fixture(&table);
@@ -56,6 +61,12 @@ impl Planner<'_> {
 
 const NOT_YET_WRITTEN: &str = "The table is bounded, so it has only the rows of earlier jobs. 'table.dml-sync' makes a \
     statement wait for the ones before it.";
+
+fn hidden_by_fixture(table: &Table) -> Error {
+    let name = &table.name;
+    invalid(table.location, format!("the fixture of table {name} would hide the rows that the script writes to it"))
+        .with_hint("Remove the fixture, so that the test reads those rows, or test the statements in separate scripts.")
+}
 
 fn no_fixture(table: &Table) -> Error {
     let name = &table.name;

@@ -17,10 +17,13 @@ use weir_types::connector::{CHANGELOG_MODE, UPSERT};
 use weir_types::dead_letters::{ERROR_MODE, ERROR_TARGET};
 
 use super::{formats, options, upsert};
-use crate::error::{invalid, nearest};
+use crate::error::{invalid, nearest, unsupported};
 use crate::relations::{Column, Correlate, Kind, Lookup, Origin, Rel, Role, Table, column};
 use crate::settings::Fixtures;
 use crate::syntax::TableOption;
+
+/// The metadata key of a virtual column whose table is read from the files that the test has written.
+const UNWRITTEN_METADATA: &str = "$unwritten";
 
 impl Fixtures {
     /// Returns the table that is read instead of `table`. Without a fixture, it has the rows that earlier jobs have written.
@@ -37,6 +40,9 @@ impl Fixtures {
                 .with_hint(format!("Put its rows into {name}.jsonl.")));
         }
         let mut source = in_files(table, &path, has_changes)?;
+        if !self.inputs.contains_key(name) {
+            mark_unwritten_metadata(&mut source, table);
+        }
         source.unusable = source.unusable.or(self.check_members(table).err());
         if has_changes && table.connector.is_upsert() {
             source.connector.options.insert(CHANGELOG_MODE.to_owned(), UPSERT.to_owned());
@@ -113,6 +119,27 @@ impl Fixtures {
     }
 }
 
+/// Marks the virtual metadata columns of `declared` in its replacement, because the written files do not have them.
+fn mark_unwritten_metadata(replacement: &mut Table, declared: &Table) {
+    for (origin, own) in replacement.origins.iter_mut().zip(&declared.origins) {
+        if let Origin::Metadata { native, is_virtual: true, .. } = own {
+            let key = UNWRITTEN_METADATA.to_owned();
+            *origin = Origin::Metadata { key, native: native.clone(), is_virtual: true };
+        }
+    }
+}
+
+/// Rejects the scan of a column whose values only the table's real system could supply. `key` is its metadata key.
+pub(crate) fn check_scanned_metadata(table: &Table, column: &Column, key: &str) -> Result<()> {
+    if key != UNWRITTEN_METADATA {
+        return Ok(());
+    }
+    let name = &table.name;
+    let what =
+        format!("a test that reads the virtual column {} of the rows that it writes to table {name}", column.name);
+    Err(unsupported(table.location, what, format!("Test the reading statement alone, with the fixture {name}.jsonl.")))
+}
+
 /// The fixtures of the current statement, and the tables that they have replaced.
 #[derive(Debug, Default)]
 pub(crate) struct Replacements {
@@ -144,9 +171,11 @@ impl Replacements {
         Ok(Some((source, rows)))
     }
 
-    /// Returns the tables without a fixture that `rel` scans or looks up, as they are outside of the test.
-    pub(crate) fn read_without_fixture(&self, rel: &Rel) -> Vec<Arc<Table>> {
-        let Some(fixtures) = &self.fixtures else { return Vec::new() };
+    /// Returns the replaced tables that `rel` scans or looks up, as they are outside of the test.
+    pub(crate) fn read_by(&self, rel: &Rel) -> Vec<Arc<Table>> {
+        if self.fixtures.is_none() {
+            return Vec::new();
+        }
         let mut names = BTreeSet::new();
         let mut seen = HashSet::new();
         let mut waiting = vec![rel];
@@ -161,10 +190,12 @@ impl Replacements {
         }
         let sources = self.sources.borrow();
         let tables = sources.iter().map(|(table, _)| table);
-        tables
-            .filter(|table| names.contains(&table.name) && !fixtures.inputs.contains_key(&table.name))
-            .cloned()
-            .collect()
+        tables.filter(|table| names.contains(&table.name)).cloned().collect()
+    }
+
+    /// Returns whether the table `name` is read from a file of the test case.
+    pub(crate) fn has_fixture(&self, name: &str) -> bool {
+        self.fixtures.as_ref().is_some_and(|fixtures| fixtures.inputs.contains_key(name))
     }
 
     /// Returns whether the table `name` is unbounded outside of the test.

@@ -126,7 +126,8 @@ fn a_statement_reads_the_rows_that_another_writes() {
     let stream = |name: &str| format!("'connector' = 'stream-store', 'stream' = 'shop/{name}'");
     let tables = format!(
         "CREATE TABLE i (k INT, n INT) WITH ({});
-         CREATE TABLE timed (k INT, n INT, ts TIMESTAMP_LTZ(3), WATERMARK FOR ts AS ts) WITH ({});
+         CREATE TABLE timed (k INT, n INT, ts TIMESTAMP_LTZ(3), WATERMARK FOR ts AS ts,
+            place BIGINT METADATA FROM 'offset' VIRTUAL) WITH ({});
          CREATE TABLE sums (k INT PRIMARY KEY NOT ENFORCED, n INT) WITH ({}, 'changelog.mode' = 'upsert');
          CREATE TABLE stored (k INT PRIMARY KEY NOT ENFORCED, n INT)
          WITH ('connector' = 'jdbc', 'url' = 'jdbc:postgresql://127.0.0.1:1/shop', 'table-name' = 'stored');
@@ -151,7 +152,9 @@ fn a_statement_reads_the_rows_that_another_writes() {
         (pipeline.replace("FROM i", "FROM i WHERE k > 2"), "1 missing (-), 0 unexpected (+)"),
         (format!("SET 'table.dml-sync' = 'true'; {through_database}"), "PASS"),
         (through_database.to_owned(), "it has only the rows of earlier jobs"),
-        ("INSERT INTO timed SELECT * FROM timed;".to_owned(), "in a cycle"),
+        ("INSERT INTO timed SELECT k, n, ts FROM timed;".to_owned(), "in a cycle"),
+        (pipeline.replace("SUM(n)", "CAST(MAX(place) AS INT)"), "reads the virtual column place"),
+        ("INSERT INTO i VALUES (1, 1); INSERT INTO o SELECT n FROM i;".to_owned(), "would hide the rows"),
     ] {
         fs::write(directory.join("s.sql"), format!("{tables} {statements}")).unwrap();
         let (_, shown) = weir_test(directory, &["s.sql"]);
