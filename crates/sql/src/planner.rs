@@ -464,7 +464,7 @@ impl<'a> Planner<'a> {
 
     /// Plans a query whose rows go to a client. The client sorts them unless the job sorts them by event time.
     fn asked(&mut self, query: &Query, at: Location) -> Result<Write> {
-        let sorted = Binder::new(&self.catalog, self.time_zone()).within().sorted_query(query, at)?;
+        let sorted = self.sorted_query(query, at)?;
         let (rel, presentation) = Presentation::of(sorted.with_final_rows(at)?)?;
         let rel = self.as_shown(rel, at)?;
         self.presentation = presentation;

@@ -49,6 +49,8 @@ pub(crate) struct Settings {
     pub(crate) is_dml_sync: bool,
     /// Whether statements run in batch mode, which emits only final results.
     pub(crate) is_batch: bool,
+    /// The LIMIT of a batch statement that has ORDER BY, but neither LIMIT nor OFFSET.
+    pub(crate) default_sort_limit: Option<u64>,
     /// Whether the events of a change table may be repeated, so that its rows must be tracked by primary key.
     pub(crate) deduplicates_changes: bool,
     /// See [`UPSERT_TABLES`].
@@ -170,6 +172,10 @@ const TEXTS: &[TextKey] = &[
     ("execution.runtime-mode", "'streaming' or 'batch'", |settings, value| {
         settings.is_batch = value.eq_ignore_ascii_case("batch");
         is_one_of(value, &["streaming", "batch"])
+    }),
+    ("table.exec.sort.default-limit", "a number of rows, or '-1' for no limit", |settings, value| {
+        settings.default_sort_limit = u64::try_from(value.parse::<i32>().ok()?).ok().and_then(positive);
+        Some(())
     }),
     (WORKING_DIRECTORY, "a directory", |settings, value| {
         settings.working_directory = Some(value.to_owned());

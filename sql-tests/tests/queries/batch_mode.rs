@@ -46,6 +46,20 @@ const CASES: [(&str, &str); 13] = [
 ];
 
 #[test]
+fn the_default_limit_applies_to_a_sort_without_a_limit() {
+    for (query, count) in [
+        ("SELECT n FROM t ORDER BY n DESC", 2),
+        ("SELECT n FROM t ORDER BY n DESC LIMIT 5", 5),
+        ("(SELECT n FROM t ORDER BY n OFFSET 10 ROWS)", 90),
+        ("SELECT n FROM t", 100),
+    ] {
+        let script = format!("{BATCH}{TABLES} SET 'table.exec.sort.default-limit' = '2'; INSERT INTO shown {query};");
+        let output = run(&script, &[Leg::to_the_end(2)]).unwrap();
+        assert_eq!(output.table("shown").unwrap().inserts().unwrap().num_rows(), count, "{query}");
+    }
+}
+
+#[test]
 fn batch_jobs_write_each_final_row_once_and_in_order() {
     let mut script = format!("{BATCH}{TABLES}");
     for (index, (query, _)) in CASES.iter().enumerate() {

@@ -16,7 +16,7 @@ use weir_types::{Code, Error, Result};
 use super::{Planner, TableUse, Write};
 use crate::error::{invalid, unsupported};
 use crate::lower::{Node, NodeKind};
-use crate::query::Binder;
+use crate::query::{Binder, SortedRel};
 use crate::relations::simplify::simplify;
 use crate::relations::{Column, Rel, Table, internal};
 use crate::settings::Settings;
@@ -29,11 +29,19 @@ const RESTART_STRATEGY: RestartStrategy = RestartStrategy::FixedDelay { attempts
 impl Planner<'_> {
     /// Binds a query whose rows go to a table. In batch mode, they are written in the order of its ORDER BY.
     pub(super) fn written_query(&self, query: &Query, at: Location) -> Result<Arc<Rel>> {
-        let binder = Binder::new(&self.catalog, self.time_zone());
         if self.settings.is_batch {
-            Ok(binder.within().sorted_query(query, at)?.sorted_at_end(at))
+            Ok(self.sorted_query(query, at)?.sorted_at_end(at))
         } else {
-            binder.query(query, at)
+            Binder::new(&self.catalog, self.time_zone()).query(query, at)
+        }
+    }
+
+    /// Binds the query of a statement with its order. As in Flink, the default limit applies only in batch mode.
+    pub(super) fn sorted_query(&self, query: &Query, at: Location) -> Result<SortedRel> {
+        let sorted = Binder::new(&self.catalog, self.time_zone()).within().sorted_query(query, at)?;
+        match self.settings.default_sort_limit {
+            Some(rows) if self.settings.is_batch => sorted.with_default_limit(rows, query, at),
+            _ => Ok(sorted),
         }
     }
 

@@ -57,6 +57,16 @@ impl SortedRel {
         Ok(Self { rel, ..self })
     }
 
+    /// Keeps the first `rows` rows of a sorted query that has neither LIMIT nor OFFSET.
+    pub(crate) fn with_default_limit(self, rows: u64, query: &ast::Query, at: Location) -> Result<Self> {
+        if self.order.is_empty() || has_count(query, at)? {
+            return Ok(self);
+        }
+        let count = Count { offset: 0, rows: Some(rows) };
+        let rel = counted(self.rel, (Vec::new(), self.order.clone()), &count, (at, at))?;
+        Ok(Self { rel, ..self })
+    }
+
     /// Returns the selected columns in the requested order, for a batch job.
     pub(crate) fn sorted_at_end(self, at: Location) -> Arc<Rel> {
         if self.order.is_empty() {
@@ -187,6 +197,15 @@ fn leads_in_time(order: &[Sort], rel: &Rel) -> bool {
 fn by_event_time(rel: Arc<Rel>, order: Vec<Sort>, at: Location) -> Result<Arc<Rel>> {
     let window = OverWindow { keys: Vec::new(), order, frame: Frame::Rows { preceding: Some(0) } };
     Ok(Arc::new(aggregated(rel, window, Vec::new(), at)))
+}
+
+/// Returns whether a LIMIT or an OFFSET applies to the result of the query's ORDER BY, which may be in parentheses.
+fn has_count(query: &ast::Query, at: Location) -> Result<bool> {
+    Ok(match query.body.as_ref() {
+        _ if !count(query, at)?.is_all() => true,
+        ast::SetExpr::Query(inner) if query.order_by.is_none() => has_count(inner, at)?,
+        _ => false,
+    })
 }
 
 fn count(query: &ast::Query, at: Location) -> Result<Count> {
