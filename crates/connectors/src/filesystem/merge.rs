@@ -13,6 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::in_file;
 use super::open_file::OpenFile;
+use crate::format::parquet::fit::Rounding;
 use crate::format::parquet::pruning::RowGroupFilter;
 use crate::format::parquet::read::Reader;
 use crate::format::{Framing, Records};
@@ -76,7 +77,8 @@ pub(super) fn merge(
                 continue;
             };
             let in_file = |error| in_file(&location, error);
-            let reader = Reader::open_filtered(&file, Arc::clone(schema), &RowGroupFilter::default(), 0, BATCH_ROWS);
+            let filter = RowGroupFilter::default();
+            let reader = Reader::open_filtered(&file, Arc::clone(schema), &filter, Rounding::Allowed, 0, BATCH_ROWS);
             let mut reader = reader.map_err(in_file)?;
             while let Some(rows) = reader.next().map_err(in_file)? {
                 out.add(framing, &Records { batches: vec![rows], ..Records::default() }).map_err(unwritten)?;

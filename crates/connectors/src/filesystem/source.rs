@@ -44,6 +44,7 @@ use super::metadata::{LocatedFile, Metadata};
 use super::texts::Texts;
 use super::{Reading, binary, folders, in_file};
 use crate::format::layout::Layout;
+use crate::format::parquet::fit::Rounding;
 use crate::format::parquet::pruning::RowGroupFilter;
 use crate::format::rows::{BadRecords, DecodeWarning, Decoded, Decoder};
 use crate::format::{self, parquet};
@@ -565,11 +566,9 @@ fn read_parquet(
     let path = file.location();
     let mut position = skip;
     let in_file = |error| in_file(path, error);
-    let mut reader =
-        parquet::read::Reader::open_filtered(file, columns, filter, skip, batch_size.rows_max()).map_err(in_file)?;
-    if connector.boolean(PARQUET_STRICT, false)? {
-        reader.make_strict();
-    }
+    let rounding = if connector.boolean(PARQUET_STRICT, false)? { Rounding::Rejected } else { Rounding::Allowed };
+    let reader = parquet::read::Reader::open_filtered(file, columns, filter, rounding, skip, batch_size.rows_max());
+    let mut reader = reader.map_err(in_file)?;
     let mut warnings = Vec::new();
     if !reader.missing_columns().is_empty() {
         let location = format!("{path} lacks {}", reader.missing_columns().join(", "));

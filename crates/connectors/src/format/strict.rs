@@ -18,6 +18,14 @@ pub(super) fn hint(column: &str) -> String {
     )
 }
 
+/// Returns the hint for a format whose values have types, and therefore cannot be read as strings.
+pub(super) fn typed_hint(column: &str) -> String {
+    format!(
+        "If the schema was inferred, the files of its sample have another type. Set 'fields.{column}.type' to the type \
+         that `DESCRIBE` shows for this file, or declare the table."
+    )
+}
+
 /// The length of `yyyy-MM-dd`.
 const DATE_BYTES: usize = 10;
 /// A DOUBLE holds every integer with this many digits.

@@ -64,6 +64,14 @@ pub fn with_nanoseconds(loaded: &ArrowReaderMetadata, wanted: &Fields) -> Result
     with_types(Arc::clone(loaded.metadata()), wanted)
 }
 
+/// Returns metadata that reads all INT96 timestamps as nanoseconds, which wrap around outside the years 1677 to 2262.
+pub fn with_only_nanoseconds(loaded: &ArrowReaderMetadata) -> Result<ArrowReaderMetadata, ParquetError> {
+    ArrowReaderMetadata::try_new(
+        Arc::clone(loaded.metadata()),
+        ArrowReaderOptions::new().with_skip_arrow_metadata(true),
+    )
+}
+
 /// Decides the Arrow types of a footer that has been checked.
 pub fn with_types(footer: Arc<ParquetMetaData>, wanted: &Fields) -> Result<ArrowReaderMetadata, ParquetError> {
     let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);

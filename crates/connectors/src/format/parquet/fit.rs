@@ -20,7 +20,7 @@ use crate::format::scalars::fits_float;
 
 /// The treatment of a value that has more digits than its column.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Rounding {
+pub(crate) enum Rounding {
     Allowed,
     Rejected,
 }

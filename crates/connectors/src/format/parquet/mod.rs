@@ -6,8 +6,9 @@ mod calendar;
 mod codecs;
 mod encodings;
 mod expansion;
-mod fit;
+pub(crate) mod fit;
 mod input;
+mod int96;
 #[cfg(test)]
 mod limit_tests;
 mod page_header;

@@ -12,10 +12,10 @@ use weir_storage::FileReader;
 use weir_types::{Code, Error, Result};
 
 use super::batches::Batches;
-use super::calendar;
 use super::fit::{self, Rounding};
 use super::input::ParquetInput;
 use super::pruning::{RowGroupFilter, SkippedRows};
+use super::{calendar, int96};
 use crate::format::{DecodeError, strict};
 
 /// A blocking reader of one Parquet file.
@@ -40,6 +40,7 @@ impl Reader {
             &FileReader::from_file(file, "test".as_ref())?,
             wanted,
             &RowGroupFilter::default(),
+            Rounding::Allowed,
             skip,
             rows_max,
         )
@@ -54,6 +55,7 @@ impl Reader {
         file: &FileReader,
         wanted: SchemaRef,
         filter: &RowGroupFilter,
+        rounding: Rounding,
         skip: u64,
         rows_max: usize,
     ) -> Result<Self> {
@@ -78,7 +80,10 @@ impl Reader {
             )?;
             while first_pass.next()?.is_some() {}
         }
-        Self::with_metadata(file, precise, skipped, wanted, skip, rows_max)
+        if rounding == Rounding::Rejected {
+            int96::check_exact(&file, &precise, wanted.fields())?;
+        }
+        Ok(Self { rounding, ..Self::with_metadata(file, precise, skipped, wanted, skip, rows_max)? })
     }
 
     fn with_metadata(
@@ -111,11 +116,6 @@ impl Reader {
             has_legacy_calendar,
             rounding: Rounding::Allowed,
         })
-    }
-
-    /// Rejects the values that their columns would round.
-    pub(crate) fn make_strict(&mut self) {
-        self.rounding = Rounding::Rejected;
     }
 
     /// Returns the position in the file at which to resume if the last `unused` rows that were returned are still needed.
@@ -154,7 +154,7 @@ impl Reader {
         self.fitted(read).map(Some).map_err(|flaw| {
             let hint = match self.rounding {
                 Rounding::Allowed => "Correct the table's columns.".to_owned(),
-                Rounding::Rejected => strict::hint(flaw.0.column.split('.').next().unwrap_or_default()),
+                Rounding::Rejected => strict::typed_hint(flaw.0.column.split('.').next().unwrap_or_default()),
             };
             Error::new(
                 Code::MalformedRecord,

@@ -67,6 +67,14 @@ fn reading_resumes_at_any_row_with_every_codec() {
     }
 }
 
+fn open_strict(bytes: &[u8], column: Field) -> weir_types::Result<Reader> {
+    let mut file = tempfile::tempfile().unwrap();
+    file.write_all(bytes).unwrap();
+    let file = weir_storage::FileReader::from_file(file, "test".as_ref()).unwrap();
+    let filter = super::pruning::RowGroupFilter::default();
+    Reader::open_filtered(&file, Arc::new(Schema::new(vec![column])), &filter, super::fit::Rounding::Rejected, 0, 2)
+}
+
 #[test]
 fn a_strict_reader_rejects_only_the_values_that_it_would_round() {
     let double = |value: f64| Arc::new(Float64Array::from(vec![Some(value), None])) as ArrayRef;
@@ -81,11 +89,8 @@ fn a_strict_reader_rejects_only_the_values_that_it_would_round() {
         (DataType::Timestamp(TimeUnit::Millisecond, None), time(2000), time(2001)),
     ] {
         let hint = |values: ArrayRef| {
-            let mut file = tempfile::tempfile().unwrap();
-            file.write_all(&written(&[RecordBatch::try_from_iter([("v", values)]).unwrap()], "SNAPPY")).unwrap();
-            let schema = Arc::new(Schema::new(vec![field("v", wanted.clone())]));
-            let mut reader = Reader::open(file, schema, 0, 2).unwrap();
-            reader.make_strict();
+            let file = written(&[RecordBatch::try_from_iter([("v", values)]).unwrap()], "SNAPPY");
+            let mut reader = open_strict(&file, field("v", wanted.clone())).unwrap();
             reader.next().err().map(|error| error.hint.unwrap().contains("'fields.v.type'"))
         };
         assert_eq!([hint(exact), hint(rounded)], [None, Some(true)], "{wanted}");
@@ -330,6 +335,12 @@ fn int96_timestamps_keep_their_nanoseconds_and_never_wrap() {
     assert_eq!(read(&file, &wanted, 0).unwrap(), "{\"at\":\"1970-01-01 00:00:00.123456789\"}\n");
     let error = read(include_bytes!("../../../testdata/formats/pyarrow.parquet"), &wanted, 0).unwrap_err();
     assert_eq!(error.detail.as_deref(), Some("column at: a date/time value is out of range for its type"));
+
+    let inferred = || field("at", DataType::Timestamp(TimeUnit::Microsecond, None));
+    let error = open_strict(&file, inferred()).err().unwrap();
+    assert_eq!(error.message, "column at has timestamps with nanoseconds, which its type would drop");
+    assert!(open_strict(&file, wanted[0].clone()).is_ok());
+    assert!(open_strict(include_bytes!("../../../testdata/formats/pyarrow.parquet"), inferred()).is_ok());
 }
 
 #[test]
