@@ -541,7 +541,11 @@ impl Coordinator {
                         (true, false) => Action::RestartJob(error),
                         (true, true) => Action::ResumeJob(error),
                     });
-                } else if kind == SnapshotKind::Checkpoint && !excused && trigger != Trigger::Relocation {
+                } else if kind == SnapshotKind::Checkpoint
+                    && !excused
+                    && trigger != Trigger::Relocation
+                    && error.code != Code::Cancelled
+                {
                     self.failures_in_a_row += 1;
                     if self.config.failures_tolerated.is_some_and(|tolerated| self.failures_in_a_row > tolerated) {
                         self.failures_in_a_row = 0;

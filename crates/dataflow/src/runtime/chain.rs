@@ -33,6 +33,7 @@ use weir_types::{Error, Result};
 use crate::element::{Batch, Watermark};
 use crate::operator::{Collector, Operator, Progress};
 use crate::runtime::exchange::Outputs;
+use crate::runtime::handover::NewerKeys;
 use crate::runtime::load::{Activity, LoadMeter};
 use crate::runtime::memory::{MemoryAccount, MemoryBudget, SnapshotAccount};
 use crate::runtime::written_keys::WrittenKeys;
@@ -80,6 +81,8 @@ pub struct Node {
     async_state: asynchronous::AsyncState,
     rejecting: Option<RejectionState>,
     written_keys: Option<WrittenKeys>,
+    /// Set while a sink receives corrections together with the results of new input.
+    newer_keys: Option<NewerKeys>,
 }
 
 impl Node {
@@ -102,6 +105,7 @@ impl Node {
             async_state: asynchronous::AsyncState::default(),
             rejecting: None,
             written_keys: None,
+            newer_keys: None,
         }
     }
 
@@ -224,6 +228,7 @@ impl Node {
                 out.flow.call.rows_out += batch.len() as u64;
                 self.rejecting.iter_mut().for_each(|rejecting| rejecting.needs_flush = true);
                 self.written_keys.iter().for_each(|keys| keys.record(&batch));
+                self.newer_keys.iter_mut().try_for_each(|keys| keys.record(&batch))?;
                 sink.write(&batch).map(|()| Progress::Done)
             }
             (Stage::Head | Stage::Sink(_), Task::More) => Ok(Progress::Done),

@@ -5,6 +5,7 @@ mod tables;
 mod versions;
 mod window_cuts;
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -162,6 +163,27 @@ async fn a_crash_before_or_after_the_switch_still_writes_the_difference_once() {
     }
     job.append(&[(2, 7)]);
     assert_eq!(job.new_output().await, ["+2=7", "-2=5"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_correction_never_overwrites_the_result_of_newer_input() {
+    const KEYS: i64 = 40_000;
+    let totals = |call: &str| {
+        format!(
+            "CREATE TABLE totals (k BIGINT PRIMARY KEY NOT ENFORCED, v BIGINT) WITH ('connector' = 'stream-store',
+                'stream' = 'test/out', 'changelog.mode' = 'upsert', 'sink.delivery-guarantee' = 'at-least-once');
+             INSERT INTO totals SELECT k, {call} FROM input GROUP BY k;"
+        )
+    };
+    let mut job = UpdatedJob::start(&totals("SUM(v)"), &(0..KEYS).map(|k| (k, 1)).collect::<Vec<_>>()).await;
+    // The new version finds this input and its corrections at the same time.
+    job.crash_at("update.switched", &totals("10 * SUM(v)"));
+    job.append(&(0..KEYS).step_by(2).map(|k| (k, 1)).collect::<Vec<_>>());
+    job.cluster.restart("jobmanager");
+    job.update_reaches("COMPLETED").await;
+    let records = job.committed("test/out").await;
+    let table: BTreeMap<_, _> = records.iter().map(|record| (record["k"].as_i64(), record["v"].as_i64())).collect();
+    assert!(table.into_iter().eq((0..KEYS).map(|k| (Some(k), Some(20 - 10 * (k % 2))))));
 }
 
 #[tokio::test(flavor = "multi_thread")]

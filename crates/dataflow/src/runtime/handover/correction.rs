@@ -12,6 +12,7 @@ use datafusion::logical_expr::Expr;
 use weir_functions::codec::decode_logical;
 use weir_state::key_hash::hash_keys;
 use weir_types::changelog::Takes;
+use weir_types::dead_letters::ErrorMode;
 use weir_types::graph::{Operator, OperatorSpec};
 use weir_types::ids::Parallelism;
 use weir_types::key_range::KeyRange;
@@ -25,6 +26,7 @@ use super::results::{ResultScan, graph_of};
 use super::sorted_pass::SortedPass;
 use crate::element::Batch;
 use crate::runtime::plan::SubtaskPlan;
+use crate::runtime::written_keys::WrittenKeys;
 use crate::warnings::SourceWarnings;
 
 /// The number of state rows whose results one pass holds in memory.
@@ -103,6 +105,22 @@ fn merge_key(plan: &SubtaskPlan, correction: &SinkCorrection) -> Option<Vec<usiz
     let is_shared = key.iter().map(in_old).collect::<Option<Vec<_>>>()? == state_key(plan, old)?;
     let is_stable = sink.primary_key.is_empty() || key.iter().all(|(column, _)| sink.primary_key.contains(column));
     (is_shared && is_stable && !key.is_empty()).then(|| key.into_iter().map(|(column, _)| column).collect())
+}
+
+/// Returns the primary key of a sink if every change replaces or deletes the row of its key, and the correction proceeds in
+/// small steps.
+pub(super) fn replaced_key(plan: &SubtaskPlan, correction: &SinkCorrection) -> Option<Vec<usize>> {
+    let operator = plan.graph.operator(correction.sink)?;
+    let OperatorSpec::Sink(sink) = &operator.spec else { return None };
+    // A row that the destination rejects would leave the old version's row, and a summary of keys assumes the usual order.
+    let is_upsert = sink.connector.takes() == Takes::AllButUpdateBefore
+        && !sink.primary_key.is_empty()
+        && sink.connector.error_mode() == ErrorMode::Fail
+        && !WrittenKeys::is_kept(plan, operator);
+    let is_scan = correction.order.is_none()
+        && correction.stored.is_none()
+        && (correction.old.is_empty() || merge_key(plan, correction).is_some());
+    (is_upsert && is_scan).then(|| sink.primary_key.clone())
 }
 
 /// Returns whether the sources must wait for a snapshot, because a row's correction and its later changes may be written by

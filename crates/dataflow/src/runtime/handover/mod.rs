@@ -1,9 +1,11 @@
-//! Produces the rows that a subtask emits before it reads input, after an update has changed the job's graph.
+//! Produces the rows that a subtask emits after an update has changed the job's graph. They precede its input, unless
+//! [`newer_keys`] makes their order irrelevant.
 //!
 //! Invariant: these rows precede the subtask's first barrier. An attempt that fails before its first snapshot produces them again.
 
 mod correction;
 mod difference;
+mod newer_keys;
 mod reconciliation;
 mod results;
 mod sorted_pass;
@@ -15,6 +17,7 @@ use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt, TryStreamExt};
 use weir_types::graph::Operator;
 use weir_types::ids::{OperatorId, OperatorUid};
+use weir_types::output::CommittedSink;
 use weir_types::update::{ResultPath, SinkCorrection};
 use weir_types::{Error, Result};
 
@@ -25,6 +28,7 @@ use crate::runtime::written_keys::{KeySummary, WrittenKeys};
 use crate::warnings::SourceWarnings;
 use correction::Correction;
 pub(crate) use correction::must_hold_sources;
+pub(crate) use newer_keys::NewerKeys;
 use reconciliation::Reconciliation;
 use results::ResultScan;
 
@@ -39,6 +43,20 @@ pub struct Injection {
 
 /// The rows that precede a subtask's input.
 pub(crate) type InitialRows = LocalBoxStream<'static, Result<Injection>>;
+
+/// Returns an empty record of newer keys for each corrected sink of a subtask, if the subtask may read its input during
+/// the corrections. Otherwise the result is empty.
+pub(crate) fn concurrent_corrections(plan: &SubtaskPlan) -> BTreeMap<OperatorId, NewerKeys> {
+    // Exactly-once output becomes visible only with the checkpoint that follows the corrections.
+    let has_benefit = || CommittedSink::of(&plan.graph).is_empty() && !must_hold_sources(plan);
+    let Some(handover) = plan.handover.as_ref().filter(|handover| handover.seeded_edges.is_empty() && has_benefit())
+    else {
+        return BTreeMap::new();
+    };
+    let own = handover.corrections.iter().filter(|correction| plan.chain.operators.contains(&correction.sink));
+    let keys = own.map(|spec| Some((spec.sink, NewerKeys::new(correction::replaced_key(plan, spec)?))));
+    keys.collect::<Option<_>>().unwrap_or_default()
+}
 
 /// Returns the initial rows of a subtask, or `None` if it has none. `warnings` and `written_keys` have the handles of
 /// its operators.
@@ -85,6 +103,8 @@ fn sink_changes(
     let Some(stored) = spec.stored.clone() else {
         let start = (Correction::new(plan, spec, sink, warnings)?, keys.map(|keys| (keys.clone(), keys.summary())));
         let changes = stream::try_unfold(start, |(mut correction, mut tracked)| async move {
+            // Waiting input gets a turn, even if no step finds a difference.
+            tokio::task::yield_now().await;
             let batch = correction.next().await?;
             match (&mut tracked, &batch) {
                 (Some((keys, summary)), Some(batch)) => keys.apply(batch, false, &mut summary.sketch),

@@ -21,6 +21,7 @@ use weir_types::snapshot::{IN_FLIGHT_UID, SplitPosition};
 use weir_types::{Error, Result};
 
 use super::deferred_watermark::DeferredWatermark;
+use super::handover::PendingHandover;
 use super::snapshot::Snapshots;
 use super::{Input, Phase, Subtask, SubtaskContext, keyed};
 use crate::ConnectorFactory;
@@ -85,9 +86,11 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         lookup_warnings: &metrics.lookup_warnings,
         operator_warnings: BTreeMap::new(),
         written_keys: BTreeMap::new(),
+        newer_keys: handover::concurrent_corrections(&plan),
         senders: in_order("output", &plan.outputs, outputs)?,
         outputs: Outputs::new(limits).with_borders(Borders::of(&plan.graph)),
     };
+    let is_concurrent = !builder.newer_keys.is_empty();
     let head = builder.head()?;
     let mut root = builder.node(head).await?;
     let input_edges = InputEdges::of(&plan)?;
@@ -125,7 +128,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         phase: Phase::Reading,
         rows_in: 0,
         is_idle_deferred: false,
-        initial_rows,
+        handover: initial_rows.map(|rows| PendingHandover::new(rows, is_concurrent)),
         is_held,
         deferred_watermark: DeferredWatermark::default(),
     })
@@ -162,6 +165,8 @@ struct Builder<'a> {
     /// The handle in which each operator counts its bad rows.
     operator_warnings: BTreeMap<OperatorId, SourceWarnings>,
     written_keys: BTreeMap<OperatorId, WrittenKeys>,
+    /// The records for the sinks that have not been built yet.
+    newer_keys: BTreeMap<OperatorId, handover::NewerKeys>,
     senders: Vec<(ChannelId, ChannelSender)>,
     outputs: Outputs,
 }
@@ -203,6 +208,7 @@ impl<'a> Builder<'a> {
                 self.written_keys.insert(operator.id, keys.clone());
                 node.record_keys_in(keys);
             }
+            self.newer_keys.remove(&operator.id).into_iter().for_each(|keys| node.record_newer_keys_in(keys));
             self.operator_warnings.insert(operator.id, warnings.clone());
             node.report_bad_rows_of(warnings);
             rejections.into_iter().for_each(|rejections| node.emit_letters_of(rejections));

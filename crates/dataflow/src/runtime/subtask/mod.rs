@@ -21,6 +21,7 @@
 
 mod build;
 mod deferred_watermark;
+mod handover;
 mod keyed;
 mod lineage;
 mod run;
@@ -48,7 +49,7 @@ use crate::runtime::chain::OperatorChain;
 use crate::runtime::channel::{ChannelReceiver, ChannelSender};
 use crate::runtime::exchange::BatchLimits;
 use crate::runtime::grants::SnapshotGrants;
-use crate::runtime::handover::{InitialRows, Injection};
+use crate::runtime::handover::Injection;
 use crate::runtime::in_flight::InputEdges;
 use crate::runtime::input_gate::AlignedBarrier;
 use crate::runtime::key_sampler::KeySampler;
@@ -164,8 +165,7 @@ pub struct Subtask {
     deferred_watermark: DeferredWatermark,
     /// Whether the input is idle, but the outputs are not because asynchronous results are outstanding.
     is_idle_deferred: bool,
-    /// The rows that precede all input and barriers, until they have been emitted.
-    initial_rows: Option<InitialRows>,
+    handover: Option<handover::PendingHandover>,
     /// Whether a source waits for a snapshot, which shows that all sinks have written their corrections.
     is_held: bool,
 }

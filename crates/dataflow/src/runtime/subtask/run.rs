@@ -19,6 +19,7 @@ use weir_types::output::END_OF_INPUT;
 use weir_types::snapshot::{Barrier, SnapshotKind, StopMode};
 use weir_types::{Code, Error, Result};
 
+use super::handover::PendingHandover;
 use super::snapshot::{micros, with_in_flight, with_source};
 use super::{Control, Input, Outcome, Phase, Subtask, SubtaskEvent, Work};
 use crate::clock::Clock;
@@ -114,10 +115,7 @@ impl Subtask {
                     self.count_wait(stepped_at, scheduled_at);
                 }
                 Wake::Initial(Some(rows)) => self.work.push_back(Work::Inject(rows)),
-                Wake::Initial(None) => {
-                    self.initial_rows = None;
-                    self.start_source();
-                }
+                Wake::Initial(None) => self.end_handover(),
                 Wake::Results => {
                     if !room {
                         self.count_wait(stepped_at, Instant::now());
@@ -152,7 +150,7 @@ impl Subtask {
 
     /// Returns whether a handover keeps the subtask from reading its input.
     fn awaits_handover(&self) -> bool {
-        self.initial_rows.is_some() || self.is_held
+        self.handover.as_ref().is_some_and(PendingHandover::blocks_input) || self.is_held
     }
 
     /// Returns whether a source may emit watermarks.
@@ -160,7 +158,7 @@ impl Subtask {
         !self.awaits_handover() && matches!(self.phase, Phase::Reading)
     }
 
-    fn start_source(&mut self) {
+    pub(super) fn start_source(&mut self) {
         if self.is_source_active()
             && let Input::Source(reader) = &mut self.input
         {
@@ -171,8 +169,10 @@ impl Subtask {
 
     /// Waits for the next event. Reads input only if there is downstream capacity and no queued work.
     async fn wake(&mut self, room: bool) -> Result<Wake> {
-        let listening = room && self.work.is_empty() && (self.initial_rows.is_some() || self.is_reading());
-        let must_flush = room && self.work.is_empty() && self.chain.outputs().awaits_idle_flush();
+        let is_ready = room && self.work.is_empty();
+        let is_input_blocked = self.handover.as_ref().is_some_and(PendingHandover::blocks_input);
+        let listening = is_ready && !is_input_blocked && self.is_reading();
+        let must_flush = is_ready && self.chain.outputs().awaits_idle_flush();
         // Setting a timer can cost a system call, which is wasted if this call does not wait.
         let deadline = self.deadline(room).filter(|deadline| !must_flush || *deadline <= Instant::now());
         if let Input::Source(reader) = &mut self.input
@@ -190,14 +190,17 @@ impl Subtask {
         // A pause must not stop work that has begun, because a barrier may be waiting behind it.
         let has_work = !self.work.is_empty() || matches!(&self.input, Input::Source(reader) if reader.is_between());
         let (input, blocked_gate) = match &mut self.input {
-            _ if self.initial_rows.is_some() => (None, None),
+            _ if is_input_blocked => (None, None),
             Input::Gate(gate) if !listening => (None, Some(gate)),
             input => (Some(input), None),
         };
-        let input = async {
-            if let Some(rows) = &mut self.initial_rows {
-                return rows.try_next().await.map(Wake::Initial);
+        let initial_rows = async {
+            match &mut self.handover {
+                Some(handover) => handover.rows.try_next().await.map(Wake::Initial),
+                None => std::future::pending().await,
             }
+        };
+        let input = async {
             match input {
                 Some(Input::Gate(gate)) => gate.next().await.map(Wake::Gate),
                 Some(Input::Source(reader)) => reader.next().await.map(Wake::Reader),
@@ -233,6 +236,7 @@ impl Subtask {
             found = read_ahead => found.map(|()| Wake::BarrierFound),
             wake = chain => wake,
             () = timer => Ok(Wake::Timer),
+            wake = initial_rows, if is_ready => wake,
             wake = input, if listening => wake,
             () = std::future::ready(()), if must_flush => Ok(Wake::NoInput),
         }
@@ -303,6 +307,7 @@ impl Subtask {
     /// Performs one step of the first queued work item.
     fn step(&mut self, now: Instant) -> Result<Turn> {
         let Some(work) = self.deferred_watermark.next_work(&mut self.work, &self.chain) else { return Ok(Turn::On) };
+        let Some(work) = self.during_handover(work) else { return Ok(Turn::On) };
         if self.drain_before(&work) == Progress::More {
             self.work.push_front(work);
             self.work.push_front(Work::Results);
@@ -436,8 +441,11 @@ impl Subtask {
 
     /// Queues the next triggered barrier of a source, after all rows read so far, or a barrier that overtakes rows.
     fn admit_barriers(&mut self) {
-        if !self.work.is_empty() || self.initial_rows.is_some() {
+        if !self.work.is_empty() {
             return;
+        }
+        if self.handover.is_some() {
+            return self.decline_during_handover();
         }
         let is_reading = self.is_reading();
         let reader = match &mut self.input {

@@ -69,12 +69,18 @@ pub(crate) struct WrittenKeys {
 }
 
 impl WrittenKeys {
-    /// Restores the summary of a sink, or returns `None` if no resync can read its table.
+    /// Returns whether a resync can read the table of a sink, which therefore has a summary.
+    pub(crate) fn is_kept(plan: &SubtaskPlan, sink: &Operator) -> bool {
+        let OperatorSpec::Sink(spec) = &sink.spec else { return false };
+        let mut tables = plan.graph.operators.iter().filter_map(|operator| operator.spec.table());
+        spec.connector.kind.read_back(&spec.connector).is_some()
+            && tables.any(|(_, table)| table.kind.descriptor().captures_changes)
+    }
+
+    /// Restores the summary of a sink, or returns `None` if it has none.
     pub(crate) fn of(plan: &SubtaskPlan, sink: &Operator, warnings: &SourceWarnings) -> Option<Self> {
         let OperatorSpec::Sink(spec) = &sink.spec else { return None };
-        spec.connector.kind.read_back(&spec.connector)?;
-        let mut tables = plan.graph.operators.iter().filter_map(|operator| operator.spec.table());
-        if !tables.any(|(_, table)| table.kind.descriptor().captures_changes) {
+        if !Self::is_kept(plan, sink) {
             return None;
         }
         let parts = plan.restore.iter().flat_map(|restore| &restore.operators);
