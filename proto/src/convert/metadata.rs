@@ -83,8 +83,9 @@ pub fn encode_command(now: Millis, command: &Command) -> Vec<u8> {
         }
         Command::BeginOutput { job } => Wire::BeginOutput(pb::JobOutput { job: job.to_string() }),
         Command::DetachOutput { job } => Wire::DetachOutput(pb::JobOutput { job: job.to_string() }),
-        Command::Finish { job, transactions } => Wire::Finish(pb::Finish {
+        Command::Finish { job, transactions, row_counts } => Wire::Finish(pb::Finish {
             job: job.to_string(),
+            row_counts: row_counts.iter().map(Into::into).collect(),
             transactions: transactions.iter().map(Into::into).collect(),
         }),
         Command::OutputLost { job, settlement, failure } => Wire::OutputLost(pb::OutputLost {
@@ -195,9 +196,11 @@ pub fn decode_command(bytes: &[u8]) -> Result<(Millis, Command)> {
         }
         Wire::BeginOutput(pb::JobOutput { job }) => Command::BeginOutput { job: JobId::new(job)? },
         Wire::DetachOutput(pb::JobOutput { job }) => Command::DetachOutput { job: JobId::new(job)? },
-        Wire::Finish(pb::Finish { job, transactions }) => {
-            Command::Finish { job: JobId::new(job)?, transactions: transactions.into_iter().map(Into::into).collect() }
-        }
+        Wire::Finish(pb::Finish { job, transactions, row_counts }) => Command::Finish {
+            job: JobId::new(job)?,
+            transactions: transactions.into_iter().map(Into::into).collect(),
+            row_counts: row_counts.into_iter().map(Into::into).collect(),
+        },
         Wire::OutputLost(pb::OutputLost { job, settlement, failure }) => Command::OutputLost {
             job: JobId::new(job)?,
             settlement: settlement.map(Into::into),

@@ -337,7 +337,7 @@ fn decisions_about_output_survive_the_log_and_its_snapshots() {
         Command::OutputSettled { job: job(1), settlement: pending.clone() },
         Command::BeginOutput { job: job(1) },
         Command::DetachOutput { job: job(1) },
-        Command::Finish { job: job(1), transactions: transactions() },
+        Command::Finish { job: job(1), transactions: transactions(), row_counts: Vec::new() },
         Command::OutputLost { job: job(1), settlement: Some(pending.clone()), failure },
     ] {
         assert_eq!(decode_command(&encode_command(Millis(3), &command)).unwrap(), (Millis(3), command));
@@ -406,6 +406,8 @@ fn a_completion_spares_the_checkpoints_of_a_failed_job_unless_it_is_in_the_log_o
         }));
         assert_eq!(decode_command(&encode_command(Millis(3), &command)).unwrap().1, command);
     }
+    let finish = Command::Finish { job: job(1), transactions: Vec::new(), row_counts: vec![recorded] };
+    assert_eq!(decode_command(&encode_command(Millis(3), &finish)).unwrap().1, finish);
 }
 
 #[test]

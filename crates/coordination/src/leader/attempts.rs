@@ -71,10 +71,12 @@ impl Core {
         log_change(&job, change, failure.as_deref());
         turn.touch(&job);
         let has_output = |record: &JobRecord| !record.committed_sinks().is_empty();
-        let command = match self.jobs.get(&job) {
-            Some(live) if change == JobChange::Finish && turn.job(&job).is_some_and(has_output) => {
-                let placements = turn.job(&job).map(|record| record.placements.as_slice()).unwrap_or_default();
-                Command::Finish { job: job.clone(), transactions: live.final_transactions.of(placements) }
+        let finished = turn.job(&job).filter(|_| change == JobChange::Finish);
+        let row_counts = finished.map(|record| self.counters.recorded(record)).unwrap_or_default();
+        let command = match self.jobs.get(&job).zip(finished) {
+            Some((live, record)) if has_output(record) || !row_counts.is_empty() => {
+                let transactions = live.final_transactions.of(&record.placements);
+                Command::Finish { job: job.clone(), transactions, row_counts }
             }
             _ => Command::ChangeJob { job: job.clone(), change, failure },
         };

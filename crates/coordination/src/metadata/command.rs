@@ -132,6 +132,8 @@ pub enum Command {
         job: JobId,
         /// The transactions that its sinks have reported at the end of their input.
         transactions: Vec<SinkTransaction>,
+        /// Its final counts of late and bad rows.
+        row_counts: Vec<RecordedCounts>,
     },
     /// A sink has reported that transactions can no longer be committed. The job fails.
     OutputLost {

@@ -22,6 +22,7 @@ use weir_types::{Code, Error, Result};
 
 use super::command::{Applied, Reply};
 use super::{JobRecord, NewJob, Output, RestoreRecord, SnapshotEntry, State, cannot, next_state, no_job};
+use crate::diagnosis::RecordedCounts;
 
 /// The state of the output that a completed snapshot covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -178,10 +179,21 @@ impl State {
         Ok(Applied { job: Some(job), ..Applied::default() })
     }
 
-    pub(super) fn finish(&mut self, now: Millis, job: &JobId, transactions: Vec<SinkTransaction>) -> Reply {
+    pub(super) fn finish(
+        &mut self,
+        now: Millis,
+        job: &JobId,
+        transactions: Vec<SinkTransaction>,
+        row_counts: Vec<RecordedCounts>,
+    ) -> Reply {
         let record = self.jobs.get_mut(job).ok_or_else(|| no_job(job.as_str()))?;
         next_state(record, JobChange::Finish)?;
-        record.output.expect_confirmation(record.last_barrier.next(), transactions);
+        if !row_counts.is_empty() {
+            record.row_counts = row_counts;
+        }
+        if !record.committed_sinks().is_empty() {
+            record.output.expect_confirmation(record.last_barrier.next(), transactions);
+        }
         self.change_job(now, job, JobChange::Finish, None)
     }
 

@@ -205,7 +205,7 @@ impl State {
             Command::StartAttempt(start) => self.start_attempt(now, start),
             Command::ChangeJob { job, change: JobChange::Suspend, .. } => self.suspend(now, job),
             Command::ChangeJob { job, change, failure } => self.change_job(now, &job, change, failure),
-            Command::Finish { job, transactions } => self.finish(now, &job, transactions),
+            Command::Finish { job, transactions, row_counts } => self.finish(now, &job, transactions, row_counts),
             Command::BeginOutput { job } => self.begin_output(job),
             Command::OutputLost { job, settlement, failure } => {
                 self.output_lost(now, &job, settlement.as_ref(), *failure)

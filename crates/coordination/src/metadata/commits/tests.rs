@@ -131,7 +131,7 @@ fn a_job_that_loses_output_while_it_ends_is_failed() {
         assert_eq!(record(&state).state, JobState::Failed, "{changes:?}");
     }
     let mut state = writing();
-    apply(&mut state, Command::Finish { job: job(1), transactions: transactions(&[u64::MAX]) });
+    apply(&mut state, Command::Finish { job: job(1), transactions: transactions(&[u64::MAX]), row_counts: Vec::new() });
     assert_eq!(record(&state).output.unconfirmed, transactions(&[u64::MAX]));
     lose(&mut state);
     resolve_output(&mut state);
@@ -168,7 +168,7 @@ fn a_job_that_was_never_deployed_ends_without_its_sinks() {
 #[test]
 fn a_forced_end_is_never_a_success_and_the_commit_stays_pending() {
     let mut state = writing();
-    apply(&mut state, Command::Finish { job: job(1), transactions: transactions(&[u64::MAX]) });
+    apply(&mut state, Command::Finish { job: job(1), transactions: transactions(&[u64::MAX]), row_counts: Vec::new() });
     apply(&mut state, Command::DetachOutput { job: job(1) });
     assert_eq!(record(&state).state, JobState::Cancelled);
     assert_eq!(pending(&state).commit.unwrap().barrier, END_OF_INPUT);
