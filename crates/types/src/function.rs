@@ -117,6 +117,10 @@ pub struct FunctionSignature {
 /// literal is [`DEFAULT_ARGUMENT`].
 pub type LiteralArguments = BTreeMap<u32, String>;
 
+/// The [`LiteralArguments`] of a Java function have an entry at this distance from each argument that can be NULL. It affects
+/// only the choice of an overload, whose types identify it afterwards, so no job stores it.
+pub const NULLABLE_OFFSET: u32 = 1 << 16;
+
 /// The literal for an argument that a call omits. The worker passes the parameter's default instead of the NULL.
 pub const DEFAULT_ARGUMENT: &str = "DEFAULT";
 

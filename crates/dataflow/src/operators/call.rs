@@ -9,7 +9,7 @@ use arrow::array::{
     new_null_array,
 };
 use arrow::buffer::BooleanBuffer;
-use arrow::compute::{filter, take, take_arrays};
+use arrow::compute::{filter, interleave, take, take_arrays};
 use arrow_schema::{DataType, SchemaRef};
 use futures::TryFutureExt;
 use futures::future::{ok, try_join_all};
@@ -147,13 +147,63 @@ impl Calls {
 
     /// Awaits the results of a batch, and remembers the last row if a table function may need it.
     async fn complete(&self, batch: Batch, attempt: Attempt<Batch>) -> Result<Option<Batch>> {
-        let output = self.isolate_failures(batch, attempt).await?;
+        let mut output = self.isolate_failures(batch.clone(), attempt).await?;
+        if let Some(output) = &mut output {
+            self.complete_retractions(&batch, output).await?;
+        }
         if self.table_calls().next().is_some()
             && let Some(output) = output.as_ref().filter(|output| !output.is_empty())
         {
             self.last_row.replace(Some(output.rows.slice(output.len() - 1, 1)));
         }
         Ok(output)
+    }
+
+    /// Returns whether a function is called for retractions that may have no stored results.
+    fn recomputes_retractions(&self, function: &UserFunction) -> bool {
+        self.may_retract_unseen_rows && function.signature.is_deterministic
+    }
+
+    /// Adds the results of the retractions with NULL arguments. A delete may carry only its key, and the function may not
+    /// expect the NULLs in the other columns, so an exception leaves the result of its row NULL.
+    async fn complete_retractions(&self, input: &Batch, output: &mut Batch) -> Result<()> {
+        if input.ops.is_none() || !self.spec.skips_retractions || self.errors.is_some() {
+            return Ok(());
+        }
+        let mut results = output.rows.columns().to_vec();
+        let calls = self.spec.calls.iter().zip(&self.functions).zip(&mut results[self.spec.input_columns.len()..]);
+        for ((call, function), values) in calls {
+            let is_per_row = matches!(function.signature.kind, FunctionKind::Scalar | FunctionKind::Table);
+            if !is_per_row || !self.recomputes_retractions(function) {
+                continue;
+            }
+            let skipped = guarded_rows(call, input, !&self.selected_rows(call, function, input)?)?;
+            let mut pending = vec![skipped.set_indices().map(|row| row as u32).collect::<UInt32Array>()];
+            let mut parts = vec![ArrayRef::clone(values)];
+            let mut origins: Vec<(usize, usize)> = (0..input.len()).map(|row| (0, row)).collect();
+            while let Some(rows) = pending.pop().filter(|rows| !rows.is_empty()) {
+                let arguments = take_arrays(&columns(input, &call.arguments), &rows, None).map_err(mismatch)?;
+                match function.try_evaluate(&arguments, rows.len(), values.data_type().clone())?.await? {
+                    Ok(part) => {
+                        for (index, row) in rows.values().iter().enumerate() {
+                            origins[*row as usize] = (parts.len(), index);
+                        }
+                        parts.push(part);
+                    }
+                    Err(_) if rows.len() == 1 => {}
+                    Err(_) => {
+                        let middle = rows.len() / 2;
+                        pending.extend([rows.slice(0, middle), rows.slice(middle, rows.len() - middle)]);
+                    }
+                }
+            }
+            if parts.len() > 1 {
+                *values =
+                    interleave(&parts.iter().map(AsRef::as_ref).collect::<Vec<_>>(), &origins).map_err(mismatch)?;
+            }
+        }
+        output.rows = RecordBatch::try_new(SchemaRef::clone(&self.output), results).map_err(mismatch)?;
+        Ok(())
     }
 
     /// Starts all calls for a batch.
@@ -215,8 +265,7 @@ impl Calls {
         let rows = match &batch.ops {
             // Only a call shows whether a retraction belongs to a row that has failed.
             Some(ops) if self.spec.skips_retractions && self.errors.is_none() => {
-                let recomputes = self.may_retract_unseen_rows && function.signature.is_deterministic;
-                // A delete may carry only its key, and the function may not expect the NULLs in the other columns.
+                let recomputes = self.recomputes_retractions(function);
                 let has_arguments = |row| call.arguments.iter().all(|column| batch.rows.column(*column).is_valid(row));
                 BooleanBuffer::collect_bool(ops.len(), |row| {
                     ops[row] == RowOp::Insert as u8
@@ -226,13 +275,7 @@ impl Calls {
             }
             _ => BooleanBuffer::new_set(batch.len()),
         };
-        let Some(guard) = call.guard else { return Ok(rows) };
-        let guard = batch.rows.column(guard).as_boolean_opt().ok_or_else(|| mismatch("a guard is not BOOLEAN"))?;
-        let rows = &rows & guard.values();
-        Ok(match guard.nulls() {
-            Some(nulls) => &rows & nulls.inner(),
-            None => rows,
-        })
+        guarded_rows(call, batch, rows)
     }
 
     /// Calls a function for the selected rows. The results of the other rows are NULL.
@@ -292,6 +335,17 @@ impl Calls {
             }
         }
     }
+}
+
+/// Returns those of `rows` that pass the guard of a call.
+fn guarded_rows(call: &FunctionCall, batch: &Batch, rows: BooleanBuffer) -> Result<BooleanBuffer> {
+    let Some(guard) = call.guard else { return Ok(rows) };
+    let guard = batch.rows.column(guard).as_boolean_opt().ok_or_else(|| mismatch("a guard is not BOOLEAN"))?;
+    let rows = &rows & guard.values();
+    Ok(match guard.nulls() {
+        Some(nulls) => &rows & nulls.inner(),
+        None => rows,
+    })
 }
 
 fn columns(batch: &Batch, indexes: &[usize]) -> Vec<ArrayRef> {

@@ -27,6 +27,9 @@ impl Context<'_> {
             over,
             within_group,
         } = function;
+        if let Some(value) = self.user_function(function)? {
+            return Ok(value);
+        }
         let name = match name.0.as_slice() {
             [part] => match part.as_ident() {
                 // Names starting with `$` are internal. `crate::syntax::clauses` generates them unquoted, so a quoted
@@ -39,9 +42,6 @@ impl Context<'_> {
             },
             _ => return Err(unsupported(self.at, format!("the qualified function name {name}"), "Use a plain name.")),
         };
-        if let Some(value) = self.user_function(function)? {
-            return Ok(value);
-        }
         if let Some(value) = self.respelled(&name, function)? {
             return Ok(value);
         }

@@ -72,8 +72,14 @@ pub(crate) struct FunctionCatalog {
 impl FunctionCatalog {
     /// Returns the declared name and the implementation of the function that a call names.
     pub(crate) fn find(&self, name: &ObjectName) -> Option<(&str, &Implementation)> {
-        let [name] = name.0.as_slice() else { return None };
-        let entry = self.entries.get(&name.as_ident()?.value.to_lowercase()).filter(|entry| !entry.is_shadowed)?;
+        let (name, qualifiers) = name.0.split_last()?;
+        // Functions belong to no database, so they are all in the default one. As in Flink, a qualified name is never built in.
+        let defaults = ["default_catalog", "default_database"].iter().rev();
+        let is_default =
+            |(part, default): (&ast::ObjectNamePart, &&str)| part.as_ident().is_some_and(|it| it.value == *default);
+        let is_known = qualifiers.len() <= 2 && qualifiers.iter().rev().zip(defaults).all(is_default);
+        let entry = self.entries.get(&name.as_ident()?.value.to_lowercase());
+        let entry = entry.filter(|entry| is_known && (!entry.is_shadowed || !qualifiers.is_empty()))?;
         Some((&entry.name, entry.implementation.as_ref()?))
     }
 
@@ -94,7 +100,7 @@ impl FunctionCatalog {
         let of_script = match function.language {
             Language::Java => jars.clone(),
             Language::Python if function.files.is_empty() => [python_files.as_slice(), python_requirements].concat(),
-            Language::Python => Vec::new(),
+            Language::Python => python_requirements.clone(),
         };
         function.files.iter().chain(of_script.iter().filter(|file| !function.files.contains(file))).cloned().collect()
     }

@@ -12,7 +12,9 @@ use datafusion::prelude::Expr;
 use sqlparser::ast::{self, Visit, Visitor};
 use weir_functions::shape::Shape;
 use weir_functions::types;
-use weir_types::function::{BoundFunction, DEFAULT_ARGUMENT, FunctionId, FunctionKind, Language, LiteralArguments};
+use weir_types::function::{
+    BoundFunction, DEFAULT_ARGUMENT, FunctionId, FunctionKind, Language, LiteralArguments, NULLABLE_OFFSET,
+};
 use weir_types::graph::AggregateFunction;
 use weir_types::{Code, Result};
 
@@ -24,8 +26,10 @@ use super::named_arguments::is_omitted;
 use super::scope::Scope;
 use crate::error::{invalid, placed, refuse_if, relocated};
 use crate::relations::user_call::UserCall;
-use crate::relations::{Call, Column, columns_of, substitute};
+use crate::relations::{Call, Column, column_index, columns_of, substitute};
 use crate::syntax::{ExternalFunction, SqlFunction};
+
+const WITHOUT_ARGUMENTS: &str = "an aggregate function without arguments";
 
 /// The maximum number of terms in one call of a SQL function after inlining.
 const INLINED_TERMS_MAX: usize = 10_000;
@@ -160,7 +164,7 @@ impl Context<'_> {
         let values = self.bind_all(name, arguments)?;
         let given = values.iter().map(|value| value.data_type.clone()).collect();
         let literals = match function.language {
-            Language::Java => literal_arguments(&values),
+            Language::Java => literal_arguments(&values, self.scope.columns),
             Language::Python => omitted_arguments(arguments),
         };
         let (id, function) = catalog.bind(name, function, given, literals).map_err(|error| placed(self.at, error))?;
@@ -221,7 +225,7 @@ impl Context<'_> {
 
     fn user_aggregate(self, call: ResolvedCall, arguments: Arguments<'_>, collect: Collect<'_>) -> Result<Value> {
         let ResolvedCall { id, function, arguments: values } = call;
-        refuse_if(values.is_empty(), self.at, "an aggregate function without arguments", "Pass it a constant.")?;
+        refuse_if(values.is_empty(), self.at, WITHOUT_ARGUMENTS, "Pass it a constant.")?;
         let row = self.row_of(values)?;
         let result = function.signature.result.clone();
         let rows = Call {
@@ -257,12 +261,18 @@ fn omitted_arguments(arguments: Arguments<'_>) -> LiteralArguments {
     omitted.map(|(position, _)| (position, DEFAULT_ARGUMENT.to_owned())).collect()
 }
 
-fn literal_arguments(values: &[Value]) -> LiteralArguments {
+fn literal_arguments(values: &[Value], columns: &[Column]) -> LiteralArguments {
     let text = |value: &Value| match &value.expr {
         Expr::Literal(literal, _) if !literal.is_null() => array_value_to_string(&literal.to_array().ok()?, 0).ok(),
         _ => None,
     };
-    (0..).zip(values).filter_map(|(position, value)| Some((position, text(value)?))).collect()
+    let is_nullable = |value: &Value| {
+        let column = column_index(&value.expr).and_then(|index| columns.get(index));
+        value.nullable && !column.is_some_and(|column| column.is_listed_without_null)
+    };
+    let nullable = (NULLABLE_OFFSET..).zip(values).filter(|(_, value)| is_nullable(value));
+    let literals = (0..).zip(values).filter_map(|(position, value)| Some((position, text(value)?)));
+    literals.chain(nullable.map(|(position, _)| (position, String::new()))).collect()
 }
 
 fn array_of(element: DataType) -> DataType {
@@ -293,7 +303,8 @@ impl Visitor for AggregateFinder<'_> {
         let (ast::Expr::Function(call), 0) = (expr, self.depth) else { return ControlFlow::Continue(()) };
         let calls = RefCell::new(Vec::new());
         // An error is reported when the whole expression is bound.
-        let _ = Context { calls: Some(&calls), ..self.cx }.user_function(call);
-        if calls.take().is_empty() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        let bound = Context { calls: Some(&calls), ..self.cx }.user_function(call);
+        let lacks_arguments = bound.is_err_and(|error| error.message.contains(WITHOUT_ARGUMENTS));
+        if calls.take().is_empty() && !lacks_arguments { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }
 }

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
+use weir_connector_kinds::rolling_policy;
 use weir_types::connector::KEY_FIELDS;
 use weir_types::graph::{
     AggregateSpec, CallSpec, JoinKind, Output, OverSpec, RankSpec, TimeBounds, WindowColumn, WindowSpec,
 };
 use weir_types::ids::OperatorUid;
+use weir_types::partition;
 
 use super::pattern::PatternNode;
 use crate::relations::shapes::lossless_column;
@@ -141,6 +143,17 @@ impl SinkNode {
             None if self.is_keyed() => self.key_columns(),
             None => writable.iter().position(is_key).into_iter().collect(),
         }
+    }
+
+    /// Returns whether the table asks for few files, and the order of its rows allows one subtask to write each partition.
+    pub(crate) fn has_writer_per_partition(&self) -> bool {
+        !self.updating && rolling_policy::is_compacted(&self.table.connector)
+    }
+
+    /// Returns the indexes of the partition columns among the written columns.
+    pub(crate) fn partition_columns(&self) -> Vec<usize> {
+        let is_partition = |column: &usize| matches!(&self.table.origins[*column], Origin::Metadata { key, .. } if partition::parse_key(key).is_some());
+        self.table.writable().iter().enumerate().filter(|(_, column)| is_partition(column)).map(|(at, _)| at).collect()
     }
 
     /// Returns the indexes of the PRIMARY KEY among the written columns.

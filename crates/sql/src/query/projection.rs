@@ -170,8 +170,20 @@ impl Item<'_> {
         let nullable = value.nullable;
         let written = if let ItemExpr::Ast(expr) = self.expr { Some(expr) } else { None };
         let length = crate::bind::lengths::of(written, value, input);
-        let is_shown_local = column_index(&value.expr).is_some_and(|index| input[index].is_shown_local);
-        Ok(Column { name, data_type, nullable, role, length, is_shown_local, at: Some(self.at), weight: weight.max(1) })
+        let source = column_index(&value.expr).map(|index| &input[index]);
+        let is_shown_local = source.is_some_and(|source| source.is_shown_local);
+        let is_listed_without_null = source.is_some_and(|source| source.is_listed_without_null);
+        Ok(Column {
+            name,
+            data_type,
+            nullable,
+            is_listed_without_null,
+            role,
+            length,
+            is_shown_local,
+            at: Some(self.at),
+            weight: weight.max(1),
+        })
     }
 }
 

@@ -30,6 +30,7 @@ use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::decorrelate::Correlated;
 use crate::relations::join::{filtered, join};
 use crate::relations::simplify::simplify;
+use crate::relations::user_call::has_user_calls;
 use crate::relations::{Call, Column, Kind, Rel, Role, column, columns_of, internal, substitute};
 
 /// The collector of the subqueries that are found while an expression is bound.
@@ -161,13 +162,23 @@ impl<'a> Scalars<'a> {
         let mut knows_nothing = true;
         // If HAVING or another query is between the aggregate and the value, `value_of_nothing` cannot compute the
         // value.
-        let needed = if aggregate_of(&rel, width).is_some() { Needed::ValuesIfAny } else { Needed::Values };
+        // Nor can it call a user-defined aggregate, which must therefore produce its own row.
+        let is_user_defined = |(value, _, calls): (&Expr, &Rel, &[Call])| {
+            has_user_calls(value) || calls.iter().any(|call| matches!(call.function, AggregateFunction::User(_)))
+        };
+        let is_uncorrelated = width == 0 && row.read_by(&rel).is_empty();
+        let has_own_row =
+            self.binder.catalog.is_batch && is_uncorrelated && aggregate_of(&rel, width).is_some_and(is_user_defined);
+        let is_known = !has_own_row && aggregate_of(&rel, width).is_some();
+        let needed = if is_known { Needed::ValuesIfAny } else { Needed::Values };
         rel = self.binder.with_empty_aggregates(rel, row, needed);
         let has_one_row = aggregates || (keys.is_empty() && is_single(&rel));
         if !has_one_row {
             // Several rows for a key are an error only if an outer row has that key.
             let is_asked = !row.read_by(&rel).is_empty() || (width > 0 && !self.binder.catalog.as_written);
             (rel, value) = gathered(rel, (width, is_asked), at)?;
+        } else if has_own_row {
+            knows_nothing = false;
         } else if let Some(missing) = value_of_nothing(&rel, width)? {
             let there = (lit(true), Column::plain("$there", DataType::Boolean, false));
             let passed: Vec<_> = (0..).map(column).zip(rel.columns.iter().cloned()).chain([there]).collect();

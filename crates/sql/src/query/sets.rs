@@ -114,7 +114,7 @@ fn common(left: &[Column], right: &[Column], what: &str, (time_zone, at): (&str,
         let weight = a.weight.max(b.weight);
         let length = a.length.filter(|_| a.length == b.length);
         let is_shown_local = a.is_shown_local && b.is_shown_local;
-        Ok(Column { name: a.name.clone(), data_type, nullable, role, length, is_shown_local, at: a.at, weight })
+        Ok(Column { role, length, is_shown_local, at: a.at, weight, ..Column::plain(&a.name, data_type, nullable) })
     };
     left.iter().zip(right).map(pair).collect()
 }

@@ -97,7 +97,8 @@ impl Binder<'_> {
         });
         let rows: Vec<_> = rows.collect();
         // The fields of a row constructor are always typed as nullable.
-        let found = named.into_iter().map(|column| Column { nullable: true, ..column }).collect();
+        let as_field = |column: Column| Column { nullable: true, is_listed_without_null: !column.nullable, ..column };
+        let found = named.into_iter().map(as_field).collect();
         Ok(rows_of(input, array.call(rows), found))
     }
 }

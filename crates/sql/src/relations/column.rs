@@ -83,6 +83,9 @@ pub(crate) struct Column {
     pub(crate) name: String,
     pub(crate) data_type: DataType,
     pub(crate) nullable: bool,
+    /// Whether this is a column of `VALUES` without NULL. Plans store it as nullable, but Flink selects overloads for it
+    /// as for a NOT NULL column.
+    pub(crate) is_listed_without_null: bool,
     pub(crate) role: Role,
     /// The declared maximum length of a string or binary type, and whether it is fixed. For a TIMESTAMP, its precision.
     pub(crate) length: Option<(u32, bool)>,
@@ -108,6 +111,7 @@ impl Column {
             name: name.into(),
             data_type,
             nullable,
+            is_listed_without_null: false,
             role: Role::Plain,
             length: None,
             is_shown_local: false,

@@ -209,7 +209,8 @@ pub(crate) fn columns(kind: JoinKind, left: &Rel, right: &Rel, bounds: Option<&T
                 }
                 _ => Role::Plain,
             };
-            Column { role, nullable: column.nullable || padded, ..column.clone() }
+            let is_listed_without_null = column.is_listed_without_null && !padded;
+            Column { role, nullable: column.nullable || padded, is_listed_without_null, ..column.clone() }
         };
         rel.columns.iter().enumerate().map(column).collect::<Vec<_>>()
     };

@@ -135,6 +135,7 @@ impl JobGraph {
                 Some(
                     OperatorSpec::Calc(_)
                     | OperatorSpec::Call(_)
+                    | OperatorSpec::Join(_)
                     | OperatorSpec::LookupJoin(_)
                     | OperatorSpec::Unnest(_),
                 ) => true,

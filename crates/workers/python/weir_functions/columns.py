@@ -98,8 +98,8 @@ def encode(data_type: DataType, values: Sequence[Any]) -> list[bytes]:
         except TypeError:
             # A NULL is the likely cause. Any other error recurs below.
             if data_type.name in INTEGERS:
-                # As in PyFlink, a float is truncated.
-                values = [int(value) if isinstance(value, float) else value for value in values]
+                # As in PyFlink, a fraction is truncated.
+                values = [int(value) if hasattr(value, "__int__") else value for value in values]
             filler = "" if data_type.name == "STRING" else 0
             buffers = _encode_values(data_type, [filler if value is None else value for value in values])
     else:

@@ -77,7 +77,8 @@ fn functions_can_be_asynchronous_finish_and_take_every_form_of_argument() {
     ] {
         assert_eq!(rows(&cluster, &format!("{declarations}{query}")), expected, "{query}");
     }
-    let script = format!("{declarations} SET 'table.exec.async-scalar.max-attempts' = '1'; SELECT flaky(s) FROM t");
+    let script =
+        format!("{declarations} SET 'table.exec.async-scalar.retry-strategy' = 'NO_RETRY'; SELECT flaky(s) FROM t");
     let ran = cluster.weir(&["sql", "-e", &script]);
     assert!(ran.code != 0 && ran.stderr.contains("first attempt"), "{ran:?}");
 }

@@ -87,6 +87,7 @@ fn aggregate_functions_work_in_groups_windows_and_frames() {
             "a,4,3,30,4 b,4,2,0,2",
         ),
         ("SET 'execution.runtime-mode' = 'batch'; SELECT total(n) FROM t WHERE s < 0", "0"),
+        ("SET 'execution.runtime-mode' = 'batch'; SELECT (SELECT total(n) FROM t WHERE s < 0)", "0"),
         (
             "SELECT total(s), MAX(n) FROM t GROUP BY HOP(ts, INTERVAL '10' SECOND, INTERVAL '20' SECOND)",
             "11,2 17,2 30,3 30,3 6,2",
@@ -297,11 +298,15 @@ fn deletes_of_rows_that_are_older_than_the_job_reach_a_keyed_sink() {
         ("s/keyed", ", PRIMARY KEY (id) NOT ENFORCED", "", "2,1 3,3 4,3"),
         ("s/filtered", ", PRIMARY KEY (id) NOT ENFORCED", "WHERE share(n) > 1", "3,3 4,3"),
         ("s/keyless", "", "WHERE share(n) > 1", "3,3 4,3"),
+        ("s/nulls", "", "WHERE lenient(n, absent) > 1", "3,3 4,3"),
     ] {
         assert_eq!(cluster.weir(&["stream", "create", stream]).code, 0);
         let script = format!(
             "{} SET 'table.dml-sync' = 'true';
-             CREATE TEMPORARY TABLE changes (id INT, n INT{key})
+             CREATE TEMPORARY FUNCTION lenient AS $$
+                def lenient(n: int, other: int) -> int: return 12 // n + (other or 0)
+             $$ LANGUAGE PYTHON;
+             CREATE TEMPORARY TABLE changes (id INT, n INT, absent INT{key})
                 WITH ('connector' = 'filesystem', 'path' = '{path}', 'format' = 'debezium-json');
              CREATE TEMPORARY TABLE mirror (id INT, n BIGINT, PRIMARY KEY (id) NOT ENFORCED) WITH (
                 'connector' = 'stream-store', 'stream' = '{stream}', 'changelog.mode' = 'upsert', 'scan.bounded.mode' = 'latest');
@@ -342,6 +347,16 @@ fn java_functions_of_each_kind_run_from_a_jar() {
             public static class IfMissing extends ScalarFunction {
                 public int eval(@DataTypeHint(inputGroup = InputGroup.ANY) Object value, int n) { return value == null ? n : 0; }
             }
+            public static class Overloaded extends ScalarFunction {
+                public String eval(int n) { return \"int\"; }
+                public String eval(Long n) { return \"Long\"; }
+            }
+            public static class Seen { public org.apache.flink.table.api.dataview.MapView<Long, Long> values; }
+            public static class Distinct extends AggregateFunction<Long, Seen> {
+                public Seen createAccumulator() { return new Seen(); }
+                public void accumulate(Seen seen, Long n) throws Exception { seen.values.put(n, n); }
+                public Long getValue(Seen seen) { return (long) seen.values.getMap().size(); }
+            }
             public static class Sum { public long value; }
             public static class Total extends AggregateFunction<Long, Sum> {
                 private static final long serialVersionUID = 1;
@@ -363,13 +378,17 @@ fn java_functions_of_each_kind_run_from_a_jar() {
          CREATE TEMPORARY FUNCTION upto AS 'Examples$Upto';
          CREATE TEMPORARY FUNCTION total AS 'Examples$Total' LANGUAGE JAVA;
          CREATE TEMPORARY FUNCTION third AS 'Examples$Third';
-         CREATE TEMPORARY FUNCTION if_missing AS 'Examples$IfMissing';",
+         CREATE TEMPORARY FUNCTION if_missing AS 'Examples$IfMissing';
+         CREATE TEMPORARY FUNCTION overloaded AS 'Examples$Overloaded';
+         CREATE TEMPORARY FUNCTION distinct_count AS 'Examples$Distinct';",
         table(&cluster),
         jar.display()
     );
     let calls = "SELECT k, total(twice(i)), third(1), third(-3), if_missing(CAST(NULL AS DATE), 7)
         FROM t, LATERAL TABLE(upto(n)) u(i) GROUP BY k";
     assert_eq!(rows(&cluster, &format!("{declarations}{calls}")), "a,14,0.3,0.333,7 b,12,0.3,0.333,7");
+    let nullable = "SELECT MAX(overloaded(1)), MAX(overloaded(CAST(n AS INT))), distinct_count(n) FROM t";
+    assert_eq!(rows(&cluster, &format!("{declarations}{nullable}")), "int,Long,4");
     // A call of the empty `merge` would lose all but one slice of each window.
     let sliding = "SELECT total(s) FROM t GROUP BY HOP(ts, INTERVAL '10' SECOND, INTERVAL '20' SECOND)";
     assert_eq!(rows(&cluster, &format!("{declarations}{sliding}")), "11 17 30 30 6");

@@ -19,6 +19,9 @@ fn java_functions_give_the_results_of_flink() {
     build_jar(Path::new(&cluster.path("")), &[("Samples.java", include_str!("samples/Samples.java"))]).expect("a jar");
     let script = concat!("ADD JAR 'functions.jar';", include_str!("samples/java.sql"));
     assert_eq!(query(&cluster, script), include_str!("samples/java.csv"));
+    let nullable = "CREATE TEMPORARY FUNCTION f AS 'Samples$Next' USING JAR 'functions.jar';
+        SELECT f(n) AS n FROM (VALUES (1), (CAST(NULL AS INT))) AS t (n) WHERE n > 0";
+    assert_eq!(query(&cluster, nullable), "n\n3\n", "a nullable INT selects the overload for Long");
     let mismatch =
         "CREATE TEMPORARY FUNCTION f AS 'Samples$Split' USING JAR 'functions.jar'; SELECT * FROM TABLE(f(1))";
     assert_fails(&cluster, mismatch, "the call matches none of its signatures");

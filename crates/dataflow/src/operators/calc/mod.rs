@@ -148,7 +148,7 @@ impl Expr {
     fn refused(&self, why: impl Into<String>) -> Error {
         Error::new(Code::InvalidArgument, format!("could not evaluate {}", self.text)).with_detail(why).with_hint(
             "Guard the expression against such rows, for example with TRY_CAST, CASE or a filter. \
-                 A job that resumes with CASE or a filter needs --from-now.",
+                 A job that resumes with CASE or a filter needs --from-now and append-only input.",
         )
     }
 }

@@ -133,6 +133,9 @@ final class AggregateCall extends Call {
     private Group newGroup(int index, Object accumulator, ViewStore[] stores) {
         for (int view = 0; view < stores.length; view++) {
             int number = view;
+            if (accumulator != null) {
+                views.get(view).initialise(accumulator);
+            }
             views.get(view).compareKeysByContent(
                     accumulator, () -> new ViewStore(channel, viewRequests, index, number, 0, null));
         }

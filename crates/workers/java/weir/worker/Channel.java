@@ -14,9 +14,8 @@ import java.lang.reflect.Field;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
-import java.util.ArrayDeque;
+import java.util.LinkedList;
 import java.util.Map;
-import java.util.Queue;
 import java.util.Timer;
 import java.util.TimerTask;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -35,8 +34,8 @@ final class Channel {
 
     private final ObjectMapper json = new ObjectMapper();
     private final AtomicBoolean hasProgressed = new AtomicBoolean();
-    /** The requests that have arrived while the worker waited for an answer. */
-    private final Queue<Request> deferred = new ArrayDeque<>();
+    /** The requests that have arrived while the worker waited for an answer, or that it has looked ahead at. */
+    private final LinkedList<Request> deferred = new LinkedList<>();
     private final DataInputStream requests;
     private final OutputStream responses;
 
@@ -61,6 +60,14 @@ final class Channel {
     /** Returns the next request, or null at the end of the pipe. */
     Request receive() throws IOException {
         return deferred.isEmpty() ? read() : deferred.remove();
+    }
+
+    /** Returns the request that follows {@code skipped} others, or null if it has not arrived. It is still received later. */
+    Request lookAhead(int skipped) throws IOException {
+        if (deferred.size() == skipped && requests.available() > 0) {
+            deferred.add(read());
+        }
+        return skipped < deferred.size() ? deferred.get(skipped) : null;
     }
 
     /** Asks for entries of a view, and returns the server's answer. */

@@ -111,8 +111,8 @@ final class FunctionLoader {
     }
 
     /**
-     * The server does not report whether arguments can be NULL. This chooses the overload for arguments that cannot,
-     * and then lets as many of them be NULL as is possible with the same SQL types.
+     * Chooses the SQL types of the overload that fits the nullability of the arguments, or else of the one for arguments
+     * that cannot be NULL. Then lets as many of them be NULL as is possible with those types.
      */
     private Signature chooseOverload(TypeInference inference, CallSite site, boolean hasMultisets) {
         Function<UnaryOperator<DataType>, List<DataType>> flinkTypes = nullability ->
@@ -120,24 +120,37 @@ final class FunctionLoader {
         CallSite strict = site.withTypes(flinkTypes.apply(DataType::notNull));
         List<WireType> expected = infer(inference, strict).expectedTypes();
         List<DataType> nullable = flinkTypes.apply(DataType::nullable);
+        List<DataType> declared = new ArrayList<>(strict.types());
+        for (int index = 0; index < declared.size(); index++) {
+            if (site.literals().isNullable(index)) {
+                declared.set(index, nullable.get(index));
+            }
+        }
+        expected = expectedTypes(inference, strict.withTypes(declared)).orElse(expected);
         if (takes(inference, strict.withTypes(nullable), expected)) {
             return infer(inference, strict.withTypes(nullable));
         }
-        List<DataType> types = new ArrayList<>(strict.types());
+        boolean fitsDeclared = takes(inference, strict.withTypes(declared), expected);
+        List<DataType> start = fitsDeclared ? declared : strict.types();
+        List<DataType> types = new ArrayList<>(start);
         for (int index = 0; index < types.size(); index++) {
             types.set(index, nullable.get(index));
             if (!takes(inference, strict.withTypes(types), expected)) {
-                types.set(index, strict.types().get(index));
+                types.set(index, start.get(index));
             }
         }
         return infer(inference, strict.withTypes(types));
     }
 
     private static boolean takes(TypeInference inference, CallSite site, List<WireType> expected) {
+        return expectedTypes(inference, site).filter(expected::equals).isPresent();
+    }
+
+    private static Optional<List<WireType>> expectedTypes(TypeInference inference, CallSite site) {
         try {
-            return infer(inference, site).expectedTypes().equals(expected);
+            return Optional.of(infer(inference, site).expectedTypes());
         } catch (ValidationException error) {
-            return false;
+            return Optional.empty();
         }
     }
 

@@ -14,6 +14,9 @@ import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.databind.JsonNode;
 
 /** The literal arguments of a call. The job stores those that type inference examines, so that it can be repeated. */
 final class Literals {
+    /** The distance from an argument's position to the entry which shows that it can be NULL. */
+    private static final int NULLABLE_OFFSET = 1 << 16;
+
     private final JsonNode strings;
     private final Set<Integer> used = new TreeSet<>();
 
@@ -23,6 +26,10 @@ final class Literals {
 
     Set<Integer> used() {
         return used;
+    }
+
+    boolean isNullable(int position) {
+        return strings.has(Integer.toString(position + NULLABLE_OFFSET));
     }
 
     Optional<String> string(int position) {

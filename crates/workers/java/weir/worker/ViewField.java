@@ -49,11 +49,16 @@ final class ViewField {
             for (int index = 0; index < names.size(); index++) {
                 DataType type = accumulator.getChildren().get(index);
                 if (isView(type)) {
-                    views.add(new ViewField(type, getter(owner, index, names.get(index))));
+                    views.add(new ViewField(type, getter(owner, index, names.get(index), type)));
                 }
             }
         }
         return views;
+    }
+
+    /** Creates the view if the accumulator lacks it. */
+    void initialise(Object accumulator) {
+        getter.apply(accumulator);
     }
 
     /** Lets the view of a deserialised accumulator read its entries from {@code store}. */
@@ -141,7 +146,8 @@ final class ViewField {
                 && type.getLogicalType().is(LogicalTypeRoot.STRUCTURED_TYPE);
     }
 
-    private static UnaryOperator<Object> getter(Class<?> owner, int index, String name) {
+    /** Returns the getter of a field. As in Flink, it creates a view that the function has left null. */
+    private static UnaryOperator<Object> getter(Class<?> owner, int index, String name, DataType type) {
         if (owner == Row.class) {
             return accumulator -> {
                 Row row = (Row) accumulator;
@@ -152,6 +158,9 @@ final class ViewField {
         field.setAccessible(true);
         return accumulator -> {
             try {
+                if (field.get(accumulator) == null) {
+                    field.set(accumulator, type.getConversionClass() == MapView.class ? new MapView<>() : new ListView<>());
+                }
                 return field.get(accumulator);
             } catch (IllegalAccessException error) {
                 throw new UsageException("the field " + name + " of its accumulator is not accessible", error);
