@@ -60,7 +60,7 @@ fn collect(directory: &Path, cases: &mut Vec<Case>) -> Result<()> {
     for (table, path) in &fixtures.inputs {
         let bytes = std::fs::read(path).map_err(|error| unreadable(Path::new(path), &error))?;
         let has_changes = path.ends_with(Fixtures::CHANGES_SUFFIX);
-        fixtures.members.insert(table.clone(), rows::input_member_names(&String::from_utf8_lossy(&bytes), has_changes));
+        fixtures.members.insert(table.clone(), rows::input_member_paths(&String::from_utf8_lossy(&bytes), has_changes));
     }
     if !fixtures.inputs.is_empty() || !fixtures.expected.is_empty() {
         cases.push(Case { directory: directory.to_owned(), fixtures });

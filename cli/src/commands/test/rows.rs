@@ -81,19 +81,15 @@ pub(super) fn member_names(text: &str) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// Returns the names of the members of the rows of an input. Malformed lines are left to the job.
-pub(super) fn input_member_names(text: &str, has_changes: bool) -> Vec<String> {
-    let mut rows: Vec<Members> = Vec::new();
-    for line in text.lines() {
-        if has_changes {
-            let changes = parsed::<Change>(line).unwrap_or_default();
-            rows.extend(changes.into_iter().flat_map(|change| [change.before, change.after]).flatten());
-        } else {
-            rows.extend(parsed::<Members>(line).unwrap_or_default());
-        }
-    }
-    let names: BTreeSet<String> = rows.into_iter().flat_map(|row| row.0).map(|(name, _)| name).collect();
-    names.into_iter().collect()
+/// Returns the paths of the members of the rows of an input. Malformed lines are left to the job.
+pub(super) fn input_member_paths(text: &str, has_changes: bool) -> Vec<Vec<String>> {
+    let paths = text.lines().flat_map(|line| member_paths(line).unwrap_or_default());
+    let in_row = |path: Vec<String>| match path.split_first() {
+        _ if !has_changes => Some(path),
+        Some((image, rest)) if matches!(image.as_str(), "before" | "after") && !rest.is_empty() => Some(rest.to_vec()),
+        _ => None,
+    };
+    paths.filter_map(in_row).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Rejects a nested member of the `expected` rows that their `copy` lacks, because it is not a field of its ROW.

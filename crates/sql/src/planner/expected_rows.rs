@@ -80,6 +80,9 @@ impl Planner<'_> {
             let Some(Entry::Table(table, _)) = self.catalog.entries.get(name) else {
                 return Err(Error::invalid(format!("{name} has expected rows, but is a view or has been dropped")));
             };
+            if fixtures.inputs.contains_key(name) && self.writes.iter().all(|write| write.table.name != *name) {
+                return Err(Error::invalid(format!("{name} has expected rows, but the script only reads it")));
+            }
             let (table, rel) = fixtures.copy(table, path)?;
             let at = table.location;
             let restore = self.settings.restore.clone();

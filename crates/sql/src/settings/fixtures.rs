@@ -9,8 +9,8 @@ use serde_json::json;
 pub struct Fixtures {
     /// The files that are read. A name that ends with [`Fixtures::CHANGES_SUFFIX`] has change events instead of rows.
     pub inputs: BTreeMap<String, String>,
-    /// The names of the members that the rows of each input have.
-    pub members: BTreeMap<String, Vec<String>>,
+    /// The paths of the members that the rows of each input have, at any depth.
+    pub members: BTreeMap<String, Vec<Vec<String>>>,
     /// The files with expected rows. The job copies them, so that they are formatted like the rows that it writes.
     pub expected: BTreeMap<String, String>,
     /// The directory in which each table gets a directory with one of the suffixes below.

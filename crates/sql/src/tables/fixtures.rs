@@ -60,11 +60,19 @@ impl Fixtures {
     fn check_members(&self, table: &Table) -> Result<()> {
         let stored =
             table.columns.iter().zip(&table.origins).filter(|(_, origin)| !matches!(origin, Origin::Computed(_)));
-        let names: Vec<&str> = stored.map(|(column, _)| column.name.as_str()).collect();
+        let columns: Vec<&Column> = stored.map(|(column, _)| column).collect();
+        let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
+        let is_known = |path: &&Vec<String>| {
+            let column = columns.iter().find(|column| path.first() == Some(&column.name));
+            column.is_some_and(|column| has_field(&column.data_type, &path[1..]))
+        };
         let mut members = self.members.get(&table.name).into_iter().flatten();
-        let Some(unknown) = members.find(|member| !names.contains(&member.as_str())) else { return Ok(()) };
-        let what =
-            format!("the fixture of table {} has the member {unknown:?}, which is not a stored column", table.name);
+        let Some(unknown) = members.find(|path| !is_known(path)) else { return Ok(()) };
+        let unknown = &unknown.join(".");
+        let what = format!(
+            "the fixture of table {} has the member {unknown:?}, which is not a stored column or field",
+            table.name
+        );
         Err(invalid(table.location, what).with_hint(match nearest(unknown, names.iter().copied()) {
             Some(near) => format!("Did you mean {near}?"),
             None => format!("Remove it. The columns are {}.", names.join(", ")),
@@ -241,6 +249,17 @@ fn with_string_keys(data_type: &DataType) -> DataType {
             _ => data_type.clone(),
         },
         _ => data_type.clone(),
+    }
+}
+
+/// Returns whether a value of the type reads the nested member at `path`. Only a row has a fixed set of members.
+fn has_field(data_type: &DataType, path: &[String]) -> bool {
+    match (data_type, path) {
+        (DataType::Struct(fields), [name, rest @ ..]) => {
+            fields.find(name).is_some_and(|(_, field)| has_field(field.data_type(), rest))
+        }
+        (DataType::List(element), _) => has_field(element.data_type(), path),
+        _ => true,
     }
 }
 

@@ -107,6 +107,11 @@ fn verdicts_follow_the_real_tables() {
     for (statements, input, verdict) in [
         (format!("{insert} {insert}"), events, "PASS"),
         (insert.to_owned(), misspelt, "the member \"vv\", which is not a stored column"),
+        (
+            format!("ALTER TABLE i ADD r ROW<amount INT>; {insert}"),
+            r#"{"op": "c", "after": {"id": 1, "r": {"ammount": 5}}}"#,
+            "the member \"r.ammount\"",
+        ),
         (format!("{batch} {insert}"), events, "table i is unbounded"),
         (format!("{batch} INSERT INTO f VALUES (1); INSERT OVERWRITE f VALUES (2);"), "", "an earlier INSERT"),
     ] {
