@@ -10,6 +10,7 @@ import pytest
 from support import ADDRESSES, ADMIN_TOKEN, IDLE_JOB, admin, connect, http, new_token, raises, wait_until
 
 import weir
+from weir._values import frame_rows
 
 TICKS = "CREATE TEMPORARY TABLE ticks (a INT) WITH ('connector' = 'datagen', 'rows-per-second' = '50')"
 
@@ -231,3 +232,18 @@ def test_an_uploaded_file_defines_a_function(tmp_path):
     uri = client.upload(file)
     client.execute(f"CREATE TEMPORARY FUNCTION answer AS 'answers.answer' LANGUAGE PYTHON USING FILE '{uri}'")
     assert list(client.query("SELECT answer() AS n").changes()) == [("+I", {"n": 42})]
+
+
+def test_max_rows_keeps_the_first_rows_of_an_order():
+    result = connect(new_token("ada", "developer:ordered")).query(
+        """CREATE TEMPORARY TABLE numbers (n INT) WITH ('connector' = 'datagen', 'fields.n.kind' = 'sequence',
+            'fields.n.start' = '1', 'fields.n.end' = '5000');
+        SELECT n FROM numbers ORDER BY n DESC""",
+        max_rows=2,
+    )
+    assert (result.to_arrow()["n"].to_pylist(), result.truncated) == ([5000, 4999], True)
+
+
+def test_the_named_index_of_a_data_frame_is_appended():
+    totals = pd.DataFrame({"k": ["a", "a"], "n": [1, 2]}).groupby("k").sum()
+    assert list(frame_rows(totals)) == [{"k": "a", "n": 3}]

@@ -66,18 +66,35 @@ class Result:
                 count = len(kinds) - (self.truncated and kinds[-1:] == ["-U"])
                 rows.apply(table.slice(0, count), kinds[:count])
             table = rows.compact()
+        elif self._max_rows is not None and self._job.get("order") and not is_endless:
+            table = self._leading_rows(self._max_rows)
         else:
             tables = [table for table, _ in self._batches(self._max_rows)]
             table = pyarrow.concat_tables(tables) if tables else pyarrow.table({})
         if not table.num_columns:
             return table
-        # The sort is stable, so sorting by the last key first gives each key its own placement of nulls.
-        for key in reversed(self._job.get("order", [])):
-            table = table.take(_sort_indices(table.column(key["column"]).combine_chunks(), key))
-        if has_changes and self._max_rows is not None and table.num_rows > self._max_rows:
+        table = self._sorted(table)
+        if self._max_rows is not None and table.num_rows > self._max_rows:
             self.truncated = True
             table = table.slice(0, self._max_rows)
         return self._visible(table)
+
+    def _leading_rows(self, count: int) -> pyarrow.Table:
+        """Reads all rows, and keeps more than `count` of the first ones in the query's order, if there are that many."""
+        import pyarrow
+
+        kept: list[pyarrow.Table] = []
+        for table, _ in self._batches(None):
+            kept.append(table)
+            if sum(map(len, kept)) > 2 * count:
+                kept = [self._sorted(pyarrow.concat_tables(kept)).slice(0, count + 1)]
+        return pyarrow.concat_tables(kept) if kept else pyarrow.table({})
+
+    def _sorted(self, table: pyarrow.Table) -> pyarrow.Table:
+        # The sort is stable, so sorting by the last key first gives each key its own placement of nulls.
+        for key in reversed(self._job.get("order", [])):
+            table = table.take(_sort_indices(table.column(key["column"]).combine_chunks(), key))
+        return table
 
     def to_pandas(self) -> pandas.DataFrame:
         """Like `to_arrow`. The columns keep their Arrow types, so that integers with nulls do not become floats."""

@@ -47,6 +47,8 @@ def frame_rows(frame: Any) -> Iterator[object] | None:
         rows = frame.iter_rows(named=True)
         types = {}
     else:
+        if named_levels := [name for name in frame.index.names if name is not None and name not in frame.columns]:
+            frame = frame.reset_index(level=named_levels)
         rows = (dict(zip(frame.columns, row, strict=True)) for row in frame.itertuples(index=False, name=None))
         types = {name: dtype.pyarrow_dtype for name, dtype in frame.dtypes.items() if hasattr(dtype, "pyarrow_dtype")}
     nested = {name: arrow_type for name, arrow_type in types.items() if arrow_type.num_fields}
