@@ -40,6 +40,11 @@ pub const JSON_MULTI_LINE: &str = "json.multi-line";
 /// does not read. It is a JSON object with a member for each column, whose value lists the fields of a ROW likewise.
 pub const DECLARED_FIELDS: &str = "$declared-fields";
 
+/// Returns whether a table sets [`CSV_STRICT`] or its counterpart for another format.
+pub fn is_strict(table: &ConnectorSpec) -> bool {
+    [CSV_STRICT, JSON_STRICT, PARQUET_STRICT, AVRO_STRICT].iter().any(|key| table.boolean(key, false) == Ok(true))
+}
+
 const ON_ERROR: &str =
     "read invalid values as NULL, and count and skip malformed records, instead of failing the job; default false";
 const FOR_FLINK: &str =

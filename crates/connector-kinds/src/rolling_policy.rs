@@ -82,7 +82,12 @@ impl RollingPolicy {
 
 /// Flink rolls compacted files and bulk formats at every checkpoint, whatever their limits are.
 fn rolls_at_checkpoints_in_flink(table: &ConnectorSpec) -> bool {
-    table.boolean(AUTO_COMPACTION.key, false) == Ok(true) || matches!(table.text("format"), Some("parquet" | "avro"))
+    is_compacted(table) || matches!(table.text("format"), Some("parquet" | "avro"))
+}
+
+/// Returns whether a table sets `auto-compaction`.
+pub fn is_compacted(table: &ConnectorSpec) -> bool {
+    table.boolean(AUTO_COMPACTION.key, false) == Ok(true)
 }
 
 /// Returns a warning if a script from Flink would see later rows or more files than it expects.
@@ -93,10 +98,9 @@ pub(crate) fn warning(table: &ConnectorSpec) -> Option<String> {
             "unlike in Flink, files continue across checkpoints, so their rows can stay invisible for {interval}; remove \
              '{rollover}' to see them at each checkpoint"
         )),
-        None if table.boolean(AUTO_COMPACTION.key, false) == Ok(true) => Some(format!(
-            "'auto-compaction' does not merge the files of different subtasks or checkpoints; for fewer files, set \
-             '{rollover}' or 'sink.parallelism'"
-        )),
+        _ if is_compacted(table) && table.text("sink.parallelism").is_some_and(|most| most != "1") => {
+            Some("with 'sink.parallelism', 'auto-compaction' does not merge the files of different subtasks".to_owned())
+        }
         _ => None,
     }
 }
@@ -114,7 +118,11 @@ mod tests {
         };
         let rollover = (ROLLOVER_INTERVAL.key, "1 h");
         assert!(warning_for(&[("format", "parquet"), rollover]).unwrap().contains("invisible for 1 h"));
-        assert!(warning_for(&[(AUTO_COMPACTION.key, "true")]).unwrap().contains("does not merge"));
+        assert!(
+            warning_for(&[(AUTO_COMPACTION.key, "true"), ("sink.parallelism", "2")])
+                .unwrap()
+                .contains("does not merge")
+        );
         assert_eq!([warning_for(&[("format", "csv"), rollover]), warning_for(&[("format", "parquet")])], [None, None]);
     }
 

@@ -426,7 +426,14 @@ impl<'a> Planner<'a> {
                     let value = Value::new(column(index), found.data_type.clone(), found.nullable);
                     (value, found.name.as_str(), found.at.unwrap_or(query_at))
                 }
-                ColumnSource::Given(expr) => (constants.bind(expr)?, "the value", start(expr.span(), query_at)),
+                ColumnSource::Given(expr) => {
+                    // As in Hive and Flink, a string can name a partition of any type.
+                    let mut value = constants.bind(expr)?;
+                    if value.data_type == arrow::datatypes::DataType::Utf8 {
+                        value = constants.cast(value, &target.data_type)?;
+                    }
+                    (value, "PARTITION", start(expr.span(), query_at))
+                }
                 ColumnSource::Nothing => (Value::literal(datafusion::common::ScalarValue::Null), "NULL", query_at),
             };
             // Never truncate primary key columns, because truncated keys could collide.

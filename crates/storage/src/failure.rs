@@ -39,7 +39,11 @@ impl Failure {
         // Keep nothing else of the body, which may repeat credentials.
         Err(Self::Rejected {
             status,
-            reason: reason.chars().take_while(char::is_ascii_alphanumeric).take(64).collect(),
+            reason: reason
+                .chars()
+                .take_while(|c| c.is_ascii_alphanumeric() || ['.', ':'].contains(c))
+                .take(64)
+                .collect(),
             region: bucket_region(status, header("x-amz-bucket-region"), &text),
         })
     }
@@ -70,6 +74,7 @@ impl Failure {
                 // Any other 409 is a conflict with a concurrent request, after which the object may not exist.
                 (409, "BlobAlreadyExists") | (412, _) => Code::AlreadyExists,
                 (403, _) => Code::PermissionDenied,
+                (404, _) if reason.to_ascii_uppercase().contains("KMS") => Code::FailedPrecondition,
                 (404, _) => Code::NotFound,
                 (501, _) => Code::Unsupported,
                 (408 | 409 | 429 | 500.., _) | (_, "RequestTimeout") => Code::Unavailable,
@@ -87,7 +92,11 @@ impl Failure {
     pub(crate) fn into_error(self, verb: &str, url: &ObjectUrl) -> Error {
         let code = self.code();
         if let Self::Other(error) = self {
-            return Error { message: format!("could not {verb} {url}: {}", error.message), ..error };
+            let error = Error { message: format!("could not {verb} {url}: {}", error.message), ..error };
+            if error.to_string().contains("path segment") {
+                return error.with_hint("A key must not contain `//`, `/./` or `/../`. Rename or delete that object.");
+            }
+            return error;
         }
         let hint = match code {
             Code::NotFound => return Error::not_found(format!("file {url} does not exist")),

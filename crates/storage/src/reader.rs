@@ -99,6 +99,12 @@ impl FileReader {
         &self.file.info
     }
 
+    /// Returns the current size and modification time of an open local file, even if its name now belongs to another.
+    pub fn current_info(&self) -> Option<FileInfo> {
+        let Source::Local(file) = &self.file.source else { return None };
+        Some(FileInfo::from_metadata(self.file.info.name.clone(), &file.metadata().ok()?))
+    }
+
     /// Reads the part of `range` that the file has, without changing the position.
     ///
     /// # Errors

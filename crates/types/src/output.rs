@@ -29,6 +29,9 @@ pub const AT_LEAST_ONCE: &str = "at-least-once";
 /// The internal sink option that `INSERT OVERWRITE` sets to `true`. Table definitions cannot set it.
 pub const OVERWRITE: &str = "$overwrite";
 
+/// The internal job option of a batch job that should publish its files only when it has finished.
+pub const PUBLISHES_AT_END: &str = "execution.batch.publishes-at-end";
+
 /// The maximum number of characters of a uid that are used in a name.
 const UID_LENGTH_MAX: usize = 64;
 

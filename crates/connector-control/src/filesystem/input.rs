@@ -5,7 +5,9 @@ use std::io::{self, Cursor, Read};
 
 use bzip2::read::MultiBzDecoder;
 use flate2::read::MultiGzDecoder;
+use weir_connector_kinds::formats::CSV_CHARSET;
 use weir_storage::{FileReader, Location, io_error};
+use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
 /// The number of leading bytes needed to detect any known file type.
@@ -24,6 +26,25 @@ pub type Input = Box<dyn Read>;
 pub fn open(file: FileReader) -> Result<Input> {
     let path = file.location().clone();
     text(unpacked(file)?, &path)
+}
+
+/// Returns the table without `csv.charset` if a byte order mark shows that the file is in Unicode, which [`open`] turns into
+/// UTF-8. A spreadsheet saves files of both kinds.
+///
+/// # Errors
+/// See [`open`].
+pub fn without_contradicted_charset(table: &ConnectorSpec, file: &FileReader) -> Result<Option<ConnectorSpec>> {
+    if !table.options.contains_key(CSV_CHARSET) {
+        return Ok(None);
+    }
+    let failed = |error: io::Error| io_error(format!("cannot open {}", file.location()), &error);
+    let (signature, _) = begin(unpacked(file.clone())?).map_err(failed)?;
+    let is_marked = [BYTE_ORDER_MARK, b"\xff\xfe", b"\xfe\xff"].iter().any(|mark| signature.starts_with(mark));
+    Ok(is_marked.then(|| {
+        let mut table = table.clone();
+        table.options.remove(CSV_CHARSET);
+        table
+    }))
 }
 
 /// Returns whether a text file can be read from the middle: it is uncompressed UTF-8, and its first line ends with LF.

@@ -316,6 +316,10 @@ impl TableFiles {
                 match std::fs::metadata(&path) {
                     Ok(entry) if entry.is_dir() && descent(&relative) == Descent::None => found.has_skipped = true,
                     Ok(entry) if entry.is_dir() => directories.push(path),
+                    Ok(_) if self.includes(&relative) && path.to_str().is_none() => {
+                        let message = format!("the name of {relative} is not valid UTF-8; rename it");
+                        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+                    }
                     Ok(entry) if self.includes(&relative) => {
                         found.files.push(FileInfo::from_metadata(relative, &entry))
                     }

@@ -33,6 +33,7 @@ use weir_coordination::metadata::JobRecord;
 use weir_types::connector::SECRET;
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::{Attempt, SubtaskIndex};
+use weir_types::job::JobState;
 use weir_types::output::{CommittedSink, Settlement};
 use weir_types::snapshot::SplitPosition;
 use weir_types::splits::SPLITS_MAX;
@@ -173,17 +174,25 @@ impl OutputCommitter for Files {
         let (path, family) = directory(job, sink)?;
         let writer = settlement.commit.as_ref().map(|commit| commit.writers.attempt);
         let writer = writer.filter(|attempt| job.has_marker(*attempt));
-        let replacement = Replacement::after(job, sink, settlement);
+        let mut replacement = Replacement::after(job, sink, settlement);
         let sink = sink.clone();
         let ends_job = settlement.below.as_ref().is_some_and(|writers| writers.attempt > job.attempt);
         let mut settlement = settlement.clone();
         // A TaskManager of an earlier release reports no transactions, so a skipped commit may have left files.
         settlement.commit = settlement.commit.or_else(|| job.output.committed.clone());
-        let transactions = transactions.to_vec();
+        let mut transactions = transactions.to_vec();
+        let is_cancelled = job.state == JobState::Cancelled;
         blocking(move || {
             let bounds = Bounds::of(&sink.table);
             staged::check_within(&bounds, &path, &family)?;
             check_in_sight(&path, &family, writer)?;
+            let lock = OverwriteLock::new(&path, &family, &bounds);
+            // After a forced cancellation, a late commit would replace the result of a newer job.
+            if is_cancelled && replacement.is_some() && !lock.has_begun().map_err(|error| unsettled(&path, error))? {
+                replacement = None;
+                settlement.commit = None;
+                transactions.clear();
+            }
             let is_final = |Segment { part, .. }: &Segment| {
                 let writer = (sink.chain, SubtaskIndex(part.subtask));
                 let is_replaced = settlement.below.as_ref().is_some_and(|below| part.attempt < below.started(writer));
@@ -201,7 +210,7 @@ impl OutputCommitter for Files {
                 check_lost(&sink, lost)
             };
             match replacement {
-                Some(replacement) => replacement.commit(&OverwriteLock { table: &path, family: &family }, publish),
+                Some(replacement) => replacement.commit(&lock, publish),
                 None => publish(),
             }
         })
@@ -286,7 +295,7 @@ impl OutputCommitter for Files {
             if let Err(error) = removed.and_then(|()| path.storage.delete(&marker::published_path(&path, &family))) {
                 tracing::warn!(%job, %path, %error, "could not remove the job's marker file");
             }
-            if overwrites && let Err(error) = (OverwriteLock { table: &path, family: &family }).clean_up() {
+            if overwrites && let Err(error) = OverwriteLock::new(&path, &family, &bounds).clean_up() {
                 tracing::warn!(%job, %path, %error, "could not remove the job's overwrite lock");
             }
             Ok(())

@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use arrow_schema::DataType;
+use chrono::NaiveDate;
 use weir_connector_kinds::filesystem::{KIND, is_visible_file, static_partition_option};
 use weir_coordination::metadata::JobRecord;
 use weir_storage::Location;
@@ -22,8 +24,8 @@ use super::partition_names::{DEFAULT_NAME, is_null_partition, unescape};
 pub(super) struct Replacement {
     /// The common prefix of the job's files. Several of its sinks may write to the same table.
     new_prefix: String,
-    /// Whether each partition column is an integer, in the order of the directory levels.
-    is_integer: Vec<bool>,
+    /// The types of the partition columns, in the order of the directory levels.
+    types: Vec<DataType>,
     /// The value in a directory name that stands for NULL.
     default_name: String,
     /// The partition that the statement names in full. It is replaced even if it receives no rows.
@@ -63,6 +65,16 @@ pub(super) fn check_inputs(table: &Directory, inputs: &[ConnectorSpec]) -> Resul
     Ok(())
 }
 
+/// Returns the spelling in which Weir writes a partition value, if the type has several.
+fn normalized(value: &str, data_type: &DataType) -> Option<String> {
+    match data_type {
+        DataType::Boolean => Some(value.to_lowercase()),
+        DataType::Date32 => Some(NaiveDate::parse_from_str(value, "%Y-%m-%d").ok()?.to_string()),
+        _ if data_type.is_integer() => Some(value.parse::<i64>().ok()?.to_string()),
+        _ => None,
+    }
+}
+
 /// Returns the canonical form of a local path that exists, and any other location unchanged.
 fn resolve_links(location: Location) -> Location {
     location.as_local().and_then(|path| path.canonicalize().ok()).map_or(location, Location::Local)
@@ -89,18 +101,18 @@ impl Replacement {
         for (column, key) in &spec.metadata {
             if let Some((level, name)) = partition::parse_key(key) {
                 let field = operator.schema.fields().get(*column);
-                levels.insert(level, (name, field.is_some_and(|field| field.data_type().is_integer())));
+                levels.insert(level, (name, field.map_or(DataType::Utf8, |field| field.data_type().clone())));
             }
         }
         let default_name = sink.table.text("partition.default-name").unwrap_or(DEFAULT_NAME);
-        let named_value = |(name, _): &(&str, bool)| {
+        let named_value = |(name, _): &(&str, DataType)| {
             let value = sink.table.options.get(&static_partition_option(name))?;
             let is_null = value.is_empty() || is_null_partition(value, default_name);
             Some((name.to_lowercase(), (!is_null).then(|| value.clone())))
         };
         Some(Self {
             new_prefix: format!("part-{}-", job.id),
-            is_integer: levels.values().map(|(_, is_integer)| *is_integer).collect(),
+            types: levels.values().map(|(_, data_type)| data_type.clone()).collect(),
             default_name: default_name.to_owned(),
             named_partition: levels.values().map(named_value).collect(),
         })
@@ -118,14 +130,11 @@ impl Replacement {
     fn partition_of(&self, relative: &str) -> Option<PartitionKey> {
         let mut directories = relative.split('/');
         let mut key = PartitionKey::new();
-        for is_integer in &self.is_integer {
+        for data_type in &self.types {
             let (name, value) = directories.next()?.split_once('=')?;
             let value = unescape(value)?;
-            let value = match value.parse::<i64>() {
-                _ if is_null_partition(&value, &self.default_name) => None,
-                Ok(integer) if *is_integer => Some(integer.to_string()),
-                _ => Some(value),
-            };
+            let is_null = is_null_partition(&value, &self.default_name);
+            let value = (!is_null).then(|| normalized(&value, data_type).unwrap_or(value));
             key.push((unescape(name)?.to_lowercase(), value));
         }
         Some(key)
@@ -165,22 +174,37 @@ impl Replacement {
 mod tests {
     use super::*;
 
+    fn lock<'a>(table: &'a Directory, family: &'a str) -> OverwriteLock<'a> {
+        let unrestricted = ConnectorSpec { kind: KIND, options: BTreeMap::new() };
+        OverwriteLock::new(table, family, &crate::bounds::Bounds::of(&unrestricted))
+    }
+
+    #[test]
+    fn a_partition_shares_the_lock_of_its_table() {
+        let directory = tempfile::tempdir().unwrap();
+        let table = Directory::local(directory.path());
+        let partition = table.child("d=1/h=2");
+        lock(&table, "a").acquire().unwrap();
+        assert_eq!(lock(&partition, "b").acquire().unwrap_err().code, Code::Unavailable);
+        assert_eq!([lock(&table, "a").has_begun(), lock(&partition, "b").has_begun()], [Ok(true), Ok(false)]);
+    }
+
     /// Returns the files that remain after job `j` has overwritten a table.
-    fn remaining(names: &[&str], is_integer: Vec<bool>) -> Vec<String> {
+    fn remaining(names: &[&str], types: Vec<DataType>) -> Vec<String> {
         let directory = tempfile::tempdir().unwrap();
         let table = Directory::local(directory.path());
         for name in names {
             table.storage.put(&table.file(name), b"").unwrap();
         }
-        replacement("j", is_integer).commit(&OverwriteLock { table: &table, family: "j-u" }, || Ok(())).unwrap();
-        OverwriteLock { table: &table, family: "j-u" }.clean_up().unwrap();
+        replacement("j", types).commit(&lock(&table, "j-u"), || Ok(())).unwrap();
+        lock(&table, "j-u").clean_up().unwrap();
         all_files(&table)
     }
 
-    fn replacement(job: &str, is_integer: Vec<bool>) -> Replacement {
+    fn replacement(job: &str, types: Vec<DataType>) -> Replacement {
         Replacement {
             new_prefix: format!("part-{job}-"),
-            is_integer,
+            types,
             default_name: DEFAULT_NAME.to_owned(),
             named_partition: None,
         }
@@ -194,7 +218,7 @@ mod tests {
     fn overlapping_and_repeated_commits_leave_the_files_of_the_later_job() {
         let directory = tempfile::tempdir().unwrap();
         let table = Directory::local(directory.path());
-        let lock = |family| OverwriteLock { table: &table, family };
+        let lock = |family| lock(&table, family);
         let commit = |job, publish: &dyn Fn() -> Result<()>| replacement(job, Vec::new()).commit(&lock(job), publish);
         let put = |name| table.storage.put(&table.file(name), b"");
 
@@ -214,7 +238,7 @@ mod tests {
     #[test]
     fn the_written_partitions_or_the_whole_table_are_replaced() {
         let names = ["d=1/_SUCCESS", "d=1/old", "d=1/part-j-u", "d=1/x/old", "d=10/old"];
-        assert_eq!(remaining(&names, vec![true]), ["d=1/_SUCCESS", "d=1/part-j-u", "d=10/old"]);
+        assert_eq!(remaining(&names, vec![DataType::Int32]), ["d=1/_SUCCESS", "d=1/part-j-u", "d=10/old"]);
         assert_eq!(remaining(&names, Vec::new()), ["d=1/_SUCCESS", "d=1/part-j-u"]);
     }
 
@@ -224,11 +248,11 @@ mod tests {
             ("City=New%20York/old", "city=New York/part-j-u"),
             ("d=__HIVE_DEFAULT_PARTITION__/old", "d=__DEFAULT_PARTITION__/part-j-u"),
         ] {
-            assert_eq!(remaining(&[old, new], vec![false]), [new]);
+            assert_eq!(remaining(&[old, new], vec![DataType::Utf8]), [new]);
         }
         let months = ["m=01/old", "m=1/part-j-u"];
-        assert_eq!(remaining(&months, vec![true]), ["m=1/part-j-u"]);
-        assert_eq!(remaining(&months, vec![false]), months);
+        assert_eq!(remaining(&months, vec![DataType::Int32]), ["m=1/part-j-u"]);
+        assert_eq!(remaining(&months, vec![DataType::Utf8]), months);
     }
 
     #[test]

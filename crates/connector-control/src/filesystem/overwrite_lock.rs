@@ -11,6 +11,7 @@ use weir_storage::Created;
 use weir_types::{Code, Error, Result};
 
 use super::directory::Directory;
+use crate::bounds::Bounds;
 
 const LOCK_FILE: &str = ".overwrite-lock";
 const HOLDER_BYTES_MAX: u64 = 256;
@@ -18,17 +19,35 @@ const HOLDER_BYTES_MAX: u64 = 256;
 /// One sink's access to the lock of its table.
 pub(super) struct OverwriteLock<'a> {
     pub(super) table: &'a Directory,
-    /// See [`super::parts::file_family`].
-    pub(super) family: &'a str,
+    /// The directory of the lock file.
+    root: Directory,
+    family: &'a str,
 }
 
-impl OverwriteLock<'_> {
+impl<'a> OverwriteLock<'a> {
+    /// A table whose path is a partition of another table shares that table's lock, if `bounds` permit it. For `family`,
+    /// see [`super::parts::file_family`].
+    pub(super) fn new(table: &'a Directory, family: &'a str, bounds: &Bounds) -> Self {
+        let mut root = table.clone();
+        while root.location.name().is_some_and(|name| name.contains('='))
+            && let Some(parent) = root.location.parent().filter(|parent| bounds.check_location(parent).is_ok())
+        {
+            root.location = parent;
+        }
+        Self { table, root, family }
+    }
+
+    /// Returns whether this sink may have changed the table, so that its overwrite must be completed.
+    pub(super) fn has_begun(&self) -> Result<bool> {
+        Ok(self.is_held()? || self.is_complete()?)
+    }
+
     /// Takes the lock, unless this sink already holds it.
     ///
     /// # Errors
     /// `UNAVAILABLE` while another job holds it.
     pub(super) fn acquire(&self) -> Result<()> {
-        let file = self.table.file(LOCK_FILE);
+        let file = self.root.file(LOCK_FILE);
         match self.table.storage.put_if_absent(&file, self.family.as_bytes()) {
             Ok(Created::New) => return Ok(()),
             Ok(Created::Exists) => {}
@@ -62,14 +81,14 @@ impl OverwriteLock<'_> {
 
     fn release(&self) -> Result<()> {
         if self.is_held()? {
-            self.table.delete_file(LOCK_FILE)?;
-            self.table.sync()?;
+            self.root.delete_file(LOCK_FILE)?;
+            self.root.sync()?;
         }
         Ok(())
     }
 
     fn is_held(&self) -> Result<bool> {
-        match self.table.storage.read_range(&self.table.file(LOCK_FILE), 0..HOLDER_BYTES_MAX) {
+        match self.table.storage.read_range(&self.root.file(LOCK_FILE), 0..HOLDER_BYTES_MAX) {
             Ok(holder) => Ok(holder == self.family.as_bytes()),
             Err(error) if error.code == Code::NotFound => Ok(false),
             Err(error) => Err(error),

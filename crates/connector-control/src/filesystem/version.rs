@@ -53,8 +53,8 @@ pub fn check_partial_read(file: &FileReader, listed: &SplitState) -> Result<()> 
     })
 }
 
-/// Detects that an open local file is rewritten in place, by its first and last bytes. Appending to the file is harmless,
-/// and the reader of an object detects a replacement itself.
+/// Detects that an open local file is rewritten in place, by its first and last bytes, or by a modification without growth.
+/// Appending to the file is harmless, and the reader of an object detects a replacement itself.
 #[derive(Debug)]
 pub struct RewriteGuard<'a> {
     file: &'a FileReader,
@@ -72,7 +72,12 @@ impl<'a> RewriteGuard<'a> {
     /// # Errors
     /// `IO` if the file has been rewritten.
     pub fn check(&self) -> Result<()> {
-        if local_ends(self.file) == self.ends {
+        let opened = self.file.info();
+        let is_edited = |now: FileInfo| now.modified_ms != opened.modified_ms && now.bytes <= opened.bytes;
+        // An append updates the time before the size, so only a repeated observation counts.
+        let is_edited =
+            (0..2).all(|_| self.file.current_info().is_some_and(is_edited) && local_ends(self.file).is_some());
+        if !is_edited && local_ends(self.file) == self.ends {
             return Ok(());
         }
         Err(Error::new(Code::Io, format!("file {} was rewritten while it was being read", self.file.location()))
@@ -91,6 +96,20 @@ fn local_ends(file: &FileReader) -> Option<[Bytes; 2]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_edit_in_the_middle_of_an_open_file_is_detected() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a");
+        let contents = |middle: &str| ["0\n".repeat(1000), middle.to_owned(), "0\n".repeat(1000)].concat();
+        std::fs::write(&path, contents("1\n")).unwrap();
+        std::fs::File::options().write(true).open(&path).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        let file = weir_storage::Storage::local().open(&path.as_path().into()).unwrap();
+        let guard = RewriteGuard::new(&file);
+        guard.check().unwrap();
+        std::fs::write(&path, contents("2\n")).unwrap();
+        assert_eq!(guard.check().unwrap_err().code, Code::Io);
+    }
 
     #[test]
     fn an_open_file_may_grow_but_not_be_rewritten() {

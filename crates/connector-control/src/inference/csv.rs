@@ -23,7 +23,9 @@ pub(super) fn fields(sample: &Sample, table: &ConnectorSpec, schema: &mut FileSc
     let mut dialect = None;
     let mut columns = ColumnTypes { table, first_records: Vec::new(), types: Vec::new() };
     sample.each_file(|file| {
-        let prefix = file.read_prefix(file.open_text()?, Charset::of(table, CSV_CHARSET)?)?;
+        let unicode = crate::filesystem::input::without_contradicted_charset(table, &file.reader)?;
+        let charset = Charset::of(unicode.as_ref().unwrap_or(table), CSV_CHARSET)?;
+        let prefix = file.read_prefix(file.open_text()?, charset)?;
         if prefix.text.trim().is_empty() {
             return Ok(());
         }

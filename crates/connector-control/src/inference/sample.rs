@@ -57,14 +57,14 @@ impl Sample {
         if all_names.is_empty() { Err(no_data(table)) } else { Ok(Self { files, all_names, deadline }) }
     }
 
-    /// Returns the directories of the form `name=value` that directly precede the first wildcard of the table's path,
+    /// Returns the directories of the form `name=value` that precede the first wildcard of the table's path,
     /// each with a trailing slash.
     pub(super) fn partitions_above_pattern(&self, table: &ConnectorSpec) -> Result<String> {
         if self.files.root == location(path(table)?)? {
             return Ok(String::new());
         }
         let root = self.files.root.to_string();
-        let partitions = root.trim_end_matches('/').rsplit('/').take_while(|name| name.contains('='));
+        let partitions = root.trim_end_matches('/').rsplit('/').filter(|name| name.contains('='));
         Ok(partitions.fold(String::new(), |below, name| format!("{name}/{below}")))
     }
 

@@ -10,24 +10,31 @@ use weir_formats::parquet::fields::equals_ignoring_case;
 use weir_functions::types;
 use weir_types::{Code, Error, Result, partition};
 
-/// Rejects a partition value that the cast to its column's type would turn into NULL. `column` repeats the value of the
-/// metadata `key` for the rows of one file.
+use crate::format::strict;
+
+/// Rejects a partition value that the cast to its column's type would turn into NULL or, with `is_strict`, change. `column`
+/// repeats the value of the metadata `key` for the rows of one file.
 ///
 /// # Errors
 /// `MALFORMED_RECORD` naming the column and the value.
-pub(super) fn check_partition_type(key: &str, column: &ArrayRef, data_type: &DataType) -> Result<()> {
+pub(super) fn check_partition_type(key: &str, column: &ArrayRef, data_type: &DataType, is_strict: bool) -> Result<()> {
     let Some((_, name)) = partition::parse_key(key) else { return Ok(()) };
     let Some(value) = column.as_string_opt::<i32>().and_then(|values| values.iter().next().flatten()) else {
         return Ok(());
     };
     // Some writers name the partition of NULL in one of these ways.
     let means_null = value.is_empty() || value.eq_ignore_ascii_case("null") || value == DEFAULT_NAME;
-    if means_null || cast(&column.slice(0, 1), data_type).is_ok_and(|value| value.is_valid(0)) {
+    let is_changed = || {
+        strict::loses_information(value, data_type) || (data_type.is_integer() && value.trim().parse::<i64>().is_err())
+    };
+    let is_valid = || cast(&column.slice(0, 1), data_type).is_ok_and(|value| value.is_valid(0));
+    if means_null || (is_valid() && !(is_strict && is_changed())) {
         return Ok(());
     }
     let message = format!("the partition value '{value}' of column '{name}' is not a valid {}", types::name(data_type));
-    Err(Error::new(Code::MalformedRecord, message)
-        .with_hint("Declare the column as STRING, or set 'partition.default-name' if the value stands for NULL."))
+    let hint = "Declare the column as STRING, or set 'partition.default-name' if the value stands for NULL.";
+    let hint = if is_strict { format!("{} {hint}", strict::hint(name)) } else { hint.to_owned() };
+    Err(Error::new(Code::MalformedRecord, message).with_hint(hint))
 }
 
 /// Appends the escaped directory name `name=value` to `path`.
@@ -82,6 +89,19 @@ mod tests {
     fn a_partition_is_found_in_another_case_unless_the_exact_name_exists() {
         assert_eq!(value_in("eventdate=a/part", "eventDate").unwrap(), "a");
         assert_eq!(value_in("eventdate=a/eventDate=b/part", "eventDate").unwrap(), "b");
+    }
+
+    #[test]
+    fn an_inferred_type_changes_no_partition_value() {
+        let key = partition::key(0, "p");
+        let is_accepted = |value: &str, data_type: &DataType, is_strict: bool| {
+            let column: ArrayRef = std::sync::Arc::new(arrow::array::StringArray::from(vec![value]));
+            check_partition_type(&key, &column, data_type, is_strict).is_ok()
+        };
+        for (value, data_type) in [("01067", DataType::Int64), ("2026-01-02 10:00:00", DataType::Date32)] {
+            assert_eq!([false, true].map(|is_strict| is_accepted(value, &data_type, is_strict)), [true, false]);
+        }
+        assert_eq!(["1.5", "-15"].map(|value| is_accepted(value, &DataType::Int64, true)), [false, true]);
     }
 
     #[test]

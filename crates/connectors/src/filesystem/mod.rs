@@ -3,6 +3,7 @@
 
 mod binary;
 mod deferred;
+mod due_times;
 mod folders;
 #[cfg(test)]
 mod forms;

@@ -23,15 +23,12 @@ use weir_types::output::END_OF_INPUT;
 use weir_types::snapshot::{Barrier, SnapshotKind, StopMode};
 use weir_types::{Error, Result};
 
+use super::due_times::DueTimes;
 use super::part_files::{Boundary, PartFiles, Piece};
 use super::partitions::{Partition, Partitions};
 use crate::changes::ChangeEncoding;
 use crate::format::{self, Encode, Records};
 use crate::writer::{Blocking, Writer};
-
-/// How long a subtask keeps asking for commits after its last partition is due by processing time. A partition is
-/// complete only when the clocks of all subtasks agree.
-const CLOCK_SKEW_MS: i64 = 60_000;
 
 /// Writes rows to part files.
 pub(super) struct FilesystemSink {
@@ -44,8 +41,7 @@ pub(super) struct FilesystemSink {
     watermark: Watermark,
     /// The reading of the partition-commit clock at the previous barrier.
     last_clock_ms: Option<i64>,
-    /// The processing time by which all open partitions are due.
-    all_due_ms: i64,
+    due_times: DueTimes,
     writer: Writer<Piece>,
 }
 
@@ -62,8 +58,7 @@ impl FilesystemSink {
             table: context.spec.table.clone(),
             written: ChangeEncoding::of(&context.spec.connector),
             last_clock_ms: None,
-            // An earlier attempt may have opened a partition just now.
-            all_due_ms: now_ms().saturating_add(partitions.completion().map_or(0, |completion| completion.delay_ms)),
+            due_times: DueTimes::new(now_ms(), partitions.completion().map_or(0, |completion| completion.delay_ms)),
             partitions,
             stored,
             encoder,
@@ -82,7 +77,10 @@ impl FilesystemSink {
                 let clock_ms = (self.watermark > Watermark::MIN).then_some(self.watermark.0);
                 (clock_ms, clock_ms != self.last_clock_ms)
             }
-            Some(_) => (Some(now_ms()), self.last_clock_ms < Some(self.all_due_ms.saturating_add(CLOCK_SKEW_MS))),
+            Some(_) => {
+                let now_ms = now_ms();
+                (Some(now_ms), self.due_times.is_due(now_ms))
+            }
         };
         self.last_clock_ms = clock_ms;
         self.writer.write(Piece::Boundary(Boundary { clock_ms, may_complete, rolls_all }), 0)
@@ -112,7 +110,7 @@ impl Sink for FilesystemSink {
         for (partition, records) in texts {
             let bytes = records.size();
             let due_ms = partition.due_ms.map(|due_ms| if by_clock { now_ms().saturating_add(due_ms) } else { due_ms });
-            self.all_due_ms = self.all_due_ms.max(due_ms.unwrap_or(0));
+            due_ms.filter(|_| by_clock).into_iter().for_each(|due_ms| self.due_times.add(due_ms));
             self.writer.write(Piece::Records { partition, due_ms, records }, bytes)?;
         }
         Ok(())

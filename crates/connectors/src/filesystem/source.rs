@@ -23,6 +23,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing::{debug, warn};
+use weir_connector_control::filesystem::input;
 use weir_connector_control::filesystem::listing::TableFiles;
 use weir_connector_control::filesystem::version;
 use weir_connector_kinds::filesystem as kind;
@@ -292,10 +293,11 @@ impl FilesystemSource {
         let is_replay = self.connector.options.contains_key(REPLAY_OPTION);
         let listed = file.version.clone();
         let is_partial = position > 0 || end.is_some() || range.is_some();
-        let checks_version = is_partial && !self.connector.boolean(kind::ALLOW_CHANGED_FILES, false)?;
+        let allows_changes = self.connector.boolean(kind::ALLOW_CHANGED_FILES, false)?;
+        let checks_version = is_partial && !allows_changes;
         // A file in a monitored directory may be deleted before it is read. Tolerate that only for whole files, because
         // other splits of a divided file may have been read.
-        let may_be_gone = self.is_monitored && file.position == 0 && file.end.is_none() && range.is_none();
+        let may_be_gone = self.is_monitored && !checks_version;
         let expected = if is_sample || is_replay { None } else { file.listed.map(|(version, _)| version) };
         let is_monitored = self.is_monitored;
         let table = self.table.clone();
@@ -319,11 +321,15 @@ impl FilesystemSource {
                     Reading::Texts(framing, header) => {
                         let names = columns.fields().iter().map(|field| field.name().clone()).collect();
                         // Create a new decoder if another file has borrowed the shared one.
-                        let decoder = lent.map_or_else(|| format::file_decoder(&connector, columns, &io), Ok)?;
+                        let unicode = input::without_contradicted_charset(&connector, file)?;
+                        let create = || format::file_decoder(unicode.as_ref().unwrap_or(&connector), columns, &io);
+                        let decoder = lent.filter(|_| unicode.is_none()).map_or_else(create, Ok)?;
                         let is_multi_line = connector.boolean(JSON_MULTI_LINE, false)?;
                         let mut texts = Texts { framing, is_multi_line, header, columns: names, decoder };
                         texts.read(file, range.as_ref(), position, &batch_size, take_rows)?;
-                        let _cancelled = sender.blocking_send(Ok(Read::Decoder(Box::new(texts.decoder))));
+                        if unicode.is_none() {
+                            let _cancelled = sender.blocking_send(Ok(Read::Decoder(Box::new(texts.decoder))));
+                        }
                         Ok(())
                     }
                     Reading::Blocks => binary::read_blocks(file, (position, end), &batch_size, take),
@@ -347,9 +353,7 @@ impl FilesystemSource {
                     Err(missing.with_hint("A rebuild needs the files that the job has read."))
                 }
                 Err(missing) if missing.code == Code::NotFound => {
-                    let missing = missing.with_hint(
-                        "It existed when the job was created. Every TaskManager must see it under the same path.",
-                    );
+                    let missing = missing.with_hint(missing_file_hint(is_monitored && checks_version));
                     let skipped =
                         if may_be_gone { pass_over(&table, &files.root, &path, missing) } else { Err(missing) };
                     if skipped.is_ok() && expected.is_some() {
@@ -419,9 +423,11 @@ impl FilesystemSource {
 
     /// Adds the metadata and partition columns to decoded rows.
     fn assemble(&mut self, file: &LocatedFile, rows: &RecordBatch) -> Result<RecordBatch> {
+        let is_strict = weir_connector_kinds::formats::is_strict(&self.connector);
         self.layout.assemble(rows, |key, data_type| {
             let column = self.metadata.column(key, file, rows.num_rows())?;
-            folders::check_partition_type(key, &column, data_type).map_err(|error| in_file(&file.location, error))?;
+            folders::check_partition_type(key, &column, data_type, is_strict)
+                .map_err(|error| in_file(&file.location, error))?;
             Ok(column)
         })
     }
@@ -529,6 +535,14 @@ fn pass_over(table: &str, root: &Location, path: &Location, missing: Error) -> R
     }
     warn!(table, file = %path, "skipping a file that was deleted before it was read");
     Ok(())
+}
+
+fn missing_file_hint(can_skip_rest: bool) -> String {
+    let hint = "It existed when the job found it. Every TaskManager must see it under the same path.";
+    let option = kind::ALLOW_CHANGED_FILES;
+    let remedy =
+        can_skip_rest.then(|| format!(" To skip the rest of a deleted file, resume with '{option}' = 'true'."));
+    hint.to_owned() + remedy.as_deref().unwrap_or_default()
 }
 
 /// Checks that a missing local file was deleted.

@@ -225,7 +225,7 @@ impl Lines {
         let record = record.strip_prefix('\u{feff}').unwrap_or(record);
         let marks = self.options.marks;
         let width = rows.columns.all.len();
-        if width > 1 && record.trim_ascii().is_empty() && !marks.delimiter.is_ascii_whitespace() {
+        if width > 1 && record.trim_ascii().is_empty() && !record.as_bytes().contains(&marks.delimiter) {
             return Ok(());
         }
         if !marks.is_empty_row(record) {

@@ -15,6 +15,7 @@ use weir_types::Result;
 use weir_types::connector::DELETED_COLUMN;
 use weir_types::graph::ConnectorSpec;
 
+use super::absent_columns::RowPlace;
 use super::columns::{Count, ValueEncoding, Values};
 use super::json_text::{Cursor, push_without_blanks};
 use super::members::Member;
@@ -62,7 +63,7 @@ pub(crate) fn decoder(spec: &ConnectorSpec, schema: SchemaRef) -> Result<Decoder
     let objects = Objects { is_complete: spec.needs_all_fields()?, date_order, ..Objects::default() };
     let mut decoder = Decoder::new(spec, Some(IGNORE_ERRORS), schema, Box::new(objects))?;
     decoder.expect(numbers(spec));
-    decoder.watch_absent_columns();
+    decoder.watch_absent_columns(RowPlace::Root, |_| true);
     if spec.boolean(JSON_STRICT, false)? {
         let declared = spec.text(DECLARED_FIELDS).and_then(|fields| serde_json::from_str(fields).ok());
         decoder.make_strict(&declared.unwrap_or_default());

@@ -24,7 +24,7 @@ mod registry;
 mod row_filter;
 pub(crate) mod rows;
 mod scalars;
-mod strict;
+pub(crate) mod strict;
 #[cfg(test)]
 mod tests;
 mod times;

@@ -9,12 +9,13 @@ use weir_connector_kinds::formats::row_filter::RowFilter;
 use weir_dataflow::dead_letters::{self, DeadLetter};
 use weir_dataflow::element::RowOp;
 use weir_dataflow::warnings::SourceWarnings;
+use weir_types::connector::DELETED_COLUMN;
 use weir_types::dead_letters::ErrorMode;
 use weir_types::graph::ConnectorSpec;
 use weir_types::load::BadRows;
 use weir_types::{Code, Error, Result};
 
-use super::absent_columns::{Absence, AbsentColumns};
+use super::absent_columns::{Absence, AbsentColumns, RowPlace};
 use super::columns::ValueEncoding;
 use super::row_filter::{self, Verdict};
 use super::{Column, Columns, DecodeError};
@@ -386,8 +387,10 @@ impl Decoder {
     }
 
     /// Makes [`Decoder::decode`] warn about columns that no JSON object has.
-    pub(super) fn watch_absent_columns(&mut self) {
-        self.absent_columns = Some(AbsentColumns::new(&self.schema));
+    pub(super) fn watch_absent_columns(&mut self, place: RowPlace, is_watched: impl Fn(&Field) -> bool) {
+        let columns = self.schema.fields().iter().map(AsRef::<Field>::as_ref);
+        let columns = columns.filter(|field| field.name() != DELETED_COLUMN && is_watched(field));
+        self.absent_columns = Some(AbsentColumns::new(columns, place));
     }
 
     /// Sets the value encoding that all columns expect.

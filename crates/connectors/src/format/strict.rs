@@ -11,7 +11,7 @@ use super::columns::Values;
 use super::{Column, Columns};
 
 /// Returns the hint for a value that a strict table rejects. `column` is the top-level column that contains it.
-pub(super) fn hint(column: &str) -> String {
+pub(crate) fn hint(column: &str) -> String {
     format!(
         "If the schema was inferred, its sample had no such value. Set 'fields.{column}.type' to a type that holds it, such \
          as 'STRING', or declare the table."
@@ -58,7 +58,7 @@ fn enable_column(column: &mut Column, declared: &Value, table_column: &str) {
 }
 
 /// Returns whether parsing `text` as `data_type` would discard a time of day or digits, or would discard or assume a time zone.
-pub(super) fn loses_information(text: &str, data_type: &DataType) -> bool {
+pub(crate) fn loses_information(text: &str, data_type: &DataType) -> bool {
     let text = text.trim_ascii();
     match data_type {
         DataType::Date32 => text.len() > DATE_BYTES,

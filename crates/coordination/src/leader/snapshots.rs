@@ -301,7 +301,7 @@ impl Core {
     }
 }
 
-/// Rejects snapshots of a job that overwrites a table, because they would commit part of its result.
+/// Rejects the snapshots that would commit part of a result which must appear at once.
 fn check_takes_snapshots(turn: &Turn<'_>, job: &JobId, trigger: Trigger) -> Result<()> {
     if !matches!(trigger, Trigger::Update | Trigger::UpdatePause)
         && let Some(record) = turn.job(job)
@@ -314,6 +314,13 @@ fn check_takes_snapshots(turn: &Turn<'_>, job: &JobId, trigger: Trigger) -> Resu
             format!("job {job} runs INSERT OVERWRITE and takes no snapshots"),
         )
         .with_hint("Let the job finish, or end it with `weir cancel`, which keeps the old files."));
+    }
+    if matches!(trigger, Trigger::Rescale | Trigger::Relocation)
+        && turn.job(job).is_some_and(|job| job.graph.options.other.contains_key(weir_types::output::PUBLISHES_AT_END))
+    {
+        let message = format!("job {job} runs in batch mode, and a checkpoint would publish a part of its files");
+        return Err(Error::new(Code::FailedPrecondition, message)
+            .with_hint("Let the job finish, or cancel it and run it again with another parallelism."));
     }
     Ok(())
 }

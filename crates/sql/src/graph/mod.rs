@@ -253,6 +253,9 @@ fn edges(
                     keys => Exchange::Hash { keys },
                 }
             }
+            NodeKind::Sink(sink) if sink.has_writer_per_partition() && !(alone && single.contains(from)) => {
+                Exchange::Hash { keys: sink.partition_columns() }
+            }
             // Updates of one row must not overtake one another.
             NodeKind::Sink(SinkNode { updating: true, .. }) if narrow && !alone => Exchange::Hash { keys: Vec::new() },
             // Preserve the order of records with the same key, and of rows that the query has sorted.

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a file is skipped only if no consumer needs its rows and no result needs it to advance event time.
 
+use datafusion::logical_expr::{BinaryExpr, Operator};
 use datafusion::prelude::Expr;
 use weir_connector_kinds::filesystem::monitor_interval;
 use weir_functions::reads_watermark;
@@ -35,12 +36,25 @@ pub(super) fn filter<'n>(table: &Table, scan: &Scan, readers: impl Iterator<Item
     let mut wanted: Vec<Expr> = Vec::new();
     for reader in readers {
         let NodeKind::Calc { predicate: Some(predicate), .. } = &reader.kind else { return None };
-        let own = conjunction(conjuncts(predicate).into_iter().map(scanned).filter(is_about_files))?;
+        let own = implied(&scanned(predicate.clone()), &is_about_files)?;
         if !wanted.contains(&own) {
             wanted.push(own);
         }
     }
     Some(wanted).filter(|wanted| wanted.len() <= READERS_MAX)?.into_iter().reduce(Expr::or)
+}
+
+/// Returns a condition that `predicate` implies and that has only usable terms: `d = 1 OR d = 2` for
+/// `d = 1 OR (d = 2 AND id < 9)`.
+fn implied(predicate: &Expr, is_usable: &impl Fn(&Expr) -> bool) -> Option<Expr> {
+    let of_conjunct = |term: Expr| match &term {
+        _ if is_usable(&term) => Some(term),
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Or, right }) => {
+            Some(implied(left, is_usable)?.or(implied(right, is_usable)?))
+        }
+        _ => None,
+    };
+    conjunction(conjuncts(predicate).into_iter().filter_map(of_conjunct))
 }
 
 /// The maximum number of distinct filters that are combined with OR. Each one adds a level of nesting.

@@ -9,7 +9,7 @@ use sqlparser::tokenizer::Location;
 use weir_connector_kinds::filesystem;
 use weir_types::graph::{ConnectorSpec, JobGraph, JobOptions, OperatorSpec};
 use weir_types::location::Location as FileLocation;
-use weir_types::output::OVERWRITE;
+use weir_types::output::{OVERWRITE, PUBLISHES_AT_END};
 use weir_types::restart::RestartStrategy;
 use weir_types::{Code, Error, Result};
 
@@ -138,6 +138,7 @@ pub(super) fn adjust_options(options: &mut JobOptions, settings: &Settings, writ
     }
     if writes.iter().any(|write| write.table.kind() == filesystem::KIND) {
         options.checkpoint_interval_ms = None;
+        options.other.insert(PUBLISHES_AT_END.to_owned(), true.to_string());
     }
     options.state_ttl_ms = 0;
     options.state_ttls.clear();

@@ -210,9 +210,12 @@ fn partition_columns(definition: &CreateTable, table: &mut Table) -> Result<()> 
                  to a STRING.",
             ));
         }
-        let text = Column::plain(&name.value, DataType::Utf8, column.nullable);
+        // The source of a strict table converts the values itself, and rejects those that a cast would change.
+        let is_strict = weir_connector_kinds::formats::is_strict(&table.connector);
+        let scanned_type = if is_strict { column.data_type.clone() } else { DataType::Utf8 };
+        let native = Column::plain(&name.value, scanned_type, column.nullable);
         let key = weir_types::partition::key(place, &name.value);
-        table.origins[index] = Origin::Metadata { key, native: text, is_virtual: false };
+        table.origins[index] = Origin::Metadata { key, native, is_virtual: false };
     }
     if !table.origins.contains(&Origin::Physical) {
         return Err(invalid(first.span.start, "all columns are partition columns: none is left to store in the files"));

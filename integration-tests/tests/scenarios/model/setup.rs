@@ -61,8 +61,8 @@ choices! {
     Aggregates { BuiltIn: 5, Python: 1, }
     SinkMode { Changelog: 1, Upsert: 3, Append: 5, }
     Sink { Stream: 4, Directory: 4, Kafka: 2, Postgres: 4, MySql: 1, }
-    /// With `Spanning`, a part file continues across checkpoints.
-    PartFiles { PerCheckpoint: 1, Spanning: 2, }
+    /// With `Spanning`, a part file continues across checkpoints. With `Compacted`, one subtask writes all files.
+    PartFiles { PerCheckpoint: 1, Spanning: 2, Compacted: 1, }
     Delivery { ExactlyOnce: 3, AtLeastOnce: 1, }
     Parallelism { One: 1, Two: 1, Three: 1, }
     Ending { Drain: 2, Cancel: 1, }
@@ -171,7 +171,7 @@ impl Setup {
         let delivery_fits = match self.sink {
             Sink::Directory => {
                 self.delivery == Delivery::ExactlyOnce
-                    && (is_default(&self.part_files) || self.interval == Interval::Short)
+                    && (self.part_files != PartFiles::Spanning || self.interval == Interval::Short)
             }
             _ => is_default(&self.part_files),
         };

@@ -130,6 +130,7 @@ impl Destination for Directory {
     fn options(&self, job: &Job) -> String {
         let rolling = match job.setup.part_files {
             PartFiles::PerCheckpoint => "",
+            PartFiles::Compacted => ", 'auto-compaction' = 'true', 'compaction.file-size' = '16 kb'",
             PartFiles::Spanning => ", 'sink.rolling-policy.rollover-interval' = '1 s'",
         };
         format!("'connector' = 'filesystem', 'path' = '{}', 'format' = 'json'{rolling}", self.0)

@@ -82,6 +82,24 @@ fn records_that_do_not_fit_a_stored_inferred_schema_fail_the_query() {
 }
 
 #[test]
+fn a_partition_value_that_an_inferred_type_would_change_fails_the_query() {
+    let cluster = Cluster::start(1, 2);
+    let sql = |script: &str| cluster.weir(&["sql", "--format", "csv", "-e", script]);
+    let root = cluster.path("towns");
+    let add_partition = |zip: &str| {
+        fs::create_dir_all(format!("{root}/zip={zip}")).unwrap();
+        cluster.write(&format!("towns/zip={zip}/a.csv"), "name,n\nx,1\n");
+    };
+    add_partition("10115");
+    let ran = sql(&format!("CREATE TABLE towns WITH ('connector' = 'filesystem', 'path' = '{root}')"));
+    assert_eq!(ran.code, 0, "{}", ran.stderr);
+    add_partition("01067");
+    assert_eq!(sql("SELECT zip FROM towns WHERE zip > 10000").stdout, "zip\n10115\n");
+    let ran = sql("SELECT zip FROM towns");
+    assert!(ran.stderr.contains("the partition value '01067' of column 'zip' is not a valid BIGINT"), "{}", ran.stderr);
+}
+
+#[test]
 fn an_overwrite_neither_deletes_its_input_nor_publishes_part_of_its_result() {
     let cluster = Cluster::start(1, 2);
     let target = cluster.path("target");
@@ -129,4 +147,58 @@ fn a_partitioned_table_with_headers_reads_what_was_inserted_and_overwritten() {
     );
     let ran = cluster.weir(&["sql", "--format", "csv", "-e", &script]);
     assert_eq!(ran.stdout, "\"net, EUR\",dt,shop\n6,2026-01-01,2\n", "{}", ran.stderr);
+}
+
+#[test]
+fn an_overwrite_replaces_other_spellings_of_a_partition_that_a_string_names() {
+    let cluster = Cluster::start(1, 1);
+    let path = cluster.path("sales");
+    fs::create_dir_all(format!("{path}/dt=2026-1-5/paid=True")).unwrap();
+    fs::write(format!("{path}/dt=2026-1-5/paid=True/old.csv"), "1\n").unwrap();
+    let script = format!(
+        "SET 'execution.runtime-mode' = 'batch'; SET 'table.dml-sync' = 'true';
+         CREATE TABLE sales (n INT, dt DATE, paid BOOLEAN) PARTITIONED BY (dt, paid)
+             WITH ('connector' = 'filesystem', 'path' = '{path}', 'format' = 'csv');
+         INSERT OVERWRITE sales PARTITION (dt = '2026-01-05', paid = true) VALUES (2);
+         SELECT n FROM sales;"
+    );
+    let ran = cluster.weir(&["sql", "--format", "csv", "-e", &script]);
+    assert_eq!(ran.stdout, "n\n2\n", "{}", ran.stderr);
+}
+
+#[test]
+fn a_byte_order_mark_overrides_the_character_set_of_its_file() {
+    let cluster = Cluster::start(1, 1);
+    let path = cluster.path("cities");
+    fs::create_dir(&path).unwrap();
+    fs::write(format!("{path}/a.csv"), b"K\xf6ln\n").unwrap();
+    fs::write(format!("{path}/b.csv"), "\u{feff}Köln\n").unwrap();
+    fs::write(format!("{path}/c.csv"), b"K\xf6ln\n").unwrap();
+    let script = format!(
+        "CREATE TABLE cities (name STRING)
+             WITH ('connector' = 'filesystem', 'path' = '{path}', 'format' = 'csv', 'csv.charset' = 'windows-1252');
+         SELECT * FROM cities;"
+    );
+    let ran = cluster.weir(&["sql", "--format", "csv", "-e", &script]);
+    assert_eq!(ran.stdout, "name\nKöln\nKöln\nKöln\n", "{}", ran.stderr);
+}
+
+#[test]
+fn a_compacted_table_has_one_file_for_each_partition_at_any_parallelism() {
+    let cluster = Cluster::start(1, 3);
+    let path = cluster.path("numbers");
+    let script = format!(
+        "SET 'parallelism.default' = '3'; SET 'execution.checkpointing.interval' = '1 h'; SET 'table.dml-sync' = 'true';
+         CREATE TABLE g (n INT) WITH ('connector' = 'datagen', 'splits' = '3', 'fields.n.kind' = 'sequence',
+             'fields.n.start' = '1', 'fields.n.end' = '60');
+         CREATE TABLE numbers (n INT, p INT) PARTITIONED BY (p)
+             WITH ('connector' = 'filesystem', 'path' = '{path}', 'format' = 'csv', 'auto-compaction' = 'true');
+         INSERT INTO numbers SELECT n, n / 31 FROM g;
+         CREATE TABLE files (n INT, file STRING METADATA FROM 'file.path')
+             WITH ('connector' = 'filesystem', 'path' = '{path}', 'format' = 'csv');
+         SET 'execution.runtime-mode' = 'batch';
+         SELECT COUNT(DISTINCT file) AS files, SUM(n) AS total FROM files;"
+    );
+    let ran = cluster.weir(&["sql", "--format", "csv", "-e", &script]);
+    assert_eq!(ran.stdout, "files,total\n2,1830\n", "{}", ran.stderr);
 }

@@ -12,6 +12,7 @@ use super::connect_schema::ConnectSchema;
 use super::json_event::{JsonEvent, JsonImage, all_members, decode_object, unquoted};
 use super::metadata::MetadataReader;
 use super::{Interpreter, Operation, Producer, is_debezium_notice, unknown_operation};
+use crate::format::absent_columns::RowPlace;
 use crate::format::json::{self, Objects};
 use crate::format::json_text::Cursor;
 use crate::format::members::Member;
@@ -52,6 +53,7 @@ pub(in crate::format) fn decoder(spec: &ConnectorSpec, schema: SchemaRef) -> Res
     };
     let mut decoder = super::decoder(spec, schema, Box::new(reader))?;
     decoder.expect(numbers);
+    decoder.watch_absent_columns(RowPlace::Envelope, |column| !super::is_envelope_column(column));
     Ok(decoder)
 }
 
