@@ -29,6 +29,21 @@ struct ClientKey {
 }
 
 impl ClientKey {
+    fn of(table: &ConnectorSpec) -> Result<Self> {
+        crate::bounds::check(table)?;
+        let mut properties = properties(&crate::secrets::resolved(table)?);
+        // A user who submits a job should not wait for Kafka's default of a minute. Calls for a running job are retried.
+        properties.entry("default.api.timeout.ms".to_owned()).or_insert_with(|| "15000".to_owned());
+        // The consumer group is an argument of each call, and differs between tables by default.
+        properties.remove("group.id");
+        Ok(Self::new(HostPolicy::of(table)?, CloudIdentity::of(table)?, properties))
+    }
+
+    fn create_client(&self) -> Result<Client> {
+        let config = Config::from_properties(&self.properties)?.with_hosts(self.hosts.clone());
+        Ok(Client::new(crate::cloud_identity::lend(self.identity.clone(), config)))
+    }
+
     fn new(hosts: HostPolicy, identity: Option<CloudIdentity>, properties: BTreeMap<String, String>) -> Self {
         let files = properties.iter().filter(|(name, _)| name.ends_with(".location"));
         let modified = |(_, path): (_, &String)| std::fs::metadata(path).and_then(|file| file.modified()).ok();
@@ -46,24 +61,22 @@ struct CachedClient {
 
 /// Returns a client for the brokers of a table.
 pub(super) fn get(table: &ConnectorSpec) -> Result<Client> {
-    crate::bounds::check(table)?;
-    let mut properties = properties(&crate::secrets::resolved(table)?);
-    // A user who submits a job should not wait for Kafka's default of a minute. Calls for a running job are retried.
-    properties.entry("default.api.timeout.ms".to_owned()).or_insert_with(|| "15000".to_owned());
-    // The consumer group is an argument of each call, and differs between tables by default.
-    properties.remove("group.id");
-    let key = ClientKey::new(HostPolicy::of(table)?, CloudIdentity::of(table)?, properties.clone());
+    let key = ClientKey::of(table)?;
     if let Some(client) = find(&key) {
         return Ok(client);
     }
-    let config = Config::from_properties(&properties)?.with_hosts(key.hosts.clone());
-    let client = Client::new(crate::cloud_identity::lend(key.identity.clone(), config));
+    let client = key.create_client()?;
     let mut clients = CLIENTS.lock();
     if clients.len() >= CLIENTS_MAX {
         clients.remove(0);
     }
     clients.push(CachedClient { key, client: client.clone(), created: Instant::now() });
     Ok(client)
+}
+
+/// Returns a new client, which depends on the table's bootstrap servers and login as a restarted task does.
+pub(super) fn unshared(table: &ConnectorSpec) -> Result<Client> {
+    ClientKey::of(table)?.create_client()
 }
 
 fn find(key: &ClientKey) -> Option<Client> {

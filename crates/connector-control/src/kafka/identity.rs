@@ -8,13 +8,13 @@ use weir_types::connector::{Dataset, TableIdentity};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Result};
 
-use super::{Kafka, client};
+use super::{Kafka, clients};
 use crate::TableIdentifier;
 
 #[async_trait]
 impl TableIdentifier for Kafka {
     async fn identify(&self, table: &ConnectorSpec) -> Result<TableIdentity> {
-        let client = client(table)?;
+        let client = clients::unshared(table)?;
         let wanted = Topics::of(table).map_err(|refusal| *refusal.error)?;
         let identified =
             |topic: &Topic| Dataset { id: topic.id.map(|id| id.to_string()), ..dataset(table, &topic.name) };
