@@ -386,9 +386,8 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
         None if is_resumed => planned.warnings.push(resumption::NO_SNAPSHOT.to_owned()),
         None => {}
     }
-    if let Some(comparison) = restoring.as_ref().and_then(|(_, held)| held.comparison.as_ref()).filter(|_| is_from_now)
-    {
-        resumption::check_retractions(&graph, comparison)?;
+    if let Some((_, held)) = restoring.as_ref().filter(|_| is_from_now) {
+        resumption::check_retractions(&graph, held)?;
     }
     for warning in &planned.warnings {
         tracing::warn!(request = %request_id, warning, "planner warning");
@@ -413,13 +412,21 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     let mut restore = None;
     if let Some((restoring, held)) = restoring {
         let restoring = restore::identified(restoring, &held, node).await?;
-        let restoring = judged(node, store, restoring, (&request, &reach), planned.claim_mode, &graph).await?;
-        planned.warnings.extend(restore::output_warnings(store, &restoring, &held, &graph, node).await);
-        let restored = restore::planned(store, &restoring, held, &graph, sources).await?;
-        restored.plan.check()?;
-        if must_be_exact {
-            resumption::check_exact(&restored.differences)?;
+        let mut restoring = judged(node, store, restoring, (&request, &reach), planned.claim_mode, &graph).await?;
+        if let Some(predecessor) = &predecessor {
+            restoring.record.partial = resumption::partial_results(&graph, &held);
+            planned.warnings.extend(node.read(|Machine(state)| resumption::inherited_warnings(state, predecessor)));
+            if node.read(|Machine(state)| state.jobs.get(predecessor).is_some_and(|job| job.import.is_some())) {
+                resumption::check_imported_output(store, &graph, &held.manifest).await?;
+            }
         }
+        planned.warnings.extend(restore::output_warnings(store, &restoring, &held, &graph, node).await);
+        let unfilled_sinks = held.unfilled_sinks.clone();
+        let restored = restore::planned(store, &restoring, held, &graph, sources).await?;
+        if must_be_exact {
+            resumption::check_exact(&restored, &unfilled_sinks)?;
+        }
+        restored.plan.check()?;
         for state in &restored.plan.dropped {
             let snapshot = &restored.plan.snapshot.id;
             let uid = &state.uid;

@@ -383,6 +383,12 @@ pub trait OutputCommitter: Send + Sync {
     /// uncommitted in a destination that is not visible at the moment.
     async fn restore_warning(&self, sink: &CommittedSink, transactions: &[PreparedTransaction]) -> Option<String>;
 
+    /// Returns whether the destination keeps a trace of every commit until the job has ended, so that a
+    /// [`OutputCommitter::restore_warning`] about a job that has not ended means lost output.
+    fn records_all_commits(&self) -> bool {
+        false
+    }
+
     /// Returns the addresses of all servers of a sink's system, as far as they can be found. Another table can name any of them.
     async fn server_addresses(&self, _sink: &CommittedSink) -> Vec<String> {
         Vec::new()

@@ -377,6 +377,7 @@ impl World {
             allow_non_restored_state: false,
             claim: ClaimMode::Claim,
             taken: None,
+            partial: Vec::new(),
         };
         if self.apply(create(index, account, Some(restore)))?.is_err() {
             return Ok(());

@@ -73,6 +73,7 @@ fn create(words: &[&str]) -> Command {
         allow_non_restored_state: false,
         claim: if words.contains(&"claim") { ClaimMode::Claim } else { ClaimMode::NoClaim },
         taken: None,
+        partial: Vec::new(),
     });
     let retained = number(words, "retained").unwrap_or(1) as u32;
     Command::CreateJob(Box::new(NewJob {
@@ -344,6 +345,7 @@ fn look(state: &State, now: Millis, name: &str, words: &[&str]) -> Option<String
                 allow_non_restored_state: false,
                 claim: if words.contains(&"claim") { ClaimMode::Claim } else { ClaimMode::NoClaim },
                 taken: None,
+                partial: Vec::new(),
             };
             let part = |key| value(words, key).unwrap_or("default");
             let levels = QuotaLevel::of(part("namespace"), part("owner"), part("name"));

@@ -26,7 +26,9 @@ pub(crate) fn rows_of(
     inputs: &[Vec<Branch>],
 ) -> Result<Option<Vec<Branch>>> {
     let mut rows = inputs.first().cloned().unwrap_or_default();
-    terms.has_skipped_rows = has_error_mode(graph, operator, old.unwrap_or(graph));
+    // No error mode covers the conditions of a pattern.
+    let can_skip = !matches!(operator.spec, OperatorSpec::Pattern(_));
+    terms.has_skipped_rows = can_skip && has_error_mode(graph, operator, old.unwrap_or(graph));
     // Without the mode, the retraction of a skipped row would fail the job, or reach state that lacks the row.
     terms.skips_failed_rows = terms.has_skipped_rows && has_error_mode(graph, operator, graph);
     match &operator.spec {

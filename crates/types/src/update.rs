@@ -223,6 +223,12 @@ pub struct OutputHistory {
     /// The input that the job no longer reads, but that its state or its sinks still reflect.
     #[serde(default)]
     pub former_sources: Vec<FormerSource>,
+    /// The offsets at which the job began to read the logs that updates have removed from it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_starts: Vec<(TableIdentity, BTreeMap<String, u64>)>,
+    /// The tables that only an abandoned version has written, without transactions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub abandoned_sinks: Vec<TableIdentity>,
     /// The edits that were applied only to new rows.
     pub partial: Vec<PartialResult>,
     /// The facts about the version that the last update has replaced.
@@ -294,7 +300,7 @@ pub struct PartialResult {
     pub uid: OperatorUid,
     /// The description of the edit.
     pub detail: String,
-    /// The number of the update.
+    /// The number of the update, or 0 for an edit with which the job was resumed.
     pub update: u32,
     /// The time of the switch, or `None` before it.
     pub since: Option<Millis>,

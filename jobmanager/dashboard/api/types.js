@@ -69,7 +69,7 @@
  *   sources: {operator: string, split: string, from: {offset: number}?, to: {offset: number}?}[]}} Diff
  * @typedef {{parallelism: {from: number, to: number}, slots: {needed: number, free: number}, refusals: ErrorInfo[],
  *   operators: {name: string, start: string, tables: {rows: number}[]}[],
- *   dropped: {uid: string, name: string?, rows: number}[],
+ *   dropped: {uid: string, name: string?, rows: number}[], warnings?: string[],
  *   sources: {table: string, splits: {split: string, offset: number, fate: string}[]}[]}} RestorePlan
  * @typedef {{table: string, rows: number?, columns: [string, string][]}} StateTable
  * @typedef {{level: string, dimensions: Record<string, {used: number?, limit: number?}>,

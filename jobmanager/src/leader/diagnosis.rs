@@ -78,10 +78,10 @@ impl Leader {
         weir_service::metrics::set_collector(Some(Arc::new(JobMetrics(series))));
     }
 
-    /// Returns the latest sample of a job that has not ended.
-    pub(super) fn activity_view(&self, job: &JobRecord) -> Option<pb::JobActivity> {
+    /// Returns the latest sample of a job. An ended job has one only if it has had late or bad rows.
+    pub(super) fn activity_view(&self, state: &State, job: &JobRecord) -> Option<pb::JobActivity> {
         if job.state.is_terminal() {
-            return None;
+            return self.core.has_row_counts(job).then(|| pb::JobActivity::from(&self.diagnose(state, job)));
         }
         self.samples.get(&job.id).map(|samples| pb::JobActivity::from(&*samples.latest))
     }

@@ -29,7 +29,7 @@ const OWNER_SUBMISSIONS_MAX: usize = 16;
 pub(super) struct Submission {
     owner: String,
     /// The ended job that the new job resumes.
-    predecessor: Option<JobId>,
+    pub(super) predecessor: Option<JobId>,
     /// The channel through which duplicate requests keep the submission alive.
     retries: Option<mpsc::Sender<Disconnect>>,
     /// The response channels of duplicate requests with the same request id.
@@ -184,6 +184,9 @@ impl Leader {
             Ok((job, mut warnings)) => {
                 warnings.extend(self.state(|state| duplicates::warning(state, &job)));
                 warnings.extend(slots_warning(&job, self.core.scheduler().slots_total()));
+                let skipped = self.fallback_of(&request).into_iter().flat_map(|point| point.passed_over);
+                warnings
+                    .extend(skipped.map(|newer| format!("snapshot {} is skipped: {}", newer.snapshot, newer.reason)));
                 let id = job.id.clone();
                 let submission = self.planning.entry(request.clone()).or_default();
                 submission.warnings.clone_from(&warnings);

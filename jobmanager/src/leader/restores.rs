@@ -7,7 +7,7 @@ use weir_coordination::leader::{Event as Decide, RestoreId, Unprepared};
 use weir_coordination::restore::{Asked, Restoring};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::ids::{JobId, SnapshotId};
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
 use super::{Leader, answer};
 use crate::access::AccessScope;
@@ -91,7 +91,16 @@ impl Leader {
     pub(super) fn answer_refused_restore(&mut self, restore: RestoreId, error: Error) {
         match self.refused_restores.remove(&restore) {
             Some(RefusedRestore::Plan(to)) => answer(to, Err(error)),
-            Some(RefusedRestore::Submission(request, to)) => self.on_planned(request, to, Err(error)),
+            Some(RefusedRestore::Submission(request, to)) => {
+                let fallback = self.fallback_of(&request).filter(|_| error.code == Code::Unrestorable);
+                let error = match fallback {
+                    Some(point) => {
+                        error.with_hint(format!("Run `weir resume` again to continue from {}.", point.name()))
+                    }
+                    None => error,
+                };
+                self.on_planned(request, to, Err(error));
+            }
             None => {}
         }
     }

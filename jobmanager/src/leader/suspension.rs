@@ -4,7 +4,7 @@ use weir_coordination::leader;
 use weir_coordination::metadata::{Command, JobRecord, RecoveryPoint, Remedy, Reply, State};
 use weir_coordination::update::Resync;
 use weir_proto::pb::client::v1 as pb;
-use weir_types::ids::JobId;
+use weir_types::ids::{JobId, RequestId};
 use weir_types::job::JobChange;
 use weir_types::migration::Tolerance;
 use weir_types::restore::ClaimMode;
@@ -38,6 +38,13 @@ impl Leader {
         }
         self.tell(leader::Event::Committed(leader::Then::Changed(job.clone()), reply));
         answer(to, self.job_view(job, None));
+    }
+
+    /// Returns the snapshot from which a submission resumes its predecessor, if newer ones are unusable.
+    pub(super) fn fallback_of(&self, request: &RequestId) -> Option<RecoveryPoint> {
+        let predecessor = self.planning.get(request)?.predecessor.as_ref()?;
+        let point = self.state(|state| state.resume_point(state.jobs.get(predecessor)?).ok()?);
+        point.filter(|point| !point.passed_over.is_empty())
     }
 
     pub(super) fn resume(&mut self, request: pb::ResumeJobRequest, client: UpdateCaller, to: Answer<pb::SubmitReply>) {

@@ -129,7 +129,7 @@ impl Leader {
             waiting_for: self.waiting_for(record),
             checkpoints: health_view(state, record),
             out_of_sync: self.out_of_sync(record).map(|warning| (&warning.without_record_data()).into()),
-            activity: self.activity_view(record),
+            activity: self.activity_view(state, record),
             ..Self::summary(record)
         }
     }

@@ -1,11 +1,30 @@
 //! The rules for a job that resumes another one, beyond those of a restore.
 
-use weir_coordination::metadata::{JobRecord, SourceRecord};
-use weir_types::connector::{OptionEffect, Replay};
-use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec};
-use weir_types::migration::{PlanComparison, StateVerdict};
-use weir_types::snapshot::{OperatorSnapshot, SplitPosition};
+use std::collections::BTreeSet;
+
+use weir_coordination::metadata::{JobRecord, SourceRecord, State};
+use weir_coordination::restore::Planned;
+use weir_coordination::update::output_history;
+use weir_state::manifest::Manifest;
+use weir_store_client::StoreClient;
+use weir_types::changelog::Takes;
+use weir_types::connector::{OptionEffect, Replay, SinkStorage};
+use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec};
+use weir_types::ids::JobId;
+use weir_types::migration::StateVerdict;
+use weir_types::snapshot::{OperatorSnapshot, SnapshotKind, SplitPosition};
+use weir_types::transaction::{IGNORE_LOST_OUTPUT, SinkTransaction};
+use weir_types::update::PartialResult;
 use weir_types::{Code, Error, Result};
+
+use crate::cluster::metadata::now;
+use crate::snapshots::migrations::unfilled_warning;
+use crate::snapshots::restore::OpenedSnapshot;
+use crate::tables::output;
+
+const REBUILD_HINT: &str = "Resume with the old query, using TRY_CAST or 'error-handling.mode' = 'log' on the source to pass \
+    bad input, and then run `weir update`. With -n, the state is kept, but results are wrong wherever the edit changes an \
+    existing row.";
 
 /// The warning for a job that is resumed although it has never had a snapshot.
 pub(super) const NO_SNAPSHOT: &str = "the job never completed a snapshot, so it starts again with empty state";
@@ -14,10 +33,12 @@ pub(super) const NO_SNAPSHOT: &str = "the job never completed a snapshot, so it 
 /// otherwise skip the records that have arrived since. A table whose range has been edited is left alone.
 pub(super) fn repeat_start(predecessor: &JobRecord, graph: &JobGraph, sources: &mut [SourceRecord]) {
     for source in sources {
-        let Some(old) = predecessor.sources.iter().find(|old| old.uid == source.uid) else { continue };
-        let [Some(old_table), Some(table)] = [&predecessor.graph, graph].map(|graph| table(graph, &source.uid)) else {
-            continue;
-        };
+        let Some(new_table) = table(graph, &source.uid) else { continue };
+        let olds = predecessor.sources.iter().filter_map(|old| Some((old, table(&predecessor.graph, &old.uid)?)));
+        // A table that has been renamed in the script has another uid.
+        let same = olds.filter(|(old, old_table)| old.uid == source.uid || has_same_identity(old_table, new_table));
+        let Some((old, old_table)) = same.max_by_key(|(old, _)| old.uid == source.uid) else { continue };
+        let table = new_table;
         let is_log = table.kind.descriptor().replay == Replay::ToOffset && table.kind.generator().is_none();
         if !is_log || !range_options(old_table).eq(range_options(table)) {
             continue;
@@ -35,12 +56,25 @@ fn table<'a>(graph: &'a JobGraph, uid: &str) -> Option<&'a ConnectorSpec> {
     if let OperatorSpec::Source(source) = &operator.spec { Some(&source.connector) } else { None }
 }
 
+fn has_same_identity(old: &ConnectorSpec, new: &ConnectorSpec) -> bool {
+    old.kind == new.kind && new.kind.descriptor().identity.iter().all(|key| old.text(key) == new.text(key))
+}
+
 fn range_options(table: &ConnectorSpec) -> impl Iterator<Item = (&String, &String)> {
     table.options.iter().filter(|(key, _)| table.effect(key) == OptionEffect::Range)
 }
 
-/// Rejects a script whose results would differ from those of a run from the start.
-pub(super) fn check_exact(differences: &[String]) -> Result<()> {
+/// Rejects a script whose state cannot be restored, or whose results would differ from those of a run from the start.
+pub(super) fn check_exact(restored: &Planned, unfilled_sinks: &BTreeSet<String>) -> Result<()> {
+    if !restored.plan.dropped.is_empty() {
+        return restored.plan.check().map_err(|error| {
+            let hint = format!("--from-now keeps all compatible state. {}", error.hint.as_deref().unwrap_or_default());
+            error.with_hint(hint)
+        });
+    }
+    restored.plan.check()?;
+    let mut differences = restored.differences.clone();
+    differences.extend(unfilled_sinks.iter().map(|table| unfilled_warning(table)));
     if differences.is_empty() {
         return Ok(());
     }
@@ -52,21 +86,90 @@ pub(super) fn check_exact(differences: &[String]) -> Result<()> {
         ))
 }
 
-/// Rejects an edit that would retract rows which the state of an operator has never had.
-pub(super) fn check_retractions(graph: &JobGraph, comparison: &PlanComparison) -> Result<()> {
+/// Rejects an edit that would retract rows which the state of an operator, or a changelog, has never had.
+pub(super) fn check_retractions(graph: &JobGraph, snapshot: &OpenedSnapshot) -> Result<()> {
+    let Some(comparison) = &snapshot.comparison else { return Ok(()) };
+    if let Some((sink, reason)) = uncorrected_sinks(graph, snapshot).find(|(sink, _)| is_changelog(sink)) {
+        let message = format!("{} is a changelog, and would receive retractions of rows that it lacks", sink.name);
+        return Err(Error::new(Code::FailedPrecondition, message).with_detail(reason).with_hint(REBUILD_HINT));
+    }
     for operator in graph.operators.iter().filter(|operator| operator.spec.table().is_none()) {
         let compared = operator.uid.as_ref().and_then(|uid| comparison.operator(uid));
         if let Some(StateVerdict::Rebuilt { reason }) = compared.map(|compared| &compared.state)
             && graph.inputs(operator.id).any(|edge| !graph.changelog(edge.from).is_inserts())
         {
             let message = format!("{} has updating input, so it cannot apply the edit only to new rows", operator.name);
-            return Err(Error::new(Code::FailedPrecondition, message).with_detail(reason).with_hint(
-                "Resume with the old query, and then run `weir update`, which rebuilds the state. If the old query \
-                 cannot run, -n keeps the state, but results are wrong wherever the edit changes an existing row.",
-            ));
+            return Err(Error::new(Code::FailedPrecondition, message).with_detail(reason).with_hint(REBUILD_HINT));
         }
     }
     Ok(())
+}
+
+fn is_changelog(sink: &Operator) -> bool {
+    sink.spec.table().is_some_and(|(_, table)| table.takes() == Takes::All)
+}
+
+/// Returns the updating sinks whose tables differ from the results in the restored state, each with the reason.
+fn uncorrected_sinks<'a>(
+    graph: &'a JobGraph,
+    snapshot: &'a OpenedSnapshot,
+) -> impl Iterator<Item = (&'a Operator, &'a str)> {
+    graph.operators.iter().filter_map(move |operator| {
+        let OperatorSpec::Sink(sink) = &operator.spec else { return None };
+        if graph.changelog(operator.id).is_inserts() || sink.connector.kind.descriptor().storage != SinkStorage::Stored
+        {
+            return None;
+        }
+        if snapshot.unfilled_sinks.contains(&sink.table) {
+            return Some((operator, "the table is new"));
+        }
+        let compared = snapshot.comparison.as_ref()?.operator(operator.uid.as_ref()?)?;
+        Some((operator, compared.changed_results.as_deref().filter(|_| compared.from.is_some())?))
+    })
+}
+
+/// Returns the state and the sinks that lack the effect of an edit, so that a later update can repair them.
+pub(super) fn partial_results(graph: &JobGraph, snapshot: &OpenedSnapshot) -> Vec<PartialResult> {
+    let Some(comparison) = &snapshot.comparison else { return Vec::new() };
+    let result = |operator: &Operator, detail: &str, has_known_keys: bool| {
+        let uid = operator.uid.clone()?;
+        Some(PartialResult { uid, detail: detail.to_owned(), update: 0, since: Some(now()), has_known_keys })
+    };
+    let compared = |operator: &Operator| comparison.operator(operator.uid.as_ref()?);
+    let of_state = |operator: &Operator| match &compared(operator)?.state {
+        StateVerdict::Partial { changes } => result(operator, &changes.join("; "), false),
+        StateVerdict::Rebuilt { reason } => result(operator, reason, false),
+        StateVerdict::Kept | StateVerdict::Migrated { .. } => None,
+    };
+    let stateful = graph.operators.iter().filter(|operator| operator.spec.table().is_none());
+    let mut partial: Vec<_> = stateful.filter_map(of_state).collect();
+    let has_exact_state = partial.is_empty();
+    partial.extend(uncorrected_sinks(graph, snapshot).filter_map(|(sink, reason)| {
+        let is_new = sink.spec.table().is_some_and(|(table, _)| snapshot.unfilled_sinks.contains(table));
+        let has_same_keys = has_exact_state && compared(sink).is_some_and(|compared| compared.has_same_keys);
+        result(sink, &format!("earlier results are missing or outdated, because {reason}"), is_new || has_same_keys)
+    }));
+    partial
+}
+
+/// Describes the results that are already partial, for example because a suspension has interrupted an update.
+pub(super) fn inherited_warnings(state: &State, predecessor: &JobId) -> Vec<String> {
+    let job = state.jobs.get(predecessor);
+    job.map(|job| super::updates::partial_warnings(&job.graph, &output_history(state, job))).unwrap_or_default()
+}
+
+/// Rejects the checkpoint of an imported job if a sink has lost its record of the checkpoint's transactions.
+pub(super) async fn check_imported_output(store: &StoreClient, graph: &JobGraph, snapshot: &Manifest) -> Result<()> {
+    if snapshot.kind != SnapshotKind::Checkpoint || graph.options.other.contains_key(IGNORE_LOST_OUTPUT) {
+        return Ok(());
+    }
+    let transactions = SinkTransaction::in_snapshot(&snapshot.operators);
+    let Some(reason) = output::unconfirmed_output(store, graph, &transactions).await else { return Ok(()) };
+    let error = Error::new(Code::OutputLost, "the output of the job's last checkpoint cannot be confirmed");
+    Err(error.with_detail(reason).with_hint(format!(
+        "If the job had been suspended or had failed before its cluster was lost, or if you accept the loss, resume it \
+         with its script and -D{IGNORE_LOST_OUTPUT}=true."
+    )))
 }
 
 /// Returns a warning if a snapshot's event time has ended.

@@ -78,6 +78,7 @@ impl Planner {
                     job: &job,
                     number,
                     is_rollback: false,
+                    accepts_stale_keys: false,
                     resync: Some(resync),
                     savepoint: None,
                     graph: &graph,

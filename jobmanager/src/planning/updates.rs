@@ -250,15 +250,17 @@ impl Planner {
             let window_changes = update::defer_window_changes(&job.graph, &mut graph, tolerance);
             let old = weir_migration::relocated(&job.graph, &graph, &identities);
             let comparison = &weir_migration::compare(&old, &graph, tolerance)?;
+            let returning = update::with_former_starts(&job, &graph, &output, &identities, &sources);
             let input = UpdateInput {
                 job: &job,
                 number,
                 is_rollback,
+                accepts_stale_keys: false,
                 resync: None,
                 savepoint: None,
                 graph: &graph,
                 window_changes,
-                sources: &sources,
+                sources: if tolerance == Tolerance::FromNow { &sources } else { &returning },
                 comparison,
                 tolerance,
                 timings: weir_migration::sink_timings(&old, &graph)?,
@@ -272,6 +274,15 @@ impl Planner {
                 is_volatile: |expr| decode_logical(expr).is_ok_and(|expr| expr.is_volatile()),
             };
             let exact = update::plan(&input);
+            if is_rollback && tolerance == Tolerance::FromNow && input.window_changes.is_empty() && exact.is_err() {
+                // A removed aggregation cannot start empty before its old table, but it can be rebuilt.
+                let comparison = &weir_migration::compare(&old, &graph, Tolerance::Exact)?;
+                let tolerance = Tolerance::Exact;
+                let input =
+                    UpdateInput { comparison, tolerance, accepts_stale_keys: true, sources: &returning, ..input };
+                let rebuilt = update::plan(&input).or_else(|_| update::plan(&UpdateInput { savepoint, ..input }));
+                return rebuilt.or(exact);
+            }
             if tolerance != Tolerance::Exact || exact.as_ref().is_ok_and(|design| design.combined.is_none()) {
                 return exact;
             }
@@ -372,6 +383,9 @@ async fn check_restartable(store: &StoreClient, old: &JobGraph, script: &NewScri
             return Err(obstacle(format!("its login for table {name} may no longer be valid")));
         }
     }
+    if let Some(name) = identities::unreachable_table(store, old, &script.identities).await {
+        return Err(obstacle(format!("its table {name} cannot be reached")));
+    }
     match checks::check_tables(store, old).await {
         Ok(_) => Ok(()),
         Err(error) => Err(obstacle(format!("it cannot use {}", error.message))),
@@ -428,7 +442,8 @@ pub(crate) fn partial_warnings(graph: &JobGraph, history: &OutputHistory) -> Vec
         let name = &graph.operators.iter().find(|operator| operator.uid.as_ref() == Some(uid))?.name;
         let since = since.and_then(|since| DateTime::from_timestamp_millis(i64::try_from(since.0).ok()?));
         let time = since.map(|since| format!(" ({})", since.to_rfc3339_opts(SecondsFormat::Secs, true)));
-        Some(format!("{name} is partial from update {update}{} on: {detail}", time.unwrap_or_default()))
+        let cause = if *update == 0 { "a resume".to_owned() } else { format!("update {update}") };
+        Some(format!("{name} is partial from {cause}{} on: {detail}", time.unwrap_or_default()))
     };
     history.partial.iter().filter_map(describe).collect()
 }

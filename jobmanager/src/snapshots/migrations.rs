@@ -36,6 +36,14 @@ fn changed_functions(old: &JobGraph, new: &JobGraph) -> Option<String> {
         .then(|| format!("the code of these functions has changed since the snapshot: {}", names.join(", ")))
 }
 
+/// Describes a sink that a restore does not fill.
+pub(crate) fn unfilled_warning(table: &str) -> String {
+    format!(
+        "table {table} is not known to be one that the snapshot's job wrote, so it may lack the results of earlier rows; \
+         a sink that `weir update` adds is filled"
+    )
+}
+
 impl Planner {
     /// Compares a job with the plan of the snapshot that it restores. Stores the migrations in `graph`, and the
     /// comparison in `held`. Returns warnings if the restore must proceed without them, or if functions or sinks have
@@ -48,12 +56,8 @@ impl Planner {
     ) -> Result<Vec<String>> {
         let Some(mut old) = held.plan.take() else { return Ok(Vec::new()) };
         let mut warnings = Vec::from_iter(changed_functions(&old, graph));
-        warnings.extend(weir_migration::unfilled_sinks(&old, graph).into_iter().map(|table| {
-            format!(
-                "table {table} is not known to be one that the snapshot's job wrote, so it may lack the results of \
-                 earlier rows; `weir update` fills a new sink"
-            )
-        }));
+        held.unfilled_sinks = weir_migration::unfilled_sinks(&old, graph);
+        warnings.extend(held.unfilled_sinks.iter().map(|table| unfilled_warning(table)));
         weir_migration::relocate_for_restore(&mut old, graph);
         let new = Box::new(graph.clone());
         let OpenedSnapshot { may_discard, tolerance, .. } = *held;

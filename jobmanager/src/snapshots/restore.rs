@@ -54,6 +54,8 @@ pub(crate) struct OpenedSnapshot {
     /// The plan of the job that took the snapshot, until it is replaced by `comparison`.
     pub(crate) plan: Option<Box<JobGraph>>,
     pub(crate) comparison: Option<PlanComparison>,
+    /// The tables of the new job that may lack the results of the rows before the snapshot.
+    pub(crate) unfilled_sinks: BTreeSet<String>,
     /// Whether the user allows the restore to drop state.
     pub(crate) may_discard: bool,
     /// How far the state may be from that of the new script.
@@ -79,7 +81,9 @@ pub(crate) async fn read(restoring: &Restoring, roots: &Roots) -> Result<OpenedS
         let manifest = read_manifest(files.as_ref())?;
         let tables = held_tables(files.as_ref(), &manifest.operators, &types::name)?;
         let plan = super::migrations::read_plan(&manifest).map(Box::new);
-        Ok(OpenedSnapshot { manifest, tables, plan, comparison: None, may_discard, tolerance: Tolerance::Exact })
+        let unfilled_sinks = BTreeSet::new();
+        let tolerance = Tolerance::Exact;
+        Ok(OpenedSnapshot { manifest, tables, plan, comparison: None, unfilled_sinks, may_discard, tolerance })
     });
     let damaged = |error| if storage::is_damage(&error) { Unprepared::Damaged(error) } else { error.into() };
     roots.within(&restoring.record.directory, read).await.map_err(damaged)

@@ -3,14 +3,16 @@
 //! Each version records the identities of its sinks. A later answer for the same options can then show that a table has
 //! been replaced, and a table that no longer responds can still be recognised.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::StreamExt;
 use weir_connector_control::of;
 use weir_coordination::metadata::State;
 use weir_store_client::StoreClient;
-use weir_types::connector::{TableIdentities, TableIdentity, TableRelation};
+use weir_types::connector::{OptionEffect, TableIdentities, TableIdentity, TableRelation};
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SinkSpec};
+use weir_types::ids::OperatorId;
 use weir_types::output::{CommittedSink, OutputTarget};
 use weir_types::{Code, Error, Result};
 
@@ -128,10 +130,59 @@ pub(crate) fn other_names_of_targets(state: &State, graph: &JobGraph) -> Vec<Out
     targets
 }
 
-/// Gives the tables of `old` the logins that `new` has for them, if only those still work. Returns whether it has changed
-/// any.
+/// Returns the name of a table whose server does not respond. Those with a confirmed identity are not asked again.
+pub(crate) async fn unreachable_table(
+    store: &StoreClient,
+    graph: &JobGraph,
+    known: &TableIdentities,
+) -> Option<String> {
+    for (name, table) in graph.operators.iter().filter_map(|operator| operator.spec.table()) {
+        if !known.of(table).is_confirmed() && request(store, table).await.is_err_and(|error| error.code.is_retryable())
+        {
+            return Some(name.to_owned());
+        }
+    }
+    None
+}
+
+/// Returns the sinks of `old` that no longer respond, each with the address at which `new` reaches the same table.
+async fn moved_sinks(store: &StoreClient, old: &JobGraph, new: &JobGraph) -> Vec<(OperatorId, ConnectorSpec)> {
+    let place = |table: &ConnectorSpec| {
+        let options = table.options_affecting(&[OptionEffect::Location, OptionEffect::Address]).into_iter();
+        options.map(|(key, value)| (key.to_owned(), value.to_owned())).collect::<BTreeMap<_, _>>()
+    };
+    let mut moved = Vec::new();
+    for (operator, sink) in sinks(old) {
+        let table = &sink.connector;
+        let recorded = operator.uid.as_ref().and_then(|uid| old.recorded_identity(uid));
+        let Some(recorded) = recorded.filter(TableIdentity::is_confirmed) else { continue };
+        let mut successors = sinks(new).map(|(_, other)| other);
+        let successor = successors.find(|other| other.table == sink.table && other.connector.kind == table.kind);
+        let Some(successor) = successor.map(|other| &other.connector).filter(|other| place(other) != place(table))
+        else {
+            continue;
+        };
+        if request(store, successor).await.is_ok_and(|identity| recorded.relation(&identity) == TableRelation::Same)
+            && request(store, table).await.is_err()
+        {
+            let mut renewed = table.with_login_of(successor).unwrap_or_else(|| table.clone());
+            renewed.options.retain(|key, _| !place(table).contains_key(key));
+            renewed.options.extend(place(successor));
+            moved.push((operator.id, renewed));
+        }
+    }
+    moved
+}
+
+/// Gives the tables of `old` the logins that `new` has for them, and its sinks their addresses, if only those still work.
+/// Returns whether it has changed any.
 pub(crate) async fn renew_logins(store: &StoreClient, old: &mut JobGraph, new: &JobGraph) -> bool {
-    let mut is_changed = false;
+    let moved = moved_sinks(store, old, new).await;
+    let mut is_changed = !moved.is_empty();
+    for (id, renewed) in moved {
+        let sinks = old.operators.iter_mut().filter(|operator| operator.id == id);
+        sinks.filter_map(|sink| sink.spec.table_mut()).for_each(|table| table.clone_from(&renewed));
+    }
     for operator in &mut old.operators {
         let Some(table) = operator.spec.table_mut() else { continue };
         let Some(renewed) = with_new_login(table, new) else { continue };

@@ -205,6 +205,23 @@ pub(crate) async fn restore_warnings(
     warnings
 }
 
+/// Describes restored transactions that have left no trace, although their sink keeps one until its job has ended.
+pub(crate) async fn unconfirmed_output(
+    store: &StoreClient,
+    graph: &JobGraph,
+    restored: &[SinkTransaction],
+) -> Option<String> {
+    for sink in CommittedSink::of(graph) {
+        if let Some(connector) = of(store, sink.table.kind).output.filter(|connector| connector.records_all_commits()) {
+            let transactions = transactions_of(&sink.uid, restored);
+            if let Ok(Some(reason)) = timeout(LOOKUP_WITHIN, connector.restore_warning(&sink, &transactions)).await {
+                return Some(reason);
+            }
+        }
+    }
+    None
+}
+
 /// Returns the targets to which a job commits. Each has the addresses of all its servers, not only those that the job
 /// names.
 pub(crate) async fn places_with_all_servers(store: &StoreClient, graph: &JobGraph) -> Vec<OutputTarget> {

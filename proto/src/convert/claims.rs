@@ -73,7 +73,7 @@ impl From<&Origin> for client::SnapshotOrigin {
 
 impl From<&RestoreRecord> for pb::RestoreFrom {
     fn from(restore: &RestoreRecord) -> Self {
-        let RestoreRecord { directory, snapshot, allow_non_restored_state, claim, taken } = restore;
+        let RestoreRecord { directory, snapshot, allow_non_restored_state, claim, taken, partial } = restore;
         let taken = taken.as_ref().map(|Taken { job, barrier, nonce }| pb::Taken {
             job: job.to_string(),
             barrier: barrier.0,
@@ -85,6 +85,7 @@ impl From<&RestoreRecord> for pb::RestoreFrom {
             allow_non_restored_state: *allow_non_restored_state,
             claim: *claim == ClaimMode::Claim,
             taken,
+            partial_json: partial.iter().filter_map(|result| serde_json::to_string(result).ok()).collect(),
         }
     }
 }
@@ -93,13 +94,16 @@ impl TryFrom<pb::RestoreFrom> for RestoreRecord {
     type Error = Error;
 
     fn try_from(restore: pb::RestoreFrom) -> Result<Self> {
-        let pb::RestoreFrom { directory, snapshot, allow_non_restored_state, claim, taken } = restore;
+        let pb::RestoreFrom { directory, snapshot, allow_non_restored_state, claim, taken, partial_json } = restore;
         let snapshot = nonempty(snapshot).map(SnapshotId::new).transpose()?;
         let claim = if claim { ClaimMode::Claim } else { ClaimMode::NoClaim };
         let taken = taken.map(|pb::Taken { job, barrier, nonce }| -> Result<_> {
             Ok(Taken { job: JobId::new(job)?, barrier: BarrierId(barrier), nonce: Nonce(nonce) })
         });
-        Ok(Self { directory, snapshot, allow_non_restored_state, claim, taken: taken.transpose()? })
+        let partial = partial_json.iter().map(|json| serde_json::from_str(json)).collect::<serde_json::Result<_>>();
+        let partial =
+            partial.map_err(|error| Error::invalid("a partial result is malformed").with_detail(error.to_string()))?;
+        Ok(Self { directory, snapshot, allow_non_restored_state, claim, taken: taken.transpose()?, partial })
     }
 }
 

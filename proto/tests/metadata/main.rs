@@ -237,8 +237,14 @@ fn restored_snapshot_is_held_until_the_job_takes_its_own() {
     state.apply(Millis(2), change(1, JobChange::Finish)).unwrap();
     let snapshot = Some(snapshot(Savepoint, 1));
     let claim = ClaimMode::NoClaim;
-    let restore =
-        RestoreRecord { directory: "/d/1".into(), snapshot, allow_non_restored_state: false, claim, taken: None };
+    let restore = RestoreRecord {
+        directory: "/d/1".into(),
+        snapshot,
+        allow_non_restored_state: false,
+        claim,
+        taken: None,
+        partial: Vec::new(),
+    };
     state.apply(Millis(3), new_job(2, None, Some(restore))).unwrap();
     assert_eq!(state.apply(Millis(4), delete(Savepoint, 1)).unwrap_err().code, Code::FailedPrecondition);
     state.apply(Millis(5), change(2, JobChange::Cancel)).unwrap();
@@ -422,6 +428,7 @@ fn a_claim_survives_the_log_and_its_snapshots() {
         allow_non_restored_state: true,
         claim: ClaimMode::Claim,
         taken: Some(Taken { job: job(1), barrier: BarrierId(1), nonce: Nonce("n".to_owned()) }),
+        partial: Vec::new(),
     };
     let command = new_job(2, None, Some(restore.clone()));
     let (now, decoded) = decode_command(&encode_command(Millis(3), &command)).unwrap();
@@ -483,6 +490,7 @@ fn outstanding_claim_survives_log_snapshots() {
         allow_non_restored_state: false,
         claim: ClaimMode::Claim,
         taken: None,
+        partial: Vec::new(),
     };
     state.apply(Millis(3), new_job(2, None, Some(restore))).unwrap();
     state.apply(Millis(4), change(2, JobChange::Cancel)).unwrap();

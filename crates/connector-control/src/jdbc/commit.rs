@@ -146,6 +146,10 @@ impl OutputCommitter for Jdbc {
         })
     }
 
+    fn records_all_commits(&self) -> bool {
+        true
+    }
+
     async fn close(&self, job: &JobRecord, sink: &CommittedSink, _is_abandoned: bool) {
         if let Err(error) = drop_staging_tables(job, sink).await {
             warn!(job = %job.id, prefix = family(&job.id, &sink.uid), %error, "could not drop the staging tables");

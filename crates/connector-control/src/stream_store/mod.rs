@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use weir_connector_kinds::stream_store::stream;
+use weir_connector_kinds::stream_store::{KIND, stream};
 use weir_coordination::metadata::{JobRecord, ReaderGroup, SnapshotEntry, SourceRecord};
 use weir_coordination::restore::Extent;
 use weir_store_client::StoreClient;
 use weir_types::connector::TableIdentity;
-use weir_types::graph::ConnectorSpec;
+use weir_types::graph::{ConnectorSpec, OperatorSpec};
 use weir_types::ids::{Attempt, OperatorUid, PinHolder, SnapshotId};
 use weir_types::output::{CommittedSink, Settlement};
 use weir_types::snapshot::SourcePositions;
@@ -137,8 +137,16 @@ impl InputPinner for Streams {
     async fn release_former_sources(&self, job: &JobRecord, snapshot: &SnapshotEntry) -> Result<()> {
         let former = snapshot.sources.iter().filter(|old| job.sources.iter().all(|source| source.uid != old.uid));
         let streams: Vec<_> = former.filter_map(|old| job.update.as_ref()?.history.streams.get(&old.uid)).collect();
-        for stream in streams {
-            found(self.store.unpin(&stream.parse()?, &PinHolder::new(snapshot.id.as_str())?).await)?;
+        let mut streams = streams.into_iter().map(|name| name.parse()).collect::<Result<Vec<_>>>()?;
+        // An imported job has no records of its sources, but its snapshots have the pins that its lost cluster made.
+        if job.import.is_some() {
+            let sources =
+                job.graph.operators.iter().filter(|operator| matches!(operator.spec, OperatorSpec::Source(_)));
+            let tables = sources.filter_map(|source| source.spec.table()).map(|(_, table)| table);
+            streams.extend(tables.filter(|table| table.kind == KIND).filter_map(|table| stream(table).ok()));
+        }
+        for stream in &streams {
+            found(self.store.unpin(stream, &PinHolder::new(snapshot.id.as_str())?).await)?;
         }
         Ok(())
     }

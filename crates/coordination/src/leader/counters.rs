@@ -7,6 +7,7 @@ use weir_types::Code;
 use weir_types::control::SubtaskProgress;
 use weir_types::graph::JobGraph;
 use weir_types::ids::{Attempt, JobId, SubtaskId, SubtaskIndex};
+use weir_types::job::JobState;
 
 use crate::checkpoint::SubtaskKey;
 use crate::diagnosis::{JobTracker, RecordedCounts};
@@ -58,7 +59,9 @@ impl Counters {
     /// Continues the counts that an earlier leader has recorded for a job, or those of the job that it resumes.
     pub(super) fn begin(&mut self, state: &State, job: &JobRecord) {
         for counted in std::iter::successors(Some(job), |later| state.jobs.get(later.predecessor.as_ref()?)) {
-            let counts = self.recorded(counted);
+            // A resumed job counts the rows after its snapshot again.
+            let is_replayed = counted.id != job.id && counted.state != JobState::Stopped;
+            let counts = if is_replayed { counted.row_counts.clone() } else { self.recorded(counted) };
             if !counts.is_empty() {
                 let tracker = JobTracker::continuing(&job.graph, &counts, counted.id == job.id);
                 self.trackers.entry(job.id.clone()).or_insert(tracker);

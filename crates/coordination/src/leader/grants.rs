@@ -19,6 +19,7 @@ use weir_types::time::Millis;
 use super::event::{Amount, Then};
 use super::sessions::Sessions;
 use super::turn::Turn;
+use crate::checkpoint::Trigger;
 use crate::metadata::{Command, Reply, SnapshotEntry, State};
 
 /// The minimum reservation, which covers a manifest or an abort marker.
@@ -29,6 +30,8 @@ const AHEAD_BYTES_MIN: u64 = 64 << 10;
 const AHEAD_BYTES_MAX: u64 = 64 << 20;
 /// The number of heartbeat timeouts after which a snapshot has stalled. The loss of a TaskManager is detected sooner.
 const STALL_TIMEOUTS: u64 = 2;
+/// The same time while a job must leave a TaskManager, which waits only a few seconds for the job's checkpoint.
+const RELOCATION_STALL_MS: u64 = 500;
 
 /// Whether a snapshot uses its place among the snapshots in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -207,10 +210,14 @@ impl Grants {
                 self.serve(turn, sessions, &snapshot, Amount::Ahead);
             }
         }
-        if waiting.is_empty() && turn.state.queue().is_empty() {
+        let queue = turn.state.queue();
+        if waiting.is_empty() && queue.is_empty() {
             return;
         }
-        let stall_ms = heartbeat_timeout_ms.saturating_mul(STALL_TIMEOUTS);
+        let mut stall_ms = heartbeat_timeout_ms.saturating_mul(STALL_TIMEOUTS);
+        if queue.iter().any(|entry| entry.trigger == Trigger::Relocation) {
+            stall_ms = stall_ms.min(RELOCATION_STALL_MS);
+        }
         for (snapshot, account) in &mut self.accounts {
             if matches!(account.activity, Activity::Writing(at) if now.since(at) >= stall_ms) && !account.committing {
                 tracing::info!(job = %account.job, %snapshot, "the snapshot has stalled, so queued snapshots go first");

@@ -68,7 +68,7 @@ use weir_types::{Error, Result};
 use crate::checkpoint::{self, Coordinator};
 use crate::deadlines::Deadlines;
 use crate::diagnosis::JobTracker;
-use crate::metadata::{Reply, State};
+use crate::metadata::{JobRecord, Reply, State};
 pub use crate::restore::Prepared;
 use crate::scheduler::{self, Scheduler};
 use crate::watched::Watched;
@@ -396,6 +396,11 @@ impl Core {
     /// Returns the rates and row totals of a job that has [counters](Self::counters).
     pub fn tracker(&self, job: &JobId) -> Option<&JobTracker> {
         self.counters.tracker(job)
+    }
+
+    /// Returns whether a job has had late or bad rows.
+    pub fn has_row_counts(&self, job: &JobRecord) -> bool {
+        !self.counters.recorded(job).is_empty()
     }
 
     /// Returns the time since a TaskManager's last message.

@@ -219,8 +219,13 @@ impl State {
             .copied()
             .chain(Some(job).filter(|job| !others.contains(job)))
             .map(|job| {
-                let superseded = self.superseded_by_next(job).into_iter();
-                superseded.filter(|id| checkpoint(&id).is_some() && !self.is_needed_by_others(id, job)).count()
+                let mut superseded = self.superseded_by_next(job);
+                if self.rules >= 7 {
+                    let inherited = self.predecessors(job).flat_map(|predecessor| self.superseded(predecessor, 0));
+                    let is_counted = |id: &SnapshotId| self.snapshots.get(id).is_some_and(|it| it.falls_under(level));
+                    superseded.extend(inherited.filter(is_counted));
+                }
+                superseded.iter().filter(|id| checkpoint(id).is_some() && !self.is_needed_by_others(id, job)).count()
             })
             .sum();
         let kept = sums.map_or(0, |sums| sums.checkpoints) + others.len() as u64;

@@ -48,6 +48,7 @@ fn submit(state: &mut State, number: u32, name: &str, namespace: &str, restore: 
         allow_non_restored_state: false,
         claim,
         taken: None,
+        partial: Vec::new(),
     });
     let new = NewJob {
         request: None,

@@ -96,7 +96,8 @@ pub use weir_types::quota::Quotas;
 /// - 4: an owner name may have 255 bytes and any ASCII punctuation.
 /// - 5: a pinned checkpoint is not deleted when it is superseded or its job ends.
 /// - 6: a savepoint that exceeds a quota evicts the savepoints that updates have taken.
-pub const RULES: u32 = 6;
+/// - 7: the checkpoints that a resumed job will replace do not count against its limit on retained checkpoints.
+pub const RULES: u32 = 7;
 
 /// The number of ended jobs that are kept. Beyond it, the oldest jobs without snapshots are dropped.
 const ENDED_JOBS_MAX: usize = 256;

@@ -12,6 +12,7 @@ use weir_types::restore::ClaimMode;
 use weir_types::snapshot::{Annotations, SnapshotKind, SnapshotState, SourcePositions, SplitPosition, Verification};
 use weir_types::stream::StreamName;
 use weir_types::time::Millis;
+use weir_types::update::PartialResult;
 
 use super::{Claim, Deletion, Failures, Fallback, JobImport, JobUpdate, NewJob, Origin, Output, Versions};
 use crate::checkpoint::{SubtaskShare, Trigger};
@@ -195,6 +196,8 @@ pub struct RestoreRecord {
     pub claim: ClaimMode,
     /// The snapshot's identity, or `None` in the commands of older releases.
     pub taken: Option<Taken>,
+    /// The state and sinks that lack the effect of an edit with which the job was resumed.
+    pub partial: Vec<PartialResult>,
 }
 
 /// The identity of a snapshot, independent of its location. It comes from the manifest, so all copies share it.

@@ -134,9 +134,16 @@ impl State {
             let is_committed = record.output.status(record.last_barrier) == CommitStatus::Committed;
             record.state == JobState::Finished || (is_committed && self.recovery_point(job).is_some())
         };
-        let first = self.jobs.get(job).filter(is_independent).and_then(|record| record.predecessor.clone());
-        let predecessors: Vec<_> = std::iter::successors(first, |id| self.jobs.get(id)?.predecessor.clone()).collect();
+        if self.jobs.get(job).filter(is_independent).is_none() {
+            return Vec::new();
+        }
+        let predecessors: Vec<JobId> = self.predecessors(job).cloned().collect();
         predecessors.iter().flat_map(|predecessor| self.retire(now, predecessor, 0)).collect()
+    }
+
+    /// Returns the jobs that a job continues, starting with the latest.
+    pub(super) fn predecessors<'a>(&'a self, job: &'a JobId) -> impl Iterator<Item = &'a JobId> {
+        std::iter::successors(Some(job), |id| self.jobs.get(*id)?.predecessor.as_ref()).skip(1)
     }
 }
 

@@ -93,6 +93,7 @@ impl Restoring {
                 allow_non_restored_state,
                 claim: ClaimMode::default(),
                 taken: None,
+                partial: Vec::new(),
             },
         })
     }

@@ -47,8 +47,9 @@ fn uncorrected_sink(held: &SnapshotContents, graph: &JobGraph, sink: &Operator) 
     let compared = held.comparison.as_ref()?.operator(sink.uid.as_ref()?)?;
     let reason = compared.changed_results.as_ref()?;
     let is_continued = matches!(sink.spec, OperatorSpec::Sink(_)) && compared.from.is_some();
-    (is_continued && !graph.changelog(sink.id).is_inserts())
-        .then(|| format!("{} keeps its earlier rows, although {reason}; `weir update` corrects them", sink.name))
+    (is_continued && !graph.changelog(sink.id).is_inserts()).then(|| {
+        format!("{} keeps its earlier rows, although {reason}; an edit by `weir update` would correct them", sink.name)
+    })
 }
 
 fn of_compared(compared: &OperatorComparison, plan: &OperatorPlan) -> Option<String> {
@@ -60,7 +61,7 @@ fn of_compared(compared: &OperatorComparison, plan: &OperatorPlan) -> Option<Str
             .then(|| format!("{name} keeps the state of the old query, although {reason}; {REBUILD_ADVICE}")),
         StateVerdict::Kept | StateVerdict::Migrated { .. } | StateVerdict::Partial { .. } => compared.changed_results.as_ref().map(|reason| {
             format!(
-                "{name} does not correct its earlier results, although {reason}; `weir update` corrects updating sinks"
+                "{name} does not correct its earlier results, although {reason}; an edit by `weir update` would correct updating sinks"
             )
         }),
     }

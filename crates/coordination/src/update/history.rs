@@ -17,12 +17,24 @@ use super::sources::lineage;
 use super::steps::PARTIAL_SINK;
 use crate::metadata::{JobRecord, State};
 
-/// Returns the history that the last switch of a job, or of a job that it was restored from, has left.
+const ABANDONED_ROWS: &str = "the table may hold rows of the abandoned version";
+
+/// Returns the history that the last switch of a job, or of a job that it was restored from, has left, with the results
+/// that resumes have made partial since.
 pub fn output_history(state: &State, job: &JobRecord) -> OutputHistory {
-    let mut updates = lineage(state, job).filter_map(|job| job.update.as_ref());
-    let switched = updates
-        .find(|update| update.version_barrier > BarrierId(0) || update.history.output != OutputHistory::default());
-    switched.map(|update| update.history.output.clone()).unwrap_or_default()
+    let mut history = OutputHistory::default();
+    let mut of_resumes = Vec::new();
+    for job in lineage(state, job) {
+        if let Some(update) = &job.update
+            && (update.version_barrier > BarrierId(0) || update.history.output != history)
+        {
+            history = update.history.output.clone();
+            break;
+        }
+        of_resumes.extend(job.restore.iter().flat_map(|restore| &restore.partial).cloned());
+    }
+    history.partial.extend(of_resumes);
+    history
 }
 
 /// Returns whether an exact update would give an operator the partial state of another statement that remains.
@@ -47,6 +59,7 @@ pub(super) fn extend(
 ) -> OutputHistory {
     let mut history = OutputHistory {
         former_sinks: input.output.former_sinks.clone(),
+        abandoned_sinks: input.output.abandoned_sinks.clone(),
         partial: partial_results(input, tables, next, sinks),
         ..OutputHistory::default()
     };
@@ -99,8 +112,10 @@ fn partial_results(
         if is_rebuilt || (effect == SinkEffect::Rewritten && !input.has_unknown_rows(uid)) {
             continue;
         }
+        let is_abandoned = matches!(effect, SinkEffect::Filled(_)) && may_keep_abandoned_rows(input, operator);
         let detail = match &compared.state {
             StateVerdict::Partial { changes } => Some(changes.join("; ")),
+            _ if is_abandoned => Some(ABANDONED_ROWS.to_owned()),
             _ => (effect == SinkEffect::Partial).then(|| PARTIAL_SINK.to_owned()),
         };
         let is_inherited =
@@ -113,10 +128,18 @@ fn partial_results(
             detail,
             update: input.number,
             since: None,
-            has_known_keys: table.is_some_and(|table| has_known_keys(input, table)),
+            has_known_keys: !is_abandoned && table.is_some_and(|table| has_known_keys(input, table)),
         }));
     }
     partial
+}
+
+/// Returns whether an abandoned version may have left rows in the table of a new sink that filling it does not replace.
+fn may_keep_abandoned_rows(input: &UpdateInput<'_>, sink: &Operator) -> bool {
+    let changes = input.graph.changelog(sink.id);
+    let Some((_, table)) = sink.spec.table().filter(|_| changes.delete || changes.update_before) else { return false };
+    let table = input.identities.of(table);
+    input.output.abandoned_sinks.iter().any(|old| old.relation(&table) != TableRelation::Different)
 }
 
 /// Returns whether a table can only have keys that the new version would have written, and the old one too if it did.
@@ -148,9 +171,13 @@ pub(super) fn reversal(input: &UpdateInput<'_>, tables: &[SinkTable<'_>], sinks:
     };
     let mut output = input.output.clone();
     for table in tables.iter().filter(|table| table.new.iter().any(shows_new_results)) {
+        let identity = input.identities.of(&table.new[0].spec.connector);
+        if table.old.is_empty() && !output.abandoned_sinks.contains(&identity) {
+            output.abandoned_sinks.push(identity);
+        }
         output.partial.extend(table.old.iter().map(|old| PartialResult {
             uid: old.uid().to_owned(),
-            detail: "the table may hold rows of the abandoned version".to_owned(),
+            detail: ABANDONED_ROWS.to_owned(),
             update: input.number,
             since: None,
             has_known_keys: has_known_keys(input, table),

@@ -19,6 +19,7 @@ mod provenance;
 mod results;
 mod resync;
 mod resync_schedule;
+mod returning_sources;
 mod rollback;
 mod shadow;
 mod sink_table;
@@ -48,6 +49,7 @@ pub(crate) use handover::{has_equal_event_times, is_caught_up, lay_out_handover}
 pub use history::output_history;
 pub use resync::{Resync, halted_sources, is_inherent_rejection};
 pub use resync_schedule::{Drift, ResyncSchedule};
+pub use returning_sources::with_former_starts;
 pub use rollback::interrupted_captures;
 use shadow::Branch;
 use sink_table::{Sink, SinkTable};
@@ -70,6 +72,8 @@ pub struct UpdateInput<'a> {
     pub number: u32,
     /// Whether the new version is the one that preceded the running one.
     pub is_rollback: bool,
+    /// Whether a rollback may fill an upsert table again, although that leaves the keys which have left the results meanwhile.
+    pub accepts_stale_keys: bool,
     /// The choices, if the update is a resync. The graph of `job` then has halted sources.
     pub resync: Option<Resync>,
     /// The savepoint of that version, if the state that must be rebuilt starts from it instead of the first input.
@@ -262,6 +266,8 @@ fn design(input: &UpdateInput<'_>, reuse: StateReuse) -> Result<UpdateDesign> {
     let former_sources = FormerSources { input, next: &next, sinks: &sinks };
     former_sources.resume(&new, combined.as_ref(), &mut recipe)?;
     recipe.output.former_sources = former_sources.after_switch(&new);
+    recipe.output.former_starts = returning_sources::former_starts(input);
+    returning_sources::check_input(input, &new, combined.as_ref(), &recipe)?;
     let steps = steps::describe(input, &next, combined.as_ref(), &recipe, &sinks);
     recipe.reversal = Some(history::reversal(input, &tables, &sinks));
     recipe.corrections = sinks.corrections;

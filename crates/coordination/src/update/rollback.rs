@@ -174,13 +174,18 @@ pub(super) fn replay_starts<'i>(input: &'i UpdateInput<'_>, next: &Branch) -> Re
                 !copies::is_copyable(new)
                     && input.identities.relation(&old.connector, &new.connector) == TableRelation::Same
             });
+        // The savepoint also has the positions of a log that the update has removed.
+        let has_returned = find(&input.job.graph, uid(source)).is_none()
+            && record(input.sources, uid(source)).is_some_and(|planned| !planned.has_listing_split())
+            && scan(source).is_some_and(|spec| !copies::is_copyable(spec));
         for consumer in downstream(input.graph, source.id) {
             let (role, positions) = match &input.savepoint {
                 _ if next.resumed.contains(&consumer.id) => (ShadowRole::Missed, &target.positions),
                 Some(savepoint) if next.rebuilt.contains(&consumer.id) => (ShadowRole::Replay, &savepoint.sources),
                 _ => continue,
             };
-            let Some(known) = positions.iter().find(|known| is_unchanged && known.uid == uid(source)) else {
+            let Some(known) = positions.iter().find(|known| (is_unchanged || has_returned) && known.uid == uid(source))
+            else {
                 return Err(obstacle(format!(
                     "{} cannot be read again from where the previous version left it",
                     source.name

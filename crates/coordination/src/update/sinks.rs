@@ -121,6 +121,7 @@ impl SinkPlan {
             && !input.is_from_now()
             && input.output.refillable_sinks.iter().any(|old| old.relation(&identity) == TableRelation::Same);
         let is_former = !is_refilled && input.is_former_sink(&first.spec.connector);
+        let is_upsert = first.spec.connector.takes() == Takes::AllButUpdateBefore && !first.spec.primary_key.is_empty();
         let is_updating = sinks.iter().any(|sink| is_correctable(input.graph, sink.operator));
         if input.is_from_now() {
             for sink in sinks.iter().filter(|sink| is_former && !input.graph.changelog(sink.operator.id).is_inserts()) {
@@ -131,7 +132,7 @@ impl SinkPlan {
             {
                 return self.leave_partial(input, sinks);
             }
-        } else if is_former {
+        } else if is_former && !(is_upsert && input.accepts_stale_keys) {
             return Err(obstacle(format!(
                 "{} already has rows from an earlier version of the job, which would be repeated or left behind",
                 first.operator.name

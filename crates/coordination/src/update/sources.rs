@@ -133,6 +133,10 @@ pub(super) fn combine(
                 }
             }
         } else if !copies::is_copyable(spec) {
+            match starts.get(uid(&shadow)) {
+                Some(start) => rewind_to(input, spec, start, &mut source)?,
+                None => check_available(input, spec, &source, "")?,
+            }
             for split in &source.splits {
                 let extent = input.extents.get(original).and_then(|extents| extents.get(&split.split));
                 let is_endless = split.end.is_none() && spec.connector.kind.generator().is_some();
@@ -245,7 +249,12 @@ fn listed_splits<'a>(
 }
 
 /// Checks that the input after the positions of `source` still exists. `advice` ends the error.
-fn check_available(input: &UpdateInput<'_>, spec: &SourceSpec, source: &SourceRecord, advice: &str) -> Result<()> {
+pub(super) fn check_available(
+    input: &UpdateInput<'_>,
+    spec: &SourceSpec,
+    source: &SourceRecord,
+    advice: &str,
+) -> Result<()> {
     let table = &spec.table;
     let extents = input.extents.get(&source.uid);
     let listed = listed_splits(input, source);

@@ -137,7 +137,8 @@ fn source_effect(
 ) -> (&'static str, String) {
     if find(&input.job.graph, uid(source)).is_none() {
         let is_resumed = recipe.resumed.iter().any(|resumed| resumed.uid == uid(source));
-        let detail = if is_resumed { "read from where an earlier version stopped" } else { "read from its start" };
+        let detail =
+            if is_resumed { "read from where an earlier version stopped" } else { "read from its start position" };
         return ("added", detail.to_owned());
     }
     let uids = [ShadowRole::Replay, ShadowRole::Past, ShadowRole::Missed].map(|role| role.uid(uid(source)));

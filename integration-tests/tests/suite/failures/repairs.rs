@@ -52,6 +52,59 @@ async fn a_resumed_job_skips_no_input_and_accepts_an_inexact_edit_only_on_reques
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_a_resume_does_not_correct_is_partial_until_an_update_rewrites_it() {
+    let cluster = Cluster::start(1, 1);
+    measure(&cluster, "1");
+    covering(&cluster, &submit(&cluster, TOTALS, &["--name", "totals"]), 1).await;
+    cluster.weir_json(&["stop", "totals"]);
+    let scaled = TOTALS.replace("SUM(", "100 * SUM(");
+    let moved = TOTALS.replace("test/out", "test/other");
+    let changelog = moved.replace("'changelog.mode' = 'upsert'", "'format' = 'debezium-json'");
+    for (script, flags, reason) in
+        [(&moved, &[][..], "may lack the results"), (&changelog, &["--from-now"], "is a changelog")]
+    {
+        let rejected = cluster.weir(&[&["resume", "totals", &cluster.write("other.sql", script)], flags].concat());
+        assert!(rejected.code != 0 && rejected.stderr.contains(reason), "{}", rejected.stderr);
+    }
+    let scaled = cluster.write("scaled.sql", &scaled);
+    cluster.weir_json(&["resume", "totals", &scaled, "--from-now"]);
+    let is_partial = || cluster.weir(&["job", "history", "totals"]).stdout.contains("is partial from a resume");
+    assert!(is_partial());
+    cluster.weir_json(&["update", "totals", &scaled]);
+    assert!(!is_partial());
+    cluster.weir_json(&["stop", "totals"]);
+    assert_eq!(Vec::from_iter(read(&cluster, "test/out").iter().map(|row| row["total"].clone())), [1, 100]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resumed_job_fits_the_quota_that_its_predecessor_has_filled() {
+    let cluster = Cluster::start(1, 1);
+    measure(&cluster, "1");
+    cluster.weir_json(&["quota", "set", "job:totals", "--retained-checkpoints", "1"]);
+    covering(&cluster, &submit(&cluster, TOTALS, &["--name", "totals"]), 1).await;
+    cluster.weir_json(&["suspend", "totals"]);
+    let successor = id(&cluster.weir_json(&["resume", "totals"]));
+    cluster.weir_json(&["checkpoint", &successor]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_finished_job_keeps_its_count_of_skipped_records_under_a_new_leader() {
+    let mut cluster = Cluster::start(1, 1);
+    let script = format!(
+        "CREATE TABLE numbers (n INT) WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'json',
+            'json.ignore-parse-errors' = 'true');
+         CREATE TABLE discarded (n INT) WITH ('connector' = 'blackhole');
+         INSERT INTO discarded SELECT n FROM numbers;",
+        cluster.write("numbers.json", "{\"n\": 1}\nbad\nbad\n")
+    );
+    job_in_state(&cluster, &submit(&cluster, &script, &[]), JobState::Finished).await;
+    cluster.kill("jobmanager");
+    cluster.restart("jobmanager");
+    let listed = cluster.weir(&["list", "--all"]).stdout;
+    assert!(listed.contains("FINISHED") && listed.contains("2 skipped"), "{listed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_job_keeps_its_totals_through_a_suspension_a_failure_and_a_repair() {
     let mut cluster = Cluster::start(1, 1);
     measure(&cluster, "1");

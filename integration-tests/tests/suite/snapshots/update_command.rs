@@ -47,8 +47,14 @@ struct UpdatedJob {
 
 impl UpdatedJob {
     async fn start(inserts: &str, rows: &[(i64, i64)]) -> Self {
+        Self::start_with(inserts, &[], rows).await
+    }
+
+    async fn start_with(inserts: &str, other_inputs: &[&str], rows: &[(i64, i64)]) -> Self {
         let cluster = Cluster::start(1, 2);
-        cluster.weir_json(&["stream", "create", "test/in", "--partitions", "1"]);
+        for stream in ["test/in"].iter().chain(other_inputs) {
+            cluster.weir_json(&["stream", "create", stream, "--partitions", "1"]);
+        }
         let id = submit(&cluster, &script(inserts), &["-p", "2"]);
         let mut job = Self { cluster, id, rows_appended: 0, records_seen: 0 };
         job.append(rows);
@@ -57,8 +63,12 @@ impl UpdatedJob {
     }
 
     fn append(&mut self, rows: &[(i64, i64)]) {
+        self.append_to("test/in", rows);
+    }
+
+    fn append_to(&mut self, stream: &str, rows: &[(i64, i64)]) {
         let lines: String = rows.iter().map(|(k, v)| json!({ "k": k, "v": v }).to_string() + "\n").collect();
-        self.cluster.weir_json(&["stream", "append", "test/in", &self.cluster.write("rows.jsonl", &lines)]);
+        self.cluster.weir_json(&["stream", "append", stream, &self.cluster.write("rows.jsonl", &lines)]);
         self.rows_appended += rows.len();
     }
 

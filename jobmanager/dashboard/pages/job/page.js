@@ -55,14 +55,13 @@ export function jobPage(id, tabName = "dataflow") {
 
 /** @param {JobDetail} detail */
 function findings({ job, diagnosis }) {
+  const found = diagnosis?.findings.map(findingNotice) ?? [];
   if (job.state === "FAILED" && job.failure) return errorNotice(job.failure);
-  if (job.ended_at_ms)
-    return notice(
-      "neutral",
-      `The job ended at ${timestamp(job.ended_at_ms)}.`,
-      ...job.waiting_for.map((wait) => `The JobManager still waits for ${wait}.`),
-    );
-  if (diagnosis?.findings.length) return diagnosis.findings.map(findingNotice);
+  if (job.ended_at_ms) {
+    const waits = job.waiting_for.map((wait) => `The JobManager still waits for ${wait}.`);
+    return [notice("neutral", `The job ended at ${timestamp(job.ended_at_ms)}.`, ...waits), ...found];
+  }
+  if (found.length > 0) return found;
   if (job.state !== "RUNNING") return notice("neutral", `The job is ${job.state.toLowerCase()}.`, ...job.waiting_for);
   return diagnosis?.history.length
     ? notice("good", "No problems found in the dataflow.")

@@ -1,6 +1,6 @@
 /** @file A job's script with its settings and versions, and the actions that deploy an edited script. */
 
-/** @import {Job, JobDetail, JobUpdate, JobVersion} from "../../api/types.js" */
+/** @import {Job, JobDetail, JobUpdate, JobVersion, RestorePlan} from "../../api/types.js" */
 /** @import {Action} from "../../components/action.js" */
 
 import { request } from "../../api/client.js";
@@ -190,9 +190,11 @@ function planResume({ name, namespace, parallelism }, script, snapshot) {
     command: ({ discard }) => weir("run", "--plan", "-s", snapshot, discard && "-n", ...flags, "job.sql"),
     run: async ({ discard }) => {
       const body = { sql: script.sql, options: script.options, name, namespace, parallelism, restore_from: snapshot };
-      return restoreReport(
-        await request("restore-plans", { body: { ...body, allow_non_restored_state: Boolean(discard) } }),
-      );
+      /** @type {RestorePlan} */
+      const plan = await request("restore-plans", { body: { ...body, allow_non_restored_state: Boolean(discard) } });
+      const needsConsent = !discard && Boolean(plan.warnings?.length);
+      const consent = "If the results would differ, a resume needs the option to apply the edit to new rows only.";
+      return [needsConsent && notice("warn", consent), ...restoreReport(plan)];
     },
   };
 }

@@ -46,7 +46,7 @@ export function diffReport({ operators, tables, sources }) {
 }
 
 /** @param {RestorePlan} plan */
-export function restoreReport({ refusals, parallelism, slots, operators, dropped, sources }) {
+export function restoreReport({ refusals, parallelism, slots, operators, dropped, sources, warnings = [] }) {
   const resources = `Parallelism ${parallelism.from} → ${parallelism.to}; ${plural(slots.needed, "slot")} needed, ${slots.free} free.`;
   const states = [
     ...operators.map(({ name, start, tables }) => ({
@@ -62,6 +62,7 @@ export function restoreReport({ refusals, parallelism, slots, operators, dropped
       ? notice("good", "The restore would be accepted.", resources)
       : h("strong", {}, "The restore would be rejected."),
     ...refusals.map((refusal) => errorNotice(refusal)),
+    ...warnings.map((warning) => notice("warn", warning)),
     table(states, [
       ["Operator", (row) => row.name, "prose"],
       ["State", (row) => label(row.start)],

@@ -91,6 +91,7 @@ pub(in crate::metadata) fn restored(
             allow_non_restored_state: false,
             claim: Default::default(),
             taken: None,
+            partial: Vec::new(),
         }),
         allow_duplicates,
     };
@@ -149,7 +150,14 @@ fn a_copy_of_a_snapshot_repeats_output_as_the_snapshot_itself_does() {
         let SnapshotEntry { job, barrier, nonce, .. } = state.snapshots[of].clone();
         let taken = Some(Taken { job, barrier, nonce });
         let directory = format!("/copies/{of}");
-        RestoreRecord { directory, snapshot: None, allow_non_restored_state: false, claim: Default::default(), taken }
+        RestoreRecord {
+            directory,
+            snapshot: None,
+            allow_non_restored_state: false,
+            claim: Default::default(),
+            taken,
+            partial: Vec::new(),
+        }
     };
     let places: Vec<OutputTarget> =
         CommittedSink::of(&graph_to("test/out")).into_iter().map(|sink| sink.place).collect();

@@ -52,7 +52,8 @@ fn is_declined(barrier: &Barrier) -> bool {
 }
 
 fn decline(barrier: Barrier) -> Work {
-    Work::Decline(barrier, Error::new(Code::Cancelled, "a sink is still receiving the corrections of an update"))
+    let error = Error::new(Code::Cancelled, "a sink is still receiving the corrections of an update");
+    Work::Decline(barrier, error.with_hint("Try again when `weir update JOB --status` shows COMPLETED."))
 }
 
 impl Subtask {

@@ -58,6 +58,22 @@ async fn a_rollback_corrects_an_updating_sink_and_repeats_no_appended_row() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_returns_is_read_from_where_the_job_first_started_it() {
+    let latest = "CREATE TABLE more WITH ('stream' = 'test/more', 'scan.startup.mode' = 'latest') LIKE input;";
+    let both = SUMS.replace("FROM input", "FROM (SELECT k, v FROM input UNION ALL SELECT k, v FROM more)");
+    let mut job = UpdatedJob::start_with(&format!("{latest} {both}"), &["test/more"], &[(1, 1)]).await;
+    job.append_to("test/more", &[(1, 10)]);
+    assert_eq!(job.new_output().await, ["+1=11", "-1=1"]);
+    job.update(SUMS);
+    job.rows_appended -= 1;
+    assert_eq!(job.new_output().await, ["+1=1", "-1=11"]);
+    job.append_to("test/more", &[(1, 100)]);
+    job.rows_appended += 1;
+    job.roll_back();
+    assert_eq!(job.new_output().await, ["+1=111", "-1=1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rollback_needs_only_the_input_since_the_update() {
     let first = format!(
         "CREATE TABLE copies WITH ('stream' = 'test/copies') LIKE appended; {SUMS} INSERT INTO copies SELECT k, v FROM input;"
