@@ -56,6 +56,18 @@ fn scenarios_of_fixed_seeds_give_exact_results() {
 }
 
 #[test]
+fn the_stored_results_of_a_function_do_not_prevent_the_rebuild_of_a_cdc_job() {
+    let Some(servers) = Servers::new() else { return };
+    let script = r#"{"seed": 7109, "backlog": "Small",
+        "setup": {"source": "PostgresCdc", "operation": "Group", "input": "AntiJoin", "function": "Python", "sink_mode": "Upsert"},
+        "clauses": {"filters": [46], "items": [1, 14, 2], "key": 63, "limit": 68},
+        "steps": [{"Feed": ["Small", "None"]}, "Check", {"Update": [[["AddFilter", 73]], null]}]}"#;
+    let scenario = serde_json::from_str(script).expect("the script of a scenario");
+    let scenarios = std::iter::once(scenario).filter(Servers::can_run);
+    Campaign { threads: 1, timeout: DEADLINE, shrink_runs: 0 }.run(&servers, scenarios).conclude();
+}
+
+#[test]
 #[ignore = "`cargo xtask scenarios` runs it"]
 fn long_run() {
     let servers = Servers::new().expect("DuckDB, which .ci/servers fetches");

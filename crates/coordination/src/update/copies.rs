@@ -36,7 +36,7 @@ pub(super) fn start(
         if role == ShadowRole::Past {
             return Err(obstacle(format!("table {table} may no longer have the rows that the sinks have received")));
         }
-    } else if let Some(consumer) = downstream(graph, shadow.id).into_iter().find(|operator| needs_versions(operator)) {
+    } else if let Some(consumer) = downstream(graph, shadow.id).into_iter().find(|it| needs_versions(graph, it)) {
         return Err(obstacle(format!(
             "{} needs past changes of table {table}, which cannot be read again",
             consumer.name

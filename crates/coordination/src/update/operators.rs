@@ -45,11 +45,19 @@ pub(super) fn needs_history(operator: &Operator) -> bool {
 }
 
 /// Returns whether the operator needs the earlier versions of updated rows, and not only the newest row of each key.
-pub(super) fn needs_versions(operator: &Operator) -> bool {
+pub(super) fn needs_versions(graph: &JobGraph, operator: &Operator) -> bool {
     match &operator.spec {
+        OperatorSpec::Rank(_) if stores_call_results(graph, operator) => false,
         OperatorSpec::Rank(rank) if rank.newest_first => is_timed(operator),
         _ => needs_history(operator),
     }
+}
+
+/// Returns whether the operator stores the results of a function for the retractions of their rows. It has the form of a
+/// deduplication, but holds exactly the current rows.
+fn stores_call_results(graph: &JobGraph, operator: &Operator) -> bool {
+    let mut inputs = graph.inputs(operator.id).filter_map(|edge| graph.operator(edge.from));
+    inputs.any(|input| matches!(&input.spec, OperatorSpec::Call(call) if call.skips_retractions))
 }
 
 pub(super) fn has_ttl(graph: &JobGraph, operator: &Operator) -> bool {

@@ -157,7 +157,7 @@ pub(super) fn combine(
 fn check_compaction(input: &UpdateInput<'_>, graph: &JobGraph, shadow: &Operator, source: &SourceRecord) -> Result<()> {
     let Some(Compaction::Enabled(topic)) = input.compactions.get(&source.uid) else { return Ok(()) };
     let is_upsert = scan(shadow).is_some_and(|spec| spec.connector.is_upsert());
-    if is_upsert && !downstream(graph, shadow.id).into_iter().any(needs_versions) {
+    if is_upsert && !downstream(graph, shadow.id).into_iter().any(|it| needs_versions(graph, it)) {
         return Ok(());
     }
     Err(obstacle(format!("topic '{topic}' of table {} is compacted, so past records may be gone", source.table)))
