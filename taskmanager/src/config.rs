@@ -24,7 +24,8 @@ use weir_workers::WorkerConfig;
 use crate::exchange;
 
 /// The program's name and environment prefix, for configuration and logging.
-pub const PROGRAM: Program = Program { name: "weir-taskmanager", env_prefix: "WEIR_TASKMANAGER_" };
+pub const PROGRAM: Program =
+    Program { name: "weir-taskmanager", env_prefix: "WEIR_TASKMANAGER_", snapshot_events_max: 16_384 };
 
 /// The directory for temporary files that may be large.
 const LASTING_TMP: &str = "/var/tmp";

@@ -61,7 +61,7 @@ pub fn start(args: &Args) -> Result<()> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let control = weir_service::runtime::build("control", config.io_thread_count(cores))?;
     let is_reachable = config.exchange.advertised_address.is_some() || find_own_address(&mut config);
-    weir_service::log::init(PROGRAM.name, &config.log)?;
+    weir_service::log::init(PROGRAM, &config.log)?;
     if !is_reachable {
         tracing::warn!(
             jobmanagers = ?config.jobmanager.addresses,

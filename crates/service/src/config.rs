@@ -37,6 +37,8 @@ pub struct Program {
     /// The prefix of its environment variables, for example `WEIR_TASKMANAGER_`. The key follows in upper case, with
     /// `__` between table and key: `WEIR_TASKMANAGER_HTTP__ADDRESS` sets `http.address`.
     pub env_prefix: &'static str,
+    /// The number of log events about snapshots that it keeps in memory.
+    pub snapshot_events_max: usize,
 }
 
 /// The options that every server takes; binaries flatten it into their own arguments.
@@ -271,7 +273,7 @@ mod tests {
         }
     }
 
-    const PROGRAM: Program = Program { name: "weir-sample", env_prefix: "WEIR_SAMPLE_" };
+    const PROGRAM: Program = Program { name: "weir-sample", env_prefix: "WEIR_SAMPLE_", snapshot_events_max: 1 };
 
     fn load(file: Option<&str>, env: &[(&str, &str)], flags: &Overrides, set: &[&str]) -> Result<Sample> {
         let dir = tempfile::tempdir().unwrap();

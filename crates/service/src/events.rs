@@ -23,8 +23,6 @@ use crate::recall;
 /// The name of the event field that holds the snapshot id.
 pub(crate) const SNAPSHOT: &str = "snapshot";
 
-/// Maximum number of events in the ring buffer.
-const EVENTS_MAX: usize = 16_384;
 /// Maximum total size of the strings in the ring buffer.
 const BYTES_MAX: usize = 8 << 20;
 /// The length at which a field value is truncated.
@@ -39,11 +37,11 @@ struct Recorded {
 }
 
 /// Returns the tracing layer that records snapshot events. Its filter is evaluated once per call site.
-pub(crate) fn layer<S>(log_file: Option<PathBuf>) -> impl Layer<S>
+pub(crate) fn layer<S>(log_file: Option<PathBuf>, events_max: usize) -> impl Layer<S>
 where
     S: Subscriber + for<'a> tracing_subscriber::registry::LookupSpan<'a>,
 {
-    let recorded = Recorded { ring: Mutex::new(Ring::new(EVENTS_MAX, BYTES_MAX, now_us())), log_file };
+    let recorded = Recorded { ring: Mutex::new(Ring::new(events_max, BYTES_MAX, now_us())), log_file };
     // A second subscriber in the same process, as in tests, reuses the first one's ring buffer.
     let _first_stays = RECORDED.set(recorded);
     Recorder.with_filter(about_snapshots())
@@ -181,7 +179,8 @@ mod tests {
     #[test]
     fn events_about_a_snapshot_are_kept_whatever_the_level_of_the_log() {
         let fmt = tracing_subscriber::fmt::layer().with_writer(std::io::sink);
-        let subscriber = tracing_subscriber::registry().with(fmt.with_filter(LevelFilter::ERROR)).with(layer(None));
+        let subscriber =
+            tracing_subscriber::registry().with(fmt.with_filter(LevelFilter::ERROR)).with(layer(None, 100));
         tracing::subscriber::with_default(subscriber, || {
             tracing::debug!(snapshot = %"chk-events-1", subtask = %"a/1", bytes = 7_u64, text = "b c", "written");
             tracing::trace!(snapshot = %"chk-events-1", "too much");

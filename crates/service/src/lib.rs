@@ -14,7 +14,7 @@
 //!     let Some(config) = config::load::<Config>(PROGRAM, &args.service, &args.overrides())? else {
 //!         return Ok(()); // --print-config
 //!     };
-//!     log::init(PROGRAM.name, &config.log)?;
+//!     log::init(PROGRAM, &config.log)?;
 //!     let secured = config.security.install(&Whom::STORE, UNSECURED)?;
 //!     runtime.block_on(async {
 //!         let rpc = Listener::bind("rpc.address", &config.rpc.address, secured.as_ref()).await?;

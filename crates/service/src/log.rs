@@ -14,6 +14,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
 use weir_types::{Error, Result};
 
+use crate::config::Program;
 use crate::quiet::Quiet;
 use crate::rotate::RotatingFile;
 use crate::units::{ByteSize, Refusal};
@@ -108,7 +109,8 @@ fn directives(filter: &str) -> Result<String> {
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` for an invalid filter, or `IO` if the log file cannot be opened.
-pub fn init(program: &str, config: &LogConfig) -> Result<()> {
+pub fn init(program: Program, config: &LogConfig) -> Result<()> {
+    let Program { name: program, snapshot_events_max, .. } = program;
     let inherited = std::env::var(FILTER_VARIABLE).ok().filter(|filter| !filter.trim().is_empty());
     let filter = match inherited {
         Some(filter) => directives(&filter).map_err(|error| error.with_detail(format!("{FILTER_VARIABLE} is set")))?,
@@ -127,7 +129,7 @@ pub fn init(program: &str, config: &LogConfig) -> Result<()> {
         (None, LogFormat::Json) => layer.json().flatten_event(true).with_writer(std::io::stderr).boxed(),
     };
     // Snapshot events are recorded regardless of the log level.
-    let events = events::layer(path(program, config));
+    let events = events::layer(path(program, config), snapshot_events_max);
     if tracing_subscriber::registry().with(layer.with_filter(filter)).with(events).try_init().is_ok() {
         log_panics();
         tracing::info!(program, version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "process started");

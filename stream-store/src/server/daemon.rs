@@ -14,7 +14,7 @@ use crate::config::StoreConfig;
 use crate::store::{Store, blocking};
 
 /// The program's name and environment prefix, for configuration and logging.
-pub const PROGRAM: Program = Program { name: "weir-store", env_prefix: "WEIR_STORE_" };
+pub const PROGRAM: Program = Program { name: "weir-store", env_prefix: "WEIR_STORE_", snapshot_events_max: 2_048 };
 
 /// Describes what anyone can do to a store that runs without certificates.
 const UNSECURED: &str = "read, change and delete every stream";
@@ -126,7 +126,7 @@ pub fn start(args: &Args) -> Result<()> {
     let Some(config) = weir_service::config::load::<Config>(PROGRAM, &args.service, &args.overrides())? else {
         return Ok(());
     };
-    weir_service::log::init(PROGRAM.name, &config.log)?;
+    weir_service::log::init(PROGRAM, &config.log)?;
     let secured = config.security.install(&Whom::STORE, UNSECURED)?;
     weir_service::runtime::allow_many_files();
     runtime.block_on(async {
