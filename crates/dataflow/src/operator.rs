@@ -10,7 +10,6 @@ use weir_state::memory::Memory;
 use weir_state::spill::{EntryStores, FrozenSpill, UnrestoredKeys};
 use weir_state::{FrozenTable, Horizon, RestoredRows, Since};
 use weir_types::Result;
-use weir_types::control::SpillProgress;
 use weir_types::graph::Output;
 
 use crate::element::{Batch, Watermark};
@@ -112,13 +111,10 @@ pub struct Spillable {
 /// the methods that only report a value, such as `state_bytes`.
 ///
 /// ```text
-/// restore(rows)                    once per batch of stored rows,
-/// make_room() -> Done                each followed by a chance to spill
+/// restore(rows)                    once per batch of stored rows
 /// finish_restore(horizon)          all keys are complete
-/// make_room() -> Done
 ///
-/// fetch(0, batch) -> batch.len()   a batch arrives, and its state is in memory
-/// forget_old() -> Done             no expired state is left
+/// expire_state() -> Done           a batch arrives, and no expired state is left
 /// portion(batch) -> All
 /// process_input(0, batch) -> More  emits the first part of the output
 /// resume() -> Done                 emits the rest, once there is capacity
@@ -126,8 +122,7 @@ pub struct Spillable {
 /// advance(watermark) -> More       a watermark arrives; emits one batch of results
 /// advance(watermark) -> Done       emits the rest; the watermark is forwarded
 ///
-/// forget_old() -> Done             a barrier has arrived on all inputs
-/// prepare_freeze() -> Done
+/// expire_state() -> Done           a barrier has arrived on all inputs
 /// settling() -> None
 /// horizon()
 /// freeze(since, memory)            the barrier is forwarded; the state is written in the background
@@ -154,37 +149,6 @@ pub trait Operator {
         Ok(())
     }
 
-    /// Spills state to disk if memory is low.
-    ///
-    /// The chain calls this after every [`Operator::restore`]. While it returns [`Progress::More`], the chain waits for
-    /// [`Operator::poll_ready`] and calls it again.
-    ///
-    /// # Errors
-    /// Returns `IO` or `RESOURCE_EXHAUSTED` if the state cannot be spilled.
-    fn make_room(&mut self) -> Result<Progress> {
-        Ok(Progress::Done)
-    }
-
-    /// Does the disk work that must precede [`Operator::freeze`]. The barrier waits, and the call is repeated, while
-    /// this returns [`Progress::More`].
-    ///
-    /// # Errors
-    /// Returns the same errors as [`Operator::make_room`].
-    fn prepare_freeze(&mut self) -> Result<Progress> {
-        Ok(Progress::Done)
-    }
-
-    /// Returns the number of leading rows of a batch whose state is in memory.
-    ///
-    /// The chain delivers only those rows and asks again for the rest. Zero means that the state is being read from
-    /// disk; the chain then waits for [`Operator::poll_ready`] before it asks again.
-    ///
-    /// # Errors
-    /// Returns the same errors as [`Operator::make_room`] and [`Operator::advance`].
-    fn fetch(&mut self, _input: usize, batch: &Batch, _out: &mut dyn Collector) -> Result<usize> {
-        Ok(batch.len())
-    }
-
     /// Returns the number of input rows that wait for an external system, or `None` if the operator uses none.
     fn pending_rows(&self) -> Option<u64> {
         None
@@ -207,7 +171,7 @@ pub trait Operator {
     ///
     /// # Errors
     /// Returns `RESOURCE_EXHAUSTED` if the removal has to write state and there is no capacity for it.
-    fn forget_old(&mut self) -> Result<Progress> {
+    fn expire_state(&mut self) -> Result<Progress> {
         Ok(Progress::Done)
     }
 
@@ -253,12 +217,6 @@ pub trait Operator {
     /// # Errors
     /// Returns the same errors as [`Operator::process`].
     fn advance(&mut self, watermark: Watermark, out: &mut dyn Collector) -> Result<Progress>;
-
-    /// Returns whether [`Operator::advance`] would wait for the end of a lazy restore. The caller then postpones
-    /// watermarks, so that they do not block the rows that follow them.
-    fn defers_watermarks(&self) -> bool {
-        false
-    }
 
     /// Returns the time of the next processing-time timer in milliseconds since the epoch, or `None` if there is no
     /// timer.
@@ -315,16 +273,6 @@ pub trait Operator {
     fn late_rows(&self) -> u64 {
         0
     }
-
-    /// Returns the part of [`Operator::state_bytes`] that can be spilled.
-    fn spillable(&self) -> Spillable {
-        Spillable::default()
-    }
-
-    /// Returns the size of the spilled state and the counters of reads from it.
-    fn spill_progress(&self) -> SpillProgress {
-        SpillProgress::default()
-    }
 }
 
 /// The kind of time that makes an operator emit results without an input row.
@@ -353,17 +301,17 @@ pub enum Timing {
 /// ```text
 /// A.timers(show)                  memory is low; the timers are stored with the state
 /// A.freeze(Since::Start, memory)  the tables are written to disk, and A is dropped
-/// B.go_on_from(horizon)           B starts without state
+/// B.resume_from(horizon)          B starts without state
 ///
 /// B.key_columns(0)                a batch arrives; the runtime hashes its keys
 /// B.restore(rows)                 the spilled state of those keys
-/// B.go_on_from(horizon)           the keys are complete
+/// B.resume_from(horizon)          the keys are complete
 /// B.process_input(0, batch)
 ///
 /// B.restore(rows)                 a watermark arrives; the spilled keys whose timers are due
-/// B.go_on_from(horizon)
+/// B.resume_from(horizon)
 /// B.advance(watermark) -> Done
-/// B.released()                    the horizon for later calls of go_on_from
+/// B.released()                    the horizon for later calls of resume_from
 /// ```
 pub trait Keyed: Operator {
     /// Returns the indexes of the key columns of the given input.
@@ -413,7 +361,7 @@ pub trait Keyed: Operator {
     ///
     /// # Errors
     /// Returns the same errors as [`Operator::finish_restore`].
-    fn go_on_from(&mut self, horizon: Horizon) -> Result<()> {
+    fn resume_from(&mut self, horizon: Horizon) -> Result<()> {
         self.finish_restore(horizon)
     }
 }

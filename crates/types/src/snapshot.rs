@@ -143,6 +143,45 @@ pub struct Barrier {
     pub base: Option<SnapshotId>,
 }
 
+impl Barrier {
+    /// Returns the reason for which the barrier was sent.
+    pub fn purpose(&self) -> BarrierPurpose {
+        match (self.kind, self.stop) {
+            (SnapshotKind::Checkpoint, StopMode::Continue) => BarrierPurpose::Checkpoint,
+            (SnapshotKind::Savepoint, StopMode::Continue) => BarrierPurpose::Savepoint,
+            (SnapshotKind::Checkpoint, StopMode::Suspend) => BarrierPurpose::Pause,
+            (SnapshotKind::Savepoint, StopMode::Suspend) => BarrierPurpose::Suspend,
+            (_, StopMode::Drain) => BarrierPurpose::Drain,
+        }
+    }
+}
+
+/// The reason for which a barrier is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BarrierPurpose {
+    /// A checkpoint, after which the job keeps running.
+    Checkpoint,
+    /// A savepoint, after which the job keeps running.
+    Savepoint,
+    /// A checkpoint from which the job restarts with another graph or on other TaskManagers. The sources pause until
+    /// then, or until the next barrier.
+    Pause,
+    /// A savepoint that ends the job.
+    Suspend,
+    /// A savepoint that ends the job after all windows have fired.
+    Drain,
+}
+
+impl BarrierPurpose {
+    /// Returns whether the sources emit nothing after the barrier.
+    pub fn stops_input(self) -> bool {
+        match self {
+            Self::Checkpoint | Self::Savepoint => false,
+            Self::Pause | Self::Suspend | Self::Drain => true,
+        }
+    }
+}
+
 /// Whether a job continues after a barrier.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -286,8 +286,9 @@ fn unfinished(subject: &Subject, timeline: &Timeline, names: &Names<'_>) -> Vec<
     for (_, event) in timeline {
         let Some(subtask) = subtask_of(event) else { continue };
         let stage = match event.message.as_str() {
-            "barrier triggered" | "its barrier still waited behind what had been read" => {
-                "its barrier waited behind rows that the source had read".to_owned()
+            "barrier triggered" => "its barrier waited behind rows that the source had read".to_owned(),
+            "its barrier was still waiting" => {
+                format!("its barrier waited for {}", event.field("waits_for").unwrap_or("?"))
             }
             "barrier let in" => "its barrier was injected, but its state was not frozen yet".to_owned(),
             "aligning" | "was still aligning" => {

@@ -194,8 +194,37 @@ pub(crate) enum Step {
     Clock(i64),
 }
 
+/// An operator with the steps that a chain adds if it spills.
+pub(crate) trait Stage: Operator {
+    fn spilling(&mut self) -> Option<&mut Spilling>;
+
+    fn fetch(&mut self, input: usize, batch: &Batch, out: &mut dyn Collector) -> Result<usize> {
+        self.spilling().map_or(Ok(batch.len()), |spilling| spilling.fetch(input, batch, out))
+    }
+
+    fn spill_if_needed(&mut self) -> Result<Progress> {
+        self.spilling().map_or(Ok(Progress::Done), Spilling::spill_if_needed)
+    }
+
+    fn prepare_freeze(&mut self) -> Result<Progress> {
+        self.spilling().map_or(Ok(Progress::Done), Spilling::prepare_freeze)
+    }
+}
+
+impl Stage for dyn Keyed {
+    fn spilling(&mut self) -> Option<&mut Spilling> {
+        None
+    }
+}
+
+impl Stage for Spilling {
+    fn spilling(&mut self) -> Option<&mut Spilling> {
+        Some(self)
+    }
+}
+
 /// Repeats `call` until it reports completion, as the task loop does.
-pub(crate) async fn finish(operator: &mut dyn Operator, mut call: impl FnMut(&mut dyn Operator) -> Result<Progress>) {
+pub(crate) async fn finish<S: Stage + ?Sized>(operator: &mut S, mut call: impl FnMut(&mut S) -> Result<Progress>) {
     while call(operator).expect("no failure") == Progress::More {
         // Merges are started by tasks of this runtime.
         tokio::task::yield_now().await;
@@ -203,7 +232,7 @@ pub(crate) async fn finish(operator: &mut dyn Operator, mut call: impl FnMut(&mu
     }
 }
 
-pub(crate) async fn take(operator: &mut dyn Operator, step: &Step) -> Vec<String> {
+pub(crate) async fn take(operator: &mut (impl Stage + ?Sized), step: &Step) -> Vec<String> {
     let mut out = Emitted(Vec::new(), Watermark::MIN);
     match step {
         Step::Rows(input, batch, passed) => {
@@ -250,7 +279,7 @@ impl Checkpoints {
     }
 
     /// Takes a checkpoint, on which the next one builds if it `completes`.
-    pub(crate) async fn take(&mut self, operator: &mut dyn Operator, completes: bool) -> OperatorSnapshot {
+    pub(crate) async fn take(&mut self, operator: &mut (impl Stage + ?Sized), completes: bool) -> OperatorSnapshot {
         finish(operator, |operator| operator.prepare_freeze()).await;
         let Frozen { tables, spilled, unrestored, .. } = operator.freeze(self.since, &uncounted()).expect("no failure");
         self.taken += 1;
@@ -292,7 +321,7 @@ impl Checkpoints {
         &self,
         part: &OperatorSnapshot,
         range: KeyRange,
-        operator: &mut dyn Operator,
+        operator: &mut (impl Stage + ?Sized),
         budget: &Arc<MemoryBudget>,
     ) -> u64 {
         let parts = std::slice::from_ref(part);
@@ -301,11 +330,12 @@ impl Checkpoints {
         for rows in StateReader::open(&self.store(), parts, range, &uncounted()).expect("files") {
             operator.restore(rows.expect("intact files")).expect("state that fits");
             peak = peak.max(operator.state_bytes());
-            finish(operator, |operator| operator.make_room()).await;
-            account.set_spillable(operator.state_bytes(), operator.spillable()).expect("state that fits");
+            finish(operator, |operator| operator.spill_if_needed()).await;
+            let spillable = operator.spilling().map(|spilling| spilling.spillable()).unwrap_or_default();
+            account.set_spillable(operator.state_bytes(), spillable).expect("state that fits");
         }
         operator.finish_restore(Horizon::restored(parts, range)).expect("state that fits");
-        finish(operator, |operator| operator.make_room()).await;
+        finish(operator, |operator| operator.spill_if_needed()).await;
         peak
     }
 

@@ -10,7 +10,9 @@ use weir_state::memory::uncounted;
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::OperatorSnapshot;
 
-use crate::harness::{Checkpoints, Machine, Row, START_MS, Step, Subject, TTL, halves, take, with_one_disk_thread};
+use crate::harness::{
+    Checkpoints, Machine, Row, START_MS, Stage, Step, Subject, TTL, halves, take, with_one_disk_thread,
+};
 
 const MIB: u64 = 1 << 20;
 /// The number of wide rows that occupy 40 MB.
@@ -26,7 +28,7 @@ fn narrow_row(key: i64) -> Row {
     Row { key, time_ms: START_MS, number: -1, string: "new".to_owned() }
 }
 
-async fn fill(subject: &Subject, operator: &mut dyn Operator, key: impl Fn(i64) -> i64) {
+async fn fill(subject: &Subject, operator: &mut (impl Stage + ?Sized), key: impl Fn(i64) -> i64) {
     for first in (0..ROWS).step_by(100) {
         take(operator, &subject.insert(0, &wide_rows(first..first + 100, &key))).await;
     }

@@ -20,7 +20,7 @@ use weir_dataflow::element::{Batch, Watermark};
 use weir_dataflow::sink::{Prepared, Sink, SinkContext};
 use weir_types::ids::BarrierId;
 use weir_types::output::END_OF_INPUT;
-use weir_types::snapshot::{Barrier, SnapshotKind, StopMode};
+use weir_types::snapshot::{Barrier, BarrierPurpose};
 use weir_types::{Error, Result};
 
 use super::due_times::DueTimes;
@@ -131,7 +131,7 @@ impl Sink for FilesystemSink {
 
     fn prepare(&mut self, barrier: &Barrier) -> Result<Prepared> {
         // Another job or another version of this one may continue from a savepoint or a stop.
-        self.announce_barrier(barrier.kind == SnapshotKind::Savepoint || barrier.stop != StopMode::Continue)?;
+        self.announce_barrier(barrier.purpose() != BarrierPurpose::Checkpoint)?;
         Ok(Box::pin(self.writer.prepare(barrier.id)))
     }
 

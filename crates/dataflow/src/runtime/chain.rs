@@ -36,6 +36,7 @@ use crate::runtime::exchange::Outputs;
 use crate::runtime::handover::NewerKeys;
 use crate::runtime::load::{Activity, LoadMeter};
 use crate::runtime::memory::{MemoryAccount, MemoryBudget, SnapshotAccount};
+use crate::runtime::spill::Spilling;
 use crate::runtime::written_keys::WrittenKeys;
 use crate::sink::Sink;
 pub use counters::ChainTotals;
@@ -49,8 +50,32 @@ pub enum Stage {
     Head,
     /// Passes rows to an operator.
     Operator(Box<dyn Operator>),
+    /// Passes rows to a keyed operator whose state may be on disk.
+    Spilling(Box<Spilling>),
     /// Writes rows to a sink.
     Sink(Box<dyn Sink>),
+}
+
+impl Stage {
+    fn operator(&self) -> Option<&dyn Operator> {
+        match self {
+            Self::Operator(operator) => Some(operator.as_ref()),
+            Self::Spilling(spilling) => Some(spilling.as_ref()),
+            Self::Head | Self::Sink(_) => None,
+        }
+    }
+
+    fn operator_mut(&mut self) -> Option<&mut dyn Operator> {
+        match self {
+            Self::Operator(operator) => Some(operator.as_mut()),
+            Self::Spilling(spilling) => Some(spilling.as_mut()),
+            Self::Head | Self::Sink(_) => None,
+        }
+    }
+
+    fn spilling(&self) -> Option<&Spilling> {
+        if let Self::Spilling(spilling) = self { Some(spilling) } else { None }
+    }
 }
 
 /// The destination of a node's output.
@@ -111,10 +136,7 @@ impl Node {
 
     /// Returns the size of the operator's state in bytes.
     pub fn state_bytes(&self) -> u64 {
-        match &self.stage {
-            Stage::Operator(operator) => operator.state_bytes(),
-            Stage::Head | Stage::Sink(_) => 0,
-        }
+        self.stage.operator().map_or(0, Operator::state_bytes)
     }
 
     /// Connects an output to a downstream node or edge.
@@ -137,9 +159,9 @@ impl Node {
     /// Delivers as many rows as the operator accepts in one call, and queues the rest. Rows also stay queued while
     /// their state is read from disk, or while expired state takes further steps to remove.
     fn give(&mut self, mut rows: Arrival, flow: &mut Flow<'_>) -> Result<()> {
-        if let Stage::Operator(operator) = &mut self.stage {
+        if let Stage::Spilling(spilling) = &mut self.stage {
             let mut out = Emitter::in_time(&mut self.links, flow);
-            let fetched = guarded(|| operator.fetch(rows.input, &rows.batch, &mut out));
+            let fetched = guarded(|| spilling.fetch(rows.input, &rows.batch, &mut out));
             let ready = fetched.map_err(|error| if out.failed_below { error } else { named(&self.name, error) })?;
             if ready < rows.batch.len() {
                 self.waiting.push_front(Arrival { batch: rows.batch.slice(ready, rows.batch.len() - ready), ..rows });
@@ -149,13 +171,13 @@ impl Node {
                 rows.batch = rows.batch.slice(0, ready);
             }
         }
-        if let Stage::Operator(operator) = &mut self.stage
-            && operator.forget_old().map_err(|error| named(&self.name, error))? == Progress::More
+        if let Some(operator) = self.stage.operator_mut()
+            && operator.expire_state().map_err(|error| named(&self.name, error))? == Progress::More
         {
             self.waiting.push_front(rows);
             return self.account_state();
         }
-        if let Stage::Operator(operator) = &self.stage
+        if let Some(operator) = self.stage.operator()
             && let Some(parts) = operator
                 .portion(&rows.batch)
                 .and_then(|portion| portion.cut(&rows.batch))
@@ -203,7 +225,7 @@ impl Node {
 
     /// Returns `Ready` when neither this node nor a downstream node waits for disk I/O.
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if let Stage::Operator(operator) = &mut self.stage {
+        if let Some(operator) = self.stage.operator_mut() {
             ready!(operator.poll_ready(cx));
         }
         for (_, link) in &mut self.links {
@@ -219,10 +241,8 @@ impl Node {
         let mut out = Emitter { links: &mut self.links, flow, passed: self.passed, delay_ms, failed_below: false };
         let result = match (&mut self.stage, task) {
             (Stage::Head, Task::Rows(Arrival { batch, .. })) => return out.emit(Output::Main, batch),
-            (Stage::Operator(operator), Task::Rows(Arrival { input, batch, .. })) => {
-                guarded(|| operator.process_input(input, batch, &mut out))
-            }
-            (Stage::Operator(operator), Task::More) => guarded(|| operator.resume(&mut out)),
+            (Stage::Operator(operator), task) => task.run(operator.as_mut(), &mut out),
+            (Stage::Spilling(spilling), task) => task.run(spilling.as_mut(), &mut out),
             (Stage::Sink(sink), Task::Rows(Arrival { batch, .. })) => {
                 out.flow.rows_out += batch.len() as u64;
                 out.flow.call.rows_out += batch.len() as u64;
@@ -242,12 +262,13 @@ impl Node {
 
     /// Returns the amount by which this node holds back the downstream watermark.
     fn delay_ms(&self) -> i64 {
-        if let Stage::Operator(operator) = &self.stage { operator.delay_ms() } else { 0 }
+        self.stage.operator().map_or(0, Operator::delay_ms)
     }
 
     fn account_state(&mut self) -> Result<()> {
-        let Stage::Operator(operator) = &self.stage else { return Ok(()) };
-        self.account.set_spillable(operator.state_bytes(), operator.spillable())
+        let Some(operator) = self.stage.operator() else { return Ok(()) };
+        self.account
+            .set_spillable(operator.state_bytes(), self.stage.spilling().map(Spilling::spillable).unwrap_or_default())
     }
 
     fn advance(&mut self, watermark: Watermark, flow: &mut Flow<'_>) -> Result<Progress> {
@@ -255,7 +276,7 @@ impl Node {
             return Ok(Progress::More);
         }
         if watermark > self.watermark {
-            if let Stage::Operator(operator) = &mut self.stage {
+            if let Some(operator) = self.stage.operator_mut() {
                 let span = flow.call.enter();
                 let mut out = Emitter::in_time(&mut self.links, flow);
                 let result = guarded(|| operator.advance(watermark, &mut out))
@@ -292,7 +313,7 @@ impl Node {
         if self.lags() {
             return Ok(Progress::More);
         }
-        if let Stage::Operator(operator) = &mut self.stage
+        if let Some(operator) = self.stage.operator_mut()
             && operator.timer_ms().is_some_and(|timer| timer <= now_ms)
         {
             let span = flow.call.enter();
@@ -318,7 +339,7 @@ impl Node {
 
     /// Returns the earliest processing-time timer of this node and its downstream nodes.
     fn timer_ms(&self) -> Option<i64> {
-        let own = if let Stage::Operator(operator) = &self.stage { operator.timer_ms() } else { None };
+        let own = self.stage.operator().and_then(Operator::timer_ms);
         let below = self.links.iter().filter_map(|(_, link)| match link {
             Link::Node(node) => node.timer_ms(),
             Link::Edge(_) => None,
@@ -354,6 +375,15 @@ enum Task {
     Rows(Arrival),
     /// Emit more output for the last batch.
     More,
+}
+
+impl Task {
+    fn run(self, operator: &mut dyn Operator, out: &mut dyn Collector) -> Result<Progress> {
+        guarded(|| match self {
+            Self::Rows(Arrival { input, batch, .. }) => operator.process_input(input, batch, out),
+            Self::More => operator.resume(out),
+        })
+    }
 }
 
 /// The view of a node that a visitor receives.

@@ -1,6 +1,7 @@
 //! The runtime that drives operators: the task loop of a subtask, the channels and input gates between subtasks, and
 //! their shared memory budget.
 
+mod admission;
 pub mod chain;
 pub mod channel;
 pub mod exchange;

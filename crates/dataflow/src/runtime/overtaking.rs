@@ -27,10 +27,11 @@ use tokio::time::{Instant, sleep_until};
 use weir_state::memory::Memory;
 use weir_types::Result;
 use weir_types::ids::BarrierId;
-use weir_types::snapshot::{Barrier, SnapshotKind, StopMode};
+use weir_types::snapshot::Barrier;
 
 use crate::batch_size::BatchSizer;
 use crate::element::Watermark;
+use crate::runtime::admission::Obstacle;
 use crate::runtime::input_gate::{AlignedBarrier, GateEvent, InputGate};
 
 /// The size of the backlog at which reading ahead waits for rows to be processed.
@@ -81,8 +82,7 @@ impl OvertakingGate {
     /// Handles the trigger of a snapshot. A job takes one snapshot at a time, so all earlier ones have ended.
     pub(crate) fn on_trigger(&mut self, barrier: &Barrier) {
         if let Some(timeout) = self.timeout
-            && barrier.kind == SnapshotKind::Checkpoint
-            && barrier.stop == StopMode::Continue
+            && Obstacle::Backlog.is_overtaken_by(barrier.purpose())
             && barrier.id > self.finished
         {
             self.cancel(BarrierId(barrier.id.0 - 1));

@@ -560,7 +560,7 @@ impl SourceReader {
         if self.waiting.len() == 1 {
             work.extend(self.waiting.pop().map(|batch| Work::Rows { input: 0, batch, passed }));
         } else if !self.waiting.is_empty() {
-            work.push_back(Work::Join(std::mem::take(&mut self.waiting), passed));
+            work.push_back(Work::Concatenate(std::mem::take(&mut self.waiting), passed));
         }
         if std::mem::take(&mut self.watermark_due) {
             work.push_back(Work::Watermark(self.watermark));

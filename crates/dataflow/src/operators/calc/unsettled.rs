@@ -79,7 +79,7 @@ impl Unsettled {
     pub(super) fn note(&mut self, row: &Batch, error: Error) -> Result<()> {
         let Some(name) = self.names(row)?.pop() else { return Ok(()) };
         if takes_back(row, 0) {
-            self.take_back(&name);
+            self.retract(&name);
             return Ok(());
         }
         if self.rows.len() == ROWS_MAX {
@@ -127,7 +127,7 @@ impl Unsettled {
         Ok(())
     }
 
-    fn take_back(&mut self, name: &[u8]) {
+    fn retract(&mut self, name: &[u8]) {
         if let Some(row) = self.rows.get_mut(name) {
             row.count -= 1;
             if row.count == 0 {

@@ -34,7 +34,7 @@ impl GroupAggregate {
 
     /// Removes a bounded number of expired groups. A group for which `waits` returns true is kept, and its TTL
     /// restarts. `waits` receives the group's key hash, the key columns, and the group's row in those columns.
-    pub(crate) fn forget_old_unless(&mut self, waits: impl Fn(u64, &[Values], usize) -> bool) -> Result<Progress> {
+    pub(crate) fn expire_state_unless(&mut self, waits: impl Fn(u64, &[Values], usize) -> bool) -> Result<Progress> {
         let Some(Aging { expiry, clock }) = &mut self.aging else { return Ok(Progress::Done) };
         let now_ms = clock.now_ms();
         let Some(mut gone) = expiry.take_some(now_ms, FORGOTTEN_MAX) else { return Ok(Progress::Done) };

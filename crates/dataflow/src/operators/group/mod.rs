@@ -446,8 +446,8 @@ impl Operator for GroupAggregate {
     }
 
     /// Removes expired groups without emitting retractions, as in Flink.
-    fn forget_old(&mut self) -> Result<Progress> {
-        self.forget_old_unless(|_, _, _| false)
+    fn expire_state(&mut self) -> Result<Progress> {
+        self.expire_state_unless(|_, _, _| false)
     }
 
     /// Splits the batch by group, so that the old and new results of each part fit in memory.
@@ -479,7 +479,7 @@ impl Operator for GroupAggregate {
     }
 
     fn process(&mut self, batch: Batch, out: &mut dyn Collector) -> Result<()> {
-        while self.forget_old()? == Progress::More {}
+        while self.expire_state()? == Progress::More {}
         self.take_batch(&batch, out)
     }
 
@@ -505,7 +505,7 @@ impl Operator for GroupAggregate {
     }
 
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
-        while self.forget_old()? == Progress::More {}
+        while self.expire_state()? == Progress::More {}
         self.freeze_tables(since, memory)
     }
 

@@ -253,7 +253,7 @@ impl Operator for Join {
         Ok(())
     }
 
-    fn forget_old(&mut self) -> Result<Progress> {
+    fn expire_state(&mut self) -> Result<Progress> {
         let Some(clock) = &self.clock else { return Ok(Progress::Done) };
         let now_ms = clock.now_ms();
         let mut keys = Vec::new();
@@ -285,7 +285,7 @@ impl Operator for Join {
         {
             return Err(Error::internal("a join received an update on an insert-only input"));
         }
-        while self.forget_old()? == Progress::More {}
+        while self.expire_state()? == Progress::More {}
         self.pending = Some(self.apply_batch(input, batch, out.passed().0)?);
         self.step(out)
     }
@@ -311,7 +311,7 @@ impl Operator for Join {
     }
 
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
-        while self.pending.is_none() && self.forget_old()? == Progress::More {}
+        while self.pending.is_none() && self.expire_state()? == Progress::More {}
         self.freeze_tables(since, memory)
     }
 

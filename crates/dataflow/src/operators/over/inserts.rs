@@ -408,14 +408,14 @@ impl Operator for Ordered {
     }
 
     /// Removes expired keys, except those with rows that wait for the watermark.
-    fn forget_old(&mut self) -> Result<Progress> {
+    fn expire_state(&mut self) -> Result<Progress> {
         let Self { sorted, totals, running, event_time, .. } = self;
         if let Some(totals) = totals {
             let waits = |hash, keys: &[Values], row| {
                 let waiting = sorted.keys.find(hash, keys, row);
                 waiting.is_some_and(|key| !sorted.lists[key as usize].is_empty())
             };
-            if totals.forget_old_unless(waits)? == Progress::More {
+            if totals.expire_state_unless(waits)? == Progress::More {
                 return Ok(Progress::More);
             }
         }
@@ -438,7 +438,7 @@ impl Operator for Ordered {
         if batch.ops.as_ref().is_some_and(|ops| ops.iter().any(|&op| op != RowOp::Insert as u8)) {
             return Err(Error::internal("an OVER aggregate received an update on an insert-only input"));
         }
-        while self.forget_old()? == Progress::More {}
+        while self.expire_state()? == Progress::More {}
         if let (None, Some(totals)) = (&self.event_time, &mut self.totals) {
             // Each arriving row is the latest of its key, so no row needs to be stored.
             let columns = batch.rows.columns();
@@ -529,7 +529,7 @@ impl Operator for Ordered {
     }
 
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
-        while self.forget_old()? == Progress::More {}
+        while self.expire_state()? == Progress::More {}
         let mut tables = match &mut self.totals {
             Some(totals) => totals.freeze_tables(since, memory)?.tables,
             None => Vec::new(),

@@ -384,7 +384,7 @@ impl Operator for Updating {
     }
 
     /// Removes expired keys without emitting retractions, as in Flink.
-    fn forget_old(&mut self) -> Result<Progress> {
+    fn expire_state(&mut self) -> Result<Progress> {
         let changing = &mut self.changing;
         let mut rows = Vec::new();
         let expire = |row| {
@@ -409,7 +409,7 @@ impl Operator for Updating {
 
     fn process_input(&mut self, _input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
         let input = Input::new(&self.sorted.plan, &batch, self.range)?;
-        while self.forget_old()? == Progress::More {}
+        while self.expire_state()? == Progress::More {}
         self.changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), |_, _| ())?;
         let changes = Change::all(&self.sorted, self.changing.came_and_gone());
         if let Some(user) = &mut self.user {
@@ -445,7 +445,7 @@ impl Operator for Updating {
     }
 
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
-        while self.forget_old()? == Progress::More {}
+        while self.expire_state()? == Progress::More {}
         let results = self.user.as_mut().map(|user| user.freeze(since, memory)).transpose()?;
         Ok(Frozen::of(results.into_iter().chain([self.sorted.freeze(since, memory)?]).collect()))
     }

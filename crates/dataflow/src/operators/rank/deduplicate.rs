@@ -258,7 +258,7 @@ impl Operator for Deduplicate {
         Ok(())
     }
 
-    fn forget_old(&mut self) -> Result<Progress> {
+    fn expire_state(&mut self) -> Result<Progress> {
         self.expire(self.now_ms())
     }
 
@@ -300,7 +300,7 @@ impl Operator for Deduplicate {
     }
 
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
-        while self.forget_old()? == Progress::More {}
+        while self.expire_state()? == Progress::More {}
         let keys = std::sync::Arc::new(vec![self.keys.freeze(since, memory)]);
         let rows = self.rows.freeze(memory);
         let gone = removed(&keys);

@@ -177,7 +177,7 @@ impl Operator for Rank {
     }
 
     /// Removes expired rows without emitting retractions, as in Flink.
-    fn forget_old(&mut self) -> Result<Progress> {
+    fn expire_state(&mut self) -> Result<Progress> {
         let changing = &mut self.changing;
         let keys = self.sorted.expire(|row| {
             if let Some(changing) = changing.as_mut() {
@@ -199,7 +199,7 @@ impl Operator for Rank {
 
     fn process_input(&mut self, _input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
         let input = Input::new(&self.sorted.plan, &batch, self.range)?;
-        while self.forget_old()? == Progress::More {}
+        while self.expire_state()? == Progress::More {}
         self.before.clear();
         if self.emits_all
             && let Some(changing) = &mut self.changing
@@ -261,7 +261,7 @@ impl Operator for Rank {
     }
 
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
-        while self.forget_old()? == Progress::More {}
+        while self.expire_state()? == Progress::More {}
         Ok(Frozen::of(vec![self.sorted.freeze(since, memory)?]))
     }
 

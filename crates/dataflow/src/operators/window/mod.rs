@@ -549,7 +549,7 @@ impl Keyed for WindowAggregate {
         Some(self.fired_until.clone())
     }
 
-    fn go_on_from(&mut self, horizon: Horizon) -> Result<()> {
+    fn resume_from(&mut self, horizon: Horizon) -> Result<()> {
         self.fired_until = horizon;
         Ok(())
     }

@@ -93,11 +93,11 @@ impl Node {
             let mut progress =
                 OperatorProgress { rows_in, rows_out, busy_us: micros(busy), ..OperatorProgress::new(id) };
             progress.bad_rows = bad_rows.iter().map(SourceWarnings::bad_rows).fold(BadRows::default(), BadRows::plus);
-            if let Stage::Operator(operator) = &self.stage {
+            if let Some(operator) = self.stage.operator() {
                 progress.pending_rows = operator.pending_rows();
                 progress.late_rows = operator.late_rows();
                 progress.state_bytes = operator.state_bytes();
-                progress.disk_bytes = operator.spill_progress().disk_bytes;
+                progress.disk_bytes = self.stage.spilling().map_or(0, |spilling| spilling.spill_progress().disk_bytes);
             }
             all.push(progress);
         }
@@ -131,10 +131,12 @@ impl OperatorChain {
     pub fn totals(&mut self) -> ChainTotals {
         let mut totals = ChainTotals::default();
         let counted = self.root.visit(&mut |Visited { stage, .. }| {
-            if let Stage::Operator(operator) = stage {
+            if let Some(operator) = stage.operator_mut() {
                 totals.state_bytes += operator.state_bytes();
                 totals.late_rows += operator.late_rows();
-                totals.spill += operator.spill_progress();
+            }
+            if let Some(spilling) = stage.spilling() {
+                totals.spill += spilling.spill_progress();
             }
             Ok(())
         });

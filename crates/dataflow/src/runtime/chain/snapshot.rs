@@ -11,8 +11,9 @@ use weir_types::{Error, Result};
 
 use super::{Link, Node, OperatorChain, Stage, Visited, named};
 use crate::element::Watermark;
-use crate::operator::{Frozen, Progress, Settled};
+use crate::operator::{Frozen, Operator, Progress, Settled};
 use crate::runtime::memory::SnapshotAccount;
+use crate::runtime::spill::Spilling;
 use crate::runtime::written_keys::WrittenKeys;
 use crate::sink::Prepared;
 
@@ -48,39 +49,38 @@ impl Node {
     /// The operator's error, prefixed with its name; `RESOURCE_EXHAUSTED` if the state restored so far does not fit in
     /// memory.
     pub async fn restore(&mut self, state: RestoredRows) -> Result<()> {
-        let Stage::Operator(operator) = &mut self.stage else { return Ok(()) };
+        let Some(operator) = self.stage.operator_mut() else { return Ok(()) };
         operator.restore(state).map_err(|error| named(&self.name, error))?;
-        self.make_room().await
+        self.spill_if_needed().await
     }
 
     /// Waits until the operator has spilled as much as it has to.
     ///
     /// # Errors
     /// As [`Node::restore`].
-    pub async fn make_room(&mut self) -> Result<()> {
-        let Stage::Operator(operator) = &mut self.stage else { return Ok(()) };
-        while operator.make_room().map_err(|error| named(&self.name, error))? == Progress::More {
-            poll_fn(|cx| operator.poll_ready(cx)).await;
+    pub async fn spill_if_needed(&mut self) -> Result<()> {
+        if let Stage::Spilling(spilling) = &mut self.stage {
+            while spilling.spill_if_needed().map_err(|error| named(&self.name, error))? == Progress::More {
+                poll_fn(|cx| spilling.poll_ready(cx)).await;
+            }
         }
         self.account_state()
     }
 
     fn defers_watermarks(&self) -> bool {
-        matches!(&self.stage, Stage::Operator(operator) if operator.defers_watermarks())
+        self.stage.spilling().is_some_and(Spilling::defers_watermarks)
             || self.links.iter().any(|(_, link)| matches!(link, Link::Node(node) if node.defers_watermarks()))
     }
 
     /// Performs one step of preparing this node and its downstream nodes for a barrier.
     fn prepare_freeze(&mut self) -> Result<Progress> {
-        let mut progress = Progress::Done;
-        if let Stage::Operator(operator) = &mut self.stage {
-            progress = match operator.forget_old() {
-                Ok(Progress::Done) => operator.prepare_freeze(),
-                other => other,
-            }
-            .map_err(|error| named(&self.name, error))?;
-            self.account_state()?;
-        }
+        let expired = self.stage.operator_mut().map_or(Ok(Progress::Done), Operator::expire_state);
+        let prepared = match (expired, &mut self.stage) {
+            (Ok(Progress::Done), Stage::Spilling(spilling)) => spilling.prepare_freeze(),
+            (expired, _) => expired,
+        };
+        let mut progress = prepared.map_err(|error| named(&self.name, error))?;
+        self.account_state()?;
         for (_, link) in &mut self.links {
             if let Link::Node(node) = link
                 && node.prepare_freeze()? == Progress::More
@@ -97,7 +97,7 @@ impl Node {
     /// # Errors
     /// As [`Node::restore`].
     pub fn finish_restore(&mut self, horizon: Horizon, watermark: Watermark) -> Result<()> {
-        if let Stage::Operator(operator) = &mut self.stage {
+        if let Some(operator) = self.stage.operator_mut() {
             operator.finish_restore(horizon).map_err(|error| named(&self.name, error))?;
         }
         self.watermark = watermark;
@@ -111,7 +111,7 @@ impl Node {
 }
 
 impl OperatorChain {
-    /// See [`crate::operator::Operator::defers_watermarks`].
+    /// See [`Spilling::defers_watermarks`].
     pub fn defers_watermarks(&self) -> bool {
         self.root.defers_watermarks()
     }
@@ -143,17 +143,17 @@ impl OperatorChain {
         self.root.visit(&mut |Visited { uid, mut watermark, stage, snapshots, written_keys, .. }| {
             let memory: Memory = Arc::clone(snapshots) as Memory;
             let mut released = Vec::new();
-            let (state, prepared) = match stage {
-                Stage::Head => (Frozen::default(), None),
-                Stage::Operator(operator) => {
+            let prepared = if let Stage::Sink(sink) = stage { Some(sink.prepare(barrier)?) } else { None };
+            let state = match stage.operator_mut() {
+                None => Frozen::default(),
+                Some(operator) => {
                     if let Some(horizon) = operator.horizon() {
                         (watermark, released) = (Watermark(horizon.least_ms()), horizon.released());
                     }
                     let state = operator.freeze(since, &memory)?;
                     let tables = state.tables.into_iter().map(|table| table.with_memory(&memory)).collect();
-                    (Frozen { tables, ..state }, None)
+                    Frozen { tables, ..state }
                 }
-                Stage::Sink(sink) => (Frozen::default(), Some(sink.prepare(barrier)?)),
             };
             match uid {
                 Some(uid) => {
@@ -187,7 +187,7 @@ impl OperatorChain {
     pub fn settling(&mut self) -> Result<Vec<Settled>> {
         let mut open = Vec::new();
         self.root.visit(&mut |Visited { stage, .. }| {
-            if let Stage::Operator(operator) = stage {
+            if let Some(operator) = stage.operator_mut() {
                 open.extend(operator.settling());
             }
             Ok(())

@@ -214,7 +214,7 @@ impl Operator for Aged {
         Ok(())
     }
 
-    fn forget_old(&mut self) -> Result<Progress> {
+    fn expire_state(&mut self) -> Result<Progress> {
         self.0 = self.0.saturating_sub(1);
         Ok(if self.0 > 0 { Progress::More } else { Progress::Done })
     }

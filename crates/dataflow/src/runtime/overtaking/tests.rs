@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use weir_types::debloat::DebloatTarget;
+use weir_types::snapshot::SnapshotKind;
 
 use super::*;
 use crate::element::Element;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use weir_types::connector::Replay;
 use weir_types::graph::{OperatorSpec, SourceSpec};
 use weir_types::ids::{BarrierId, OperatorUid, SubtaskIndex};
-use weir_types::snapshot::{Barrier, SplitPosition, StopMode};
+use weir_types::snapshot::{Barrier, BarrierPurpose, SplitPosition};
 use weir_types::update::ShadowRole;
 use weir_types::{Error, Result};
 
@@ -23,6 +23,7 @@ use super::split::{Supply, plausible_until_ms};
 use super::{ReaderEvent, SourceReader};
 use crate::ConnectorFactory;
 use crate::element::Watermark;
+use crate::runtime::admission::Obstacle;
 use crate::runtime::input_gate::AlignedBarrier;
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::subtask::Work;
@@ -205,21 +206,26 @@ impl SourceReader {
         }
     }
 
-    /// Returns whether the reader must read more before it forwards a barrier.
-    pub(crate) fn delays(&self, barrier: &Barrier) -> bool {
+    /// Returns the input that the reader has yet to read for a barrier, if an update is rebuilding state.
+    pub(crate) fn unread_input(&self, barrier: &Barrier) -> Option<Obstacle> {
         let Some(follower) = &self.pairing.follower else {
             let is_within_split =
                 || self.splits.iter().any(|split| !split.position.finished && split.position.offset > 0);
-            return self.pairing.publisher.is_some() && self.pairing.reads_whole_splits && is_within_split();
+            let is_delayed = self.pairing.publisher.is_some() && self.pairing.reads_whole_splits && is_within_split();
+            return is_delayed.then_some(Obstacle::ReplayMark);
         };
         let has_mark = follower.target.as_ref().is_some_and(|target| target.barrier >= barrier.id);
-        !self.ended
-            && if follower.behind.is_empty() { !has_mark } else { has_mark || barrier.stop != StopMode::Continue }
+        match (follower.behind.is_empty(), has_mark) {
+            _ if self.ended => None,
+            (true, true) => None,
+            (true, false) | (false, true) => Some(Obstacle::ReplayMark),
+            (false, false) => Some(Obstacle::Replay),
+        }
     }
 
     /// Queues a barrier. At one that pauses the job, a follower adopts the event time that idle splits gave the old source.
     pub(crate) fn queue_barrier(&mut self, barrier: Barrier, work: &mut VecDeque<Work>) {
-        if self.pairing.is_rebuilding && barrier.stop == StopMode::Suspend {
+        if self.pairing.is_rebuilding && matches!(barrier.purpose(), BarrierPurpose::Pause | BarrierPurpose::Suspend) {
             // Both versions must have the same event time at the switch.
             self.release_watermark(work);
         }
@@ -227,7 +233,7 @@ impl SourceReader {
         self.publish_mark(barrier.id);
         let mut is_idle = false;
         if let Some(Follower { target: Some(target), has_same_watermarks: true, .. }) = self.pairing.follower.as_deref()
-            && barrier.stop != StopMode::Continue
+            && barrier.purpose().stops_input()
             && !self.ended
             && !self.idle
         {

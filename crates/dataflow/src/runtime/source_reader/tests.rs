@@ -156,7 +156,7 @@ impl Scenario {
                     format!("late {times:?} by {}", passed.0)
                 }
             }
-            Work::Join(batches, _) => format!("join {}", batches.len()),
+            Work::Concatenate(batches, _) => format!("join {}", batches.len()),
             Work::Watermark(Watermark::MAX) => "watermark max".to_owned(),
             Work::Watermark(Watermark::MIN) => "watermark min".to_owned(),
             Work::Watermark(watermark) => format!("watermark {}", watermark.0),

@@ -13,6 +13,7 @@
 //! - The compute thread never blocks on disk I/O.
 
 mod disk;
+mod phases;
 mod restore;
 mod restoring;
 mod space;
@@ -34,8 +35,8 @@ use crate::element::{Batch, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Spillable, Timing};
 use crate::operators::portion::Portion;
 use crate::runtime::memory::MemoryBudget;
-use crate::runtime::migration::StateConverter;
 use disk::Disk;
+use phases::{ChangeTracker, Eviction, Fetched, LargeKeyTracker};
 use restore::IncompleteKeys;
 pub use restoring::StoredState;
 use restoring::{Restoring, ScanMode};
@@ -51,26 +52,17 @@ const EXPANSION: u64 = 8;
 /// A factory for empty instances of a keyed operator.
 pub type Make = Box<dyn Fn() -> Result<Box<dyn Keyed>>>;
 
-/// A wrapper that spills a keyed operator's state to disk and reloads keys on demand.
+/// The stage of a chain that spills a keyed operator's state to disk and reloads keys on demand.
 pub struct Spilling {
     operator: Box<dyn Keyed>,
     make: Make,
     /// Whether the current instance has received input or restored keys. If not, it has no state.
     is_used: bool,
-    /// A large key that was reloaded from disk. Spilling it again would gain nothing.
-    large: Option<LargeKey>,
-    /// Bytes that the operator has received so far of a large key that is being read from the disk.
-    loading_bytes: u64,
+    large: LargeKeyTracker,
     share: Share,
     disk: Disk,
-    /// The memory of the previous instance, while its state is being written to disk.
-    evicting_bytes: u64,
-    /// Set by an eviction, and cleared when the lazy restore is next polled.
-    has_just_evicted: bool,
-    /// Whether keys were loaded for the waiting rows. They must not be evicted until those rows are processed.
-    has_fetched: bool,
-    /// Whether all spilled state was already loaded for the waiting barrier.
-    has_fetched_all: bool,
+    eviction: Eviction,
+    fetched: Fetched,
     /// The time up to which the timers of all keys have fired, whether in memory or on disk.
     horizon: Horizon,
     sweep: Option<Sweep>,
@@ -83,26 +75,12 @@ pub struct Spilling {
     turn: LargeKeyTurn,
     /// The lazy restore that is in progress.
     restoring: Option<Restoring>,
-    /// Whether the columns of the snapshot that is being restored differ from the operator's.
-    has_other_columns: bool,
-    /// Converts the rows of a lazy restore.
-    converter: Option<StateConverter>,
-    /// Whether the last snapshot has copied unrestored keys. No checkpoint can build on such a snapshot.
-    has_frozen_in_restore: bool,
-    /// Whether the current instance was frozen for the last checkpoint's base, and for the last checkpoint. It can
-    /// report its changes only relative to a checkpoint for which it was frozen.
-    knows_changes: (bool, bool),
+    changes: ChangeTracker,
     clock: Clock,
     looked_ms: i64,
     hashes: Vec<u64>,
     late_rows: u64,
     progress: SpillProgress,
-}
-
-#[derive(Clone, Copy)]
-struct LargeKey {
-    hash: u64,
-    bytes: u64,
 }
 
 impl Spilling {
@@ -120,13 +98,10 @@ impl Spilling {
             operator,
             make,
             is_used: false,
-            large: None,
-            loading_bytes: 0,
+            large: LargeKeyTracker::default(),
             share,
-            evicting_bytes: 0,
-            has_just_evicted: false,
-            has_fetched: false,
-            has_fetched_all: false,
+            eviction: Eviction::None,
+            fetched: Fetched::Nothing,
             horizon: Horizon::new(range),
             sweep: None,
             swept_ms: i64::MIN,
@@ -134,10 +109,7 @@ impl Spilling {
             incomplete: None,
             turn: LargeKeyTurn::default(),
             restoring: None,
-            has_other_columns: false,
-            converter: None,
-            has_frozen_in_restore: false,
-            knows_changes: (false, false),
+            changes: ChangeTracker::default(),
             clock: Clock::Machine,
             looked_ms: 0,
             hashes: Vec::new(),
@@ -152,11 +124,101 @@ impl Spilling {
         Self { clock, ..self }
     }
 
+    /// Spills state to disk if memory is low. The chain calls this after every [`Operator::restore`]. While it returns
+    /// [`Progress::More`], the chain waits for [`Operator::poll_ready`] and calls it again.
+    ///
+    /// # Errors
+    /// `IO` or `RESOURCE_EXHAUSTED` if the state cannot be spilled.
+    pub fn spill_if_needed(&mut self) -> Result<Progress> {
+        self.spill_if_needed_while(ScanMode::Running)
+    }
+
+    /// If any state is spilled, spills the rest too, so that the snapshot has a single source. If the spilled state has
+    /// become small, loads all of it back into memory instead. The barrier waits, and the call is repeated, while this
+    /// returns [`Progress::More`].
+    ///
+    /// # Errors
+    /// As [`Spilling::spill_if_needed`].
+    pub fn prepare_freeze(&mut self) -> Result<Progress> {
+        let mode = if self.restoring.as_ref().is_some_and(Restoring::has_other_columns) {
+            ScanMode::Running
+        } else {
+            ScanMode::Paused
+        };
+        if self.spill_if_needed_while(mode)? == Progress::More {
+            return Ok(Progress::More);
+        }
+        if self.restoring.as_ref().is_some_and(Restoring::is_looking_up) || !self.can_copy_unrestored()? {
+            self.await_restore(mode);
+            return Ok(Progress::More);
+        }
+        if self.disk.is_empty() {
+            return Ok(Progress::Done);
+        }
+        if self.is_used {
+            return self.evict(self.swept_ms).map(|()| Progress::More);
+        }
+        self.disk.start_merge(&self.share, self.clock.now_ms());
+        let fits = self.share.has_room_for(self.disk.summary.disk_bytes.saturating_mul(EXPANSION));
+        let may_return = fits && self.restoring.is_none() && !self.disk.is_merging() && self.disk.entries.is_empty();
+        if may_return && self.fetched != Fetched::AllForBarrier {
+            self.fetched = Fetched::AllForBarrier;
+            self.disk.fetch_all(&self.share);
+            return Ok(Progress::More);
+        }
+        Ok(Progress::Done)
+    }
+
+    /// Returns the number of leading rows of a batch whose state is in memory. The chain delivers only those rows and asks
+    /// again for the rest. Zero means that the state is being read; the chain then waits for [`Operator::poll_ready`].
+    ///
+    /// # Errors
+    /// As [`Spilling::spill_if_needed`] and [`Operator::advance`].
+    pub fn fetch(&mut self, input: usize, batch: &Batch, out: &mut dyn Collector) -> Result<usize> {
+        // Rows can arrive during a processing-time sweep, which must finish first.
+        if self.sweep_on(out)? == Progress::More || self.spill_if_needed()? == Progress::More {
+            return Ok(0);
+        }
+        if self.disk.is_empty() && self.restoring.is_none() {
+            return Ok(batch.len());
+        }
+        let keys = self.operator.key_columns(input).iter().map(|&key| batch.rows.column(key).clone());
+        hash_keys(&keys.collect::<Vec<_>>(), &mut self.hashes)?;
+        if let Some(restoring) = &mut self.restoring {
+            let ready = restoring.fetch(&self.hashes);
+            if ready == 0 {
+                restoring.wait(ScanMode::Running);
+                return Ok(0);
+            }
+            self.hashes.truncate(ready);
+        }
+        let ready = self.disk.fetch(&self.share, input, &self.hashes, self.fetched != Fetched::KeysOfRows);
+        self.fetched = Fetched::KeysOfRows;
+        Ok(ready)
+    }
+
+    /// Returns whether [`Operator::advance`] would wait for the end of a lazy restore. The caller then postpones
+    /// watermarks, so that they do not block the rows that follow them.
+    pub fn defers_watermarks(&self) -> bool {
+        self.restoring.is_some() && self.operator.timing() != Timing::Never
+    }
+
+    /// Returns the part of [`Operator::state_bytes`] that can be spilled.
+    pub fn spillable(&self) -> Spillable {
+        let stays = self.disk.summary.index_bytes + self.large.key().map_or(0, |key| key.bytes);
+        Spillable { bytes: self.state_bytes().saturating_sub(stays), large_key: self.large.key().map(|key| key.hash) }
+    }
+
+    /// Returns the size of the spilled state and the counters of reads from it.
+    pub fn spill_progress(&self) -> SpillProgress {
+        SpillProgress { disk_bytes: self.disk.summary.disk_bytes + self.disk.entries.disk_bytes(), ..self.progress }
+    }
+
     /// Applies the results of finished disk jobs. Returns `true` if there is no job to wait for.
     fn collect(&mut self) -> Result<bool> {
         if let Some(loaded) = self.disk.collect(&self.share, || self.clock.now_ms())? {
-            self.evicting_bytes = 0;
-            self.take_back(loaded)?;
+            self.eviction.finish();
+            self.reload(loaded)?;
             self.count();
         }
         if self.disk.is_lent() {
@@ -167,7 +229,7 @@ impl Spilling {
     }
 
     /// Restores rows that were loaded from disk into the operator.
-    fn take_back(&mut self, all: Vec<Loaded>) -> Result<()> {
+    fn reload(&mut self, all: Vec<Loaded>) -> Result<()> {
         let before = self.operator.state_bytes();
         let large_hash = all.iter().find_map(|loaded| loaded.large);
         let mut has_rows = false;
@@ -183,34 +245,31 @@ impl Spilling {
         self.is_used |= has_rows;
         let is_complete = !self.disk.summary.is_loading_key;
         if has_rows && is_complete {
-            self.operator.go_on_from(self.horizon.clone())?;
+            self.operator.resume_from(self.horizon.clone())?;
         }
         if let Some(hash) = large_hash {
-            self.loading_bytes += self.operator.state_bytes().saturating_sub(before);
-            if self.large.is_none_or(|key| key.bytes <= self.loading_bytes) {
-                self.large = Some(LargeKey { hash, bytes: self.loading_bytes });
-            }
+            self.large.add_loaded(hash, self.operator.state_bytes().saturating_sub(before));
         }
         if is_complete {
-            self.loading_bytes = 0;
+            self.large.end_loading();
         }
         Ok(())
     }
 
-    /// [`Operator::make_room`], with the scan of a lazy restore in the given mode.
-    fn make_room_while(&mut self, mode: ScanMode) -> Result<Progress> {
+    /// [`Spilling::spill_if_needed`], with the scan of a lazy restore in the given mode.
+    fn spill_if_needed_while(&mut self, mode: ScanMode) -> Result<Progress> {
         if !self.collect()? || self.turn.is_waiting()? {
             return Ok(Progress::More);
         }
         // Pause the scan after an eviction. Otherwise it could refill the memory every time and starve the input.
-        let has_just_evicted = std::mem::take(&mut self.has_just_evicted);
+        let has_just_evicted = std::mem::replace(&mut self.eviction, Eviction::None) != Eviction::None;
         self.collect_restored(if has_just_evicted { ScanMode::Paused } else { mode })?;
         if let Some(keys) = self.incomplete {
-            return self.make_room_mid_key(keys, mode);
+            return self.spill_mid_key(keys, mode);
         }
         self.end_restore()?;
         self.count();
-        if !self.has_fetched && self.is_crowded() {
+        if self.fetched != Fetched::KeysOfRows && self.must_spill() {
             return self.evict(self.swept_ms).map(|()| Progress::More);
         }
         self.turn.release();
@@ -222,12 +281,12 @@ impl Spilling {
     }
 
     /// Returns whether the operator must spill.
-    fn is_crowded(&self) -> bool {
+    fn must_spill(&self) -> bool {
         let bytes = self.operator.state_bytes() + self.disk.resident_bytes();
-        let gains = self.large.is_none_or(|key| bytes > key.bytes + key.bytes / 4 || self.share.is_over_budget());
+        let gains = self.large.key().is_none_or(|key| bytes > key.bytes + key.bytes / 4 || self.share.is_over_budget());
         // Reserve memory for the largest spilled key, because other keys cannot be spilled while it is being loaded.
-        let reserve = if self.large.is_some() { 0 } else { self.disk.summary.largest_key_bytes };
-        self.is_used && gains && self.share.is_crowded(bytes, reserve)
+        let reserve = if self.large.key().is_some() { 0 } else { self.disk.summary.largest_key_bytes };
+        self.is_used && gains && self.share.must_spill(bytes, reserve)
     }
 
     /// Starts writing the operator's state to disk, and replaces the operator with an empty instance. The stored timers
@@ -237,8 +296,7 @@ impl Spilling {
         if let Some(earliest_ms) = seen_until_ms.checked_add(1) {
             self.operator.timers(&mut |hash, due_ms| timers.push(Timer { due_ms: due_ms.max(earliest_ms), hash }));
         }
-        self.evicting_bytes = self.operator.state_bytes() + self.disk.resident_bytes();
-        self.has_just_evicted = true;
+        self.eviction = Eviction::Writing { bytes: self.operator.state_bytes() + self.disk.resident_bytes() };
         self.late_rows += self.operator.late_rows();
         self.operator.use_entry_stores(&mut self.disk.entries)?;
         let tables = self.operator.freeze(Since::Start, &uncounted())?.tables;
@@ -246,8 +304,10 @@ impl Spilling {
         if !self.disk.entries.is_empty() {
             self.operator.use_entry_stores(&mut self.disk.entries)?;
         }
-        self.operator.go_on_from(self.horizon.clone())?;
-        (self.is_used, self.large, self.knows_changes) = (false, None, (false, false));
+        self.operator.resume_from(self.horizon.clone())?;
+        self.is_used = false;
+        self.large.forget();
+        self.changes.replace_instance();
         self.disk.evict(&self.share, Evicted { tables, timers, now_ms: self.clock.now_ms() });
         Ok(())
     }
@@ -268,60 +328,6 @@ impl Operator for Spilling {
         self.end_restore()
     }
 
-    fn make_room(&mut self) -> Result<Progress> {
-        self.make_room_while(ScanMode::Running)
-    }
-
-    /// If any state is spilled, spills the rest too, so that the snapshot has a single source. If the spilled state has
-    /// become small, loads all of it back into memory instead.
-    fn prepare_freeze(&mut self) -> Result<Progress> {
-        let mode = if self.has_other_columns { ScanMode::Running } else { ScanMode::Paused };
-        if self.make_room_while(mode)? == Progress::More {
-            return Ok(Progress::More);
-        }
-        if self.restoring.as_ref().is_some_and(Restoring::is_looking_up) || !self.can_copy_unrestored()? {
-            self.await_restore(mode);
-            return Ok(Progress::More);
-        }
-        if self.disk.is_empty() {
-            return Ok(Progress::Done);
-        }
-        if self.is_used {
-            return self.evict(self.swept_ms).map(|()| Progress::More);
-        }
-        self.disk.start_merge(&self.share, self.clock.now_ms());
-        let fits = self.share.has_room_for(self.disk.summary.disk_bytes.saturating_mul(EXPANSION));
-        let may_return = fits && self.restoring.is_none() && !self.disk.is_merging() && self.disk.entries.is_empty();
-        if may_return && !std::mem::replace(&mut self.has_fetched_all, true) {
-            self.disk.fetch_all(&self.share);
-            return Ok(Progress::More);
-        }
-        Ok(Progress::Done)
-    }
-
-    fn fetch(&mut self, input: usize, batch: &Batch, out: &mut dyn Collector) -> Result<usize> {
-        // Rows can arrive during a processing-time sweep, which must finish first.
-        if self.sweep_on(out)? == Progress::More || self.make_room()? == Progress::More {
-            return Ok(0);
-        }
-        if self.disk.is_empty() && self.restoring.is_none() {
-            return Ok(batch.len());
-        }
-        let keys = self.operator.key_columns(input).iter().map(|&key| batch.rows.column(key).clone());
-        hash_keys(&keys.collect::<Vec<_>>(), &mut self.hashes)?;
-        if let Some(restoring) = &mut self.restoring {
-            let ready = restoring.fetch(&self.hashes);
-            if ready == 0 {
-                restoring.wait(ScanMode::Running);
-                return Ok(0);
-            }
-            self.hashes.truncate(ready);
-        }
-        let ready = self.disk.fetch(&self.share, input, &self.hashes, !self.has_fetched);
-        self.has_fetched = true;
-        Ok(ready)
-    }
-
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         ready!(self.operator.poll_ready(cx));
         ready!(self.disk.poll_ready(cx));
@@ -329,9 +335,9 @@ impl Operator for Spilling {
         self.restoring.as_mut().map_or(Poll::Ready(()), |restoring| restoring.poll_ready(cx))
     }
 
-    fn forget_old(&mut self) -> Result<Progress> {
+    fn expire_state(&mut self) -> Result<Progress> {
         let has_incomplete_keys = self.restored_from.is_some() || self.disk.summary.is_loading_key;
-        if has_incomplete_keys { Ok(Progress::Done) } else { self.operator.forget_old() }
+        if has_incomplete_keys { Ok(Progress::Done) } else { self.operator.expire_state() }
     }
 
     fn portion(&self, batch: &Batch) -> Result<Portion> {
@@ -343,7 +349,8 @@ impl Operator for Spilling {
     }
 
     fn process_input(&mut self, input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
-        (self.is_used, self.has_fetched) = (true, false);
+        self.is_used = true;
+        self.fetched = Fetched::Nothing;
         self.progress.lookups += if self.disk.is_empty() { 0 } else { batch.len() as u64 };
         let progress = self.operator.process_input(input, batch, out);
         self.count();
@@ -358,7 +365,7 @@ impl Operator for Spilling {
         let has_timers = self.operator.timing() != Timing::Never;
         // Timers need all keys. At the end of input, a snapshot may be waiting for the restore, which no later call would advance.
         if self.restoring.is_some() && (has_timers || watermark == Watermark::MAX) {
-            if self.make_room()? == Progress::Done {
+            if self.spill_if_needed()? == Progress::Done {
                 self.await_restore(ScanMode::Running);
             }
             return Ok(Progress::More);
@@ -367,10 +374,6 @@ impl Operator for Spilling {
             return Ok(Progress::Done);
         }
         self.sweep_to(Sweep::to_watermark(watermark, self.operator.timing()), out)
-    }
-
-    fn defers_watermarks(&self) -> bool {
-        self.restoring.is_some() && self.operator.timing() != Timing::Never
     }
 
     fn timer_ms(&self) -> Option<i64> {
@@ -391,7 +394,7 @@ impl Operator for Spilling {
         if self.goes_by_clock() {
             return self.sweep_to(Sweep::to_clock(now_ms), out);
         }
-        if self.make_room()? == Progress::More {
+        if self.spill_if_needed()? == Progress::More {
             return Ok(Progress::More);
         }
         self.await_restore(ScanMode::Running);
@@ -410,37 +413,21 @@ impl Operator for Spilling {
         if self.disk.is_lent() || self.incomplete.is_some() || (self.is_used && !self.disk.is_empty()) {
             return Err(Error::internal("a barrier arrived while state was being spilled or reloaded"));
         }
-        self.has_fetched_all = false;
+        self.fetched = Fetched::Nothing;
         let unrestored = self.restoring.as_mut().map(|restoring| restoring.unrestored(memory)).transpose()?;
-        let has_no_base = std::mem::replace(&mut self.has_frozen_in_restore, unrestored.is_some());
-        let since = if has_no_base || unrestored.is_some() { Since::Start } else { since };
+        let since = self.changes.base_of_snapshot(since, unrestored.is_some());
         if let Some(spilled) = self.disk.freeze(since, memory) {
             return Ok(Frozen { spilled, unrestored, ..Frozen::default() });
         }
-        let knows_changes = match since {
-            Since::Start => false,
-            Since::LastFreeze => self.knows_changes.1,
-            Since::SameAsLast => self.knows_changes.0,
-        };
-        self.knows_changes = (knows_changes, true);
-        let frozen = self.operator.freeze(if knows_changes { since } else { Since::Start }, memory)?;
+        let frozen = self.operator.freeze(self.changes.base_of_instance(since), memory)?;
         Ok(Frozen { unrestored, ..frozen })
     }
 
     fn state_bytes(&self) -> u64 {
-        self.operator.state_bytes() + self.evicting_bytes + self.disk.resident_bytes() + self.disk.summary.index_bytes
+        self.operator.state_bytes() + self.eviction.bytes() + self.disk.resident_bytes() + self.disk.summary.index_bytes
     }
 
     fn late_rows(&self) -> u64 {
         self.late_rows + self.operator.late_rows()
-    }
-
-    fn spillable(&self) -> Spillable {
-        let stays = self.disk.summary.index_bytes + self.large.map_or(0, |key| key.bytes);
-        Spillable { bytes: self.state_bytes().saturating_sub(stays), large_key: self.large.map(|key| key.hash) }
-    }
-
-    fn spill_progress(&self) -> SpillProgress {
-        SpillProgress { disk_bytes: self.disk.summary.disk_bytes + self.disk.entries.disk_bytes(), ..self.progress }
     }
 }

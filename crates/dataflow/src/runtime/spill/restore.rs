@@ -46,19 +46,23 @@ impl Spilling {
         is_possible && self.share.are_many(stored.rows())
     }
 
-    /// Sets the conversion for a lazy restore. Stored rows that need one cannot be copied into the next snapshot.
-    pub(crate) fn convert_with(&mut self, converter: Option<StateConverter>) {
-        self.has_other_columns = converter.is_some();
-        self.converter = converter;
-    }
-
     /// Starts restoring state concurrently with processing. Blocks that are read ahead are charged to `memory`.
     ///
     /// # Errors
     /// `NOT_FOUND` or `CORRUPT` if a file of the snapshot is missing or damaged.
     pub async fn restore_lazily(&mut self, stored: StoredState, memory: Memory) -> Result<()> {
+        self.restore_lazily_with(stored, None, memory).await
+    }
+
+    /// Like [`Spilling::restore_lazily`], for stored rows that may need a conversion.
+    pub(crate) async fn restore_lazily_with(
+        &mut self,
+        stored: StoredState,
+        converter: Option<StateConverter>,
+        memory: Memory,
+    ) -> Result<()> {
         self.restored_from = Some(Horizon::restored(&stored.parts, stored.range));
-        self.restoring = Some(Restoring::open(stored, &self.share.space, memory).await?);
+        self.restoring = Some(Restoring::open(stored, converter, &self.share.space, memory).await?);
         self.end_restore()
     }
 
@@ -85,7 +89,7 @@ impl Spilling {
         let batches = restoring.take(mode)?;
         let is_mid_key = restoring.is_mid_key();
         for mut rows in batches {
-            if let Some(converter) = &self.converter {
+            if let Some(converter) = self.restoring.as_ref().and_then(Restoring::converter) {
                 rows = converter.convert(rows)?;
             }
             self.restore_rows(rows)?;
@@ -106,10 +110,10 @@ impl Spilling {
         self.operator.input_tables().is_some()
     }
 
-    /// The part of [`Spilling::make_room_while`] that runs while some keys are only partly restored.
-    pub(super) fn make_room_mid_key(&mut self, keys: IncompleteKeys, mode: ScanMode) -> Result<Progress> {
+    /// The part of [`Spilling::spill_if_needed_while`] that runs while some keys are only partly restored.
+    pub(super) fn spill_mid_key(&mut self, keys: IncompleteKeys, mode: ScanMode) -> Result<Progress> {
         self.count();
-        if self.is_crowded() {
+        if self.must_spill() {
             self.operator.use_entry_stores(&mut self.disk.entries)?;
             if self.disk.entries.change_bytes() > 0 {
                 self.incomplete = Some(IncompleteKeys { bytes: 0, ..keys });
@@ -118,7 +122,7 @@ impl Spilling {
             }
         }
         if self.can_split_keys() {
-            if self.is_crowded() {
+            if self.must_spill() {
                 self.disk.split_key(keys.last_hash);
                 self.incomplete = Some(IncompleteKeys { bytes: 0, ..keys });
                 return self.evict(self.swept_ms).map(|()| Progress::More);
@@ -154,14 +158,16 @@ impl Spilling {
     /// the restore.
     pub(super) fn can_copy_unrestored(&mut self) -> Result<bool> {
         let Some(restoring) = &mut self.restoring else { return Ok(true) };
-        if self.has_other_columns {
+        if restoring.has_other_columns() {
             return Ok(false);
         }
         // No checkpoint builds on state that was frozen during a restore, so this loses no record of changes.
         let tables = self.operator.freeze(Since::Start, &uncounted())?.tables;
         let in_memory = tables.iter().map(|table| (table.name().to_owned(), table.schema()));
         let mut schemas = in_memory.chain(self.disk.schemas());
-        self.has_other_columns = !schemas.all(|(table, schema)| restoring.adopt_schema(&table, schema));
-        Ok(!self.has_other_columns)
+        if !schemas.all(|(table, schema)| restoring.adopt_schema(&table, schema)) {
+            restoring.note_other_columns();
+        }
+        Ok(!restoring.has_other_columns())
     }
 }

@@ -26,6 +26,7 @@ use weir_types::{Code, Error, Result};
 
 use super::space::{Job, SpillSpace};
 use crate::operator::Unrestored;
+use crate::runtime::migration::StateConverter;
 
 /// The maximum number of keys in one lookup. Each key requires reading one block of every file.
 const KEYS_AT_ONCE: usize = 16;
@@ -139,12 +140,20 @@ pub(super) struct Restoring {
     waiting: Option<ScanMode>,
     /// The snapshots that wait for the end of the restore.
     snapshots: Vec<oneshot::Sender<()>>,
+    converter: Option<StateConverter>,
+    /// Whether the stored columns differ from the operator's, so that stored rows cannot be copied into a snapshot.
+    has_other_columns: bool,
 }
 
 impl Restoring {
     /// Starts the restore. Opens all files first, so that a missing one is detected immediately. Blocks that are read
     /// ahead are charged to `memory`.
-    pub(super) async fn open(stored: StoredState, space: &Arc<SpillSpace>, memory: Memory) -> Result<Self> {
+    pub(super) async fn open(
+        stored: StoredState,
+        converter: Option<StateConverter>,
+        space: &Arc<SpillSpace>,
+        memory: Memory,
+    ) -> Result<Self> {
         let started = Instant::now();
         let stored = Arc::new(stored);
         let shared = Arc::clone(&stored);
@@ -164,9 +173,23 @@ impl Restoring {
             mid_key: None,
             waiting: None,
             snapshots: Vec::new(),
+            has_other_columns: converter.is_some(),
+            converter,
         };
         restoring.start_scan(scan, false);
         Ok(restoring)
+    }
+
+    pub(super) fn converter(&self) -> Option<&StateConverter> {
+        self.converter.as_ref()
+    }
+
+    pub(super) fn has_other_columns(&self) -> bool {
+        self.has_other_columns
+    }
+
+    pub(super) fn note_other_columns(&mut self) {
+        self.has_other_columns = true;
     }
 
     fn start_scan(&mut self, mut reader: StateReader, is_mid_key: bool) {

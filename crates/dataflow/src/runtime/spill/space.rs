@@ -176,7 +176,7 @@ impl Share {
 
     /// Returns whether an operator that could release `bytes` must spill, if `reserve` bytes are to stay free. A large
     /// operator spills early, while there is still enough memory to sort its state.
-    pub(super) fn is_crowded(&self, bytes: u64, reserve: u64) -> bool {
+    pub(super) fn must_spill(&self, bytes: u64, reserve: u64) -> bool {
         let (held, room) = self.held_and_room();
         let mean = || held / self.space.holders.load(Relaxed).max(1);
         // Also spill if snapshots do not fit, or they would be declined repeatedly. Snapshots of spilled state need

@@ -9,7 +9,7 @@ use weir_types::Result;
 
 use super::Spilling;
 use crate::element::Watermark;
-use crate::operator::{Collector, Operator, Progress, Timing};
+use crate::operator::{Collector, Progress, Timing};
 
 /// An advance of event time or processing time that is in progress.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +46,7 @@ impl Spilling {
     /// Starts a sweep unless one is in progress, and performs one step.
     pub(super) fn sweep_to(&mut self, sweep: Sweep, out: &mut dyn Collector) -> Result<Progress> {
         if self.sweep.is_none() {
-            if self.make_room()? == Progress::More {
+            if self.spill_if_needed()? == Progress::More {
                 return Ok(Progress::More);
             }
             self.sweep = Some(sweep);
@@ -61,7 +61,7 @@ impl Spilling {
             if !self.collect()? {
                 return Ok(Progress::More);
             }
-            if let Some(until_ms) = self.due_on_disk(sweep).filter(|_| !self.is_crowded()) {
+            if let Some(until_ms) = self.due_on_disk(sweep).filter(|_| !self.must_spill()) {
                 self.disk.fetch_due(&self.share, (self.swept_ms, until_ms));
                 return Ok(Progress::More);
             }

@@ -125,6 +125,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         metrics,
         work: std::collections::VecDeque::new(),
         triggers: std::collections::VecDeque::new(),
+        delayed: None,
         phase: Phase::Reading,
         rows_in: 0,
         is_idle_deferred: false,
@@ -340,7 +341,7 @@ impl<'a> Builder<'a> {
 
     /// Builds the node of a keyed operator and restores its state.
     async fn keyed_node(&self, operator: &Operator, make: Make) -> Result<Node> {
-        let node = |stage| Node::new(&operator.name, operator.uid.clone(), Stage::Operator(stage), self.memory);
+        let node = |stage| Node::new(&operator.name, operator.uid.clone(), stage, self.memory);
         let first = make().map_err(|error| named(&operator.name, error))?;
         let migration = self.plan.restore.as_ref().and_then(|restore| restore.migrations.get(operator.uid.as_ref()?));
         let mut stored = self.stored(migration.map_or(&operator.uid, |migration| &migration.from).clone()).await?;
@@ -349,7 +350,7 @@ impl<'a> Builder<'a> {
             converter.select_files(&mut stored.parts);
         }
         let mut node = match self.memory.spill().filter(|_| !first.key_columns(0).is_empty()) {
-            None => node(first),
+            None => node(Stage::Operator(first)),
             Some(space) => {
                 let mut spilling = Spilling::new(first, make, self.plan.key_range, space, self.memory);
                 // Do not restore lazily with local copies: it would be too late to fall back from a copy that turns out
@@ -360,13 +361,13 @@ impl<'a> Builder<'a> {
                     let horizon = Horizon::restored(&stored.parts, stored.range);
                     let watermark = Watermark(horizon.least_ms());
                     let read_ahead = SnapshotAccount::new(Arc::clone(self.memory), &operator.name);
-                    spilling.convert_with(converter);
-                    spilling.restore_lazily(stored, read_ahead).await.map_err(|error| named(&operator.name, error))?;
-                    let mut node = node(Box::new(spilling));
+                    let started = spilling.restore_lazily_with(stored, converter, read_ahead).await;
+                    started.map_err(|error| named(&operator.name, error))?;
+                    let mut node = node(Stage::Spilling(Box::new(spilling)));
                     node.finish_restore(horizon, watermark)?;
                     return Ok(node);
                 }
-                node(Box::new(spilling))
+                node(Stage::Spilling(Box::new(spilling)))
             }
         };
         if let Some(stored) = stored {
@@ -427,7 +428,7 @@ impl<'a> Builder<'a> {
         let read = reading.await.unwrap_or_else(|error| Err(cut_short(&error)));
         read.map_err(|error| named(&operator.name, error))?;
         node.finish_restore(horizon, watermark)?;
-        node.make_room().await?;
+        node.spill_if_needed().await?;
         info!(
             subtask = %self.plan.id, operator = operator.name, state_bytes = node.state_bytes(),
             elapsed_ms = started.elapsed().as_millis() as u64, "state restored"

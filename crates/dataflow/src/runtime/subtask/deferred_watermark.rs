@@ -9,10 +9,9 @@
 
 use std::collections::VecDeque;
 
-use weir_types::snapshot::StopMode;
-
 use super::Work;
 use crate::element::Watermark;
+use crate::runtime::admission::Obstacle;
 use crate::runtime::chain::OperatorChain;
 
 /// The watermark that a subtask has received and not processed.
@@ -34,7 +33,7 @@ impl DeferredWatermark {
                 return if is_deferred { None } else { Some(work) };
             }
             Work::Idle => true,
-            Work::Barrier(aligned) => aligned.barrier().stop != StopMode::Continue,
+            Work::Barrier(aligned) => !Obstacle::DeferredWatermark.is_overtaken_by(aligned.barrier().purpose()),
             _ => false,
         };
         if needs_watermark && let Some(watermark) = self.watermark.take() {

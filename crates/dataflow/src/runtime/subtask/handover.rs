@@ -5,10 +5,9 @@
 use std::collections::VecDeque;
 
 use tokio::time::Instant;
-use weir_types::snapshot::{Barrier, SnapshotKind, StopMode};
-use weir_types::{Code, Error};
 
 use super::{Input, Subtask, Work};
+use crate::runtime::admission::{Admission, Obstacle, admit};
 use crate::runtime::handover::InitialRows;
 
 /// The initial rows that a subtask has yet to emit.
@@ -40,30 +39,26 @@ impl PendingHandover {
         }
     }
 
+    /// Returns the obstacle that the remaining rows are for a barrier.
+    pub(super) fn obstacle(&self) -> Obstacle {
+        if self.blocks_input() { Obstacle::InitialRows } else { Obstacle::Corrections }
+    }
+
     pub(super) fn blocks_input(&self) -> bool {
         self.phase != InputPhase::Reading
     }
-}
-
-/// Returns whether a snapshot is declined while input and corrections alternate. Waiting for the corrections would block
-/// the input after its barrier, and the leader repeats a checkpoint by itself.
-fn is_declined(barrier: &Barrier) -> bool {
-    barrier.kind == SnapshotKind::Checkpoint && barrier.stop == StopMode::Continue
-}
-
-fn decline(barrier: Barrier) -> Work {
-    let error = Error::new(Code::Cancelled, "a sink is still receiving the corrections of an update");
-    Work::Decline(barrier, error.with_hint("Try again when `weir update JOB --status` shows COMPLETED."))
 }
 
 impl Subtask {
     /// Returns `work`, its replacement, or `None` if it must wait for the end of the handover.
     pub(super) fn during_handover(&mut self, work: Work) -> Option<Work> {
         let Some(handover) = &mut self.handover else { return Some(work) };
+        if let Work::Barrier(aligned) = &work
+            && let Admission::Decline(error) = admit(aligned.barrier().purpose(), Obstacle::Corrections)
+        {
+            return Some(Work::Decline(aligned.barrier().clone(), error));
+        }
         match work {
-            Work::Barrier(aligned) if is_declined(aligned.barrier()) => {
-                return Some(decline(aligned.barrier().clone()));
-            }
             Work::Barrier(_) | Work::End => {
                 handover.postponed.push_back(work);
                 handover.postponed.append(&mut self.work);
@@ -74,13 +69,6 @@ impl Subtask {
             _ => {}
         }
         Some(work)
-    }
-
-    /// Declines the next triggered checkpoint of a source that is being read. Other barriers wait for the end of the handover.
-    pub(super) fn decline_during_handover(&mut self) {
-        if self.handover.as_ref().is_some_and(|handover| !handover.blocks_input()) {
-            self.work.extend(self.triggers.pop_front_if(|barrier| is_declined(barrier)).map(decline));
-        }
     }
 
     /// Continues with the input after the last initial row.

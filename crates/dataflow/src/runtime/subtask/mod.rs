@@ -19,6 +19,7 @@
 //! - Every other subtask ends when all of its inputs have ended. The end of input alone fires no windows or timers.
 //!   Only the maximum watermark fires the remaining ones, and only a source sends it.
 
+mod barriers;
 mod build;
 mod deferred_watermark;
 mod handover;
@@ -45,6 +46,7 @@ use weir_types::{Error, Result};
 
 use crate::ConnectorFactory;
 use crate::element::{Batch, Watermark};
+use crate::runtime::admission::Obstacle;
 use crate::runtime::chain::OperatorChain;
 use crate::runtime::channel::{ChannelReceiver, ChannelSender};
 use crate::runtime::exchange::BatchLimits;
@@ -160,6 +162,8 @@ pub struct Subtask {
     metrics: Arc<SubtaskMetrics>,
     work: VecDeque<Work>,
     triggers: VecDeque<Barrier>,
+    /// The obstacle for which a barrier has waited last.
+    delayed: Option<(BarrierId, Obstacle)>,
     phase: Phase,
     rows_in: u64,
     deferred_watermark: DeferredWatermark,
@@ -194,7 +198,7 @@ pub enum Work {
     /// Emit the results of asynchronous operators.
     Results,
     /// Concatenate small batches and process them as one. The watermark determines lateness.
-    Join(Vec<Batch>, Watermark),
+    Concatenate(Vec<Batch>, Watermark),
     /// Advance the watermark.
     Watermark(Watermark),
     /// Fire the due processing-time timers.

@@ -14,19 +14,16 @@ use futures::TryStreamExt;
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info};
 use weir_types::event_time::SourceReport;
-use weir_types::ids::BarrierId;
-use weir_types::output::END_OF_INPUT;
-use weir_types::snapshot::{Barrier, SnapshotKind, StopMode};
 use weir_types::{Code, Error, Result};
 
 use super::handover::PendingHandover;
-use super::snapshot::{micros, with_in_flight, with_source};
+use super::snapshot::micros;
 use super::{Control, Input, Outcome, Phase, Subtask, SubtaskEvent, Work};
 use crate::clock::Clock;
 use crate::element::{Batch, Watermark};
 use crate::operator::Progress;
 use crate::runtime::handover::Injection;
-use crate::runtime::input_gate::{AlignedBarrier, GateEvent};
+use crate::runtime::input_gate::GateEvent;
 use crate::runtime::source_reader::ReaderEvent;
 
 /// The longest sleep before the wall clock is read again, in case it was adjusted.
@@ -242,7 +239,7 @@ impl Subtask {
         }
     }
 
-    fn is_reading(&self) -> bool {
+    pub(super) fn is_reading(&self) -> bool {
         match &self.input {
             Input::Gate(_) => true,
             Input::Source(reader) => matches!(self.phase, Phase::Reading) && !reader.is_ended() && !self.is_held,
@@ -308,20 +305,15 @@ impl Subtask {
     fn step(&mut self, now: Instant) -> Result<Turn> {
         let Some(work) = self.deferred_watermark.next_work(&mut self.work, &self.chain) else { return Ok(Turn::On) };
         let Some(work) = self.during_handover(work) else { return Ok(Turn::On) };
-        if self.drain_before(&work) == Progress::More {
+        if let Some(first) = self.work_before(&work)? {
             self.work.push_front(work);
-            self.work.push_front(Work::Results);
+            self.work.push_front(first);
             return Ok(Turn::On);
         }
-        if self.drain_sinks_before(&work)? == Progress::More {
-            self.work.push_front(work);
-            self.work.push_front(Work::More);
-            return Ok(Turn::On);
-        }
-        self.is_idle_deferred &= !matches!(work, Work::Rows { .. } | Work::Join(..) | Work::Watermark(_));
+        self.is_idle_deferred &= !matches!(work, Work::Rows { .. } | Work::Concatenate(..) | Work::Watermark(_));
         match work {
             Work::Rows { input, batch, passed } => self.process(input, batch, passed, now)?,
-            Work::Join(batches, passed) => self.process(0, Batch::concat(&batches)?, passed, now)?,
+            Work::Concatenate(batches, passed) => self.process(0, Batch::concat(&batches)?, passed, now)?,
             Work::Inject(rows) => {
                 if self.chain.inject(&rows, now)? == Progress::More {
                     self.work.push_front(Work::More);
@@ -356,10 +348,7 @@ impl Subtask {
             }
             Work::Idle if self.chain.awaits_results() => self.is_idle_deferred = true,
             Work::Idle => self.chain.outputs().idle(now)?,
-            Work::Barrier(aligned) => match self.chain.prepare_freeze()? {
-                Progress::More => self.work.push_front(Work::Barrier(aligned)),
-                Progress::Done => self.snapshot(&aligned, now)?,
-            },
+            Work::Barrier(aligned) => self.on_barrier(aligned, now)?,
             Work::Decline(barrier, error) => self.snapshots.decline(&barrier, error),
             Work::Drained => {
                 info!(subtask = %self.id, "source drained");
@@ -369,30 +358,6 @@ impl Subtask {
         }
         self.deferred_watermark.release(&mut self.work, &self.chain);
         Ok(Turn::On)
-    }
-
-    /// Returns [`Progress::More`] if asynchronous operators must emit their results before `work`.
-    fn drain_before(&mut self, work: &Work) -> Progress {
-        match work {
-            Work::Barrier(aligned) => {
-                let barrier = aligned.barrier();
-                self.chain.drain(barrier.kind == SnapshotKind::Checkpoint && barrier.stop == StopMode::Continue)
-            }
-            Work::End => self.chain.drain(false),
-            _ => Progress::Done,
-        }
-    }
-
-    /// Returns [`Progress::More`] if sinks must report the rows that they reject before `work`.
-    fn drain_sinks_before(&mut self, work: &Work) -> Result<Progress> {
-        match work {
-            Work::Barrier(aligned) => {
-                // The pause of an update counts, because the new version may not have the sink.
-                self.chain.drain_sinks(aligned.barrier().id, aligned.barrier().stop != StopMode::Continue)
-            }
-            Work::End => self.chain.drain_sinks(END_OF_INPUT, true),
-            _ => Ok(Progress::Done),
-        }
     }
 
     /// Processes up to the row limit of a batch, and requeues the rest at the front.
@@ -407,80 +372,6 @@ impl Subtask {
             self.work.push_front(Work::More);
         }
         Ok(())
-    }
-
-    /// Performs the synchronous part of a snapshot, forwards the barrier, and starts the asynchronous part.
-    fn snapshot(&mut self, aligned: &AlignedBarrier, now: Instant) -> Result<()> {
-        let barrier = aligned.barrier();
-        let open = self.chain.settling()?;
-        let frozen = if barrier.stop == StopMode::Continue || open.is_empty() {
-            let since = self.snapshots.since(barrier);
-            self.chain.freeze(barrier, since).and_then(|mut frozen| match &mut self.input {
-                Input::Source(reader) => with_source(&mut frozen, reader, since).map(|()| frozen),
-                Input::Gate(_) => Ok(frozen),
-            })
-        } else {
-            // No input follows a stop barrier, so the pending rows could never be retracted.
-            Err(Error::unavailable("a row failed evaluation and has not been retracted yet")
-                .with_hint("Try again: such a row is either retracted shortly or fails the job."))
-        };
-        self.chain.outputs().barrier(barrier, now)?;
-        match frozen {
-            Ok(mut frozen) => {
-                let mut in_flight = self.chain.queued_rows();
-                if let Input::Gate(gate) = &self.input {
-                    in_flight.extend(self.input_edges.collect(gate.backlog()));
-                }
-                with_in_flight(&mut frozen, in_flight, self.chain.watermark());
-                self.snapshots.start(aligned, frozen, open, now.elapsed());
-            }
-            Err(error) => self.snapshots.not_frozen(barrier, error),
-        }
-        Ok(())
-    }
-
-    /// Queues the next triggered barrier of a source, after all rows read so far, or a barrier that overtakes rows.
-    fn admit_barriers(&mut self) {
-        if !self.work.is_empty() {
-            return;
-        }
-        if self.handover.is_some() {
-            return self.decline_during_handover();
-        }
-        let is_reading = self.is_reading();
-        let reader = match &mut self.input {
-            Input::Source(reader) => reader,
-            Input::Gate(gate) => return self.work.extend(gate.take_barrier().map(Work::Barrier)),
-        };
-        let is_delayed = self.triggers.front().is_some_and(|barrier| reader.delays(barrier));
-        reader.set_delays_barrier(is_delayed);
-        if reader.is_between() || is_delayed {
-            return;
-        }
-        let Some(barrier) = self.triggers.pop_front_if(|barrier| !is_reading || reader.try_pass_barrier(barrier.id))
-        else {
-            return;
-        };
-        if !is_reading {
-            reader.abandon_barrier(barrier.id);
-        }
-        debug!(snapshot = %barrier.snapshot, subtask = %self.id, "barrier let in");
-        reader.flush(&mut self.work);
-        match (&self.phase, barrier.stop) {
-            (Phase::Reading, StopMode::Continue) => {}
-            (Phase::Reading, stop) => {
-                if stop == StopMode::Drain {
-                    self.work.push_back(Work::Watermark(Watermark::MAX));
-                }
-                self.phase = Phase::Stopping(barrier.clone());
-            }
-            (Phase::Stopping(_) | Phase::Ending, _) => {
-                let error = Error::new(Code::FailedPrecondition, "the job is stopping");
-                self.work.push_back(Work::Decline(barrier, error));
-                return;
-            }
-        }
-        reader.queue_barrier(barrier, &mut self.work);
     }
 
     fn on_control(&mut self, control: Option<Control>) -> Result<Turn> {
@@ -526,86 +417,6 @@ impl Subtask {
             }
         }
         Ok(Turn::On)
-    }
-
-    /// Returns whether an update has paused the source. It then waits for its cancellation or for another barrier.
-    fn is_paused(&self) -> bool {
-        matches!(&self.phase, Phase::Stopping(stop) if stop.kind == SnapshotKind::Checkpoint)
-    }
-
-    /// Ends a source subtask after its queued work.
-    fn end_source(&mut self) {
-        self.phase = Phase::Ending;
-        let error = || Error::new(Code::FailedPrecondition, "the job is finishing");
-        let declined = self.triggers.drain(..).map(|barrier| Work::Decline(barrier, error()));
-        self.work.extend(declined);
-        self.work.push_back(Work::End);
-    }
-
-    fn on_outcome(&mut self, barrier: BarrierId, failure: Option<Error>) -> Result<()> {
-        if failure.is_some() {
-            self.log_unfinished(barrier);
-            self.snapshots.abort(barrier);
-            self.triggers.retain(|trigger| trigger.id != barrier);
-            match &mut self.input {
-                Input::Gate(gate) => gate.cancel(barrier),
-                Input::Source(reader) => reader.abandon_barrier(barrier),
-            }
-        } else {
-            self.chain.committed(barrier)?;
-            if std::mem::take(&mut self.is_held) {
-                self.start_source();
-            }
-        }
-        self.outlive_stop(barrier)?;
-        match (&self.phase, failure) {
-            (Phase::Stopping(stop), None) if stop.id == barrier && !self.is_paused() => self.end_source(),
-            (Phase::Stopping(stop), Some(failure)) if stop.id == barrier => return self.stop_failed(&failure),
-            _ => {}
-        }
-        Ok(())
-    }
-
-    /// Treats the pending stop as failed if a command refers to a later snapshot. No snapshot follows a completed stop,
-    /// so the failure notification must have been lost.
-    fn outlive_stop(&mut self, later: BarrierId) -> Result<()> {
-        match &self.phase {
-            Phase::Stopping(stop) if stop.id < later => {
-                self.stop_failed(&Error::unavailable("its outcome was not received"))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Handles the failure of a stop's savepoint. The source resumes reading, or fails if the job was drained.
-    fn stop_failed(&mut self, failure: &Error) -> Result<()> {
-        match &self.phase {
-            Phase::Stopping(Barrier { stop: StopMode::Drain, .. }) => {
-                return Err(Error::new(Code::FailedPrecondition, "the job was drained, but its savepoint failed")
-                    .with_detail(failure.to_string())
-                    .with_hint("The job resumes from its last completed snapshot."));
-            }
-            Phase::Stopping(stop) => {
-                info!(subtask = %self.id, snapshot = %stop.snapshot, %failure, "savepoint failed, resuming reading");
-                self.phase = Phase::Reading;
-            }
-            Phase::Reading | Phase::Ending => {}
-        }
-        Ok(())
-    }
-
-    /// Logs how far this subtask had progressed with a snapshot that failed.
-    fn log_unfinished(&self, barrier: BarrierId) {
-        if let Input::Gate(gate) = &self.input
-            && let Some((aligning, arrived, inputs)) =
-                gate.aligned.aligning().filter(|(aligning, ..)| aligning.id == barrier)
-        {
-            info!(snapshot = %aligning.snapshot, subtask = %self.id, arrived, inputs, "was still aligning");
-        }
-        if let Some(trigger) = self.triggers.iter().find(|trigger| trigger.id == barrier) {
-            info!(snapshot = %trigger.snapshot, subtask = %self.id, "its barrier still waited behind what had been read");
-        }
-        self.snapshots.log_writing(barrier);
     }
 
     /// Makes the output durable, ends the channels, and waits for snapshots that are still being written.

@@ -79,7 +79,7 @@ fn many_groups_expire_in_steps() {
     operator.process(batch(), &mut folded).unwrap();
 
     hand.store(1_002_000, Ordering::Relaxed);
-    let steps = std::iter::from_fn(|| (operator.forget_old().unwrap() == Progress::More).then_some(())).count();
+    let steps = std::iter::from_fn(|| (operator.expire_state().unwrap() == Progress::More).then_some(())).count();
     assert_eq!(steps, 3);
     let mut again = Folded::new(&spec);
     operator.process(batch(), &mut again).unwrap();

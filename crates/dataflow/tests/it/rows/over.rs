@@ -401,7 +401,7 @@ fn many_keys_expire_incrementally() {
             operator.process(Batch::inserts(batch_of(&rows.iter().collect::<Vec<_>>())), &mut found).unwrap();
             while operator.advance(Watermark(time), &mut found).unwrap() == Progress::More {}
             hand.fetch_add(2_000, Ordering::Relaxed);
-            let steps = std::iter::from_fn(|| (operator.forget_old().unwrap() == Progress::More).then_some(()));
+            let steps = std::iter::from_fn(|| (operator.expire_state().unwrap() == Progress::More).then_some(()));
             assert_eq!(steps.count(), 3, "{spec:?}");
         }
         assert_eq!(found.1, [1; 40_000]);

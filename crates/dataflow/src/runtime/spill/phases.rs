@@ -1,0 +1,118 @@
+//! The phases through which a spilling stage passes, and the small records that depend on them.
+//!
+//! ```text
+//! Eviction   None ──memory is low──▶ Writing ──the run is on disk──▶ Written ──the next check of memory──▶ None
+//! Fetched    Nothing ──rows arrive──▶ KeysOfRows ──they are processed──▶ Nothing
+//!            Nothing ──a barrier arrives, and all state fits──▶ AllForBarrier ──the state is frozen──▶ Nothing
+//! ```
+
+use weir_state::Since;
+
+/// The progress of writing an operator instance to disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Eviction {
+    None,
+    /// The previous instance still takes this much memory.
+    Writing {
+        bytes: u64,
+    },
+    /// The memory is free, and the input has the first claim on it.
+    Written,
+}
+
+impl Eviction {
+    /// Records that the disk has finished its job.
+    pub(super) fn finish(&mut self) {
+        if *self != Self::None {
+            *self = Self::Written;
+        }
+    }
+
+    pub(super) fn bytes(self) -> u64 {
+        match self {
+            Self::Writing { bytes } => bytes,
+            Self::None | Self::Written => 0,
+        }
+    }
+}
+
+/// The state that has been requested from disk for the input that waits in front of the stage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fetched {
+    Nothing,
+    /// These keys must not be evicted until their rows are processed.
+    KeysOfRows,
+    /// If the state does not fit after all, it is evicted again and stays on disk.
+    AllForBarrier,
+}
+
+/// A key that takes much of the operator's memory.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LargeKey {
+    pub(super) hash: u64,
+    pub(super) bytes: u64,
+}
+
+/// Tracks the largest key that was reloaded into the current instance. Spilling it again would gain nothing.
+#[derive(Debug, Default)]
+pub(super) struct LargeKeyTracker {
+    largest: Option<LargeKey>,
+    /// The bytes of the current large key that have been loaded.
+    loading_bytes: u64,
+}
+
+impl LargeKeyTracker {
+    pub(super) fn key(&self) -> Option<LargeKey> {
+        self.largest
+    }
+
+    pub(super) fn add_loaded(&mut self, hash: u64, bytes: u64) {
+        self.loading_bytes += bytes;
+        if self.largest.is_none_or(|key| key.bytes <= self.loading_bytes) {
+            self.largest = Some(LargeKey { hash, bytes: self.loading_bytes });
+        }
+    }
+
+    pub(super) fn end_loading(&mut self) {
+        self.loading_bytes = 0;
+    }
+
+    pub(super) fn forget(&mut self) {
+        self.largest = None;
+    }
+}
+
+/// Tracks the checkpoints relative to which the stage can report its changes.
+#[derive(Debug, Default)]
+pub(super) struct ChangeTracker {
+    /// Whether the last snapshot has copied unrestored keys. No checkpoint can build on such a snapshot.
+    was_frozen_in_restore: bool,
+    /// Whether the current instance was frozen for the base of the last checkpoint.
+    knows_last_base: bool,
+    /// Whether the current instance was frozen for the last checkpoint.
+    knows_last_freeze: bool,
+}
+
+impl ChangeTracker {
+    pub(super) fn replace_instance(&mut self) {
+        self.knows_last_base = false;
+        self.knows_last_freeze = false;
+    }
+
+    /// Records a snapshot, and returns the base on which it can build.
+    pub(super) fn base_of_snapshot(&mut self, wanted: Since, is_restoring: bool) -> Since {
+        let has_no_base = std::mem::replace(&mut self.was_frozen_in_restore, is_restoring);
+        if has_no_base || is_restoring { Since::Start } else { wanted }
+    }
+
+    /// Records that the current instance is frozen, and returns the base relative to which it knows its changes.
+    pub(super) fn base_of_instance(&mut self, wanted: Since) -> Since {
+        self.knows_last_base = match wanted {
+            Since::Start => false,
+            Since::LastFreeze => self.knows_last_freeze,
+            Since::SameAsLast => self.knows_last_base,
+        };
+        self.knows_last_freeze = true;
+        if self.knows_last_base { wanted } else { Since::Start }
+    }
+}
