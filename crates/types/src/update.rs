@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::connector::TableIdentity;
+use crate::connector::{TableIdentity, TableRelation};
 use crate::graph::{JobGraph, WindowSpec};
 use crate::ids::{Attempt, BarrierId, OperatorId, OperatorUid, SnapshotId};
 use crate::input::ReplicationSlotId;
@@ -54,9 +54,47 @@ impl ShadowRole {
     }
 }
 
-/// Returns the uid under which a deployment lists the state of an operator of [`Handover::previous`].
-pub fn previous_uid(uid: &str) -> OperatorUid {
-    format!("$previous-{uid}")
+/// The graph to which the operators of a [`ResultPath`] belong. It is stored as the answer to "is it the previous one?".
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Option<bool>", into = "Option<bool>")]
+pub enum PathGraph {
+    /// The graph that the attempt runs.
+    Current,
+    /// [`Handover::previous`].
+    Previous,
+    /// [`Handover::abandoned`].
+    Abandoned,
+}
+
+impl PathGraph {
+    /// Returns the uid under which a deployment lists the state of one of the graph's operators.
+    pub fn state_uid(self, uid: &str) -> OperatorUid {
+        match self {
+            Self::Current => uid.to_owned(),
+            Self::Previous => format!("$previous-{uid}"),
+            Self::Abandoned => format!("$abandoned-{uid}"),
+        }
+    }
+}
+
+impl From<Option<bool>> for PathGraph {
+    fn from(is_previous: Option<bool>) -> Self {
+        match is_previous {
+            Some(false) => Self::Current,
+            Some(true) => Self::Previous,
+            None => Self::Abandoned,
+        }
+    }
+}
+
+impl From<PathGraph> for Option<bool> {
+    fn from(graph: PathGraph) -> Self {
+        match graph {
+            PathGraph::Current => Some(false),
+            PathGraph::Previous => Some(true),
+            PathGraph::Abandoned => None,
+        }
+    }
 }
 
 /// The rows that an attempt emits before it processes input, because its snapshot was taken with another graph.
@@ -68,6 +106,10 @@ pub struct Handover {
     pub seeded_edges: Vec<u32>,
     /// The sinks that receive the difference between the old and the new results.
     pub corrections: Vec<SinkCorrection>,
+    /// The new version of an update that was abandoned after its switch, if the corrections are its [`Undo`].
+    pub abandoned: Option<JobGraph>,
+    /// See [`UpdateRecipe::holds_sources`].
+    pub holds_sources: bool,
 }
 
 /// Describes how to compute the old and the new contents of a sink from state.
@@ -115,8 +157,9 @@ pub struct StoredRows {
 /// An operator whose state contains its results, and the stateless operators between it and a sink.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResultPath {
-    /// Whether the operators belong to [`Handover::previous`] instead of the new graph.
-    pub is_previous: bool,
+    /// The graph that has the operators.
+    #[serde(rename = "is_previous")]
+    pub graph: PathGraph,
     /// The stateful operator.
     pub origin: OperatorId,
     /// The stateless operators, in the order in which rows pass them.
@@ -166,6 +209,10 @@ pub struct UpdateRecipe {
     /// Whether the script is unchanged, and the update only copies captured tables again.
     #[serde(default)]
     pub is_resync: bool,
+    /// Whether the new version reads no input before its first checkpoint, because an [`Undo`] could not find the keys
+    /// that this input would add to a table.
+    #[serde(default)]
+    pub holds_sources: bool,
 }
 
 /// The state that a rollback takes from the savepoint of the version to which it returns.
@@ -193,6 +240,18 @@ pub struct Reversal {
     /// The old plan as `EXPLAIN` shows it.
     pub explain: String,
     /// The job's history after the return.
+    pub output: OutputHistory,
+    /// The repair of the upsert tables that the new version writes without transactions, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undo: Option<Undo>,
+}
+
+/// The changes with which the old version removes the rows of an abandoned version from its tables.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Undo {
+    /// The corrections of the old version's sinks. Their old results are those of the abandoned version.
+    pub corrections: Vec<SinkCorrection>,
+    /// The job's history once a snapshot has confirmed the corrections.
     pub output: OutputHistory,
 }
 
@@ -254,6 +313,15 @@ pub struct ReplacedVersion {
 }
 
 impl OutputHistory {
+    /// Records that a table no longer has rows of earlier versions.
+    pub fn forget_table(&mut self, table: &TableIdentity) {
+        let is_other = |old: &TableIdentity| old.relation(table) == TableRelation::Different;
+        self.former_sinks.retain(is_other);
+        self.refillable_sinks.retain(is_other);
+        self.abandoned_sinks.retain(is_other);
+        self.previous.iter_mut().for_each(|previous| previous.interrupted_sinks.retain(is_other));
+    }
+
     /// Records where a switch has left the old version.
     pub fn record_replaced_version(&mut self, savepoint: Option<&SnapshotId>, sources: &[SourcePositions]) {
         let Some(previous) = &mut self.previous else { return };

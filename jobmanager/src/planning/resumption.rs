@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use weir_coordination::metadata::{JobRecord, SourceRecord, State};
 use weir_coordination::restore::Planned;
-use weir_coordination::update::output_history;
+use weir_coordination::update::{output_history, retracts_old_rows};
 use weir_state::manifest::Manifest;
 use weir_store_client::StoreClient;
 use weir_types::changelog::Takes;
@@ -89,7 +89,16 @@ pub(super) fn check_exact(restored: &Planned, unfilled_sinks: &BTreeSet<String>)
 /// Rejects an edit that would retract rows which the state of an operator, or a changelog, has never had.
 pub(super) fn check_retractions(graph: &JobGraph, snapshot: &OpenedSnapshot) -> Result<()> {
     let Some(comparison) = &snapshot.comparison else { return Ok(()) };
-    if let Some((sink, reason)) = uncorrected_sinks(graph, snapshot).find(|(sink, _)| is_changelog(sink)) {
+    let is_continued = |operator: &Operator| {
+        let compared = operator.uid.as_ref().and_then(|uid| comparison.operator(uid));
+        compared.is_some_and(|compared| compared.from.is_some())
+    };
+    let lacks_rows = |sink: &Operator| {
+        let is_new = sink.spec.table().is_some_and(|(table, _)| snapshot.unfilled_sinks.contains(table));
+        is_new || !snapshot.plan.as_ref().is_some_and(|old| retracts_old_rows(old, graph, sink, is_continued))
+    };
+    let mut changelogs = uncorrected_sinks(graph, snapshot).filter(|(sink, _)| is_changelog(sink));
+    if let Some((sink, reason)) = changelogs.find(|(sink, _)| lacks_rows(sink)) {
         let message = format!("{} is a changelog, and would receive retractions of rows that it lacks", sink.name);
         return Err(Error::new(Code::FailedPrecondition, message).with_detail(reason).with_hint(REBUILD_HINT));
     }

@@ -80,6 +80,7 @@ impl Planner {
         }
         let migrations = graph.options.state_migrations.clone();
         graph.inherit_former_windows(&stored, |operator| stored_uid(&migrations, operator.uid.as_ref()?).cloned());
+        held.plan = Some(stored);
         Ok(warnings)
     }
 }

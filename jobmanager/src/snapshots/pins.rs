@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use weir_connector_control::{Catalogue, Loss, pinners};
-use weir_coordination::leader::Event as Decide;
+use weir_coordination::leader::Event as CoreEvent;
 use weir_coordination::metadata::State;
 use weir_replication::Node;
 use weir_service::Shutdown;
@@ -41,7 +41,7 @@ impl PinWatch {
             let answered = tokio::time::timeout(INTERVAL, self.store.wait_ready(Duration::ZERO)).await;
             self.store_is_away.store(!matches!(answered, Ok(Ok(()))), Ordering::Relaxed);
             for Loss { job, snapshot, reason } in self.look().await {
-                let event = Event::Core(Decide::CutOff { job, snapshot, reason });
+                let event = Event::Core(CoreEvent::CutOff { job, snapshot, reason });
                 if self.events.send(event).await.is_err() {
                     return;
                 }

@@ -51,7 +51,7 @@ pub(crate) async fn check_streams(store: &StoreClient, restoring: &Restoring) ->
 pub(crate) struct OpenedSnapshot {
     pub(crate) manifest: Manifest,
     pub(super) tables: BTreeMap<OperatorUid, Vec<StateTable>>,
-    /// The plan of the job that took the snapshot, until it is replaced by `comparison`.
+    /// The plan of the job that took the snapshot.
     pub(crate) plan: Option<Box<JobGraph>>,
     pub(crate) comparison: Option<PlanComparison>,
     /// The tables of the new job that may lack the results of the rows before the snapshot.

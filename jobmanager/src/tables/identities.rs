@@ -14,6 +14,7 @@ use weir_types::connector::{OptionEffect, TableIdentities, TableIdentity, TableR
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SinkSpec};
 use weir_types::ids::OperatorId;
 use weir_types::output::{CommittedSink, OutputTarget};
+use weir_types::update::OutputHistory;
 use weir_types::{Code, Error, Result};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -97,6 +98,28 @@ fn compare_with_record(
             identities.doubt(table, &successor.connector);
         }
     }
+}
+
+/// Returns the upsert tables of `new` that an earlier version has written, according to `history`, and that are empty now.
+pub(crate) async fn emptied_tables(
+    store: &StoreClient,
+    new: &JobGraph,
+    identities: &TableIdentities,
+    history: &OutputHistory,
+) -> Vec<TableIdentity> {
+    let mut emptied = Vec::new();
+    for (_, SinkSpec { connector: table, .. }) in sinks(new) {
+        let identity = identities.of(table);
+        let mut written = history.former_sinks.iter().chain(&history.abandoned_sinks);
+        if table.kind.writes_upserts(table)
+            && written.any(|old| old.relation(&identity) != TableRelation::Different)
+            && let Some(identifier) = of(store, table.kind).identity
+            && tokio::time::timeout(TIMEOUT, identifier.is_empty(table)).await == Ok(Ok(true))
+        {
+            emptied.push(identity);
+        }
+    }
+    emptied
 }
 
 /// Records the identities of the sinks of a new job, as far as their systems respond in time.

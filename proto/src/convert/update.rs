@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use weir_coordination::metadata::{
-    Command, JobUpdate, JobVersion, NewUpdate, UpdateChange, UpdatePlan, UpdateState, UpdateStep,
+    Command, JobUpdate, JobVersion, NewUpdate, PendingUndo, UpdateChange, UpdatePlan, UpdateState, UpdateStep,
 };
 use weir_types::ids::{BarrierId, JobId, RequestId, SnapshotId, StoreId};
 use weir_types::snapshot::SourcePositions;
@@ -23,11 +23,13 @@ fn malformed(error: serde_json::Error) -> Error {
 
 impl From<&Handover> for control::Handover {
     fn from(handover: &Handover) -> Self {
-        let Handover { previous, seeded_edges, corrections } = handover;
+        let Handover { previous, seeded_edges, corrections, abandoned, holds_sources } = handover;
         Self {
             previous: Some(previous.into()),
             seeded_edges: seeded_edges.clone(),
             corrections: serde_json::to_string(corrections).unwrap_or_default(),
+            abandoned: abandoned.as_ref().map(Into::into),
+            holds_sources: *holds_sources,
         }
     }
 }
@@ -36,11 +38,13 @@ impl TryFrom<control::Handover> for Handover {
     type Error = Error;
 
     fn try_from(handover: control::Handover) -> Result<Self> {
-        let control::Handover { previous, seeded_edges, corrections } = handover;
+        let control::Handover { previous, seeded_edges, corrections, abandoned, holds_sources } = handover;
         Ok(Self {
             previous: required("previous graph", previous)?.try_into()?,
             seeded_edges,
             corrections: serde_json::from_str(&corrections).map_err(malformed)?,
+            abandoned: abandoned.map(TryInto::try_into).transpose()?,
+            holds_sources,
         })
     }
 }
@@ -95,6 +99,10 @@ fn plan_from_pb(plan: pb::UpdatePlan) -> Result<Arc<UpdatePlan>> {
     }))
 }
 
+fn undo_from_pb(undo: pb::PendingUndo) -> Result<PendingUndo> {
+    Ok(PendingUndo { snapshot: SnapshotId::new(undo.snapshot)?, plan: plan_from_pb(required("plan", undo.plan)?)? })
+}
+
 impl From<&NewUpdate> for pb::BeginUpdate {
     fn from(update: &NewUpdate) -> Self {
         let NewUpdate { request, job, number, plan, steps } = update;
@@ -136,6 +144,7 @@ pub(super) fn change_to_pb(job: &JobId, number: u32, change: &UpdateChange) -> p
             splits: serde_json::to_string(splits).unwrap_or_default(),
         }),
         UpdateChange::Force => Change::Force(true),
+        UpdateChange::GiveUpUndo => Change::GiveUpUndo(true),
         UpdateChange::Cancel => Change::Cancel(true),
     };
     pb::ChangeUpdate { job: job.to_string(), number, change: Some(change) }
@@ -155,6 +164,7 @@ pub(super) fn change_from_pb(command: pb::ChangeUpdate) -> Result<Command> {
             splits: serde_json::from_str(&splits).map_err(malformed)?,
         }),
         Change::Force(_) => UpdateChange::Force,
+        Change::GiveUpUndo(_) => UpdateChange::GiveUpUndo,
         Change::Cancel(_) => UpdateChange::Cancel,
     };
     Ok(Command::ChangeUpdate { job: JobId::new(job)?, number, change })
@@ -173,6 +183,7 @@ impl From<&JobUpdate> for pb::Update {
             handover_barrier,
             version_barrier,
             history,
+            undo,
         } = update;
         Self {
             number: *number,
@@ -185,6 +196,10 @@ impl From<&JobUpdate> for pb::Update {
             handover_barrier: handover_barrier.0,
             version_barrier: version_barrier.0,
             history: serde_json::to_string(history).ok(),
+            undo: undo.as_ref().map(|PendingUndo { snapshot, plan }| pb::PendingUndo {
+                snapshot: snapshot.to_string(),
+                plan: Some(plan.as_ref().into()),
+            }),
         }
     }
 }
@@ -204,6 +219,7 @@ impl TryFrom<pb::Update> for JobUpdate {
             handover_barrier,
             version_barrier,
             history,
+            undo,
         } = update;
         Ok(Self {
             number,
@@ -217,6 +233,7 @@ impl TryFrom<pb::Update> for JobUpdate {
             handover_barrier: BarrierId(handover_barrier),
             version_barrier: BarrierId(version_barrier),
             history: history.as_deref().map(serde_json::from_str).transpose().map_err(malformed)?.unwrap_or_default(),
+            undo: undo.map(undo_from_pb).transpose()?,
         })
     }
 }

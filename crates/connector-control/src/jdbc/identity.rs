@@ -52,6 +52,15 @@ impl TableIdentifier for Jdbc {
         session.close();
         Ok(identity)
     }
+
+    async fn is_empty(&self, table: &ConnectorSpec) -> Result<bool> {
+        let mut session = connect(table).await?;
+        let name = session.describe_declared(table).await?.name;
+        let query = format!("SELECT 'row' FROM {} LIMIT 1", session.dialect().quote_table(&name));
+        let rows = session.strings(&query).await?;
+        session.close();
+        Ok(rows.is_empty())
+    }
 }
 
 /// Returns the value of a query, or `None` if the server withholds it or does not have it.

@@ -141,9 +141,12 @@ fn graph_changes(record: &JobRecord) -> u32 {
 }
 
 impl Core {
-    /// Starts to drive a job's update, if one is in progress.
+    /// Starts to drive a job's update, if one is in progress or its repair awaits a checkpoint.
     pub(super) fn enter_update(&mut self, turn: &mut Turn<'_>, job: &JobId) {
-        let is_active = |record: &&JobRecord| record.update.as_ref().is_some_and(|update| update.plan.is_some());
+        let is_active = |record: &&JobRecord| {
+            !record.state.is_terminal()
+                && record.update.as_ref().is_some_and(|update| update.plan.is_some() || update.undo.is_some())
+        };
         if let Some(record) = turn.job(job).filter(is_active)
             && !self.updates.contains_key(job)
         {
@@ -167,7 +170,9 @@ impl Core {
     /// Acts on the transitions in the replicated state. It precedes every event, so that no attempt mixes two graphs.
     pub(super) fn follow_updates(&mut self, turn: &mut Turn<'_>) {
         let stage = |record: &JobRecord| {
-            record.update.as_ref().map(|update| (update.number, update.state, update.graph_changes))
+            record.update.as_ref().map(|update| {
+                (update.number, update.state, update.graph_changes, update.undo.is_some(), record.state.is_terminal())
+            })
         };
         let changed = self.updates.iter().filter(|(job, driver)| turn.job(job).and_then(stage) != stage(&driver.known));
         for job in changed.map(|(job, _)| job.clone()).collect::<Vec<_>>() {
@@ -225,7 +230,9 @@ impl Core {
         }
         let is_urgent = matches!(
             driver.next,
-            NextStep::Propose(UpdateChange::Fail(_) | UpdateChange::Force | UpdateChange::AddSplits(_))
+            NextStep::Propose(
+                UpdateChange::Fail(_) | UpdateChange::Force | UpdateChange::AddSplits(_) | UpdateChange::GiveUpUndo
+            )
         );
         let is_free =
             self.jobs.get(job).is_some_and(|live| live.coordinator.runs() && live.coordinator.in_flight().is_none());
@@ -342,12 +349,17 @@ impl Core {
     pub(super) fn fail_rebuild(&mut self, turn: &mut Turn<'_>, job: &JobId, attempt: Attempt, error: &Error) -> bool {
         let Some(driver) = self.updates.get_mut(job) else { return false };
         let is_transient = error.code.is_retryable() || matches!(error.code, Code::Cancelled | Code::Fenced);
-        let can_go_back =
-            driver.known.update_state() == Some(UpdateState::Rebuilding) || driver.known.reversal().is_some();
-        if is_transient || !can_go_back || self.scheduler.attempt(job) != Some(attempt) {
+        if is_transient || self.scheduler.attempt(job) != Some(attempt) {
             return false;
         }
-        driver.next = NextStep::Propose(UpdateChange::Fail(error.clone()));
+        let known = &driver.known;
+        driver.next = if known.update_state() == Some(UpdateState::Rebuilding) || known.reversal().is_some() {
+            NextStep::Propose(UpdateChange::Fail(error.clone()))
+        } else if known.pending_undo().is_some() {
+            NextStep::Propose(UpdateChange::GiveUpUndo)
+        } else {
+            return false;
+        };
         self.schedule(turn, scheduler::Event::Resumed(job.clone(), attempt, error.clone()));
         true
     }

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use weir_types::ids::{Attempt, BarrierId, JobId, OperatorUid, SnapshotId};
-use weir_types::job::JobChange;
+use weir_types::job::{JobChange, JobState};
 use weir_types::output::{CommitMark, CommittedSink, OutputTarget, Settlement, Writers};
 use weir_types::snapshot::SnapshotState;
 use weir_types::transaction::SinkTransaction;
@@ -39,6 +39,11 @@ pub struct Output {
 }
 
 impl JobRecord {
+    /// Returns whether a user has ended the job without waiting for its pending output.
+    pub fn is_output_detached(&self) -> bool {
+        matches!(self.state, JobState::Cancelled | JobState::Suspended)
+    }
+
     /// Returns the job's sinks whose output is committed with snapshots.
     pub fn committed_sinks(&self) -> Vec<CommittedSink> {
         CommittedSink::of(&self.graph)

@@ -154,6 +154,7 @@ impl State {
             record.row_counts = row_counts;
             record.complete_update();
         }
+        self.complete_undo(&job);
         let retired = self.retire_superseded(now, &job, spares_failed);
         Ok(Applied { job: Some(job), snapshot: Some(snapshot), retired, ..Applied::default() })
     }

@@ -118,6 +118,7 @@ impl State {
         self.check_resumable(self.job(&predecessor)?)?;
         let id = new.id.clone();
         let applied = self.create_job(now, new)?;
+        self.inherit_undo(&predecessor, &id);
         let versions =
             self.jobs.get(&predecessor).zip(self.jobs.get(&id)).map(|(old, new)| old.versions_after_resume(new));
         if let Some(record) = self.jobs.get_mut(&id) {

@@ -20,11 +20,12 @@ use weir_types::job::{JobChange, JobState};
 use weir_types::output::CommittedSink;
 use weir_types::snapshot::{SnapshotKind, SnapshotState, SourcePositions};
 use weir_types::time::Millis;
-use weir_types::update::{Reversal, SavedState, ShadowRole, UpdateHistory, UpdateRecipe, WindowCuts};
+use weir_types::update::{Reversal, SavedState, ShadowRole, Undo, UpdateHistory, UpdateRecipe, WindowCuts};
 use weir_types::{Code, Error, Result};
 
 use super::{
-    Applied, JobRecord, PreviousPlan, Reply, SnapshotEntry, SourceRecord, State, Versions, next_state, no_job,
+    Applied, JobRecord, PendingUndo, PreviousPlan, Reply, SnapshotEntry, SourceRecord, State, Versions, next_state,
+    no_job,
 };
 use crate::checkpoint::Trigger;
 use crate::update::apply_cuts;
@@ -96,6 +97,11 @@ pub struct UpdatePlan {
 }
 
 impl UpdatePlan {
+    /// Returns the repair that the old version's tables need if the update is abandoned after its switch.
+    pub fn undo(&self) -> Option<&Undo> {
+        self.recipe.reversal.as_ref()?.undo.as_ref()
+    }
+
     /// Adds the new splits of a table to its sources in the combined graph and in the new version.
     fn add_splits(&mut self, added: &SourcePositions) {
         let original = |uid: &str| ShadowRole::parse(uid).map_or(uid, |(_, original)| original).to_owned();
@@ -163,6 +169,8 @@ pub struct JobUpdate {
     pub version_barrier: BarrierId,
     /// The lasting effects of this update and of earlier ones.
     pub history: UpdateHistory,
+    /// The repair that the old version has not completed, if the update was abandoned after its switch.
+    pub undo: Option<PendingUndo>,
 }
 
 /// A planned update.
@@ -180,7 +188,7 @@ pub struct NewUpdate {
     pub steps: Vec<UpdateStep>,
 }
 
-/// A transition of an update that has not ended.
+/// A transition of an update.
 #[derive(Clone, Debug, PartialEq)]
 pub enum UpdateChange {
     /// The savepoint of the old version is complete.
@@ -197,6 +205,8 @@ pub enum UpdateChange {
     Fail(Error),
     /// The old version runs on at a user's request.
     Cancel,
+    /// The old version has failed while it removed the rows of the abandoned one, and restarts without that repair.
+    GiveUpUndo,
 }
 
 impl JobRecord {
@@ -281,7 +291,7 @@ impl JobRecord {
         }
     }
 
-    fn restart_with(&mut self, version: &JobVersion, update: &mut JobUpdate) {
+    pub(super) fn restart_with(&mut self, version: &JobVersion, update: &mut JobUpdate) {
         let parallelism = self.graph.options.parallelism;
         self.graph = version.graph.clone();
         self.sources.clone_from(&version.sources);
@@ -342,8 +352,16 @@ impl JobRecord {
         apply_cuts(&mut self.graph, &plan.recipe.window_changes, cuts);
     }
 
-    fn abandon_update(&mut self, plan: &UpdatePlan, update: &mut JobUpdate, failure: Option<Error>) {
-        if let Some(Reversal { sql, explain, output, .. }) = self.reversal().cloned() {
+    /// `switched_at` is the checkpoint of the switch, if the job would restart from it.
+    fn abandon_update(
+        &mut self,
+        plan: &Arc<UpdatePlan>,
+        update: &mut JobUpdate,
+        switched_at: Option<SnapshotId>,
+        failure: Option<Error>,
+    ) {
+        if let Some(Reversal { sql, explain, output, undo }) = self.reversal().cloned() {
+            update.undo = undo.and(switched_at).map(|snapshot| PendingUndo { snapshot, plan: Arc::clone(plan) });
             self.prepare_sinks(&plan.old.graph);
             self.sql = sql;
             self.plan = explain;
@@ -458,8 +476,12 @@ impl State {
     }
 
     pub(super) fn change_update(&mut self, now: Millis, job: JobId, number: u32, change: UpdateChange) -> Reply {
+        if change == UpdateChange::GiveUpUndo {
+            return self.give_up_undo(job, number);
+        }
         let forced_at = if change == UpdateChange::Force { self.forced_barrier(self.job(&job)?) } else { None };
         let positions = self.recovery_point(&job).map(|entry| entry.sources.clone()).unwrap_or_default();
+        let newest = self.recovery_point(&job).map(|entry| (entry.id.clone(), entry.barrier));
         let record = self.jobs.get_mut(&job).ok_or_else(|| no_job(job.as_str()))?;
         let goes_back = matches!(change, UpdateChange::Fail(_) | UpdateChange::Cancel) && record.reversal().is_some();
         let current =
@@ -475,6 +497,7 @@ impl State {
             UpdateChange::Cut(_, cuts) => cuts.clone(),
             _ => WindowCuts::new(),
         };
+        let switched_at = newest.filter(|(_, barrier)| *barrier == update.handover_barrier).map(|(id, _)| id);
         match change {
             UpdateChange::Saved(savepoint) => update.savepoint = Some(savepoint),
             UpdateChange::AddSplits(added) => {
@@ -505,8 +528,9 @@ impl State {
                 update.history.abandoned_attempt = Some(record.attempt);
                 record.switch(&plan, &mut update, now, &cuts);
             }
-            UpdateChange::Fail(error) => record.abandon_update(&plan, &mut update, Some(error)),
-            UpdateChange::Cancel => record.abandon_update(&plan, &mut update, None),
+            UpdateChange::Fail(error) => record.abandon_update(&plan, &mut update, switched_at, Some(error)),
+            UpdateChange::Cancel => record.abandon_update(&plan, &mut update, switched_at, None),
+            UpdateChange::GiveUpUndo => {}
         }
         if update.state == UpdateState::Switching {
             update.history.output.record_final_positions(&positions);

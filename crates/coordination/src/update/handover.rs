@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::Result;
 use weir_types::deployment::Restore;
-use weir_types::graph::OperatorSpec;
+use weir_types::graph::{JobGraph, Operator, OperatorSpec};
 use weir_types::ids::OperatorUid;
 use weir_types::snapshot::{OperatorSnapshot, SourcePositions, SplitPosition};
-use weir_types::update::{Handover, ShadowRole, SinkCorrection, UpdateRecipe, previous_uid};
+use weir_types::update::{Handover, PathGraph, ShadowRole, SinkCorrection, UpdateRecipe};
 
 use super::operators::{find, uid};
 use super::{copies, listings, resync};
@@ -89,7 +89,13 @@ pub(crate) fn lay_out_handover(job: &JobRecord, plan: &UpdatePlan, mut restore: 
     let parts = restore.operators.clone();
     let mut job = Cow::Borrowed(job);
     restore.migrations = job.graph.options.state_migrations.clone();
-    let mut handover = Handover { previous: plan.old.graph.clone(), seeded_edges: Vec::new(), corrections: Vec::new() };
+    let mut handover = Handover {
+        previous: plan.old.graph.clone(),
+        seeded_edges: Vec::new(),
+        corrections: Vec::new(),
+        abandoned: None,
+        holds_sources: false,
+    };
     if job.update_state() == Some(UpdateState::Rebuilding) {
         handover.seeded_edges.clone_from(&plan.recipe.seeded_edges);
         if let Some(saved) = &plan.recipe.saved_state {
@@ -101,9 +107,10 @@ pub(crate) fn lay_out_handover(job: &JobRecord, plan: &UpdatePlan, mut restore: 
         }
     } else {
         handover.corrections.clone_from(&plan.recipe.corrections);
+        handover.holds_sources = plan.recipe.holds_sources;
         if let Some(combined) = &plan.combined {
             handover.previous = combined.graph.clone();
-            restore.operators = promote_shadows(&job, &parts);
+            restore.operators = promote_shadows(&job.graph, &parts);
         }
         // The plan has removed the splits of the topics that a table no longer reads.
         for source in &job.sources {
@@ -125,21 +132,54 @@ pub(crate) fn lay_out_handover(job: &JobRecord, plan: &UpdatePlan, mut restore: 
     }
     let mut prepared = lay_out(&job, Some(restore), true)?;
     if let Some(restore) = &mut prepared.restore {
-        let paths = || handover.corrections.iter().flat_map(SinkCorrection::paths);
-        for origin in &handover.previous.operators {
-            if paths().any(|path| path.is_previous && path.origin == origin.id) {
-                restore.operators.extend(renamed(&parts, uid(origin), &previous_uid(uid(origin))));
-            }
-        }
+        restore.operators.extend(origin_state(&handover, PathGraph::Previous, &parts));
     }
     prepared.handover = Some(Box::new(handover));
     Ok(prepared)
 }
 
+/// Makes an attempt of the old version remove the rows of the abandoned version of `plan`. `parts` is the checkpoint of
+/// the switch, which has the state of both.
+pub(crate) fn add_undo(prepared: &mut Prepared, plan: &UpdatePlan, parts: &[OperatorSnapshot]) {
+    let Some((undo, restore)) = plan.undo().zip(prepared.restore.as_mut()) else { return };
+    if undo.corrections.is_empty() {
+        return;
+    }
+    let handover = Handover {
+        previous: plan.combined.as_ref().unwrap_or(&plan.old).graph.clone(),
+        seeded_edges: Vec::new(),
+        corrections: undo.corrections.clone(),
+        abandoned: Some(plan.new.graph.clone()),
+        holds_sources: false,
+    };
+    let new_parts = if plan.combined.is_some() { promote_shadows(&plan.new.graph, parts) } else { parts.to_vec() };
+    restore.operators.extend(origin_state(&handover, PathGraph::Previous, parts));
+    restore.operators.extend(origin_state(&handover, PathGraph::Abandoned, &new_parts));
+    for origin in origins(&handover, PathGraph::Abandoned) {
+        if let Some(migration) = plan.new.graph.options.state_migrations.get(uid(origin)) {
+            restore.migrations.insert(PathGraph::Abandoned.state_uid(uid(origin)), migration.clone());
+        }
+    }
+    prepared.handover = Some(Box::new(handover));
+}
+
+/// Returns the operators of a graph other than the current one whose state the corrections read.
+fn origins(handover: &Handover, graph: PathGraph) -> impl Iterator<Item = &Operator> {
+    let operators = if graph == PathGraph::Previous { Some(&handover.previous) } else { handover.abandoned.as_ref() };
+    operators.into_iter().flat_map(|graph| &graph.operators).filter(move |origin| {
+        let mut paths = handover.corrections.iter().flat_map(SinkCorrection::paths);
+        paths.any(|path| path.graph == graph && path.origin == origin.id)
+    })
+}
+
+fn origin_state(handover: &Handover, graph: PathGraph, parts: &[OperatorSnapshot]) -> Vec<OperatorSnapshot> {
+    origins(handover, graph).flat_map(|origin| renamed(parts, uid(origin), &graph.state_uid(uid(origin)))).collect()
+}
+
 /// Gives each operator of the new graph the state of its shadow. A sink, or a source without a shadow, keeps its own.
-fn promote_shadows(job: &JobRecord, parts: &[OperatorSnapshot]) -> Vec<OperatorSnapshot> {
+fn promote_shadows(graph: &JobGraph, parts: &[OperatorSnapshot]) -> Vec<OperatorSnapshot> {
     let mut promoted = Vec::new();
-    for operator in &job.graph.operators {
+    for operator in &graph.operators {
         let own = uid(operator);
         let candidates = match operator.spec {
             OperatorSpec::Source(_) => vec![ShadowRole::Replay.uid(own), ShadowRole::Next.uid(own), own.to_owned()],

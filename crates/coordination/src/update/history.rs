@@ -5,19 +5,17 @@ use weir_types::connector::{SinkStorage, TableRelation};
 use weir_types::graph::Operator;
 use weir_types::ids::BarrierId;
 use weir_types::migration::StateVerdict;
-use weir_types::output::CommittedSink;
-use weir_types::update::{OutputHistory, PartialResult, Reversal};
+use weir_types::update::{OutputHistory, PartialResult};
 
 use super::UpdateInput;
 use super::operators::{downstream, find, uid, upstream};
+use super::reversal::may_keep_abandoned_rows;
 use super::shadow::Branch;
 use super::sink_table::{Sink, SinkTable};
 use super::sinks::{SinkEffect, SinkPlan};
 use super::sources::lineage;
 use super::steps::PARTIAL_SINK;
 use crate::metadata::{JobRecord, State};
-
-const ABANDONED_ROWS: &str = "the table may hold rows of the abandoned version";
 
 /// Returns the history that the last switch of a job, or of a job that it was restored from, has left, with the results
 /// that resumes have made partial since.
@@ -68,6 +66,7 @@ pub(super) fn extend(
     {
         let identity = input.identities.of(&filled.spec.connector);
         history.former_sinks.retain(|former| former.relation(&identity) != TableRelation::Same);
+        history.abandoned_sinks.retain(|abandoned| abandoned.relation(&identity) != TableRelation::Same);
     }
     for old in Sink::all(&input.job.graph).filter(|old| find(input.graph, old.uid()).is_none()) {
         let mut siblings = tables.iter().filter(|table| old.is_among(&table.old)).flat_map(|table| &table.new);
@@ -112,10 +111,8 @@ fn partial_results(
         if is_rebuilt || (effect == SinkEffect::Rewritten && !input.has_unknown_rows(uid)) {
             continue;
         }
-        let is_abandoned = matches!(effect, SinkEffect::Filled(_)) && may_keep_abandoned_rows(input, operator);
         let detail = match &compared.state {
             StateVerdict::Partial { changes } => Some(changes.join("; ")),
-            _ if is_abandoned => Some(ABANDONED_ROWS.to_owned()),
             _ => (effect == SinkEffect::Partial).then(|| PARTIAL_SINK.to_owned()),
         };
         let is_inherited =
@@ -128,24 +125,16 @@ fn partial_results(
             detail,
             update: input.number,
             since: None,
-            has_known_keys: !is_abandoned && table.is_some_and(|table| has_known_keys(input, table)),
+            has_known_keys: table.is_some_and(|table| has_known_keys(input, table)),
         }));
     }
     partial
 }
 
-/// Returns whether an abandoned version may have left rows in the table of a new sink that filling it does not replace.
-fn may_keep_abandoned_rows(input: &UpdateInput<'_>, sink: &Operator) -> bool {
-    let changes = input.graph.changelog(sink.id);
-    let Some((_, table)) = sink.spec.table().filter(|_| changes.delete || changes.update_before) else { return false };
-    let table = input.identities.of(table);
-    input.output.abandoned_sinks.iter().any(|old| old.relation(&table) != TableRelation::Different)
-}
-
 /// Returns whether a table can only have keys that the new version would have written, and the old one too if it did.
-fn has_known_keys(input: &UpdateInput<'_>, table: &SinkTable<'_>) -> bool {
+pub(super) fn has_known_keys(input: &UpdateInput<'_>, table: &SinkTable<'_>) -> bool {
     if table.old.is_empty() {
-        return !input.is_former_sink(&table.new[0].spec.connector);
+        return !input.is_former_sink(&table.new[0].spec.connector) && !may_keep_abandoned_rows(input, &table.new);
     }
     let keeps_keys = |sink: &Sink<'_>| {
         input.comparison.operator(sink.uid()).is_some_and(|compared| compared.has_same_keys)
@@ -156,32 +145,8 @@ fn has_known_keys(input: &UpdateInput<'_>, table: &SinkTable<'_>) -> bool {
 }
 
 /// Returns whether this update leaves state before a new sink partial.
-fn has_partial_input(input: &UpdateInput<'_>, sink: Sink<'_>) -> bool {
+pub(super) fn has_partial_input(input: &UpdateInput<'_>, sink: Sink<'_>) -> bool {
     let feeders = upstream(input.graph, sink.operator.id, |_| false);
     let mut compared = feeders.iter().filter_map(|feeder| input.comparison.operator(uid(feeder)));
     compared.any(|compared| matches!(compared.state, StateVerdict::Partial { .. }))
-}
-
-/// Returns the way back after the switch. A sink without transactions keeps the rows that the new version has written.
-pub(super) fn reversal(input: &UpdateInput<'_>, tables: &[SinkTable<'_>], sinks: &SinkPlan) -> Reversal {
-    let committed = CommittedSink::of(input.graph);
-    let shows_new_results = |sink: &Sink<'_>| {
-        let is_changed = sinks.effect(sink.operator.id) != SinkEffect::Kept || has_partial_input(input, *sink);
-        is_changed && sink.storage() == SinkStorage::Stored && committed.iter().all(|other| other.uid != sink.uid())
-    };
-    let mut output = input.output.clone();
-    for table in tables.iter().filter(|table| table.new.iter().any(shows_new_results)) {
-        let identity = input.identities.of(&table.new[0].spec.connector);
-        if table.old.is_empty() && !output.abandoned_sinks.contains(&identity) {
-            output.abandoned_sinks.push(identity);
-        }
-        output.partial.extend(table.old.iter().map(|old| PartialResult {
-            uid: old.uid().to_owned(),
-            detail: ABANDONED_ROWS.to_owned(),
-            update: input.number,
-            since: None,
-            has_known_keys: has_known_keys(input, table),
-        }));
-    }
-    Reversal { sql: input.job.sql.clone(), explain: input.job.plan.clone(), output }
 }

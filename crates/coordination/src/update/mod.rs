@@ -20,6 +20,7 @@ mod results;
 mod resync;
 mod resync_schedule;
 mod returning_sources;
+mod reversal;
 mod rollback;
 mod shadow;
 mod sink_table;
@@ -45,8 +46,9 @@ use crate::restore::Extent;
 use dead_letters::DeadLetterWriters;
 use former_sources::FormerSources;
 pub use handover::progress;
-pub(crate) use handover::{has_equal_event_times, is_caught_up, lay_out_handover};
+pub(crate) use handover::{add_undo, has_equal_event_times, is_caught_up, lay_out_handover};
 pub use history::output_history;
+pub use results::retracts_old_rows;
 pub use resync::{Resync, halted_sources, is_inherent_rejection};
 pub use resync_schedule::{Drift, ResyncSchedule};
 pub use returning_sources::with_former_starts;
@@ -269,7 +271,7 @@ fn design(input: &UpdateInput<'_>, reuse: StateReuse) -> Result<UpdateDesign> {
     recipe.output.former_starts = returning_sources::former_starts(input);
     returning_sources::check_input(input, &new, combined.as_ref(), &recipe)?;
     let steps = steps::describe(input, &next, combined.as_ref(), &recipe, &sinks);
-    recipe.reversal = Some(history::reversal(input, &tables, &sinks));
+    reversal::plan(input, &tables, &sinks, &mut recipe);
     recipe.corrections = sinks.corrections;
     resync::finish(input, combined.as_ref(), &mut recipe)?;
     Ok(UpdateDesign { combined, new, recipe, steps })

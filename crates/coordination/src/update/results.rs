@@ -11,10 +11,11 @@ use weir_types::graph::{
     AggregateFunction, AggregateSpec, Exchange, GroupAggregateSpec, JobGraph, Operator, OperatorSpec, RankFunction,
     RankSpec, RowChanges,
 };
-use weir_types::update::ResultPath;
+use weir_types::ids::OperatorId;
+use weir_types::update::{PathGraph, ResultPath};
 
 use super::UpdateInput;
-use super::operators::{expressions, holds_results, uid};
+use super::operators::{expressions, find, holds_results, uid};
 use super::shadow::Branch;
 
 /// The maximum number of paths to one sink. Nested unions can have exponentially many.
@@ -44,7 +45,7 @@ pub(super) fn old_paths(input: &UpdateInput<'_>, sink: &Operator) -> Option<Vec<
     if primary_key(sink).is_empty() && is_volatile(input, &paths) {
         return None;
     }
-    Some(paths.into_iter().map(|path| ResultPath { is_previous: true, ..path }).collect())
+    Some(paths.into_iter().map(|path| ResultPath { graph: PathGraph::Previous, ..path }).collect())
 }
 
 /// Returns whether paths of the old version can give other values than the sink has received.
@@ -74,7 +75,7 @@ pub(super) fn paths(graph: &JobGraph, sink: &Operator) -> Option<Vec<ResultPath>
             steps.insert(0, id);
             pending.extend(graph.inputs(id).map(|edge| (edge.from, steps.clone())));
         } else if holds_results(graph, operator) && paths.len() < PATHS_MAX {
-            paths.push(ResultPath { is_previous: false, origin: id, steps, is_counted: false });
+            paths.push(ResultPath { graph: PathGraph::Current, origin: id, steps, is_counted: false });
         } else {
             return None;
         }
@@ -127,5 +128,28 @@ pub(super) fn collect(branch: &mut Branch, sink: &Operator) -> Vec<ResultPath> {
     branch.graph.options.state_ttls.insert(uid(sink).to_owned(), 0);
     branch.rebuilt.insert(sink.id);
     branch.collectors.insert(sink.id);
-    vec![ResultPath { is_previous: true, origin: sink.id, steps: Vec::new(), is_counted }]
+    vec![ResultPath { graph: PathGraph::Previous, origin: sink.id, steps: Vec::new(), is_counted }]
+}
+
+/// Returns whether the new version of a sink retracts exactly the rows that the old one has written, provided that every
+/// operator for which `is_continued` holds keeps its state. That is so if only the input of such state has changed.
+pub fn retracts_old_rows(
+    old: &JobGraph,
+    new: &JobGraph,
+    sink: &Operator,
+    is_continued: impl Fn(&Operator) -> bool,
+) -> bool {
+    let Some(old_sink) = find(old, uid(sink)).filter(|old| old.schema == sink.schema) else { return false };
+    let Some((old_paths, new_paths)) = paths(old, old_sink).zip(paths(new, sink)) else { return false };
+    let is_same = |old_id: OperatorId, new_id: OperatorId| {
+        let both = old.operator(old_id).zip(new.operator(new_id));
+        both.is_some_and(|(old, new)| old.spec == new.spec && old.schema == new.schema)
+    };
+    old_paths.len() == new_paths.len()
+        && old_paths.iter().zip(&new_paths).all(|(old_path, new_path)| {
+            is_same(old_path.origin, new_path.origin)
+                && new.operator(new_path.origin).is_some_and(&is_continued)
+                && old_path.steps.len() == new_path.steps.len()
+                && old_path.steps.iter().zip(&new_path.steps).all(|(old, new)| is_same(*old, *new))
+        })
 }

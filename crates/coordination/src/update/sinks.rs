@@ -14,6 +14,7 @@ use weir_types::update::{ResultPath, SinkCorrection};
 use super::dead_letters::new_failures;
 use super::operators::{downstream, is_stateful, uid, upstream};
 use super::results::{collect, is_correctable, is_volatile, new_paths, old_paths, paths};
+use super::reversal::may_keep_abandoned_rows;
 use super::rollback::{Resumption, resumption};
 use super::shadow::Branch;
 use super::sink_table::{Sink, SinkTable};
@@ -120,7 +121,8 @@ impl SinkPlan {
         let is_refilled = input.is_rollback
             && !input.is_from_now()
             && input.output.refillable_sinks.iter().any(|old| old.relation(&identity) == TableRelation::Same);
-        let is_former = !is_refilled && input.is_former_sink(&first.spec.connector);
+        let is_former =
+            (!is_refilled && input.is_former_sink(&first.spec.connector)) || may_keep_abandoned_rows(input, sinks);
         let is_upsert = first.spec.connector.takes() == Takes::AllButUpdateBefore && !first.spec.primary_key.is_empty();
         let is_updating = sinks.iter().any(|sink| is_correctable(input.graph, sink.operator));
         if input.is_from_now() {
@@ -134,7 +136,8 @@ impl SinkPlan {
             }
         } else if is_former && !(is_upsert && input.accepts_stale_keys) {
             return Err(obstacle(format!(
-                "{} already has rows from an earlier version of the job, which would be repeated or left behind",
+                "{} already has rows from an earlier version of the job, which would be repeated or left behind; \
+                 empty the table, or create the topic or stream again",
                 first.operator.name
             )));
         }
@@ -227,7 +230,7 @@ impl SinkPlan {
 }
 
 /// Returns a correction without any results.
-fn correction(old: Sink<'_>, new: Sink<'_>) -> SinkCorrection {
+pub(super) fn correction(old: Sink<'_>, new: Sink<'_>) -> SinkCorrection {
     let columns = new.operator.schema.fields().iter();
     SinkCorrection {
         sink: new.operator.id,

@@ -196,6 +196,18 @@ impl ErrorHandler {
         })
     }
 
+    /// Returns a handler that drops failed rows silently, for the results of a version that has been abandoned.
+    pub(crate) fn ignoring(graph: &JobGraph, operator: &Operator) -> Self {
+        Self {
+            origin: Origin { job: graph.name.clone(), operator: operator.name.clone(), table: String::new() },
+            percent_max: 100,
+            outcome: Outcome::Ignored,
+            warnings: SourceWarnings::default(),
+            window: ErrorWindow::default(),
+            letters: Vec::new(),
+        }
+    }
+
     /// Makes the handler skip failed rows without a limit, for rows that are evaluated once more.
     pub(crate) fn only_skipping(self) -> Self {
         Self { outcome: Outcome::Counted, percent_max: 100, ..self }

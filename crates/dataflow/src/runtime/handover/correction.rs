@@ -16,7 +16,7 @@ use weir_types::dead_letters::ErrorMode;
 use weir_types::graph::{Operator, OperatorSpec};
 use weir_types::ids::Parallelism;
 use weir_types::key_range::KeyRange;
-use weir_types::update::{ResultPath, SinkCorrection};
+use weir_types::update::{PathGraph, ResultPath, SinkCorrection};
 use weir_types::{Error, Result};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -124,19 +124,24 @@ pub(super) fn replaced_key(plan: &SubtaskPlan, correction: &SinkCorrection) -> O
 }
 
 /// Returns whether the sources must wait for a snapshot, because a row's correction and its later changes may be written by
-/// different subtasks.
+/// different subtasks, or because the update must stay reversible.
 pub(crate) fn must_hold_sources(plan: &SubtaskPlan) -> bool {
-    plan.handover.iter().flat_map(|handover| &handover.corrections).any(|correction| {
-        let Some(chain) = plan.graph.chain_of(correction.sink) else { return true };
-        let is_chained = correction.new.iter().all(|path| !path.is_previous && chain.operators.contains(&path.origin));
-        let is_local = is_chained
-            && correction.order.is_none()
-            && correction.stored.is_none()
-            && (correction.old.is_empty() || merge_key(plan, correction).is_some());
-        let name = plan.graph.operator(correction.sink).map(|sink| &sink.name);
-        let writers = plan.graph.operators.iter().filter(|operator| Some(&operator.name) == name);
-        writers.count() > 1 || correction.new.len() > 1 || (chain.parallelism > Parallelism::ONE && !is_local)
-    })
+    let Some(handover) = &plan.handover else { return false };
+    handover.holds_sources
+        || handover.corrections.iter().any(|correction| {
+            let Some(chain) = plan.graph.chain_of(correction.sink) else { return true };
+            let is_chained = correction
+                .new
+                .iter()
+                .all(|path| path.graph == PathGraph::Current && chain.operators.contains(&path.origin));
+            let is_local = is_chained
+                && correction.order.is_none()
+                && correction.stored.is_none()
+                && (correction.old.is_empty() || merge_key(plan, correction).is_some());
+            let name = plan.graph.operator(correction.sink).map(|sink| &sink.name);
+            let writers = plan.graph.operators.iter().filter(|operator| Some(&operator.name) == name);
+            writers.count() > 1 || correction.new.len() > 1 || (chain.parallelism > Parallelism::ONE && !is_local)
+        })
 }
 
 impl Correction {

@@ -18,7 +18,7 @@ use futures::{StreamExt, TryStreamExt};
 use weir_types::graph::Operator;
 use weir_types::ids::{OperatorId, OperatorUid};
 use weir_types::output::CommittedSink;
-use weir_types::update::{ResultPath, SinkCorrection};
+use weir_types::update::{PathGraph, ResultPath, SinkCorrection};
 use weir_types::{Error, Result};
 
 use crate::element::Batch;
@@ -73,7 +73,8 @@ pub(crate) fn initial_rows(
         let seeded = edges.enumerate().filter(|(_, (edge, _))| handover.seeded_edges.contains(edge));
         let links: Vec<usize> = seeded.map(|(link, _)| link).collect();
         let batches: LocalBoxStream<'static, Result<Batch>> = if !links.is_empty() {
-            let path = ResultPath { is_previous: false, origin: operator.id, steps: Vec::new(), is_counted: false };
+            let path =
+                ResultPath { graph: PathGraph::Current, origin: operator.id, steps: Vec::new(), is_counted: false };
             let scan = ResultScan::new(plan, &path, plan.key_range, None)?;
             stream::try_unfold(scan, |mut scan| async move {
                 Ok(scan.next().await?.map(|rows| (Batch::inserts(rows), scan)))

@@ -16,7 +16,7 @@ use weir_state::{Horizon, RestoredRows, StateReader, columns, open_store};
 use weir_types::graph::{self, JobGraph, OperatorSpec, Output};
 use weir_types::ids::OperatorId;
 use weir_types::key_range::KeyRange;
-use weir_types::update::{ResultPath, previous_uid};
+use weir_types::update::{PathGraph, ResultPath};
 use weir_types::{Error, Result};
 
 use super::difference::{UpdateForm, difference};
@@ -53,10 +53,12 @@ pub(super) struct ResultScan {
 
 /// Returns the graph that contains the operators of a path.
 pub(super) fn graph_of<'p>(plan: &'p SubtaskPlan, path: &ResultPath) -> &'p JobGraph {
-    match &plan.handover {
-        Some(handover) if path.is_previous => &handover.previous,
-        _ => &plan.graph,
-    }
+    let other = plan.handover.as_ref().and_then(|handover| match path.graph {
+        PathGraph::Current => None,
+        PathGraph::Previous => Some(&handover.previous),
+        PathGraph::Abandoned => handover.abandoned.as_ref(),
+    });
+    other.unwrap_or(&plan.graph)
 }
 
 fn operator(graph: &JobGraph, id: OperatorId) -> Result<&graph::Operator> {
@@ -78,8 +80,7 @@ impl ResultScan {
         let graph = graph_of(plan, path);
         let origin = operator(graph, path.origin)?;
         let restore = plan.restore.as_ref().ok_or_else(|| Error::internal("a handover has no snapshot"))?;
-        let own = origin.uid.clone().unwrap_or_default();
-        let own = if path.is_previous { previous_uid(&own) } else { own };
+        let own = path.graph.state_uid(origin.uid.as_deref().unwrap_or_default());
         let migration = restore.migrations.get(&own);
         let uid = migration.and_then(|migration| migration.from.clone()).unwrap_or(own);
         let mut parts: Vec<_> = restore.operators.iter().filter(|part| part.uid == uid).cloned().collect();
@@ -95,9 +96,16 @@ impl ResultScan {
             let stateless @ graph::Operator { spec, schema, name, .. } = operator(graph, *id)?;
             let step: Box<dyn Operator> = match spec {
                 OperatorSpec::Calc(calc) => {
-                    let errors = ErrorHandler::of(graph, stateless, &warnings.cloned().unwrap_or_default());
+                    // A row on which the abandoned version fails has never reached its table.
+                    let errors = match path.graph {
+                        PathGraph::Abandoned => Some(ErrorHandler::ignoring(graph, stateless)),
+                        PathGraph::Current | PathGraph::Previous => {
+                            let warnings = warnings.cloned().unwrap_or_default();
+                            ErrorHandler::of(graph, stateless, &warnings).map(ErrorHandler::only_skipping)
+                        }
+                    };
                     let calc = Calc::from_spec(calc, input_schema(graph, *id, 0)?, schema)?;
-                    Box::new(calc.handling_errors(errors.map(ErrorHandler::only_skipping)))
+                    Box::new(calc.handling_errors(errors))
                 }
                 OperatorSpec::Unnest(unnest) => {
                     Box::new(Unnest::new(unnest.clone(), Arc::clone(schema), BatchLimits::default().rows))

@@ -96,13 +96,11 @@ async fn check_replaced_table(server: &DatabaseServer, job: &mut UpdatedJob) {
     job.update(&totals("two", "SUM(ABS(v))"));
     assert_eq!(server.sql("SELECT v FROM totals"), ["3"]);
 
+    server.sql("UPDATE totals SET v = 100");
     let failed = job.cluster.weir(&["update", &job.id, &job.file(&totals("two", "-SUM(ABS(v))"))]);
     assert!(failed.stderr.contains("has failed"), "{}", failed.stderr);
     job.new_output().await;
     let warnings = |job: &UpdatedJob| job.cluster.weir_json(&["update", &job.id, "--status"])["warnings"].to_string();
-    assert!(warnings(job).contains("rows of the abandoned version"), "{}", warnings(job));
-    server.sql("UPDATE totals SET v = 100");
-    job.update(&totals("two", "SUM(ABS(v))"));
     assert_eq!((server.sql("SELECT v FROM totals"), warnings(job)), (vec!["3".to_owned()], "[]".to_owned()));
 
     // An exactly-once sink stages its rows, so only the commit meets the constraint.
@@ -112,4 +110,45 @@ async fn check_replaced_table(server: &DatabaseServer, job: &mut UpdatedJob) {
     job.update(&staged("SUM(ABS(v)) + 1"));
     job.new_output().await;
     assert_eq!(server.sql("SELECT v FROM totals"), ["4"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_that_fails_after_its_switch_leaves_no_row_in_an_upsert_table() {
+    let Some(server) = DatabaseServer::start(Product::Postgres) else { return };
+    server.sql(
+        "CREATE TABLE totals (k BIGINT PRIMARY KEY, v BIGINT); CREATE TABLE picky (k BIGINT PRIMARY KEY, v BIGINT);
+         CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+           WHILE NOT EXISTS (SELECT FROM totals WHERE k > 100) LOOP PERFORM pg_sleep(0.02); END LOOP;
+           RAISE check_violation;
+         END $$;
+         CREATE TRIGGER refuse BEFORE INSERT ON picky FOR EACH ROW EXECUTE FUNCTION refuse()",
+    );
+    let script = |inserts: &str| {
+        let table = |name| {
+            let options = sink_options(&server, name);
+            format!("CREATE TABLE {name} (k BIGINT, v BIGINT, PRIMARY KEY (k) NOT ENFORCED) WITH ({options});")
+        };
+        format!("{} {} {SUMS} {inserts}", table("totals"), table("picky"))
+    };
+    let old = "INSERT INTO totals SELECT k, SUM(v) FROM input GROUP BY k;";
+    let picky = "INSERT INTO picky SELECT k, SUM(v) FROM input GROUP BY k HAVING SUM(v) > 0;";
+    let mut job = UpdatedJob::start(&script(old), &[(1, 2), (2, 9)]).await;
+    let mut total = 2;
+    // The first edit keeps the state, and the second one rebuilds it. `picky` fails only after `totals` has a new key.
+    for select in ["k + 100, SUM(v) FROM input GROUP BY k", "k + v + 100, SUM(v) FROM input GROUP BY k + v"] {
+        let edited = script(&format!("INSERT INTO totals SELECT {select}; {picky}"));
+        let failed = job.cluster.weir(&["update", &job.id, &job.file(&edited)]);
+        assert!(failed.stderr.contains("has failed"), "{}", failed.stderr);
+        job.append(&[(1, 1)]);
+        total += 1;
+        job.new_output().await;
+        assert_eq!(server.sql("SELECT k || '=' || v FROM totals ORDER BY k"), [format!("1={total}"), "2=9".to_owned()]);
+        assert_eq!(job.cluster.weir_json(&["update", &job.id, "--status"])["warnings"].to_string(), "[]");
+    }
+
+    server.sql("DROP TRIGGER refuse ON picky; INSERT INTO picky VALUES (7, 7)");
+    job.assert_rejects(&script(&format!("{old} {picky}")), "empty the table");
+    server.sql("TRUNCATE picky");
+    job.update(&script(&format!("{old} {picky}")));
+    assert_eq!(server.sql("SELECT k || '=' || v FROM picky ORDER BY k"), ["1=4", "2=9"]);
 }

@@ -1,0 +1,96 @@
+//! Tracks the repair of a job's tables after an update was abandoned between its switch and its first snapshot.
+//!
+//! Invariant: the tables count as partial until a snapshot has confirmed the repair, so a repair that never runs is
+//! still reported.
+
+use std::sync::Arc;
+
+use weir_types::ids::{JobId, SnapshotId};
+use weir_types::update::UpdateHistory;
+use weir_types::{Code, Error, Result};
+
+use super::{Applied, JobRecord, JobUpdate, JobVersion, Reply, State, UpdatePlan, no_job};
+
+/// An abandoned update whose rows the old version has yet to remove.
+#[derive(Clone, Debug, PartialEq)]
+pub struct PendingUndo {
+    /// The checkpoint of the switch. Every attempt that starts from it performs the repair.
+    pub snapshot: SnapshotId,
+    /// The plan of the abandoned update.
+    pub plan: Arc<UpdatePlan>,
+}
+
+impl JobRecord {
+    /// Returns the repair that the job has not completed.
+    pub fn pending_undo(&self) -> Option<&PendingUndo> {
+        self.update.as_ref()?.undo.as_ref()
+    }
+}
+
+impl State {
+    /// Rejects an update that would replace a repair. A job that cannot complete the repair can still be updated.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE`, so that a client repeats its request.
+    pub fn check_not_undoing(&self, job: &JobRecord) -> Result<()> {
+        if job.pending_undo().is_none() || self.fails_repeatedly(job) {
+            return Ok(());
+        }
+        let message = format!("job {} is removing the rows of an abandoned update from its tables", job.id);
+        Err(Error::new(Code::Unavailable, message).with_hint("Try again after the job's next checkpoint."))
+    }
+
+    pub(super) fn give_up_undo(&mut self, job: JobId, number: u32) -> Reply {
+        let record = self.jobs.get_mut(&job).ok_or_else(|| no_job(job.as_str()))?;
+        let mut update = record
+            .update
+            .take_if(|update| update.number == number && update.undo.is_some())
+            .ok_or_else(|| Error::fenced(format!("job {job} is not undoing update {number}")))?;
+        update.undo = None;
+        record.restart_with(&JobVersion { graph: record.graph.clone(), sources: record.sources.clone() }, &mut update);
+        record.update = Some(update);
+        Ok(Applied { job: Some(job), ..Applied::default() })
+    }
+
+    /// Ends the repair of a job that has completed a snapshot.
+    pub(super) fn complete_undo(&mut self, job: &JobId) {
+        // An attempt that fell back to an older snapshot has not performed the repair.
+        let has_fallen_back = |job: &JobRecord| job.fallback.as_ref().is_some_and(|last| last.attempt == job.attempt);
+        let is_repaired = !self.jobs.get(job).is_some_and(has_fallen_back);
+        let mut next = Some(job.clone());
+        while let Some(record) = next.and_then(|job| self.jobs.get_mut(&job))
+            && let Some(update) = &mut record.update
+            && let Some(pending) = update.undo.take()
+        {
+            if is_repaired && let Some(undo) = pending.plan.undo() {
+                update.history.output.clone_from(&undo.output);
+            }
+            next = record.predecessor.clone();
+        }
+    }
+
+    /// Passes the repair to a job that resumes the same plan from the checkpoint of the switch.
+    pub(super) fn inherit_undo(&mut self, predecessor: &JobId, successor: &JobId) {
+        let Some((old, new)) = self.jobs.get(predecessor).zip(self.jobs.get(successor)) else { return };
+        let Some((update, pending)) = old.update.as_ref().zip(old.pending_undo()) else { return };
+        let layout = |job: &JobRecord| {
+            Vec::from_iter(job.graph.operators.iter().map(|operator| (operator.id, operator.uid.clone())))
+        };
+        let restored = new.restore.as_ref().and_then(|restore| restore.snapshot.as_ref());
+        if restored != Some(&pending.snapshot) || old.sql != new.sql || layout(old) != layout(new) {
+            return;
+        }
+        let inherited = JobUpdate {
+            number: update.number,
+            state: update.state,
+            failure: update.failure.clone(),
+            steps: update.steps.clone(),
+            history: UpdateHistory { output: update.history.output.clone(), ..UpdateHistory::default() },
+            undo: Some(pending.clone()),
+            ..JobUpdate::default()
+        };
+        if let Some(record) = self.jobs.get_mut(successor) {
+            record.update = Some(inherited);
+        }
+    }
+}

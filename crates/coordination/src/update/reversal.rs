@@ -1,0 +1,111 @@
+//! Plans the return to the old version after the switch, before the new version has completed a snapshot.
+//!
+//! A sink without transactions shows the new version's rows at once. The old version therefore corrects an upsert table
+//! back, by comparing the states of both versions in the checkpoint of the switch.
+//!
+//! Invariant: until its first snapshot, the new version writes only keys that are in one of these states, or that the old
+//! version writes too when it reads the same input again.
+
+use weir_types::changelog::Takes;
+use weir_types::connector::{SinkStorage, TableRelation};
+use weir_types::output::CommittedSink;
+use weir_types::update::{PartialResult, PathGraph, ResultPath, Reversal, SinkCorrection, Undo, UpdateRecipe};
+
+use super::UpdateInput;
+use super::history::{has_known_keys, has_partial_input};
+use super::results::old_paths;
+use super::sink_table::{Sink, SinkTable};
+use super::sinks::{SinkEffect, SinkPlan, correction};
+
+const ABANDONED_ROWS: &str = "the table may hold rows of the abandoned version";
+
+/// The way in which an upsert table loses the rows of an abandoned version.
+enum Repair {
+    /// The table receives nothing before the new version has read input.
+    NotNeeded,
+    Correction(SinkCorrection),
+    Impossible,
+}
+
+/// Adds the way back to a recipe.
+pub(super) fn plan(input: &UpdateInput<'_>, tables: &[SinkTable<'_>], sinks: &SinkPlan, recipe: &mut UpdateRecipe) {
+    let committed = CommittedSink::of(input.graph);
+    let shows_new_results = |sink: &Sink<'_>| {
+        let is_changed = sinks.effect(sink.operator.id) != SinkEffect::Kept || has_partial_input(input, *sink);
+        is_changed && sink.storage() == SinkStorage::Stored && committed.iter().all(|other| other.uid != sink.uid())
+    };
+    let mut output = input.output.clone();
+    let mut undo = Undo { corrections: Vec::new(), output: input.output.clone() };
+    for table in tables.iter().filter(|table| table.new.iter().any(shows_new_results)) {
+        let identity = input.identities.of(&table.new[0].spec.connector);
+        if table.old.is_empty() && !output.abandoned_sinks.contains(&identity) {
+            output.abandoned_sinks.push(identity);
+        }
+        let has_known_keys = has_known_keys(input, table);
+        let marks = table.old.iter().map(|old| PartialResult {
+            uid: old.uid().to_owned(),
+            detail: ABANDONED_ROWS.to_owned(),
+            update: input.number,
+            since: None,
+            has_known_keys,
+        });
+        output.partial.extend(marks.clone());
+        match repair(input, table, sinks) {
+            Repair::NotNeeded => recipe.holds_sources = true,
+            Repair::Correction(correction) => {
+                recipe.holds_sources |= !has_known_keys;
+                undo.corrections.push(correction);
+            }
+            Repair::Impossible => undo.output.partial.extend(marks),
+        }
+    }
+    undo.output.abandoned_sinks.clone_from(&output.abandoned_sinks);
+    let undo = (undo.output != output).then_some(undo);
+    recipe.reversal = Some(Reversal { sql: input.job.sql.clone(), explain: input.job.plan.clone(), output, undo });
+}
+
+fn repair(input: &UpdateInput<'_>, table: &SinkTable<'_>, sinks: &SinkPlan) -> Repair {
+    // A resync that is abandoned is repeated, and the results of a table that may have moved are not the old version's.
+    let is_repairable = input.resync.is_none() && !table.may_have_moved(input) && !table.has_other_writers(input);
+    let Some(old) = table.old.first().filter(|old| is_repairable && is_upsert(**old)) else {
+        return Repair::Impossible;
+    };
+    let is_own = |correction: &&SinkCorrection| table.new.iter().any(|sink| sink.operator.id == correction.sink);
+    let forward: Vec<_> = sinks.corrections.iter().filter(is_own).collect();
+    if forward.is_empty() {
+        return Repair::NotNeeded;
+    }
+    let in_state: Option<Vec<_>> = table.old.iter().map(|old| old_paths(input, old.operator)).collect();
+    let old_results = match (in_state, forward.as_slice()) {
+        (Some(paths), _) => {
+            paths.concat().into_iter().map(|path| ResultPath { graph: PathGraph::Current, ..path }).collect()
+        }
+        (None, [collected]) if !collected.old.is_empty() => collected.old.clone(),
+        (None, _) => return Repair::Impossible,
+    };
+    let abandoned = |path: &ResultPath| match path.graph {
+        PathGraph::Current => ResultPath { graph: PathGraph::Abandoned, ..path.clone() },
+        PathGraph::Previous | PathGraph::Abandoned => path.clone(),
+    };
+    Repair::Correction(SinkCorrection {
+        old: forward.iter().flat_map(|correction| &correction.new).map(abandoned).collect(),
+        new: old_results,
+        // The new version may have changed any row, by its corrections or with new input.
+        rewrites_all: true,
+        ..correction(table.new[0], *old)
+    })
+}
+
+fn is_upsert(sink: Sink<'_>) -> bool {
+    sink.spec.connector.takes() == Takes::AllButUpdateBefore && !sink.spec.primary_key.is_empty()
+}
+
+/// Returns whether an abandoned version may have left keys in the table of new statements that filling it does not replace.
+pub(super) fn may_keep_abandoned_rows(input: &UpdateInput<'_>, sinks: &[Sink<'_>]) -> bool {
+    sinks.iter().any(|sink| {
+        let table = input.identities.of(&sink.spec.connector);
+        let changes = input.graph.changelog(sink.operator.id);
+        (changes.delete || changes.update_before)
+            && input.output.abandoned_sinks.iter().any(|old| old.relation(&table) != TableRelation::Different)
+    })
+}
