@@ -209,6 +209,7 @@ fn config(idle_interval_ms: u64) -> Config {
         graph_hash: |_| String::new(),
         next_scheduled: |_, since| Ok(since),
         discovery_interval: |_| None,
+        slot_checks: None,
     }
 }
 

@@ -24,7 +24,8 @@ use crate::snapshots::roots::probe_configured;
 use crate::{http, rpc};
 
 /// The program's name and environment prefix, for configuration and logging.
-pub const PROGRAM: Program = Program { name: "weir-jobmanager", env_prefix: "WEIR_JOBMANAGER_" };
+pub const PROGRAM: Program =
+    Program { name: "weir-jobmanager", env_prefix: "WEIR_JOBMANAGER_", snapshot_events_max: 16_384 };
 
 /// A description of what anyone can do to a JobManager that runs without certificates.
 pub(crate) const UNSECURED: &str =
@@ -116,7 +117,7 @@ pub fn start(args: &Args) -> Result<()> {
     let Some(config) = weir_service::config::load::<Config>(PROGRAM, &args.service, &args.overrides())? else {
         return Ok(());
     };
-    weir_service::log::init(PROGRAM.name, &config.log)?;
+    weir_service::log::init(PROGRAM, &config.log)?;
     let secured = config.security.install(&NodeName::JobManager(config.cluster.member).into(), UNSECURED)?;
     weir_service::runtime::allow_many_files();
     weir_storage::configure(&config.object_storage);
@@ -293,8 +294,8 @@ impl LeadershipLoop {
         let recovering =
             Leader::take_over(self.config.clone(), term, node, store, events.clone(), shared, leadership.clone());
         let leader = recovering.await?;
-        let collector = leader.collector();
-        let pin_watch = leader.pin_watch();
+        let collector = leader.services().collector();
+        let pin_watch = leader.services().pin_watch();
         let cleaning = leadership.clone();
         tokio::spawn(async move {
             tokio::select! {

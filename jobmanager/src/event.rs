@@ -1,5 +1,6 @@
 //! The events that the leader's event loop processes, as a single enum. [`crate::leader`] handles them.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use tokio::sync::{mpsc, oneshot, watch};
@@ -12,9 +13,11 @@ use weir_types::Result;
 use weir_types::access::Rights;
 use weir_types::control::{Registration, ToTaskManager};
 use weir_types::ids::{JobId, RequestId, SnapshotId};
+use weir_types::input::ReplicationSlotId;
 
 use crate::access::AccessScope;
 use crate::disconnect::Disconnect;
+use crate::inputs::slots::SlotReservation;
 use crate::snapshots::import::Examined;
 
 /// The capacity of the leader's event queue. Senders wait when it is full.
@@ -37,6 +40,8 @@ pub(crate) enum Event {
         outbound: mpsc::Sender<ToTaskManager>,
         accepted: Answer<SessionId>,
     },
+    /// A job that is being planned needs replication slots.
+    ReserveSlots { slots: BTreeSet<ReplicationSlotId>, to: oneshot::Sender<SlotReservation> },
     /// A client request.
     Request(Request),
     /// An update has been planned and can be committed.

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use weir_connector_control::Names;
-use weir_coordination::leader::Unprepared;
+use weir_coordination::leader::{SlotProtector, Unprepared};
 use weir_coordination::metadata::NewJob;
 use weir_coordination::restore::{Into, Restoring};
 use weir_proto::pb::client::v1 as pb;
@@ -35,7 +35,7 @@ use crate::access::{AccessScope, FunctionAccess};
 use crate::artifacts::ArtifactRegistry;
 use crate::cluster::metadata::{Machine, now};
 use crate::config::Config;
-use crate::inputs::slots::SlotLocks;
+use crate::inputs::slots::SlotReservations;
 use crate::planning_queue::PlanningQueue;
 use crate::snapshots::aliases::{self, UidAliases};
 use crate::snapshots::roots::Roots;
@@ -58,7 +58,7 @@ pub(crate) struct Planner {
     turns: PlanningQueue,
     sampler: FileSampler,
     /// Keeps the replication slots of a job that is being submitted from being advanced or dropped.
-    pub(crate) slot_locks: SlotLocks,
+    slots: SlotReservations,
     /// The Raft node, whose state has the persistent declarations.
     node: Node<Machine>,
     /// The store client, which provides the sizes of streams.
@@ -76,7 +76,7 @@ impl Planner {
         Ok(Self {
             turns: PlanningQueue::new(),
             sampler: FileSampler::new(),
-            slot_locks: SlotLocks::default(),
+            slots: SlotReservations::default(),
             node,
             store,
             ahead: Arc::default(),
@@ -84,6 +84,11 @@ impl Planner {
             checkpoint_root: config.snapshot_roots()?.0,
             functions: None,
         })
+    }
+
+    /// Returns the planner of a leader, which can create replication slots.
+    pub(crate) fn with_slots(self, slots: SlotReservations) -> Self {
+        Self { slots, ..self }
     }
 
     /// Returns a planner for one request, which resolves functions with the caller's rights.
@@ -399,7 +404,7 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     planned.warnings.extend(checks::couple_related_sinks(store, &mut graph).await);
     planned.warnings.extend(checks::check_tables(store, &graph).await?);
     output::check_new(store, &graph, snapshot.is_some()).await?;
-    let slots = Box::pin(planner.slot_locks.reserve(node, store, &graph, &request.namespace, snapshot)).await?;
+    let slots = Box::pin(planner.slots.reserve(node, store, &graph, &request.namespace, snapshot)).await?;
     let (mut sources, mut source_warnings) =
         sources::enumerate(store, &id, &graph, Names::TakeOver(ended), snapshot).await?;
     match (&predecessor, snapshot) {
@@ -442,7 +447,7 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     }
     planned.warnings.extend(source_warnings);
     planned.warnings.extend(planner.sampler.missing_columns(&graph).await);
-    slots.hold_until_created(node.clone(), id.clone());
+    slots.hold_until(SlotProtector::Job(id.clone()));
     let declared = request.session.into_iter().flat_map(|session| session.temporary);
     let job = NewJob {
         request: Some(request_id),

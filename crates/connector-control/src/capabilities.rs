@@ -15,7 +15,7 @@ use weir_coordination::update::Compaction;
 use weir_types::connector::TableIdentity;
 use weir_types::graph::{ConnectorSpec, SinkSpec, SourceSpec};
 use weir_types::ids::{Attempt, OperatorUid, SnapshotId};
-use weir_types::input::{InputStatus, ReplicationSlotId, SlotOwnership};
+use weir_types::input::{InputStatus, SlotOwnership, SlotStatus};
 use weir_types::output::{CommittedSink, Settlement};
 use weir_types::snapshot::{SourcePositions, SplitPosition};
 use weir_types::time::Millis;
@@ -53,6 +53,11 @@ pub struct Capabilities {
 pub trait TableIdentifier: Send + Sync {
     /// Returns the table's datasets with the ids that the system has for them. It creates nothing.
     async fn identify(&self, table: &ConnectorSpec) -> Result<TableIdentity>;
+
+    /// Returns whether the table is known to have no rows, and no reader that remembers earlier ones.
+    async fn is_empty(&self, _table: &ConnectorSpec) -> Result<bool> {
+        Ok(false)
+    }
 }
 
 /// Compares a declared table with the external one when a job is submitted. An error that is not retryable rejects the job.
@@ -175,9 +180,6 @@ pub fn input_lost(table: &str, reason: &str) -> Error {
 /// ```
 #[async_trait]
 pub trait SlotManager: Send + Sync {
-    /// Returns the slot of a table, or `None` if it uses none. Does no I/O.
-    fn slot(&self, table: &ConnectorSpec) -> Option<ReplicationSlotId>;
-
     /// Reads the status of a table's slot from the server.
     async fn observe(&self, table: &ConnectorSpec) -> Result<SlotStatus>;
 
@@ -186,41 +188,6 @@ pub trait SlotManager: Send + Sync {
 
     /// Drops the objects that Weir created, if they exist.
     async fn drop_owned(&self, ownership: &SlotOwnership) -> Result<()>;
-}
-
-/// The state of a replication slot.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum SlotState {
-    /// The database has no such slot.
-    #[default]
-    Missing,
-    /// A client is using the slot.
-    Active,
-    /// No client is using the slot.
-    Inactive,
-    /// The server has invalidated the slot.
-    Lost,
-}
-
-/// A server's report on a replication slot.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SlotStatus {
-    /// The state of the slot.
-    pub state: SlotState,
-    /// Identifies the server's log.
-    pub log_id: String,
-    /// The offset at which the log ends.
-    pub log_end: u64,
-    /// Whether the server replays the log of another one, and may not have reached its end.
-    pub is_standby: bool,
-    /// The lowest offset from which the slot can be read.
-    pub confirmed: u64,
-    /// The size of the log that the slot retains.
-    pub wal_bytes: Option<u64>,
-    /// Whether a new job would create the slot.
-    pub would_be_created: bool,
-    /// The publication that a new job would create.
-    pub missing_publication: Option<String>,
 }
 
 /// Pins input, so that the external system retains the records that a restore would read again.
@@ -321,6 +288,12 @@ pub trait OutputCommitter: Send + Sync {
     /// Checks or marks the destination before an attempt writes to it, so that it cannot be confused with another one.
     async fn mark(&self, _job: &JobRecord, _sink: &CommittedSink) -> Result<()> {
         Ok(())
+    }
+
+    /// Takes the lock that orders a commit among those of other jobs, if the commit replaces their rows. Returns whether
+    /// it has taken one. The call can take any time, so the caller must then check that the job still wants the commit.
+    async fn lock_output(&self, _job: &JobRecord, _sink: &CommittedSink, _settlement: &Settlement) -> Result<bool> {
+        Ok(false)
     }
 
     /// Commits and aborts the transactions of a sink as `settlement` specifies. `transactions` are those that it commits and that

@@ -31,14 +31,15 @@ use weir_types::connector::ConnectorKind;
 use weir_types::deployment::SplitAssignment;
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SourceSpec, TableRows};
 use weir_types::ids::{Attempt, JobId, SnapshotId};
+use weir_types::input::ReplicationSlotId;
 use weir_types::output::CommittedSink;
 use weir_types::snapshot::{SourcePositions, SplitPosition};
 use weir_types::transaction::IGNORE_LOST_OUTPUT;
 use weir_types::{Code, Error, Result};
 
 pub use self::capabilities::{
-    Capabilities, InputPinner, OutputCommitter, PositionCommitter, RetentionInspector, SlotManager, SlotState,
-    SlotStatus, SplitEnumerator, TableChecker, TableIdentifier, input_lost,
+    Capabilities, InputPinner, OutputCommitter, PositionCommitter, RetentionInspector, SlotManager, SplitEnumerator,
+    TableChecker, TableIdentifier, input_lost,
 };
 pub use self::handle::Handle;
 
@@ -64,6 +65,8 @@ struct Registration {
     capabilities: fn(&StoreClient) -> Capabilities,
     /// See [`discovery_interval`]. The leader's state machine calls it, so it must be pure.
     discovery_interval: fn(&ConnectorSpec) -> Option<Duration>,
+    /// See [`replication_slot`]. It must be pure too.
+    replication_slot: fn(&ConnectorSpec) -> Option<ReplicationSlotId>,
 }
 
 /// How long planning waits for the sizes of tables.
@@ -224,6 +227,11 @@ pub async fn sizes(store: &StoreClient, tables: &[(&String, &ConnectorSpec)], bo
 /// Returns a table's split discovery interval, or `None` if discovery is off.
 pub fn discovery_interval(table: &ConnectorSpec) -> Option<Duration> {
     (registration(table.kind)?.discovery_interval)(table)
+}
+
+/// Returns the replication slot that a table reads, if it uses one.
+pub fn replication_slot(table: &ConnectorSpec) -> Option<ReplicationSlotId> {
+    (registration(table.kind)?.replication_slot)(table)
 }
 
 /// Groups the sources of a job by connector, for the connectors that have the capability that `select` returns.

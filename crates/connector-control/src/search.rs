@@ -14,6 +14,7 @@ use crate::{Capabilities, Registration, TableChecker};
 pub(crate) const REGISTRATION: Registration = Registration {
     capabilities: |_| Capabilities { tables: Some(Arc::new(HostChecker)), ..Capabilities::default() },
     discovery_interval: |_| None,
+    replication_slot: |_| None,
 };
 
 struct HostChecker;

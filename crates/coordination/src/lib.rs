@@ -12,5 +12,6 @@ pub mod liveness;
 pub mod metadata;
 pub mod restore;
 pub mod scheduler;
+pub mod slots;
 pub mod update;
 mod watched;

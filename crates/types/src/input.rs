@@ -52,3 +52,38 @@ pub struct SlotOwnership {
     /// The publications that Weir created.
     pub publications: BTreeSet<String>,
 }
+
+/// The state of a replication slot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SlotState {
+    /// The database has no such slot.
+    #[default]
+    Missing,
+    /// A client is using the slot.
+    Active,
+    /// No client is using the slot.
+    Inactive,
+    /// The server has invalidated the slot.
+    Lost,
+}
+
+/// A server's report on a replication slot.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SlotStatus {
+    /// The state of the slot.
+    pub state: SlotState,
+    /// Identifies the server's log.
+    pub log_id: String,
+    /// The offset at which the log ends.
+    pub log_end: u64,
+    /// Whether the server replays the log of another one, and may not have reached its end.
+    pub is_standby: bool,
+    /// The lowest offset from which the slot can be read.
+    pub confirmed: u64,
+    /// The size of the log that the slot retains.
+    pub wal_bytes: Option<u64>,
+    /// Whether a new job would create the slot.
+    pub would_be_created: bool,
+    /// The publication that a new job would create.
+    pub missing_publication: Option<String>,
+}

@@ -8,6 +8,7 @@ use weir_connector_control::{Reads, RetentionInspector, input_lost, sources};
 use weir_connector_kinds::cdc::RESYNC_HINT;
 use weir_coordination::metadata::{JobRecord, SnapshotEntry, SourceRecord, State};
 use weir_coordination::restore::Planned;
+use weir_coordination::slots::{holds_input, is_transient};
 use weir_store_client::StoreClient;
 use weir_types::Result;
 use weir_types::graph::JobGraph;
@@ -15,7 +16,7 @@ use weir_types::ids::{JobId, OperatorUid, SnapshotId};
 use weir_types::input::InputStatus;
 use weir_types::quota::QuotaLevel;
 use weir_types::restore::{SourcePlan, SplitFate};
-use weir_types::snapshot::{SnapshotKind, SnapshotState, SourcePositions};
+use weir_types::snapshot::SourcePositions;
 use weir_types::time::Millis;
 
 use super::{InputMonitor, with_timeout};
@@ -62,16 +63,6 @@ pub(super) fn external_sources<'a>(
         .into_iter()
         .flat_map(|(connector, reads)| reads.into_iter().map(move |source| (connector.clone(), source)))
         .collect()
-}
-
-/// Returns whether a snapshot's input must be retained. That includes a damaged snapshot, whose files can be repaired.
-pub(super) fn holds_input(entry: &SnapshotEntry) -> bool {
-    entry.state == SnapshotState::Completed && entry.unrestorable.is_none()
-}
-
-/// Returns whether a snapshot is a checkpoint that its job will soon replace.
-pub(super) fn is_transient(job: &JobRecord, entry: &SnapshotEntry) -> bool {
-    entry.kind == SnapshotKind::Checkpoint && !job.state.is_terminal() && !entry.annotations.pinned
 }
 
 /// Returns the snapshots of a job that are checked periodically.

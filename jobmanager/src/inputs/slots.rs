@@ -1,54 +1,53 @@
-//! Records, advances, lists and drops replication slots.
+//! Reserves the replication slots of a job that is being planned, and records the objects that it will create.
 //!
-//! Invariants:
-//!
-//! - Ownership is committed before a slot or publication is created, and removed after it is dropped. Any later leader can
-//!   therefore clean up, even after a submission that never became a job.
-//! - A slot is neither advanced nor dropped while a job that names it is being submitted.
+//! The leader's core grants the reservations, and runs the rest of the slots' life cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
-use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
-use tokio::time::Instant;
-use weir_connector_control::{SlotStatus, of};
-use weir_coordination::leader::Event as Decide;
-use weir_coordination::metadata::{Command, State};
+use tokio::sync::{mpsc, oneshot};
+use weir_connector_control::{of, replication_slot};
+use weir_coordination::leader::{self, ReservationId, SlotEvent, SlotProtector};
+use weir_coordination::metadata::Command;
 use weir_replication::Node;
-use weir_service::units::ByteSize;
 use weir_store_client::StoreClient;
 use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec};
-use weir_types::ids::JobId;
 use weir_types::input::{ReplicationSlotId, SlotOwnership};
 use weir_types::quota::or_default;
 use weir_types::snapshot::OperatorSnapshot;
-use weir_types::{Code, Error, Result};
+use weir_types::{Error, Result};
 
-use super::slot_usage::{self, SlotAction, SlotPosition, SlotUsage, SlotUser};
-use super::{InputMonitor, with_timeout};
+use super::with_timeout;
 use crate::cluster::metadata::{Machine, propose};
 use crate::event::Event;
 
-/// How long a planned job keeps its slots locked if it does not appear in the metadata, as when a quota rejects it.
-const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
-const CREATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// One lock for each slot, which serialises submissions and checks.
+/// Requests reservations from the leader. The planner of a JobManager that does not lead has no channel.
 #[derive(Clone, Default)]
-pub(crate) struct SlotLocks(Arc<Mutex<BTreeMap<ReplicationSlotId, Arc<AsyncMutex<()>>>>>);
+pub(crate) struct SlotReservations(Option<mpsc::Sender<Event>>);
 
-/// The locks on the slots of a job that is being submitted.
-pub(crate) struct SlotReservation(Vec<OwnedMutexGuard<()>>);
+/// Keeps slots from being advanced or dropped, until it is dropped itself.
+#[derive(Debug, Default)]
+pub(crate) struct SlotReservation {
+    held: Option<(ReservationId, mpsc::Sender<Event>)>,
+    protector: Option<SlotProtector>,
+}
 
-impl SlotLocks {
-    fn get(&self, slot: &ReplicationSlotId) -> Arc<AsyncMutex<()>> {
-        let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
-        locks.entry(slot.clone()).or_default().clone()
+impl SlotReservations {
+    pub(crate) fn new(leader: mpsc::Sender<Event>) -> Self {
+        Self(Some(leader))
     }
 
-    /// Locks the slots of a new job, and records the objects that the enumeration of its splits will create.
+    async fn acquire(&self, slots: BTreeSet<ReplicationSlotId>) -> Result<SlotReservation> {
+        if slots.is_empty() {
+            return Ok(SlotReservation::default());
+        }
+        let not_leading = || Error::unavailable("this JobManager is no longer the leader");
+        let (to, granted) = oneshot::channel();
+        let leader = self.0.as_ref().ok_or_else(not_leading)?;
+        leader.send(Event::ReserveSlots { slots, to }).await.map_err(|_| not_leading())?;
+        granted.await.map_err(|_| not_leading())
+    }
+
+    /// Reserves the slots of a new job, and records the objects that the enumeration of its splits will create.
     pub(crate) async fn reserve(
         &self,
         node: &Node<Machine>,
@@ -57,21 +56,19 @@ impl SlotLocks {
         namespace: &str,
         snapshot: Option<&[OperatorSnapshot]>,
     ) -> Result<SlotReservation> {
-        // Locking in the order of the ids prevents deadlocks between submissions.
         let mut slots: BTreeMap<ReplicationSlotId, Vec<_>> = BTreeMap::new();
         for operator in &graph.operators {
             if let OperatorSpec::Source(spec) = &operator.spec
                 && let Some(manager) = of(store, spec.connector.kind).slots
-                && let Some(slot) = manager.slot(&spec.connector)
+                && let Some(slot) = replication_slot(&spec.connector)
             {
                 let is_restored =
                     snapshot.unwrap_or_default().iter().any(|part| operator.uid.as_ref() == Some(&part.uid));
                 slots.entry(slot).or_default().push((manager, spec.connector.clone(), is_restored));
             }
         }
-        let mut guards = Vec::new();
+        let reservation = self.acquire(slots.keys().cloned().collect()).await?;
         for (slot, tables) in slots {
-            guards.push(self.get(&slot).lock_owned().await);
             for (manager, table, is_restored) in tables {
                 let status = with_timeout(manager.observe(&table)).await?;
                 let recorded = node.read(|machine| machine.0.owned_slots.get(&slot).cloned());
@@ -101,7 +98,7 @@ impl SlotLocks {
                 }
             }
         }
-        Ok(SlotReservation(guards))
+        Ok(reservation)
     }
 
     /// Records that the objects which Weir has created for a slot are reached through the address of `table`.
@@ -115,8 +112,7 @@ impl SlotLocks {
         if from == to {
             return Ok(());
         }
-        let _first = self.get(from.min(to)).lock_owned().await;
-        let _second = self.get(from.max(to)).lock_owned().await;
+        let _reservation = self.acquire([from.clone(), to.clone()].into()).await?;
         let Some(ownership) = node.read(|machine| machine.0.owned_slots.get(from).cloned()) else { return Ok(()) };
         // A crash between the entries only leaks the slot. With two owners, it would count as two slots and be dropped.
         record(node, from, None).await?;
@@ -125,153 +121,26 @@ impl SlotLocks {
 }
 
 impl SlotReservation {
-    /// Keeps the locks until the job is in the metadata, which protects its slots from then on.
-    pub(crate) fn hold_until_created(self, node: Node<Machine>, job: JobId) {
-        self.hold_until(node, move |state| state.jobs.contains_key(&job));
+    pub(crate) fn granted(id: ReservationId, leader: mpsc::Sender<Event>) -> Self {
+        Self { held: Some((id, leader)), protector: None }
     }
 
-    /// Keeps the locks until the metadata protects the slots.
-    pub(crate) fn hold_until(self, node: Node<Machine>, is_protected: impl Fn(&State) -> bool + Send + Sync + 'static) {
-        if self.0.is_empty() {
-            return;
-        }
-        tokio::spawn(async move {
-            let deadline = Instant::now() + CREATION_TIMEOUT;
-            while Instant::now() < deadline && !node.read(|machine| is_protected(&machine.0)) {
-                tokio::time::sleep(CREATION_POLL_INTERVAL).await;
-            }
-            drop(self);
-        });
+    /// Keeps the slots reserved until the metadata protects them.
+    pub(crate) fn hold_until(mut self, protector: SlotProtector) {
+        self.protector = Some(protector);
+    }
+}
+
+impl Drop for SlotReservation {
+    fn drop(&mut self) {
+        let Some((id, leader)) = self.held.take() else { return };
+        let release = Event::Core(leader::Event::Slot(SlotEvent::Release(id, self.protector.take())));
+        // Sending fails only if the leader has stopped, and its reservations have ended with it.
+        tokio::spawn(async move { leader.send(release).await.is_ok() });
     }
 }
 
 async fn record(node: &Node<Machine>, slot: &ReplicationSlotId, ownership: Option<SlotOwnership>) -> Result<()> {
-    propose(node, &Command::SetSlotOwnership { slot: slot.clone(), ownership: ownership.map(Box::new) })
-        .await?
-        .map(drop)
-}
-
-impl InputMonitor {
-    /// Checks a slot and takes its next step. Returns whether that succeeded.
-    pub(super) async fn check_slot(&self, slot: &ReplicationSlotId) -> bool {
-        let _guard = self.locks.get(slot).lock_owned().await;
-        let Err(error) = Box::pin(self.maintain(slot)).await else { return true };
-        let previous = self.observations().slots.insert(slot.clone(), Err(error.clone()));
-        if !matches!(previous, Some(Err(_))) {
-            tracing::warn!(%slot, code = %error.code, %error, "could not maintain a replication slot, trying again");
-        }
-        false
-    }
-
-    async fn maintain(&self, slot: &ReplicationSlotId) -> Result<()> {
-        let usage = self.node.read(|machine| slot_usage::collect(&self.store, &machine.0).remove(slot));
-        let Some(SlotUsage { table, .. }) = usage else { return Ok(()) };
-        let Some(manager) = of(&self.store, table.kind).slots else { return Ok(()) };
-        let status = with_timeout(manager.observe(&table)).await?;
-        // Reading through the log keeps a deposed leader from acting on outdated metadata.
-        let mut slots = self.node.read_committed(|machine| slot_usage::collect(&self.store, &machine.0)).await?;
-        let Some(mut usage) = slots.remove(slot) else { return Ok(()) };
-        usage.positions.extend(snapshots_at_former_addresses(&slots, slot, &status));
-        let mut events: Vec<Decide> = self.node.read(|machine| {
-            usage.positions.iter().filter_map(|position| over_quota(&machine.0, slot, position, &status)).collect()
-        });
-        match (usage.action(&status), usage.ownership) {
-            (SlotAction::Release(offset), _) => {
-                for position in usage.positions {
-                    if let SlotUser::Source(job, source) = position.user {
-                        events.push(Decide::InputReleased { job, source, offset });
-                    }
-                }
-            }
-            (SlotAction::Advance(offset), _) if events.is_empty() => {
-                with_timeout(manager.advance(&table, offset)).await?
-            }
-            (SlotAction::Drop, Some(ownership)) if !is_used_at_other_address(&slots, slot, &status) => {
-                with_timeout(manager.drop_owned(&ownership)).await?;
-                tracing::info!(%slot, owns_slot = ownership.owns_slot, publications = ?ownership.publications, "dropped unused replication objects");
-                record(&self.node, slot, None).await?;
-            }
-            (SlotAction::DisownSlot, Some(ownership)) => {
-                record(&self.node, slot, Some(SlotOwnership { owns_slot: false, ..ownership })).await?
-            }
-            (SlotAction::DisownAll, _) => {
-                tracing::warn!(%slot, "another client has advanced or re-created a replication slot, so it will not be dropped");
-                record(&self.node, slot, None).await?;
-            }
-            (SlotAction::Keep, Some(ownership)) if ownership.log_id != status.log_id => {
-                return Err(Error::new(
-                    Code::FailedPrecondition,
-                    format!("{} is not the server on which the slot was created", slot.database),
-                ));
-            }
-            _ => {}
-        }
-        self.observations().slots.insert(slot.clone(), Ok(status));
-        for event in events {
-            // Sending fails only if the leader has stopped. Its successor repeats the check.
-            let _gone = self.events.send(Event::Core(event)).await;
-        }
-        Ok(())
-    }
-
-    /// Returns the jobs and snapshots that use each slot.
-    pub(crate) fn slot_usages(&self) -> BTreeMap<ReplicationSlotId, SlotUsage> {
-        self.node.read(|machine| slot_usage::collect(&self.store, &machine.0))
-    }
-
-    /// Returns the result of a slot's latest check.
-    pub(crate) fn slot_status(&self, slot: &ReplicationSlotId) -> Option<Result<SlotStatus>> {
-        self.observations().slots.get(slot).cloned()
-    }
-}
-
-/// Returns the positions of the snapshots that may need the same slot through an address that no job reads any more.
-fn snapshots_at_former_addresses(
-    others: &BTreeMap<ReplicationSlotId, SlotUsage>,
-    slot: &ReplicationSlotId,
-    status: &SlotStatus,
-) -> Vec<SlotPosition> {
-    let is_unread =
-        |usage: &SlotUsage| usage.positions.iter().all(|position| !matches!(position.user, SlotUser::Source(..)));
-    let positions = namesakes(others, slot).filter(|usage| is_unread(usage)).flat_map(|usage| &usage.positions);
-    positions.filter(|position| position.holds(status)).cloned().collect()
-}
-
-/// Returns the slots at other addresses that may be the same one.
-fn namesakes<'a>(
-    others: &'a BTreeMap<ReplicationSlotId, SlotUsage>,
-    slot: &'a ReplicationSlotId,
-) -> impl Iterator<Item = &'a SlotUsage> {
-    // A slot that Weir has created separately is on a copy of the server, which has the same log id.
-    let is_separate = |usage: &SlotUsage| usage.ownership.as_ref().is_some_and(|ownership| ownership.owns_slot);
-    others.iter().filter(move |(other, usage)| other.name == slot.name && !is_separate(usage)).map(|(_, usage)| usage)
-}
-
-/// Returns whether a job or snapshot may need the same slot through another host name or port.
-fn is_used_at_other_address(
-    others: &BTreeMap<ReplicationSlotId, SlotUsage>,
-    slot: &ReplicationSlotId,
-    status: &SlotStatus,
-) -> bool {
-    namesakes(others, slot)
-        .flat_map(|usage| &usage.positions)
-        .any(|position| position.is_in(&status.log_id) && position.holds(status))
-}
-
-/// Returns the event that gives up a snapshot's position, if it holds back more log than a quota allows.
-fn over_quota(state: &State, slot: &ReplicationSlotId, position: &SlotPosition, status: &SlotStatus) -> Option<Decide> {
-    let SlotUser::Snapshot(snapshot) = &position.user else { return None };
-    let entry = state.snapshots.get(snapshot)?;
-    let held = status.log_end.saturating_sub(position.offset);
-    let (level, limit) = entry.levels().into_iter().find_map(|level| {
-        let limit = state.quotas.limits(&level).wal_bytes.filter(|limit| held > *limit)?;
-        Some((level, ByteSize(limit)))
-    })?;
-    let is_protected =
-        entry.annotations.pinned || state.snapshot_status(entry) == "COMMITTING" || !state.holders(snapshot).is_empty();
-    if is_protected || !position.holds(status) {
-        return None;
-    }
-    let reason = format!("it held back {held} bytes of WAL in {slot}, and the wal_bytes limit of {level} is {limit}");
-    Some(Decide::CutOff { job: entry.job.clone(), snapshot: snapshot.clone(), reason })
+    let command = Command::SetSlotOwnership { slot: slot.clone(), ownership: ownership.map(Box::new) };
+    propose(node, &command).await?.map(drop)
 }

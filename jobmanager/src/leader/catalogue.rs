@@ -1,9 +1,9 @@
 //! Handles client requests to list, describe, annotate and delete snapshots in the catalogue.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{DateTime, SecondsFormat, Utc};
-use weir_coordination::leader::{self, Event as Decide};
+use weir_coordination::leader::Event as CoreEvent;
 use weir_coordination::metadata::{Command, Deleter, Deletion, Reply, SnapshotEntry, State};
 use weir_proto::pb::client::v1 as pb;
 use weir_service::failpoint;
@@ -13,8 +13,10 @@ use weir_types::snapshot::{SnapshotKind, SnapshotState};
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
+use super::context::Context;
 use super::jobs::request_id;
-use super::{Leader, Then, answer};
+use super::pending::{Pending, answer};
+use super::{Then, views};
 use crate::event::{Answer, Event};
 use crate::snapshots::storage::{self, is_link};
 
@@ -32,138 +34,25 @@ const STATES: [&str; 10] = [
     "DELETING",
 ];
 
-impl Leader {
-    pub(super) fn snapshots_view(
-        &self,
-        request: &pb::ListSnapshotsRequest,
-        rights: &Rights,
-    ) -> Result<pb::ListSnapshotsReply> {
-        let namespace = request.namespace.as_deref();
-        let job = request.job.as_deref().filter(|job| !job.is_empty());
-        let runs = |job: &str| {
-            self.state(|state| {
-                state.find_runs_as(rights, job, namespace).map(|jobs| jobs.into_iter().cloned().collect())
-            })
-        };
-        let jobs: Option<BTreeSet<JobId>> = job.map(runs).transpose()?;
-        let states = request.states.iter().map(|state| parse_state(state)).collect::<Result<Vec<_>>>()?;
-        let is = |wanted: Option<&str>, has: &str| wanted.is_none_or(|wanted| wanted == has);
-        let wanted = |state: &State, entry: &SnapshotEntry| {
-            let savepoint = entry.kind == SnapshotKind::Savepoint;
-            jobs.as_ref().is_none_or(|jobs| jobs.contains(&entry.job))
-                && request.savepoints.is_none_or(|wanted| wanted == savepoint)
-                // Hide checkpoints that are being deleted, unless the request asks for that state.
-                && if states.is_empty() {
-                    entry.state != SnapshotState::Deleting || savepoint
-                } else {
-                    states.contains(&self.inputs.snapshot_status(state, entry))
-                }
-                && is(request.owner.as_deref(), &entry.owner)
-                && is(namespace, &entry.namespace)
-                && rights.sees(&entry.namespace)
-                && request.labels.iter().all(|(key, value)| entry.annotations.labels.get(key) == Some(value))
-                && request.since_ms.is_none_or(|since| entry.triggered_at.0 >= since)
-                && request.until_ms.is_none_or(|until| entry.triggered_at.0 < until)
-        };
-        self.state(|state| {
-            let mut entries: Vec<&SnapshotEntry> =
-                state.snapshots.values().filter(|entry| wanted(state, entry)).collect();
-            entries.sort_by_key(|entry| (entry.triggered(), entry.barrier));
-            sort(&mut entries, request.order());
-            let total = entries.len();
-            entries.truncate(total.saturating_sub(request.skip as usize));
-            let surplus = request.limit.map_or(0, |limit| entries.len().saturating_sub(limit as usize));
-            let mut entries = entries.split_off(surplus);
-            if request.reverse {
-                entries.reverse();
-            }
-            let snapshots = entries.into_iter().map(|entry| self.view(state, entry)).collect();
-            Ok(pb::ListSnapshotsReply { snapshots, total: total as u64 })
-        })
-    }
+/// The clients that wait for the first attempt to remove a snapshot.
+#[derive(Default)]
+pub(super) struct Deletions {
+    clients: Pending<SnapshotId, pb::DeleteSnapshotReply>,
+    /// The responses, which describe the snapshots as they were before their removal.
+    replies: BTreeMap<SnapshotId, pb::DeleteSnapshotReply>,
+}
 
-    /// Describes one snapshot, including its job's script and the holders that depend on it.
-    pub(super) fn describe_snapshot(&self, wanted: &pb::SnapshotRequest) -> Result<pb::Snapshot> {
-        self.state(|state| {
-            let entry = find(state, &wanted.snapshot, wanted.namespace.as_deref())?;
-            let mut view = self.view(state, entry);
-            view.query = state.jobs.get(&entry.job).map(|job| job.sql.clone());
-            view.evicted = evicted_for(state, &entry.id);
-            view.deletion_refusal = state.deletion_refusal(entry, false).as_ref().map(Into::into);
-            view.deletion_can_be_forced = state.deletion_refusal(entry, true).is_none();
-            if entry.state == SnapshotState::Completed {
-                view.holders = state.holders(&entry.id);
-            }
-            Ok(view)
-        })
-    }
-
-    pub(super) fn deleted_view(&self, request: &pb::ListDeletedRequest) -> Result<pb::ListDeletedReply> {
-        let namespace = request.namespace.as_deref();
-        let snapshots = self.state(|state| {
-            let records = state.deleted_of(request.job.as_deref()).into_iter();
-            let records = records.filter(|record| namespace.is_none_or(|namespace| record.namespace == namespace));
-            records.map(Into::into).collect()
-        });
-        Ok(pb::ListDeletedReply { snapshots })
-    }
-
-    pub(super) fn annotate(&mut self, request: pb::AnnotateSnapshotRequest, to: Answer<pb::Snapshot>) {
-        let found = request_id(&request.request_id)
-            .and_then(|id| self.meant(&id, &request.snapshot, request.namespace.as_deref()).map(|meant| (meant, id)));
-        match found {
-            Ok((snapshot, id)) => {
-                let change = request.into();
-                let command = Command::Annotate { snapshot: snapshot.clone(), request: Some(id), change };
-                self.commit(command, Then::Annotated(snapshot, to));
-            }
-            Err(error) => answer(to, Err(error)),
-        }
-    }
-
-    pub(super) fn delete(&mut self, request: pb::DeleteSnapshotRequest, to: Answer<pb::DeleteSnapshotReply>) {
-        let id = match request_id(&request.request_id) {
-            Ok(id) => id,
-            Err(error) => return answer(to, Err(error)),
-        };
-        match self.meant(&id, &request.snapshot, request.namespace.as_deref()) {
-            Ok(snapshot) => {
-                let by = Deleter::User(request.owner);
-                let command =
-                    Command::MarkDeleted { snapshot: snapshot.clone(), request: Some(id), force: request.force, by };
-                let directory = self.entry(&snapshot).map(|entry| entry.directory);
-                self.work(async move {
-                    let checked = storage::blocking(move || check_no_link(directory.as_deref())).await;
-                    Event::Deletable { snapshot, command: checked.map(|()| Box::new(command)), to }
-                });
-            }
-            Err(error) => answer(to, Err(error)),
-        }
-    }
-
-    /// Resolves the snapshot that a request refers to. A retry uses the recorded id, because the first attempt may have
-    /// deleted or renamed the snapshot.
-    fn meant(&self, request: &RequestId, text: &str, namespace: Option<&str>) -> Result<SnapshotId> {
-        match self.answered(request).and_then(|reply| reply.ok()?.snapshot) {
-            Some(snapshot) => Ok(snapshot),
-            None => self.state(|state| find(state, text, namespace).map(|entry| entry.id.clone())),
-        }
-    }
-
-    pub(super) fn on_deletable(
-        &mut self,
-        snapshot: SnapshotId,
-        command: Result<Box<Command>>,
-        to: Answer<pb::DeleteSnapshotReply>,
-    ) {
-        match command {
-            Ok(command) => self.commit(*command, Then::Marked(snapshot, to)),
-            Err(error) => answer(to, Err(error)),
+impl Deletions {
+    /// Responds to the clients that requested the snapshot's deletion.
+    pub(super) fn answer_deletion(&mut self, snapshot: &SnapshotId) {
+        if let Some(reply) = self.replies.remove(snapshot) {
+            self.clients.answer(snapshot, &Ok(reply));
         }
     }
 
     pub(super) fn on_marked_deleted(
         &mut self,
+        cx: &mut Context,
         snapshot: SnapshotId,
         reply: Reply,
         to: Answer<pb::DeleteSnapshotReply>,
@@ -171,8 +60,8 @@ impl Leader {
         if let Err(error) = reply {
             return answer(to, Err(error));
         }
-        let Some(entry) = self.entry(&snapshot) else {
-            return answer(to, self.deleted_before(&snapshot));
+        let Some(entry) = cx.entry(&snapshot) else {
+            return answer(to, deleted_before(cx, &snapshot));
         };
         if entry.state != SnapshotState::Deleting {
             return answer(to, Err(Error::invalid("the request id was already used for a different request")));
@@ -181,68 +70,178 @@ impl Leader {
         tracing::info!(%snapshot, by = ?entry.deletion.as_ref().map(|deletion| &deletion.by), "marked for deletion");
         let view = pb::Snapshot::from(&entry);
         let reply = pb::DeleteSnapshotReply { bytes_freed: view.exclusive_bytes, snapshot: Some(view) };
-        self.deletions.entry(snapshot.clone()).or_default().push((to, reply));
-        self.tell(Decide::Marked(snapshot));
+        self.replies.entry(snapshot.clone()).or_insert(reply);
+        self.clients.add(snapshot.clone(), to);
+        cx.dispatch(CoreEvent::Marked(snapshot));
     }
+}
 
-    /// Returns whether a repeated request for a failed snapshot is executed again, which requires that the client has
-    /// been told of the failure. A client that missed the response, for example during a failover, receives the failure
-    /// first.
-    pub(super) fn tries_again(&mut self, request: &RequestId) -> bool {
-        if !self.state(|state| state.has_failed(request)) {
-            return false;
+pub(super) fn snapshots_view(
+    cx: &Context,
+    request: &pb::ListSnapshotsRequest,
+    rights: &Rights,
+) -> Result<pb::ListSnapshotsReply> {
+    let namespace = request.namespace.as_deref();
+    let job = request.job.as_deref().filter(|job| !job.is_empty());
+    let runs = |job: &str| {
+        cx.state(|state| state.find_runs_as(rights, job, namespace).map(|jobs| jobs.into_iter().cloned().collect()))
+    };
+    let jobs: Option<BTreeSet<JobId>> = job.map(runs).transpose()?;
+    let states = request.states.iter().map(|state| parse_state(state)).collect::<Result<Vec<_>>>()?;
+    let is = |wanted: Option<&str>, has: &str| wanted.is_none_or(|wanted| wanted == has);
+    let wanted = |state: &State, entry: &SnapshotEntry| {
+        let savepoint = entry.kind == SnapshotKind::Savepoint;
+        jobs.as_ref().is_none_or(|jobs| jobs.contains(&entry.job))
+                && request.savepoints.is_none_or(|wanted| wanted == savepoint)
+                // Hide checkpoints that are being deleted, unless the request asks for that state.
+                && if states.is_empty() {
+                    entry.state != SnapshotState::Deleting || savepoint
+                } else {
+                    states.contains(&cx.services().inputs.snapshot_status(state, entry))
+                }
+                && is(request.owner.as_deref(), &entry.owner)
+                && is(namespace, &entry.namespace)
+                && rights.sees(&entry.namespace)
+                && request.labels.iter().all(|(key, value)| entry.annotations.labels.get(key) == Some(value))
+                && request.since_ms.is_none_or(|since| entry.triggered_at.0 >= since)
+                && request.until_ms.is_none_or(|until| entry.triggered_at.0 < until)
+    };
+    cx.state(|state| {
+        let mut entries: Vec<&SnapshotEntry> = state.snapshots.values().filter(|entry| wanted(state, entry)).collect();
+        entries.sort_by_key(|entry| (entry.triggered(), entry.barrier));
+        sort(&mut entries, request.order());
+        let total = entries.len();
+        entries.truncate(total.saturating_sub(request.skip as usize));
+        let surplus = request.limit.map_or(0, |limit| entries.len().saturating_sub(limit as usize));
+        let mut entries = entries.split_off(surplus);
+        if request.reverse {
+            entries.reverse();
         }
-        if !self.commits.forget_told(request) {
-            self.commits.tell(request);
-            return false;
-        }
-        tracing::info!(%request, "repeated request for a snapshot that has failed");
-        self.commit(Command::Retry { request: request.clone() }, Then::Core(leader::Then::Nothing));
-        true
-    }
+        let snapshots = entries.into_iter().map(|entry| views::view(cx, state, entry)).collect();
+        Ok(pb::ListSnapshotsReply { snapshots, total: total as u64 })
+    })
+}
 
-    /// Extends the error of a failed savepoint with the savepoints that were evicted for it, so that the user learns of
-    /// both.
-    pub(super) fn naming_evicted(&self, request: &RequestId, error: Error) -> Error {
-        let evicted = self.state(|state| {
-            let applied = state.requests.get(request).and_then(|answered| answered.reply.as_ref().ok());
-            let savepoint = applied.and_then(|applied| applied.snapshot.as_ref());
-            savepoint.map(|savepoint| evicted_for(state, savepoint)).unwrap_or_default()
-        });
-        if evicted.is_empty() {
-            return error;
+/// Describes one snapshot, including its job's script and the holders that depend on it.
+pub(super) fn describe_snapshot(cx: &Context, wanted: &pb::SnapshotRequest) -> Result<pb::Snapshot> {
+    cx.state(|state| {
+        let entry = find(state, &wanted.snapshot, wanted.namespace.as_deref())?;
+        let mut view = views::view(cx, state, entry);
+        view.query = state.jobs.get(&entry.job).map(|job| job.sql.clone());
+        view.evicted = evicted_for(state, &entry.id);
+        view.deletion_refusal = state.deletion_refusal(entry, false).as_ref().map(Into::into);
+        view.deletion_can_be_forced = state.deletion_refusal(entry, true).is_none();
+        if entry.state == SnapshotState::Completed {
+            view.holders = state.holders(&entry.id);
         }
-        let ids: Vec<String> = evicted.into_iter().map(|evicted| evicted.id).collect();
-        let gone = format!("deleted to free quota: {}", ids.join(", "));
-        let detail = error.detail.as_ref().map_or_else(|| gone.clone(), |detail| format!("{detail}; {gone}"));
-        error.with_detail(detail)
-    }
+        Ok(view)
+    })
+}
 
-    /// Builds the response to a retried deletion that has already completed.
-    fn deleted_before(&self, snapshot: &SnapshotId) -> Result<pb::DeleteSnapshotReply> {
-        self.state(|state| {
-            let record = state.retention.deleted.iter().rev().find(|record| record.snapshot == *snapshot);
-            let record = record.ok_or_else(|| {
-                Error::not_found(format!("snapshot {snapshot} was deleted, and no record of it remains"))
-            })?;
-            let view = pb::Snapshot {
-                id: record.snapshot.to_string(),
-                savepoint: record.kind == SnapshotKind::Savepoint,
-                job: record.job.to_string(),
-                job_name: record.job_name.clone(),
-                owner: record.owner.clone(),
-                namespace: record.namespace.clone(),
-                state: SnapshotState::Deleting.to_string(),
-                triggered_at_ms: record.triggered_at.0,
-                directory: record.directory.clone(),
-                bytes: record.bytes,
-                name: record.name.clone().unwrap_or_default(),
-                deletion: Some((&record.deletion).into()),
-                ..pb::Snapshot::default()
-            };
-            Ok(pb::DeleteSnapshotReply { bytes_freed: record.bytes, snapshot: Some(view) })
-        })
+pub(super) fn deleted_view(cx: &Context, request: &pb::ListDeletedRequest) -> Result<pb::ListDeletedReply> {
+    let namespace = request.namespace.as_deref();
+    let snapshots = cx.state(|state| {
+        let records = state.deleted_of(request.job.as_deref()).into_iter();
+        let records = records.filter(|record| namespace.is_none_or(|namespace| record.namespace == namespace));
+        records.map(Into::into).collect()
+    });
+    Ok(pb::ListDeletedReply { snapshots })
+}
+
+pub(super) fn annotate(cx: &mut Context, request: pb::AnnotateSnapshotRequest, to: Answer<pb::Snapshot>) {
+    let found = request_id(&request.request_id)
+        .and_then(|id| meant(cx, &id, &request.snapshot, request.namespace.as_deref()).map(|meant| (meant, id)));
+    match found {
+        Ok((snapshot, id)) => {
+            let change = request.into();
+            let command = Command::Annotate { snapshot: snapshot.clone(), request: Some(id), change };
+            cx.commit(command, Then::Annotated(snapshot, to));
+        }
+        Err(error) => answer(to, Err(error)),
     }
+}
+
+pub(super) fn delete(cx: &Context, request: pb::DeleteSnapshotRequest, to: Answer<pb::DeleteSnapshotReply>) {
+    let id = match request_id(&request.request_id) {
+        Ok(id) => id,
+        Err(error) => return answer(to, Err(error)),
+    };
+    match meant(cx, &id, &request.snapshot, request.namespace.as_deref()) {
+        Ok(snapshot) => {
+            let by = Deleter::User(request.owner);
+            let command =
+                Command::MarkDeleted { snapshot: snapshot.clone(), request: Some(id), force: request.force, by };
+            let directory = cx.entry(&snapshot).map(|entry| entry.directory);
+            cx.work(async move {
+                let checked = storage::blocking(move || check_no_link(directory.as_deref())).await;
+                Event::Deletable { snapshot, command: checked.map(|()| Box::new(command)), to }
+            });
+        }
+        Err(error) => answer(to, Err(error)),
+    }
+}
+
+/// Resolves the snapshot that a request refers to. A retry uses the recorded id, because the first attempt may have
+/// deleted or renamed the snapshot.
+fn meant(cx: &Context, request: &RequestId, text: &str, namespace: Option<&str>) -> Result<SnapshotId> {
+    match cx.answered(request).and_then(|reply| reply.ok()?.snapshot) {
+        Some(snapshot) => Ok(snapshot),
+        None => cx.state(|state| find(state, text, namespace).map(|entry| entry.id.clone())),
+    }
+}
+
+pub(super) fn on_deletable(
+    cx: &mut Context,
+    snapshot: SnapshotId,
+    command: Result<Box<Command>>,
+    to: Answer<pb::DeleteSnapshotReply>,
+) {
+    match command {
+        Ok(command) => cx.commit(*command, Then::Marked(snapshot, to)),
+        Err(error) => answer(to, Err(error)),
+    }
+}
+
+/// Extends the error of a failed savepoint with the savepoints that were evicted for it, so that the user learns of
+/// both.
+pub(super) fn naming_evicted(cx: &Context, request: &RequestId, error: Error) -> Error {
+    let evicted = cx.state(|state| {
+        let applied = state.requests.get(request).and_then(|answered| answered.reply.as_ref().ok());
+        let savepoint = applied.and_then(|applied| applied.snapshot.as_ref());
+        savepoint.map(|savepoint| evicted_for(state, savepoint)).unwrap_or_default()
+    });
+    if evicted.is_empty() {
+        return error;
+    }
+    let ids: Vec<String> = evicted.into_iter().map(|evicted| evicted.id).collect();
+    let gone = format!("deleted to free quota: {}", ids.join(", "));
+    let detail = error.detail.as_ref().map_or_else(|| gone.clone(), |detail| format!("{detail}; {gone}"));
+    error.with_detail(detail)
+}
+
+/// Builds the response to a retried deletion that has already completed.
+fn deleted_before(cx: &Context, snapshot: &SnapshotId) -> Result<pb::DeleteSnapshotReply> {
+    cx.state(|state| {
+        let record = state.retention.deleted.iter().rev().find(|record| record.snapshot == *snapshot);
+        let record = record
+            .ok_or_else(|| Error::not_found(format!("snapshot {snapshot} was deleted, and no record of it remains")))?;
+        let view = pb::Snapshot {
+            id: record.snapshot.to_string(),
+            savepoint: record.kind == SnapshotKind::Savepoint,
+            job: record.job.to_string(),
+            job_name: record.job_name.clone(),
+            owner: record.owner.clone(),
+            namespace: record.namespace.clone(),
+            state: SnapshotState::Deleting.to_string(),
+            triggered_at_ms: record.triggered_at.0,
+            directory: record.directory.clone(),
+            bytes: record.bytes,
+            name: record.name.clone().unwrap_or_default(),
+            deletion: Some((&record.deletion).into()),
+            ..pb::Snapshot::default()
+        };
+        Ok(pb::DeleteSnapshotReply { bytes_freed: record.bytes, snapshot: Some(view) })
+    })
 }
 
 /// Returns the snapshots that were evicted for `savepoint`, both deleted and still being deleted.

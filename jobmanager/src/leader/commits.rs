@@ -4,7 +4,7 @@
 //! many clients share one Raft round and one fsync, while a lone command is proposed immediately. The follow-up actions
 //! of the commands run in log order, after the whole group has been applied.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 
@@ -13,7 +13,6 @@ use weir_coordination::leader;
 use weir_coordination::metadata::{Command, Reply};
 use weir_proto::convert::metadata::{decode_reply, encode_command};
 use weir_replication::{Node, Result as LogResult};
-use weir_types::ids::RequestId;
 use weir_types::{Error, Result};
 
 use super::Then;
@@ -24,10 +23,6 @@ const GROUP_MAX: usize = 512;
 /// The size in bytes at which a group accepts no more commands.
 const GROUP_BYTES_MAX: usize = 4 << 20;
 
-/// The maximum number of requests that are remembered as having received their failure. A retry of any other failed
-/// request receives the failure again.
-const TOLD_MAX: usize = 4096;
-
 type UnderWay = Pin<Box<dyn Future<Output = Vec<LogResult<Bytes>>> + Send>>;
 
 /// The queue of the leader's commands, each with its follow-up action.
@@ -37,28 +32,12 @@ pub(super) struct Commits {
     under_way: Option<(UnderWay, VecDeque<Then>)>,
     /// The results of the last group that have not been processed yet.
     done: VecDeque<(Then, LogResult<Bytes>)>,
-    /// The failed snapshot requests whose clients have received the failure. Repeating such a request starts a new
-    /// attempt.
-    told: BTreeSet<RequestId>,
 }
 
 impl Commits {
     /// Appends a command to the queue.
     pub(super) fn push(&mut self, command: Command, then: Then) {
         self.waiting.push_back((command, then));
-    }
-
-    /// Records that the client of `request` has received its failure.
-    pub(super) fn tell(&mut self, request: &RequestId) {
-        self.told.insert(request.clone());
-        if self.told.len() > TOLD_MAX {
-            self.told.pop_first();
-        }
-    }
-
-    /// Returns whether the client of `request` has received its failure, and clears that record.
-    pub(super) fn forget_told(&mut self, request: &RequestId) -> bool {
-        self.told.remove(request)
     }
 
     /// Returns the follow-up actions of all commands whose results have not been processed.

@@ -1,5 +1,6 @@
 //! Delays the response to `savepoint` and `stop` until the sinks have confirmed the savepoint's output, and the stopped job has ended.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use weir_coordination::metadata::{CommitStatus, JobRecord, SnapshotEntry, State};
@@ -8,7 +9,9 @@ use weir_types::ids::{JobId, SnapshotId};
 use weir_types::snapshot::SnapshotKind;
 use weir_types::{Code, Error, Result};
 
-use super::{Leader, answer};
+use super::context::Context;
+use super::pending::answer;
+use super::views;
 use crate::event::{Answer, Event};
 
 /// How long `savepoint` waits for the commit. The savepoint can be restored by then, and a user whose cluster cannot commit needs
@@ -16,7 +19,7 @@ use crate::event::{Answer, Event};
 const COMMIT_WAIT: Duration = Duration::from_secs(20);
 
 /// A request whose snapshot is durable.
-pub(super) struct AwaitedSnapshot {
+struct AwaitedSnapshot {
     snapshot: SnapshotId,
     to: Answer<pb::Snapshot>,
 }
@@ -29,16 +32,24 @@ enum Response {
     AwaitsEnd,
 }
 
-impl Leader {
+/// The requests whose savepoint is durable, and that wait for its commit or for the end of the stopped job.
+#[derive(Default)]
+pub(super) struct Confirmations {
+    awaited_snapshots: BTreeMap<JobId, Vec<AwaitedSnapshot>>,
+}
+
+impl Confirmations {
     /// Responds to a request whose snapshot is durable, now or as soon as its output is confirmed.
-    pub(super) fn answer_completed(&mut self, snapshot: &SnapshotId, to: Answer<pb::Snapshot>) {
-        let Some((job, response)) = self.response(snapshot) else { return answer(to, self.snapshot_view(snapshot)) };
+    pub(super) fn answer_completed(&mut self, cx: &Context, snapshot: &SnapshotId, to: Answer<pb::Snapshot>) {
+        let Some((job, response)) = response_to(cx, snapshot) else {
+            return answer(to, views::snapshot_view(cx, snapshot));
+        };
         match response {
-            Response::Ready(result) => return answer(to, result.and_then(|()| self.snapshot_view(snapshot))),
+            Response::Ready(result) => return answer(to, result.and_then(|()| views::snapshot_view(cx, snapshot))),
             Response::AwaitsCommit => {
                 let job = job.clone();
                 let snapshot = snapshot.clone();
-                self.work(async move {
+                cx.work(async move {
                     tokio::time::sleep(COMMIT_WAIT).await;
                     Event::CommitOverdue { job, snapshot }
                 });
@@ -49,40 +60,40 @@ impl Leader {
     }
 
     /// Responds to the requests whose result is known after a change of their job.
-    pub(super) fn answer_confirmed(&mut self, job: &JobId) {
-        self.answer_awaited(job, |leader, snapshot| match leader.response(snapshot) {
+    pub(super) fn answer_confirmed(&mut self, cx: &Context, job: &JobId) {
+        self.answer_awaited(cx, job, |snapshot| match response_to(cx, snapshot) {
             Some((_, Response::Ready(result))) => Some(result),
             Some(_) => None,
             None => Some(Ok(())),
         });
     }
 
-    pub(super) fn on_commit_overdue(&mut self, job: &JobId, overdue: &SnapshotId) {
-        self.answer_confirmed(job);
-        self.answer_awaited(job, |leader, snapshot| {
-            let entry = leader.entry(snapshot).filter(|_| snapshot == overdue)?;
-            Some(Err(uncommitted(&entry, leader.core.output_error(job))))
+    pub(super) fn on_commit_overdue(&mut self, cx: &Context, job: &JobId, overdue: &SnapshotId) {
+        self.answer_confirmed(cx, job);
+        self.answer_awaited(cx, job, |snapshot| {
+            let entry = cx.entry(snapshot).filter(|_| snapshot == overdue)?;
+            Some(Err(uncommitted(&entry, cx.core().output_error(job))))
         });
     }
 
-    fn answer_awaited(&mut self, job: &JobId, result_of: impl Fn(&Self, &SnapshotId) -> Option<Result<()>>) {
+    fn answer_awaited(&mut self, cx: &Context, job: &JobId, result_of: impl Fn(&SnapshotId) -> Option<Result<()>>) {
         let Some(requests) = self.awaited_snapshots.remove(job) else { return };
         for request in requests {
-            match result_of(self, &request.snapshot) {
-                Some(result) => answer(request.to, result.and_then(|()| self.snapshot_view(&request.snapshot))),
+            match result_of(&request.snapshot) {
+                Some(result) => answer(request.to, result.and_then(|()| views::snapshot_view(cx, &request.snapshot))),
                 None => self.awaited_snapshots.entry(job.clone()).or_default().push(request),
             }
         }
     }
+}
 
-    /// Returns `None` if the snapshot or its job is unknown.
-    fn response(&self, snapshot: &SnapshotId) -> Option<(JobId, Response)> {
-        self.state(|state| {
-            let entry = state.snapshots.get(snapshot)?;
-            let job = state.jobs.get(&entry.job)?;
-            Some((job.id.clone(), response(state, job, entry, self.core.output_error(&job.id))))
-        })
-    }
+/// Returns `None` if the snapshot or its job is unknown.
+fn response_to(cx: &Context, snapshot: &SnapshotId) -> Option<(JobId, Response)> {
+    cx.state(|state| {
+        let entry = state.snapshots.get(snapshot)?;
+        let job = state.jobs.get(&entry.job)?;
+        Some((job.id.clone(), response(state, job, entry, cx.core().output_error(&job.id))))
+    })
 }
 
 fn response(state: &State, job: &JobRecord, entry: &SnapshotEntry, last_error: Option<&Error>) -> Response {

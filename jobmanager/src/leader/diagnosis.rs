@@ -1,5 +1,6 @@
 //! Samples the diagnosis of all jobs for lists, charts and metrics, and builds its client representation.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use weir_coordination::diagnosis::{
@@ -7,13 +8,14 @@ use weir_coordination::diagnosis::{
 };
 use weir_coordination::leader::JobCounters;
 use weir_coordination::metadata::{CheckpointProblem, JobRecord, State};
-use weir_coordination::update::ResyncSchedule;
 use weir_proto::pb::client::v1 as pb;
+use weir_types::ids::JobId;
 use weir_types::job::JobState;
 use weir_types::time::Millis;
 
-use super::Leader;
+use super::context::Context;
 use super::job_metrics::{JobMetrics, JobSeries};
+use super::views;
 use crate::cluster::metadata;
 
 /// The time for which a failure is reported as a finding.
@@ -21,52 +23,30 @@ const RECENT_FAILURE_MS: u64 = 60_000;
 
 /// The latest sample of a job, and the earlier ones.
 #[derive(Default)]
-pub(super) struct JobSamples {
+struct JobSamples {
     latest: Arc<Diagnosis>,
     history: History,
-    /// The resyncs that the warnings in these samples have caused.
-    pub(super) resyncs: ResyncSchedule,
 }
 
-impl Leader {
-    /// Diagnoses a job from the latest heartbeats.
-    pub(super) fn diagnose(&self, state: &State, job: &JobRecord) -> Diagnosis {
-        let now = metadata::now();
-        let failure = job.failures.newest.iter().next_back();
-        let failure = failure.filter(|failure| !job.state.is_terminal() && now.since(failure.at) < RECENT_FAILURE_MS);
-        let problem = state.checkpoint_health(job, now).and_then(|health| health.problem);
-        let status = JobStatus {
-            now,
-            running: matches!(job.state, JobState::Running | JobState::Stopping).then_some(job.attempt),
-            placements: &job.placements,
-            waiting_for: self.waiting_for(job),
-            recent_failure: failure.map(|failure| failure.error.code),
-            checkpoint_problem: problem
-                .map(|(CheckpointProblem::Failing(cause) | CheckpointProblem::Stalled(cause))| cause.code),
-        };
-        // The log has the counts of a job that has not reported to this leader.
-        let recorded = JobTracker::continuing(&job.graph, &job.row_counts, true);
-        let no_counters = JobCounters::new();
-        let counters = self.core.counters(&job.id).unwrap_or(&no_counters);
-        diagnose(
-            OperatorNode::all(&job.graph),
-            &status,
-            Some((counters, self.core.tracker(&job.id).unwrap_or(&recorded))),
-        )
-    }
+/// The sampled diagnoses of all jobs.
+#[derive(Default)]
+pub(super) struct Samples {
+    samples: BTreeMap<JobId, JobSamples>,
+}
 
+impl Samples {
     /// Samples every job that has not ended. The history of an ended job is kept as long as its counters are.
-    pub(super) fn sample_jobs(&mut self) {
+    pub(super) fn sample_jobs(&mut self, cx: &Context) {
         let now = metadata::now();
-        let mut all = std::mem::take(&mut self.samples);
-        all.retain(|job, _| self.core.snapshots_of(job).is_some() || self.core.tracker(job).is_some());
+        let all = &mut self.samples;
+        all.retain(|job, _| cx.core().snapshots_of(job).is_some() || cx.core().tracker(job).is_some());
         let mut series = Vec::new();
-        self.state(|state| {
-            let mut jobs: Vec<_> = self.core.jobs().filter_map(|(job, _)| state.jobs.get(job)).collect();
+        cx.state(|state| {
+            let mut jobs: Vec<_> = cx.core().jobs().filter_map(|(job, _)| state.jobs.get(job)).collect();
             jobs.sort_by_key(|job| job.submitted_at);
             for job in jobs.into_iter().filter(|job| !job.state.is_terminal()) {
                 let samples = all.entry(job.id.clone()).or_default();
-                samples.latest = Arc::new(self.diagnose(state, job));
+                samples.latest = Arc::new(diagnose_job(cx, state, job));
                 samples.history.record(now, &samples.latest);
                 // Interactive queries are short-lived, and each would leave new series in Prometheus.
                 if !job.graph.is_query() {
@@ -74,14 +54,13 @@ impl Leader {
                 }
             }
         });
-        self.samples = all;
         weir_service::metrics::set_collector(Some(Arc::new(JobMetrics(series))));
     }
 
     /// Returns the latest sample of a job. An ended job has one only if it has had late or bad rows.
-    pub(super) fn activity_view(&self, state: &State, job: &JobRecord) -> Option<pb::JobActivity> {
+    pub(super) fn activity_view(&self, cx: &Context, state: &State, job: &JobRecord) -> Option<pb::JobActivity> {
         if job.state.is_terminal() {
-            return self.core.has_row_counts(job).then(|| pb::JobActivity::from(&self.diagnose(state, job)));
+            return cx.core().has_row_counts(job).then(|| pb::JobActivity::from(&diagnose_job(cx, state, job)));
         }
         self.samples.get(&job.id).map(|samples| pb::JobActivity::from(&*samples.latest))
     }
@@ -118,4 +97,26 @@ impl Leader {
             history: history.of_job(since).map(Into::into).collect(),
         }
     }
+}
+
+/// Diagnoses a job from the latest heartbeats.
+pub(super) fn diagnose_job(cx: &Context, state: &State, job: &JobRecord) -> Diagnosis {
+    let now = metadata::now();
+    let failure = job.failures.newest.iter().next_back();
+    let failure = failure.filter(|failure| !job.state.is_terminal() && now.since(failure.at) < RECENT_FAILURE_MS);
+    let problem = state.checkpoint_health(job, now).and_then(|health| health.problem);
+    let status = JobStatus {
+        now,
+        running: matches!(job.state, JobState::Running | JobState::Stopping).then_some(job.attempt),
+        placements: &job.placements,
+        waiting_for: views::waiting_for(cx, job),
+        recent_failure: failure.map(|failure| failure.error.code),
+        checkpoint_problem: problem
+            .map(|(CheckpointProblem::Failing(cause) | CheckpointProblem::Stalled(cause))| cause.code),
+    };
+    // The log has the counts of a job that has not reported to this leader.
+    let recorded = JobTracker::continuing(&job.graph, &job.row_counts, true);
+    let no_counters = JobCounters::new();
+    let counters = cx.core().counters(&job.id).unwrap_or(&no_counters);
+    diagnose(OperatorNode::all(&job.graph), &status, Some((counters, cx.core().tracker(&job.id).unwrap_or(&recorded))))
 }

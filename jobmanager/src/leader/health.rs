@@ -7,7 +7,7 @@ use weir_proto::pb::client::v1::checkpoint_health::Status;
 use weir_service::metrics::{TransientGauge, set_transient_gauges};
 use weir_types::Error;
 
-use super::Leader;
+use super::context::Context;
 use crate::cluster::metadata;
 
 /// The minimum interval between updates of the job metrics.
@@ -31,36 +31,34 @@ pub(super) fn health_view(state: &State, job: &JobRecord) -> Option<pb::Checkpoi
     })
 }
 
-impl Leader {
-    /// Returns the reason why a CDC table of a job that has not ended needs a resync.
-    pub(super) fn out_of_sync(&self, job: &JobRecord) -> Option<Error> {
-        Drift::of(job, self.core.counters(&job.id).filter(|_| !job.state.is_terminal())?).into_warning()
-    }
+/// Returns the reason why a CDC table of a job that has not ended needs a resync.
+pub(super) fn out_of_sync(cx: &Context, job: &JobRecord) -> Option<Error> {
+    Drift::of(job, cx.core().counters(&job.id).filter(|_| !job.state.is_terminal())?).into_warning()
+}
 
-    /// Replaces all per-job metrics, which removes those of ended jobs.
-    pub(super) fn publish_health(&self) {
-        let now = metadata::now();
-        let mut gauges = Vec::new();
-        let mut unhealthy = 0_u32;
-        self.state(|state| {
-            for job in self.core.jobs().filter_map(|(job, _)| state.jobs.get(job)) {
-                let Some(health) = state.checkpoint_health(job, now) else { continue };
-                let gauge = |name, value| TransientGauge { name, labels: vec![("job_id", job.id.to_string())], value };
-                let since = health.last_completed.map_or(job.submitted_at, |(_, at)| at);
-                gauges.push(gauge("weir_job_checkpoint_age_seconds", now.since(since) as f64 / 1e3));
-                gauges.push(gauge("weir_job_checkpoint_consecutive_failures", f64::from(health.consecutive_failures)));
-                let problem =
-                    health.problem.map(|(CheckpointProblem::Failing(cause) | CheckpointProblem::Stalled(cause))| cause);
-                if let Some(cause) = problem.or_else(|| self.out_of_sync(job)) {
-                    let mut flag = gauge("weir_job_unhealthy", 1.0);
-                    flag.labels.push(("cause", cause.code.to_string()));
-                    gauges.push(flag);
-                    unhealthy += 1;
-                }
+/// Replaces all per-job metrics, which removes those of ended jobs.
+pub(super) fn publish_health(cx: &Context) {
+    let now = metadata::now();
+    let mut gauges = Vec::new();
+    let mut unhealthy = 0_u32;
+    cx.state(|state| {
+        for job in cx.core().jobs().filter_map(|(job, _)| state.jobs.get(job)) {
+            let Some(health) = state.checkpoint_health(job, now) else { continue };
+            let gauge = |name, value| TransientGauge { name, labels: vec![("job_id", job.id.to_string())], value };
+            let since = health.last_completed.map_or(job.submitted_at, |(_, at)| at);
+            gauges.push(gauge("weir_job_checkpoint_age_seconds", now.since(since) as f64 / 1e3));
+            gauges.push(gauge("weir_job_checkpoint_consecutive_failures", f64::from(health.consecutive_failures)));
+            let problem =
+                health.problem.map(|(CheckpointProblem::Failing(cause) | CheckpointProblem::Stalled(cause))| cause);
+            if let Some(cause) = problem.or_else(|| out_of_sync(cx, job)) {
+                let mut flag = gauge("weir_job_unhealthy", 1.0);
+                flag.labels.push(("cause", cause.code.to_string()));
+                gauges.push(flag);
+                unhealthy += 1;
             }
-        });
-        publish(gauges, unhealthy);
-    }
+        }
+    });
+    publish(gauges, unhealthy);
 }
 
 /// Removes the metrics of all jobs, for a JobManager that no longer leads.

@@ -3,18 +3,22 @@
 //!
 //! Invariant: in every phase, an import stops at the next block after its deadline or cancellation.
 
+use std::collections::BTreeMap;
+
 use weir_coordination::checkpoint::{Event as Step, Trigger, short, snapshot_id};
-use weir_coordination::leader::Event as Decide;
+use weir_coordination::leader::Event as CoreEvent;
 use weir_coordination::metadata::{Import, SnapshotEntry};
 use weir_proto::pb::client::v1 as pb;
-use weir_types::ids::{JobId, NAME_BYTES_MAX, RequestId, truncated};
+use weir_types::ids::{JobId, NAME_BYTES_MAX, RequestId, SnapshotId, truncated};
 use weir_types::quota::{check_namespace, check_owner, or_default};
 use weir_types::snapshot::{Annotations, SnapshotKind};
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
+use super::context::Context;
 use super::jobs::request_id;
-use super::{Leader, answer};
+use super::pending::answer;
+use super::snapshots::SnapshotRequests;
 use crate::event::{Answer, Event};
 use crate::snapshots::import::{self, Examined};
 use crate::snapshots::lost_jobs;
@@ -29,7 +33,7 @@ const TIMEOUT_MS: u64 = 3_600_000;
 
 /// The validation of a savepoint before its import.
 #[derive(Debug)]
-pub(super) struct Examination {
+struct Examination {
     directory: String,
     namespace: String,
     /// The time at which the import is aborted.
@@ -38,102 +42,76 @@ pub(super) struct Examination {
     stopper: Stopper,
 }
 
-impl Leader {
-    pub(super) fn import(&mut self, request: pb::ImportSnapshotRequest, to: Answer<pb::Snapshot>) {
+/// The imports of savepoints that are in progress.
+#[derive(Default)]
+pub(super) struct Imports {
+    examining: BTreeMap<RequestId, Examination>,
+    /// The cancellation handles of the admitted imports.
+    copying: BTreeMap<SnapshotId, Stopper>,
+}
+
+impl Imports {
+    pub(super) fn import(
+        &mut self,
+        cx: &mut Context,
+        snapshot_requests: &mut SnapshotRequests,
+        request: pb::ImportSnapshotRequest,
+        to: Answer<pb::Snapshot>,
+    ) {
         let (id, directory) = match check(&request) {
             Ok(checked) => checked,
             Err(error) => return answer(to, Err(error)),
         };
-        let Some(to) = self.find_again(&id, to) else { return };
+        let Some(to) = snapshot_requests.find_again(cx, &id, to) else { return };
         let namespace = or_default(request.namespace.clone());
-        if let Err(error) = check_capacity(&self.importing_namespaces(), &namespace) {
+        if let Err(error) = check_capacity(&self.importing_namespaces(cx), &namespace) {
             return answer(to, Err(error));
         }
-        self.waiters.entry(id.clone()).or_default().push(to);
+        snapshot_requests.add_waiter(id.clone(), to);
         tracing::info!(request = %id, directory, "checking a savepoint before import");
         let stopper = Stopper::default();
         let stop = stopper.token();
-        let deadline = self.clock.now().plus(request.timeout_ms.unwrap_or(TIMEOUT_MS));
+        let deadline = cx.clock().now().plus(request.timeout_ms.unwrap_or(TIMEOUT_MS));
         self.examining.insert(id.clone(), Examination { directory: directory.clone(), namespace, deadline, stopper });
-        self.work(async move {
+        cx.work(async move {
             let examined = import::examine(directory, stop).await.map(Box::new);
             Event::Examined { request: id, wanted: Box::new(request), examined }
         });
     }
 
-    /// Imports the jobs of a lost cluster. They are suspended, so the core has nothing to do for them.
-    pub(super) fn import_jobs(&self, request: pb::ImportJobsRequest, to: Answer<pb::ImportJobsReply>) {
-        let roots = [self.checkpoint_root.clone(), self.savepoint_root.clone()];
-        let imported = lost_jobs::import(self.node.clone(), self.cluster.clone(), roots, request);
-        self.work(async move {
-            answer(to, imported.await);
-            None
-        });
-    }
-
     /// Returns the namespace of each import in progress, or `None` while its catalogue entry is being committed.
-    fn importing_namespaces(&self) -> Vec<Option<String>> {
-        let in_flight = self.core.jobs().filter_map(|(_, snapshots)| snapshots.in_flight());
+    fn importing_namespaces(&self, cx: &Context) -> Vec<Option<String>> {
+        let in_flight = cx.core().jobs().filter_map(|(_, snapshots)| snapshots.in_flight());
         let imports = in_flight.filter(|(reservation, _)| reservation.trigger == Trigger::Import);
-        let reserved = imports.map(|(reservation, _)| self.entry(&reservation.snapshot).map(|entry| entry.namespace));
+        let reserved = imports.map(|(reservation, _)| cx.entry(&reservation.snapshot).map(|entry| entry.namespace));
         self.examining.values().map(|examination| Some(examination.namespace.clone())).chain(reserved).collect()
     }
 
     pub(super) fn on_examined(
         &mut self,
+        cx: &mut Context,
+        snapshot_requests: &mut SnapshotRequests,
         request: RequestId,
         wanted: pb::ImportSnapshotRequest,
         examined: Result<Box<Examined>>,
     ) {
         let Some(Examination { deadline, stopper, .. }) = self.examining.remove(&request) else { return };
         let examined = stopper.token().check().and(examined);
-        match examined.and_then(|examined| self.new_import(&request, deadline, wanted, *examined)) {
-            Ok(import) => self.tell(Decide::Import { import: Box::new(import), deadline }),
-            Err(error) => self.answer_request(&request, Err(error)),
+        match examined.and_then(|examined| new_import(cx, &request, deadline, wanted, *examined)) {
+            Ok(import) => cx.dispatch(CoreEvent::Import { import: Box::new(import), deadline }),
+            Err(error) => snapshot_requests.answer_request(cx, &request, Err(error)),
         }
     }
 
-    fn new_import(
-        &self,
-        request: &RequestId,
-        deadline: Millis,
-        wanted: pb::ImportSnapshotRequest,
-        examined: Examined,
-    ) -> Result<Import> {
-        let pb::ImportSnapshotRequest { owner, namespace, name, note, labels, pinned, .. } = wanted;
-        let Examined { manifest, origin, bytes } = examined;
-        self.state(|state| state.check_import(&origin, &manifest.nonce))?;
-        let job = JobId::new(uuid::Uuid::new_v4().simple().to_string())?;
-        let snapshot = snapshot_id(&job, SnapshotKind::Savepoint, manifest.barrier)?;
-        let root = self.savepoint_root.trim_end_matches('/');
-        Ok(Import {
-            request: Some(request.clone()),
-            deadline: self.clock.machine_time_of(deadline),
-            directory: format!("{root}/savepoint-{}-{}", short(&job), manifest.barrier),
-            snapshot,
-            job,
-            job_name: truncated(&manifest.job_name, NAME_BYTES_MAX).to_owned(),
-            owner,
-            namespace,
-            annotations: Annotations { name, note, labels, pinned },
-            barrier: manifest.barrier,
-            nonce: manifest.nonce,
-            parallelism: manifest.parallelism,
-            plan_hash: manifest.graph_hash,
-            bytes,
-            origin,
-        })
-    }
-
     /// Copies an admitted import.
-    pub(super) fn copy(&mut self, entry: SnapshotEntry) {
+    pub(super) fn copy(&mut self, cx: &Context, entry: SnapshotEntry) {
         let Some(origin) = entry.origin.clone() else { return };
         let stopper = Stopper::default();
         let stop = stopper.token();
         self.copying.insert(entry.id.clone(), stopper);
-        let roots = self.roots();
-        let node = self.node.clone();
-        self.work(async move {
+        let roots = cx.roots();
+        let node = cx.services().node.clone();
+        cx.work(async move {
             let job = entry.job.clone();
             let snapshot = entry.id.clone();
             let directory = entry.directory.clone();
@@ -142,8 +120,18 @@ impl Leader {
                 roots.within(&directory, import::copy(entry, origin, stop)).await
             };
             let copied = copied.await.map(Box::new);
-            Event::Core(Decide::Step(job, Step::Copied(snapshot, copied)))
+            Event::Core(CoreEvent::Step(job, Step::Copied(snapshot, copied)))
         });
+    }
+
+    pub(super) fn stop_copying(&self, snapshot: &SnapshotId, reason: Error) {
+        if let Some(stopper) = self.copying.get(snapshot) {
+            stopper.stop(reason);
+        }
+    }
+
+    pub(super) fn forget_copy(&mut self, snapshot: &SnapshotId) {
+        self.copying.remove(snapshot);
     }
 
     /// Aborts the validations whose deadline has passed.
@@ -164,7 +152,7 @@ impl Leader {
 
     /// Cancels the imports of `directory` that are still being validated and therefore have no snapshot id. Returns
     /// whether there were any.
-    pub(super) fn cancel_examination(&mut self, directory: &str) -> bool {
+    pub(super) fn cancel_examination(&self, directory: &str) -> bool {
         let Ok(directory) = import::directory(directory) else { return false };
         let mut found = false;
         for (request, examination) in self.examining.iter().filter(|(_, of)| of.directory == directory) {
@@ -175,6 +163,48 @@ impl Leader {
         }
         found
     }
+}
+
+/// Imports the jobs of a lost cluster. They are suspended, so the core has nothing to do for them.
+pub(super) fn import_jobs(cx: &Context, request: pb::ImportJobsRequest, to: Answer<pb::ImportJobsReply>) {
+    let roots = [cx.services().checkpoint_root.clone(), cx.services().savepoint_root.clone()];
+    let imported = lost_jobs::import(cx.services().node.clone(), cx.services().cluster.clone(), roots, request);
+    cx.work(async move {
+        answer(to, imported.await);
+        None
+    });
+}
+
+fn new_import(
+    cx: &Context,
+    request: &RequestId,
+    deadline: Millis,
+    wanted: pb::ImportSnapshotRequest,
+    examined: Examined,
+) -> Result<Import> {
+    let pb::ImportSnapshotRequest { owner, namespace, name, note, labels, pinned, .. } = wanted;
+    let Examined { manifest, origin, bytes } = examined;
+    cx.state(|state| state.check_import(&origin, &manifest.nonce))?;
+    let job = JobId::new(uuid::Uuid::new_v4().simple().to_string())?;
+    let snapshot = snapshot_id(&job, SnapshotKind::Savepoint, manifest.barrier)?;
+    let root = cx.services().savepoint_root.trim_end_matches('/');
+    Ok(Import {
+        request: Some(request.clone()),
+        deadline: cx.clock().machine_time_of(deadline),
+        directory: format!("{root}/savepoint-{}-{}", short(&job), manifest.barrier),
+        snapshot,
+        job,
+        job_name: truncated(&manifest.job_name, NAME_BYTES_MAX).to_owned(),
+        owner,
+        namespace,
+        annotations: Annotations { name, note, labels, pinned },
+        barrier: manifest.barrier,
+        nonce: manifest.nonce,
+        parallelism: manifest.parallelism,
+        plan_hash: manifest.graph_hash,
+        bytes,
+        origin,
+    })
 }
 
 /// Checks that `namespace` may start another import. An import whose namespace is unknown counts towards all of them.

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use weir_connector_control::{SlotState, SlotStatus};
+use weir_connector_control::replication_slot;
 use weir_coordination::metadata::SnapshotEntry;
+use weir_coordination::slots::{self, SlotUsage, SlotUser};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::Result;
-use weir_types::input::ReplicationSlotId;
+use weir_types::input::{ReplicationSlotId, SlotState, SlotStatus};
 use weir_views::inputs::{AVAILABLE, EXPIRING, LOST, UNKNOWN};
 
+use super::context::Context;
 use crate::inputs::InputMonitor;
 use crate::inputs::history::{InputCheck, InputState};
-use crate::inputs::slot_usage::{SlotUsage, SlotUser};
 
 /// Returns the results of a snapshot's latest check.
 pub(super) fn snapshot_inputs(monitor: &InputMonitor, entry: &SnapshotEntry) -> Vec<pb::SnapshotInput> {
@@ -42,18 +43,15 @@ fn input_view(check: InputCheck) -> pb::SnapshotInput {
 }
 
 /// Lists the slots with the results of their latest checks, once for each namespace that uses them.
-pub(super) fn list_slots(
-    monitor: &InputMonitor,
-    request: &pb::ListReplicationSlotsRequest,
-) -> pb::ListReplicationSlotsReply {
+pub(super) fn list_slots(cx: &Context, request: &pb::ListReplicationSlotsRequest) -> pb::ListReplicationSlotsReply {
     let mut slots = Vec::new();
-    for (slot, mut usage) in monitor.slot_usages() {
-        let status = monitor.slot_status(&slot);
+    for (slot, mut usage) in cx.state(|state| slots::collect(replication_slot, state)) {
+        let status = cx.core().slot_status(&slot);
         usage.positions.sort_by_key(|position| position.offset);
         let mut namespaces: BTreeSet<&String> = usage.positions.iter().map(|position| &position.namespace).collect();
         namespaces.extend(usage.ownership.as_ref().map(|ownership| &ownership.namespace));
         namespaces.retain(|namespace| request.namespace.as_ref().is_none_or(|wanted| wanted == *namespace));
-        slots.extend(namespaces.into_iter().map(|namespace| slot_view(&slot, &usage, namespace, status.as_ref())));
+        slots.extend(namespaces.into_iter().map(|namespace| slot_view(&slot, &usage, namespace, status)));
     }
     pb::ListReplicationSlotsReply { slots }
 }

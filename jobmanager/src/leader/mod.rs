@@ -16,7 +16,9 @@ mod catalogue;
 mod clock;
 mod commits;
 mod confirmations;
+mod context;
 mod diagnosis;
+mod drafts;
 mod effects;
 mod explain;
 mod health;
@@ -24,61 +26,52 @@ mod imports;
 mod input_views;
 mod job_metrics;
 mod jobs;
+mod pending;
 mod policies;
 mod prepare;
 mod quotas;
+mod requests;
 mod rescale;
 mod restores;
 mod resyncs;
 mod sessions;
+mod slots;
 mod snapshots;
 mod store_quotas;
+mod submissions;
 mod suspension;
 mod takeover;
 mod updates;
 mod verifying;
 mod views;
 
-use std::collections::{BTreeMap, VecDeque};
-use std::future::Future;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::mpsc;
 use weir_coordination::diagnosis::SAMPLE_INTERVAL_MS;
-use weir_coordination::leader::{self, Core, Now, RestoreId};
-use weir_coordination::metadata::{Command, JobRecord, Reply, SnapshotEntry, State};
+use weir_coordination::leader::{self};
+use weir_coordination::metadata::{Command, Reply};
 use weir_proto::pb::client::v1 as pb;
-use weir_replication::Node;
 use weir_service::Shutdown;
-use weir_state::manifest::Manifest;
-use weir_store_client::StoreClient;
 use weir_types::Result;
-use weir_types::ids::{ClusterId, JobId, RequestId, SnapshotId, TaskManagerId, Term};
+use weir_types::ids::{JobId, RequestId, SnapshotId};
 use weir_types::quota::QuotaLevel;
 
-use crate::access::Authorizer;
-use crate::cluster::metadata::{self, Machine};
-use crate::config::Config;
-use crate::event::{Answer, Event, RefusedRestore};
-use crate::explain::Hosts;
-use crate::inputs::InputMonitor;
-use crate::planning::Planner;
-use crate::snapshots::gc::Collector;
-use crate::snapshots::pins::PinWatch;
-use crate::snapshots::roots::Roots;
-use crate::snapshots::stoppable::Stopper;
-use clock::Clock;
-use commits::Commits;
-use confirmations::AwaitedSnapshot;
-use diagnosis::JobSamples;
+use crate::event::{Answer, Event};
+use catalogue::Deletions;
+use context::{Action, Context, Services};
+use diagnosis::Samples;
+use drafts::Drafts;
 pub(crate) use health::clear_health;
-use imports::Examination;
-use jobs::Submission;
+use imports::Imports;
+use jobs::JobRequests;
+use pending::answer;
+use rescale::Rescales;
 pub(crate) use resyncs::PlannedResync;
-use sessions::Session;
-use store_quotas::StoreQuotas;
-use verifying::Verifying;
+use resyncs::Resyncs;
+use sessions::Sessions;
+use slots::SlotRequests;
+use snapshots::SnapshotRequests;
+use submissions::Submissions;
+use verifying::Verifications;
 
 /// The action to take after a command has been committed.
 enum Then {
@@ -107,241 +100,169 @@ enum Then {
     Done(Answer<()>),
 }
 
-/// The state of a JobManager's event loop during one term as leader.
+/// A JobManager's event loop during one term as leader. Each part owns the state of one kind of request.
 pub(crate) struct Leader {
-    config: Config,
-    checkpoint_root: String,
-    savepoint_root: String,
-    cluster: ClusterId,
-    term: Term,
-    node: Node<Machine>,
-    store: StoreClient,
-    store_quotas: StoreQuotas,
-    inputs: InputMonitor,
-    planner: Planner,
-    authorizer: Authorizer,
-    events: mpsc::Sender<Event>,
-    /// Requested when this JobManager is deposed or shuts down. It cancels the background work.
-    leadership: Shutdown,
-    commits: Commits,
-    clock: Clock,
-    core: Core,
-    /// The events that are waiting for the core. `is_telling` is set while they are being processed.
-    untold: VecDeque<leader::Event>,
-    is_telling: bool,
-    sessions: BTreeMap<TaskManagerId, Session>,
-    sessions_opened: u64,
-    /// Whether the stream store is unreachable.
-    store_is_away: Arc<AtomicBool>,
-    /// The manifests that are waiting for their size to be charged to the quotas.
-    drafts: BTreeMap<SnapshotId, Manifest>,
-    /// The change notifier for each watched job.
-    watches: BTreeMap<JobId, watch::Sender<u64>>,
-    /// The submissions that are being planned. `waiters` has the clients that are waiting for each requested snapshot.
-    planning: BTreeMap<RequestId, Submission>,
-    waiters: BTreeMap<RequestId, Vec<Answer<pb::Snapshot>>>,
-    /// Requests whose savepoint is durable, and that wait for its commit or for the end of the stopped job.
-    awaited_snapshots: BTreeMap<JobId, Vec<AwaitedSnapshot>>,
-    /// The clients that are waiting for a job's cancellation to be committed.
-    cancels: BTreeMap<JobId, Vec<Answer<pb::JobDetail>>>,
-    /// The clients that are waiting for each rescale.
-    rescales: BTreeMap<RequestId, Vec<Answer<pb::RescaleJobReply>>>,
-    /// The rejected restores that still need a response. `restores_refused` counts all rejected restores.
-    refused_restores: BTreeMap<RestoreId, RefusedRestore>,
-    restores_refused: u64,
-    /// The imports that are being validated. `copying` has the cancellation handles of the admitted imports.
-    examining: BTreeMap<RequestId, Examination>,
-    copying: BTreeMap<SnapshotId, Stopper>,
-    /// The clients that are waiting for the first attempt to remove each snapshot, with their prepared responses.
-    deletions: BTreeMap<SnapshotId, Vec<(Answer<pb::DeleteSnapshotReply>, pb::DeleteSnapshotReply)>>,
-    /// Wakes the garbage collector after an operation that may have left garbage.
-    garbage: Arc<Notify>,
-    /// The TaskManagers on which attempts have run.
-    hosts: Hosts,
-    /// The sampled diagnoses of each job.
-    samples: BTreeMap<JobId, JobSamples>,
-    /// The running verifications, with their waiting clients.
-    verifying: BTreeMap<SnapshotId, Verifying>,
+    cx: Context,
+    sessions: Sessions,
+    submissions: Submissions,
+    job_requests: JobRequests,
+    snapshot_requests: SnapshotRequests,
+    rescales: Rescales,
+    imports: Imports,
+    verifications: Verifications,
+    deletions: Deletions,
+    drafts: Drafts,
+    slots: SlotRequests,
+    samples: Samples,
+    resyncs: Resyncs,
 }
 
 impl Leader {
+    fn new(cx: Context) -> Self {
+        Self {
+            cx,
+            sessions: Sessions::default(),
+            submissions: Submissions::default(),
+            job_requests: JobRequests::default(),
+            snapshot_requests: SnapshotRequests::default(),
+            rescales: Rescales::default(),
+            imports: Imports::default(),
+            verifications: Verifications::default(),
+            deletions: Deletions::default(),
+            drafts: Drafts::default(),
+            slots: SlotRequests::default(),
+            samples: Samples::default(),
+            resyncs: Resyncs::default(),
+        }
+    }
+
     /// Runs the event loop until `shutdown` is requested or the log fails.
     ///
     /// # Errors
     /// Fails if the log stops accepting commands, in which case this JobManager cannot remain the leader.
     pub(crate) async fn lead(mut self, mut inbox: mpsc::Receiver<Event>, shutdown: Shutdown) -> Result<()> {
-        tracing::info!(cluster = %self.cluster, term = %self.term, jobs = self.core.jobs().count(), "leading");
-        let mut health_due = self.clock.now();
-        let mut sample_due = self.clock.now();
+        tracing::info!(cluster = %self.cx.services().cluster, term = %self.cx.services().term, jobs = self.cx.core().jobs().count(), "leading");
+        let mut health_due = self.cx.clock().now();
+        let mut sample_due = self.cx.clock().now();
         loop {
-            self.commits.start(&self.node);
-            let deadline = self.next_examination_deadline().into_iter().fold(self.core.next_deadline(), Ord::min);
-            let due = self.clock.instant_of(deadline.min(sample_due));
+            self.run_actions();
+            self.cx.start_commit();
+            let deadline =
+                self.imports.next_examination_deadline().into_iter().fold(self.cx.core().next_deadline(), Ord::min);
+            let due = self.cx.clock().instant_of(deadline.min(sample_due));
             tokio::select! {
                 biased;
                 () = shutdown.requested() => break,
-                committed = self.commits.next() => {
+                committed = self.cx.next_commit() => {
                     let (then, reply) = committed?;
-                    self.clock.read();
+                    self.cx.read_clock();
                     self.on_committed(then, reply);
                 }
                 event = inbox.recv() => match event {
                     Some(event) => {
-                        self.clock.read();
+                        self.cx.read_clock();
                         self.on_event(event);
                     }
                     None => break,
                 },
-                () = tokio::time::sleep_until(due) => self.clock.read(),
+                () = tokio::time::sleep_until(due) => self.cx.read_clock(),
             }
-            if self.core.next_deadline() <= self.clock.now() {
-                self.tell(leader::Event::Tick);
+            self.run_actions();
+            if self.cx.core().next_deadline() <= self.cx.clock().now() {
+                self.cx.dispatch(leader::Event::Tick);
             }
-            self.expire_examinations(self.clock.now());
-            if sample_due <= self.clock.now() {
-                sample_due = self.clock.now().plus(SAMPLE_INTERVAL_MS);
-                self.sample_jobs();
-                self.resync_jobs();
+            self.imports.expire_examinations(self.cx.clock().now());
+            if sample_due <= self.cx.clock().now() {
+                sample_due = self.cx.clock().now().plus(SAMPLE_INTERVAL_MS);
+                self.samples.sample_jobs(&self.cx);
+                self.resyncs.resync_jobs(&self.cx);
             }
-            if health_due <= self.clock.now() {
-                health_due = self.clock.now().plus(health::PUBLISH_INTERVAL_MS);
-                self.publish_health();
+            if health_due <= self.cx.clock().now() {
+                health_due = self.cx.clock().now().plus(health::PUBLISH_INTERVAL_MS);
+                health::publish_health(&self.cx);
             }
         }
         tracing::info!("no longer leading");
         Ok(())
     }
 
-    /// Returns the garbage collector, which cleans up after this leader and its predecessors.
-    pub(crate) fn collector(&self) -> Collector {
-        Collector {
-            cluster: self.cluster.clone(),
-            store: self.store.clone(),
-            node: self.node.clone(),
-            checkpoint_root: self.checkpoint_root.clone(),
-            savepoint_root: self.savepoint_root.clone(),
-            garbage: self.garbage.clone(),
+    /// Executes the queued effects and commands, and those that they cause.
+    fn run_actions(&mut self) {
+        while let Some(action) = self.cx.next_action() {
+            match action {
+                Action::Effect(effect) => self.carry_out(effect),
+                Action::Commit(command, then) => self.cx.enqueue(command, then),
+            }
         }
     }
 
-    /// Returns the task that watches for broken stream pins.
-    pub(crate) fn pin_watch(&self) -> PinWatch {
-        PinWatch {
-            store: self.store.clone(),
-            node: self.node.clone(),
-            events: self.events.clone(),
-            store_is_away: self.store_is_away.clone(),
-        }
+    /// Returns the services that outlast a single event.
+    pub(crate) fn services(&self) -> &Services {
+        self.cx.services()
     }
 
     fn on_event(&mut self, event: Event) {
         match event {
-            Event::Core(event) => self.tell(event),
+            Event::Core(event) => self.cx.dispatch(event),
             Event::SessionOpened { registration, from, outbound, accepted } => {
-                self.open_session(registration, from, outbound, accepted);
+                self.sessions.open_session(&mut self.cx, registration, from, outbound, accepted);
             }
+            Event::ReserveSlots { slots, to } => self.slots.reserve(&mut self.cx, slots, to),
             Event::Request(request) => self.on_request(request),
-            Event::Planned { request, answer, planned } => self.on_planned(request, answer, planned),
+            Event::Planned { request, answer, planned } => {
+                self.submissions.on_planned(&mut self.cx, request, answer, planned)
+            }
             Event::UpdatePlanned { update, warnings, to } => {
                 let then = Then::Update(update.job.clone(), warnings, to);
-                self.commit(Command::BeginUpdate(update), then);
+                self.cx.commit(Command::BeginUpdate(update), then);
             }
-            Event::ResyncPlanned(planned) => self.on_resync_planned(*planned),
-            Event::RestorePlanned { snapshot, planned, to } => self.on_restore_planned(snapshot, planned, to),
-            Event::Unrestorable { snapshot, why, refused } => self.refuse_restore(snapshot, why, refused),
-            Event::Deletable { snapshot, command, to } => self.on_deletable(snapshot, command, to),
-            Event::Drafted { job, snapshot, draft } => self.on_drafted(job, snapshot, draft),
-            Event::Examined { request, wanted, examined } => self.on_examined(request, *wanted, examined),
-            Event::CommitOverdue { job, snapshot } => self.on_commit_overdue(&job, &snapshot),
-            Event::Verified { snapshot, report } => self.on_verified(snapshot, report),
+            Event::ResyncPlanned(planned) => self.resyncs.on_resync_planned(&mut self.cx, *planned),
+            Event::RestorePlanned { snapshot, planned, to } => {
+                self.submissions.on_restore_planned(&mut self.cx, snapshot, planned, to)
+            }
+            Event::Unrestorable { snapshot, why, refused } => {
+                self.submissions.refuse_restore(&mut self.cx, snapshot, why, refused)
+            }
+            Event::Deletable { snapshot, command, to } => catalogue::on_deletable(&mut self.cx, snapshot, command, to),
+            Event::Drafted { job, snapshot, draft } => self.drafts.on_drafted(&mut self.cx, job, snapshot, draft),
+            Event::Examined { request, wanted, examined } => {
+                self.imports.on_examined(&mut self.cx, &mut self.snapshot_requests, request, *wanted, examined)
+            }
+            Event::CommitOverdue { job, snapshot } => {
+                self.snapshot_requests.confirmations().on_commit_overdue(&self.cx, &job, &snapshot)
+            }
+            Event::Verified { snapshot, report } => self.verifications.on_verified(&mut self.cx, snapshot, report),
         }
-    }
-
-    /// Passes an event to the core and executes the resulting effects. Events that these effects raise are queued and
-    /// processed next.
-    fn tell(&mut self, event: leader::Event) {
-        self.untold.push_back(event);
-        if std::mem::replace(&mut self.is_telling, true) {
-            return;
-        }
-        while let Some(event) = self.untold.pop_front() {
-            let now = Now { clock: self.clock.now(), machine: metadata::now() };
-            let effects = self.node.read(|machine| self.core.on(now, &machine.0, event));
-            effects.into_iter().for_each(|effect| self.carry_out(effect));
-        }
-        self.is_telling = false;
-    }
-
-    /// Reads the replicated state.
-    fn state<R>(&self, read: impl FnOnce(&State) -> R) -> R {
-        self.node.read(|machine| read(&machine.0))
-    }
-
-    fn record(&self, job: &JobId) -> Option<JobRecord> {
-        self.state(|state| state.jobs.get(job).cloned())
-    }
-
-    fn entry(&self, snapshot: &SnapshotId) -> Option<SnapshotEntry> {
-        self.state(|state| state.snapshots.get(snapshot).cloned())
-    }
-
-    /// Returns the snapshot roots according to the current replicated state.
-    fn roots(&self) -> Roots {
-        self.state(|state| Roots::of(state, [&self.checkpoint_root, &self.savepoint_root]))
-    }
-
-    /// Queues a command to be committed after all earlier ones.
-    fn commit(&mut self, command: Command, then: Then) {
-        self.commits.push(command, then);
     }
 
     fn on_committed(&mut self, then: Then, reply: Reply) {
         let then = match then {
-            Then::Core(then) => return self.tell(leader::Event::Committed(then, reply)),
+            Then::Core(then) => return self.cx.dispatch(leader::Event::Committed(then, reply)),
             then => then,
         };
         let admitted = reply.as_ref().map(|applied| applied.admitted.clone()).unwrap_or_default();
         self.follow(then, reply);
         if !admitted.is_empty() {
-            self.tell(leader::Event::Admitted(admitted));
+            self.cx.dispatch(leader::Event::Admitted(admitted));
         }
     }
 
     fn follow(&mut self, then: Then, reply: Reply) {
         match then {
-            Then::Core(then) => self.tell(leader::Event::Committed(then, reply)),
-            Then::Submitted(request, job, warnings, to) => self.on_submitted(&request, &job, warnings, reply, to),
-            Then::QuotaSet(_, level, to) => self.on_quota_set(level, reply, to),
-            Then::Suspended(job, to) => self.on_suspended(&job, reply, to),
-            Then::Detached(job, to) => self.on_detached(job, reply, to),
-            Then::Update(job, warnings, to) => self.on_update_committed(&job, warnings, reply, to),
-            Then::Resync(job) => self.on_resync_begun(&job, reply.map(drop)),
+            Then::Core(then) => self.cx.dispatch(leader::Event::Committed(then, reply)),
+            Then::Submitted(request, job, warnings, to) => {
+                self.submissions.on_submitted(&mut self.cx, &request, &job, warnings, reply, to)
+            }
+            Then::QuotaSet(_, level, to) => quotas::on_quota_set(&self.cx, level, reply, to),
+            Then::Suspended(job, to) => suspension::on_suspended(&mut self.cx, &self.samples, &job, reply, to),
+            Then::Detached(job, to) => self.job_requests.on_detached(&mut self.cx, &self.samples, job, reply, to),
+            Then::Update(job, warnings, to) => updates::on_update_committed(&mut self.cx, &job, warnings, reply, to),
+            Then::Resync(job) => self.resyncs.on_resync_begun(&mut self.cx, &job, reply.map(drop)),
             Then::Done(to) => answer(to, reply.map(drop)),
-            Then::Marked(snapshot, answer) => self.on_marked_deleted(snapshot, reply, answer),
-            Then::Annotated(snapshot, to) => answer(to, reply.and_then(|_| self.snapshot_view(&snapshot))),
-            Then::PolicySet(_, level, to) => self.on_policy_set(&level, reply, to),
+            Then::Marked(snapshot, answer) => self.deletions.on_marked_deleted(&mut self.cx, snapshot, reply, answer),
+            Then::Annotated(snapshot, to) => answer(to, reply.and_then(|_| views::snapshot_view(&self.cx, &snapshot))),
+            Then::PolicySet(_, level, to) => policies::on_policy_set(&mut self.cx, &level, reply, to),
             Then::PolicyRemoved(_, _, policy, to) => answer(to, reply.map(|_| *policy)),
         }
     }
-
-    /// Runs `work` in a background task until it completes or leadership ends. Its result, if any, is sent to the loop
-    /// as an event.
-    fn work<E: Into<Option<Event>> + Send>(&self, work: impl Future<Output = E> + Send + 'static) {
-        let events = self.events.clone();
-        let leadership = self.leadership.clone();
-        tokio::spawn(async move {
-            let event = tokio::select! {
-                event = work => event.into(),
-                () = leadership.requested() => return,
-            };
-            let Some(event) = event else { return };
-            // Sending fails only if the leader has stopped. Its successor discovers the outcome independently.
-            let _gone = events.send(event).await;
-        });
-    }
-}
-
-/// Responds to a request. A disconnected client is ignored and does not abort the operation.
-fn answer<T>(to: oneshot::Sender<Result<T>>, result: Result<T>) {
-    let _gone = to.send(result);
 }

@@ -10,8 +10,10 @@ use weir_types::quota::{QuotaDimension, QuotaExceeded, QuotaLevel, QuotaLimits};
 use weir_types::snapshot::SnapshotKind;
 use weir_types::{Error, Result};
 
+use super::Then;
+use super::context::Context;
+use super::pending::answer;
 use super::store_quotas::StoreUsage;
-use super::{Leader, Then, answer};
 use crate::access::sees_level;
 use crate::cluster::metadata::now;
 use crate::event::{Answer, Event};
@@ -27,82 +29,81 @@ struct ExternalUsage {
     inputs: InputMonitor,
 }
 
-impl Leader {
-    pub(super) fn set_quota(&mut self, request: pb::SetQuotaRequest, to: Answer<pb::SetQuotaReply>) {
-        let changed = self.changed_limits(&request);
-        let (level, limits) = match changed {
-            Ok(changed) => changed,
-            Err(error) => return answer(to, Err(error)),
-        };
-        if request.dry_run {
-            return self
-                .answer_with_usage(to, move |state, external| Ok(quota_reply(state, external, &level, Some(limits))));
-        }
-        let id = match super::jobs::request_id(&request.request_id) {
-            Ok(id) => id,
-            Err(error) => return answer(to, Err(error)),
-        };
-        // Reject concurrent changes of the same level, but allow a retry, which gets the original result.
-        let being_set = |then: &Then| matches!(then, Then::QuotaSet(by, other, _) if *other == level && *by != id);
-        if self.commits.open().any(being_set) {
-            let error = Error::unavailable(format!("the limits of {level} are being changed by another request"));
-            return answer(to, Err(error.with_hint("Try again in a moment.")));
-        }
-        tracing::info!(%level, ?limits, "setting limits");
-        let limits = (limits != QuotaLimits::default()).then_some(limits);
-        let command = Command::SetQuota { request: Some(id.clone()), level: level.clone(), limits };
-        self.commit(command, Then::QuotaSet(id, level, to));
-    }
-
-    pub(super) fn on_quota_set(&self, level: QuotaLevel, reply: Reply, to: Answer<pb::SetQuotaReply>) {
-        self.answer_with_usage(to, move |state, external| reply.map(|_| quota_reply(state, external, &level, None)));
-    }
-
-    pub(super) fn list_quotas(
-        &self,
-        request: pb::ListQuotasRequest,
-        caller: Arc<Caller>,
-        to: Answer<pb::ListQuotasReply>,
-    ) {
-        self.answer_with_usage(to, move |state, external| quotas_view(state, external, &request, &caller));
-    }
-
-    /// Responds with `view` once the stream store has received the current limits and reported its usage, or has failed
-    /// to do so.
-    fn answer_with_usage<T: Send + 'static>(
-        &self,
-        to: Answer<T>,
-        view: impl FnOnce(&State, &ExternalUsage) -> Result<T> + Send + 'static,
-    ) {
-        let store_quotas = self.store_quotas.clone();
-        let inputs = self.inputs.clone();
-        let node = self.node.clone();
-        self.work(async move {
-            let external = ExternalUsage { streams: store_quotas.sync().await, inputs };
-            answer(to, node.read(|machine| view(&machine.0, &external)));
-            None::<Event>
+pub(super) fn set_quota(cx: &mut Context, request: pb::SetQuotaRequest, to: Answer<pb::SetQuotaReply>) {
+    let changed = changed_limits(cx, &request);
+    let (level, limits) = match changed {
+        Ok(changed) => changed,
+        Err(error) => return answer(to, Err(error)),
+    };
+    if request.dry_run {
+        return answer_with_usage(cx, to, move |state, external| {
+            Ok(quota_reply(state, external, &level, Some(limits)))
         });
     }
-
-    /// Returns the level and its explicitly set limits after applying `request`.
-    fn changed_limits(&self, request: &pb::SetQuotaRequest) -> Result<(QuotaLevel, QuotaLimits)> {
-        let level = self.state(|state| state.find_level(&request.level))?;
-        if request.remove {
-            return Ok((level, QuotaLimits::default()));
-        }
-        let new: QuotaLimits = request.limits.map(Into::into).unwrap_or_default();
-        let mut limits = new.or(self.state(|state| state.quotas.set.get(&level).copied().unwrap_or_default()));
-        for name in &request.unset {
-            let dimension = QuotaDimension::ALL.into_iter().find(|dimension| dimension.as_str() == name);
-            let dimension = dimension.ok_or_else(|| Error::invalid(format!("{name:?} is not a quota dimension")))?;
-            *limits.get_mut(dimension) = None;
-        }
-        if let QuotaLevel::Job { name, .. } = &level {
-            check_length("job name", name, NAME_BYTES_MAX)?;
-            limits.check_for_job()?;
-        }
-        Ok((level, limits))
+    let id = match super::jobs::request_id(&request.request_id) {
+        Ok(id) => id,
+        Err(error) => return answer(to, Err(error)),
+    };
+    // Reject concurrent changes of the same level, but allow a retry, which gets the original result.
+    let being_set = |then: &Then| matches!(then, Then::QuotaSet(by, other, _) if *other == level && *by != id);
+    if cx.open_commits().any(being_set) {
+        let error = Error::unavailable(format!("the limits of {level} are being changed by another request"));
+        return answer(to, Err(error.with_hint("Try again in a moment.")));
     }
+    tracing::info!(%level, ?limits, "setting limits");
+    let limits = (limits != QuotaLimits::default()).then_some(limits);
+    let command = Command::SetQuota { request: Some(id.clone()), level: level.clone(), limits };
+    cx.commit(command, Then::QuotaSet(id, level, to));
+}
+
+pub(super) fn on_quota_set(cx: &Context, level: QuotaLevel, reply: Reply, to: Answer<pb::SetQuotaReply>) {
+    answer_with_usage(cx, to, move |state, external| reply.map(|_| quota_reply(state, external, &level, None)));
+}
+
+pub(super) fn list_quotas(
+    cx: &Context,
+    request: pb::ListQuotasRequest,
+    caller: Arc<Caller>,
+    to: Answer<pb::ListQuotasReply>,
+) {
+    answer_with_usage(cx, to, move |state, external| quotas_view(state, external, &request, &caller));
+}
+
+/// Responds with `view` once the stream store has received the current limits and reported its usage, or has failed
+/// to do so.
+fn answer_with_usage<T: Send + 'static>(
+    cx: &Context,
+    to: Answer<T>,
+    view: impl FnOnce(&State, &ExternalUsage) -> Result<T> + Send + 'static,
+) {
+    let store_quotas = cx.services().store_quotas.clone();
+    let inputs = cx.services().inputs.clone();
+    let node = cx.services().node.clone();
+    cx.work(async move {
+        let external = ExternalUsage { streams: store_quotas.sync().await, inputs };
+        answer(to, node.read(|machine| view(&machine.0, &external)));
+        None::<Event>
+    });
+}
+
+/// Returns the level and its explicitly set limits after applying `request`.
+fn changed_limits(cx: &Context, request: &pb::SetQuotaRequest) -> Result<(QuotaLevel, QuotaLimits)> {
+    let level = cx.state(|state| state.find_level(&request.level))?;
+    if request.remove {
+        return Ok((level, QuotaLimits::default()));
+    }
+    let new: QuotaLimits = request.limits.map(Into::into).unwrap_or_default();
+    let mut limits = new.or(cx.state(|state| state.quotas.set.get(&level).copied().unwrap_or_default()));
+    for name in &request.unset {
+        let dimension = QuotaDimension::ALL.into_iter().find(|dimension| dimension.as_str() == name);
+        let dimension = dimension.ok_or_else(|| Error::invalid(format!("{name:?} is not a quota dimension")))?;
+        *limits.get_mut(dimension) = None;
+    }
+    if let QuotaLevel::Job { name, .. } = &level {
+        check_length("job name", name, NAME_BYTES_MAX)?;
+        limits.check_for_job()?;
+    }
+    Ok((level, limits))
 }
 
 /// Builds a reply with a level's usage and exceeded limits. For a dry run, `limits` replaces the current limits.

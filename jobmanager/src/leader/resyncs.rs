@@ -1,16 +1,19 @@
 //! Starts a resync when the sources of a job report that their tables are out of sync, or fails the job if it cannot
 //! have one.
 
+use std::collections::BTreeMap;
+
 use weir_connector_kinds::cdc::RESYNC_HINT;
-use weir_coordination::leader::Event as Decide;
+use weir_coordination::leader::Event as CoreEvent;
 use weir_coordination::metadata::{Command, JobRecord, NewUpdate};
 use weir_coordination::scheduler;
-use weir_coordination::update::{Drift, Resync, is_inherent_rejection};
+use weir_coordination::update::{Drift, Resync, ResyncSchedule, is_inherent_rejection};
 use weir_types::ids::{Attempt, JobId, RequestId};
 use weir_types::job::JobState;
 use weir_types::{Code, Error, Result};
 
-use super::{Leader, Then};
+use super::Then;
+use super::context::Context;
 use crate::event::Event;
 use crate::planning::resyncs::ResyncOrder;
 
@@ -24,21 +27,32 @@ pub(crate) struct PlannedResync {
     update: Result<NewUpdate>,
 }
 
-impl Leader {
+/// The schedules of the automatic resyncs of all jobs.
+#[derive(Default)]
+pub(super) struct Resyncs {
+    schedules: BTreeMap<JobId, ResyncSchedule>,
+}
+
+impl Resyncs {
     /// Plans the resyncs that are due.
-    pub(super) fn resync_jobs(&mut self) {
-        let now = self.clock.now();
-        let mut samples = std::mem::take(&mut self.samples);
-        self.state(|state| {
-            for (id, samples) in &mut samples {
-                let Some((job, counters)) = state.jobs.get(id).zip(self.core.counters(id)) else { continue };
-                samples.resyncs.observe(now, job.update.as_ref().map(|update| (update.number, update.state)));
-                let Some(number) = job.next_update().ok().filter(|_| job.state == JobState::Running) else { continue };
+    pub(super) fn resync_jobs(&mut self, cx: &Context) {
+        let now = cx.clock().now();
+        self.schedules.retain(|job, _| cx.core().snapshots_of(job).is_some());
+        cx.state(|state| {
+            for (id, _) in cx.core().jobs() {
+                let schedule = self.schedules.entry(id.clone()).or_default();
+                let Some((job, counters)) = state.jobs.get(id).zip(cx.core().counters(id)) else { continue };
+                schedule.observe(now, job.update.as_ref().map(|update| (update.number, update.state)));
+                let Some(number) =
+                    job.next_update().ok().filter(|_| job.state == JobState::Running && job.pending_undo().is_none())
+                else {
+                    continue;
+                };
                 let drift = Drift::of(job, counters);
                 let Ok(request) = RequestId::new(format!("resync-{}", uuid::Uuid::new_v4().simple())) else {
                     continue;
                 };
-                let Some(tables) = samples.resyncs.start(now, number, &drift) else { continue };
+                let Some(tables) = schedule.start(now, number, &drift) else { continue };
                 let cause = drift.cause.filter(|_| tables == drift.halted);
                 let order = ResyncOrder {
                     id: request,
@@ -47,29 +61,17 @@ impl Leader {
                     tables,
                     resync: Resync::default(),
                     is_plan_only: false,
-                    time_index: self.core.time_index(id).with_retained(state, job),
+                    time_index: cx.core().time_index(id).with_retained(state, job),
                 };
-                self.plan_resync(order, cause);
+                plan_resync(cx, order, cause);
             }
         });
-        self.samples = samples;
     }
 
-    fn plan_resync(&self, order: ResyncOrder, cause: Option<Error>) {
-        let planner = self.planner.clone();
-        let job = order.job.id.clone();
-        let attempt = order.job.attempt;
-        tracing::info!(%job, tables = ?order.tables, "copying tables again that are out of sync");
-        self.work(async move {
-            let update = Box::pin(planner.plan_resync(order)).await.map(|(update, _)| update);
-            Event::ResyncPlanned(Box::new(PlannedResync { job, attempt, cause, update }))
-        });
-    }
-
-    pub(super) fn on_resync_planned(&mut self, planned: PlannedResync) {
+    pub(super) fn on_resync_planned(&mut self, cx: &mut Context, planned: PlannedResync) {
         let PlannedResync { job, attempt, cause, update } = planned;
         let error = match update {
-            Ok(update) => return self.commit(Command::BeginUpdate(Box::new(update)), Then::Resync(job)),
+            Ok(update) => return cx.commit(Command::BeginUpdate(Box::new(update)), Then::Resync(job)),
             Err(error) => error,
         };
         let is_permanent = !error.code.is_retryable() && !matches!(error.code, Code::Io | Code::ResourceExhausted);
@@ -78,23 +80,34 @@ impl Leader {
             Some(cause) => {
                 let failure = Error { detail: Some(error.message.clone()), facts: None, ..cause };
                 let failure = Error { hint: remedy(&error, &failure), ..failure };
-                self.tell(Decide::Schedule(scheduler::Event::Broken(job.clone(), attempt, failure)));
+                cx.dispatch(CoreEvent::Schedule(scheduler::Event::Broken(job.clone(), attempt, failure)));
             }
             None => {
-                let now = self.clock.now();
-                self.samples.get_mut(&job).into_iter().for_each(|samples| samples.resyncs.postpone_suspects(now));
+                let now = cx.clock().now();
+                self.schedules.get_mut(&job).into_iter().for_each(|schedule| schedule.postpone_suspects(now));
             }
         }
-        self.on_resync_begun(&job, Err(error));
+        self.on_resync_begun(cx, &job, Err(error));
     }
 
-    pub(super) fn on_resync_begun(&mut self, job: &JobId, result: Result<()>) {
-        self.samples.get_mut(job).into_iter().for_each(|samples| samples.resyncs.planned());
+    pub(super) fn on_resync_begun(&mut self, cx: &mut Context, job: &JobId, result: Result<()>) {
+        self.schedules.get_mut(job).into_iter().for_each(ResyncSchedule::planned);
         match result {
-            Ok(()) => self.tell(Decide::UpdateRequested(job.clone())),
+            Ok(()) => cx.dispatch(CoreEvent::UpdateRequested(job.clone())),
             Err(error) => tracing::warn!(%job, code = %error.code, %error, "could not start a resync"),
         }
     }
+}
+
+fn plan_resync(cx: &Context, order: ResyncOrder, cause: Option<Error>) {
+    let planner = cx.services().planner.clone();
+    let job = order.job.id.clone();
+    let attempt = order.job.attempt;
+    tracing::info!(%job, tables = ?order.tables, "copying tables again that are out of sync");
+    cx.work(async move {
+        let update = Box::pin(planner.plan_resync(order)).await.map(|(update, _)| update);
+        Event::ResyncPlanned(Box::new(PlannedResync { job, attempt, cause, update }))
+    });
 }
 
 /// Returns the hint of a job that fails with `cause`, because its resync was rejected with `rejection`. Another resync

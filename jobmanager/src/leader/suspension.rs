@@ -1,78 +1,47 @@
-//! Handles the requests that suspend and resume a job, and describes these remedies to users.
+//! Suspends a job, builds the submission that resumes one, and describes these remedies to users.
 
 use weir_coordination::leader;
 use weir_coordination::metadata::{Command, JobRecord, RecoveryPoint, Remedy, Reply, State};
 use weir_coordination::update::Resync;
 use weir_proto::pb::client::v1 as pb;
-use weir_types::ids::{JobId, RequestId};
+use weir_types::ids::JobId;
 use weir_types::job::JobChange;
 use weir_types::migration::Tolerance;
 use weir_types::restore::ClaimMode;
 use weir_types::{Code, Error, Result};
 
-use super::jobs::request_id;
-use super::{Leader, Then, answer};
-use crate::access::AccessScope;
+use super::context::Context;
+use super::diagnosis::Samples;
+use super::pending::answer;
+use super::{Then, jobs, views};
 use crate::cluster::metadata;
-use crate::event::{Answer, UpdateCaller};
+use crate::event::Answer;
 use crate::planning::{JobOrigin, JobPlan, stored};
 
 /// The prefixes of the settings that concern a restore.
 const RESTORE_OPTIONS: [&str; 2] = ["execution.state-recovery.", "execution.savepoint."];
 const PARALLELISM: &str = "parallelism.default";
 
-impl Leader {
-    pub(super) fn suspend(&mut self, request: &pb::JobRequest, to: Answer<pb::JobDetail>) {
-        match self.wanted(request) {
-            Ok(job) => {
-                let command = Command::ChangeJob { job: job.clone(), change: JobChange::Suspend, failure: None };
-                self.commit(command, Then::Suspended(job, to));
-            }
-            Err(error) => answer(to, Err(error)),
+pub(super) fn suspend(cx: &mut Context, request: &pb::JobRequest, to: Answer<pb::JobDetail>) {
+    match jobs::requested_job(cx, request) {
+        Ok(job) => {
+            let command = Command::ChangeJob { job: job.clone(), change: JobChange::Suspend, failure: None };
+            cx.commit(command, Then::Suspended(job, to));
         }
-    }
-
-    pub(super) fn on_suspended(&mut self, job: &JobId, reply: Reply, to: Answer<pb::JobDetail>) {
-        if let Err(error) = reply {
-            return answer(to, Err(error));
-        }
-        self.tell(leader::Event::Committed(leader::Then::Changed(job.clone()), reply));
-        answer(to, self.job_view(job, None));
-    }
-
-    /// Returns the snapshot from which a submission resumes its predecessor, if newer ones are unusable.
-    pub(super) fn fallback_of(&self, request: &RequestId) -> Option<RecoveryPoint> {
-        let predecessor = self.planning.get(request)?.predecessor.as_ref()?;
-        let point = self.state(|state| state.resume_point(state.jobs.get(predecessor)?).ok()?);
-        point.filter(|point| !point.passed_over.is_empty())
-    }
-
-    pub(super) fn resume(&mut self, request: pb::ResumeJobRequest, client: UpdateCaller, to: Answer<pb::SubmitReply>) {
-        // A retry comes first, because the job's name now refers to its successor.
-        if let Some(reply) = request_id(&request.request_id).ok().and_then(|id| self.answered(&id)) {
-            return answer(to, reply.and_then(|applied| self.submitted_view(applied.job.as_ref())));
-        }
-        let submission = self.state(|state| {
-            let job = state.find_job(&request.job, request.namespace.as_deref())?;
-            let point = state.resume_point(job)?;
-            // The successor runs in the owner's name.
-            if request.owner != job.owner {
-                client.caller.check_admin("resuming the job of another user")?;
-            }
-            successor(job, point.as_ref(), request)
-        });
-        match submission {
-            Ok((request, origin)) => {
-                let scope = AccessScope::new(&self.config.access, client.caller, &request.namespace);
-                self.submit(request, origin, scope, client.disconnect, to);
-            }
-            Err(error) => answer(to, Err(error)),
-        }
+        Err(error) => answer(to, Err(error)),
     }
 }
 
+pub(super) fn on_suspended(cx: &mut Context, samples: &Samples, job: &JobId, reply: Reply, to: Answer<pb::JobDetail>) {
+    if let Err(error) = reply {
+        return answer(to, Err(error));
+    }
+    cx.dispatch(leader::Event::Committed(leader::Then::Changed(job.clone()), reply));
+    answer(to, views::job_view(cx, samples, job, None));
+}
+
 /// Builds the submission of the job that continues `job` from `point`.
-fn successor(
+pub(super) fn successor(
     job: &JobRecord,
     point: Option<&RecoveryPoint>,
     request: pb::ResumeJobRequest,

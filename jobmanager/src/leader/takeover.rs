@@ -1,12 +1,11 @@
 //! Initialises a new leader. It ensures that the cluster has an id and uses the current rules, follows moved snapshot
 //! roots, and lets the core resume the previous leader's work.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use weir_access::tokens;
-use weir_coordination::leader::{Config as CoreConfig, Core, Event as Decide, Idleness};
+use weir_coordination::leader::{Config as CoreConfig, Core, Event as CoreEvent, Idleness, SlotChecks};
 use weir_coordination::metadata::{AccessChange, Command, RULES};
 use weir_coordination::scheduler::Config as SchedulerConfig;
 use weir_replication::Node;
@@ -17,15 +16,14 @@ use weir_types::ids::{ClusterId, Term};
 use weir_types::{Error, Result};
 
 use super::Leader;
-use super::clock::Clock;
-use super::commits::Commits;
+use super::context::{Context, Services};
 use super::store_quotas::StoreQuotas;
 use crate::access::Authorizer;
 use crate::cluster::metadata::{Machine, propose};
 use crate::config::Config;
 use crate::event::Event;
-use crate::explain::Hosts;
 use crate::inputs::InputMonitor;
+use crate::inputs::slots::SlotReservations;
 use crate::planning::Planner;
 use crate::schedule;
 use crate::snapshots::{moved, storage};
@@ -74,57 +72,38 @@ impl Leader {
         }
         let core = core_config(&config, checkpoint_root.clone(), savepoint_root.clone());
         let store_quotas = StoreQuotas::new(node.clone(), store.clone());
-        let inputs = InputMonitor::new(node.clone(), store.clone(), events.clone(), planner.slot_locks.clone());
+        let core = Core::new(core, cluster.clone(), term, uuid::Uuid::new_v4().as_u128());
+        let inputs = InputMonitor::new(node.clone(), store.clone());
         let input_interval = std::time::Duration::from_millis(config.snapshots.input_check_interval_ms);
-        let mut leader = Self {
-            store_quotas: store_quotas.clone(),
-            inputs: inputs.clone(),
-            core: Core::new(core, cluster.clone(), term, uuid::Uuid::new_v4().as_u128()),
-            untold: VecDeque::new(),
-            is_telling: false,
-            planner,
-            authorizer,
-            leadership,
+        let services = Services {
+            config,
             checkpoint_root,
             savepoint_root,
             cluster,
             term,
-            store,
-            events,
-            commits: Commits::default(),
-            clock: Clock::start(config.heartbeat.interval_ms),
-            sessions: BTreeMap::new(),
-            sessions_opened: 0,
-            store_is_away: Arc::default(),
-            drafts: BTreeMap::new(),
-            watches: BTreeMap::new(),
-            planning: BTreeMap::new(),
-            waiters: BTreeMap::new(),
-            awaited_snapshots: BTreeMap::new(),
-            cancels: BTreeMap::new(),
-            rescales: BTreeMap::new(),
-            refused_restores: BTreeMap::new(),
-            restores_refused: 0,
-            examining: BTreeMap::new(),
-            copying: BTreeMap::new(),
-            deletions: BTreeMap::new(),
-            garbage: Default::default(),
-            hosts: Hosts::default(),
-            samples: BTreeMap::new(),
-            verifying: BTreeMap::new(),
             node,
-            config,
+            store,
+            store_quotas: store_quotas.clone(),
+            inputs: inputs.clone(),
+            planner: planner.with_slots(SlotReservations::new(events.clone())),
+            authorizer,
+            events,
+            leadership,
+            store_is_away: Arc::default(),
+            garbage: Arc::default(),
         };
-        leader.work(async move {
+        let mut leader = Self::new(Context::new(services, core));
+        leader.cx.work(async move {
             store_quotas.run().await;
             None::<Event>
         });
-        leader.work(async move {
+        leader.cx.work(async move {
             inputs.run(input_interval).await;
             None::<Event>
         });
-        leader.remember_hosts();
-        leader.tell(Decide::TakeOver);
+        leader.sessions.remember_hosts(&leader.cx);
+        leader.cx.dispatch(CoreEvent::TakeOver);
+        leader.run_actions();
         Ok(leader)
     }
 }
@@ -152,5 +131,9 @@ fn core_config(config: &Config, checkpoint_root: String, savepoint_root: String)
         graph_hash: storage::graph_hash,
         next_scheduled: schedule::next_after,
         discovery_interval: weir_connector_control::discovery_interval,
+        slot_checks: Some(SlotChecks {
+            interval_ms: config.snapshots.input_check_interval_ms,
+            slot_of: weir_connector_control::replication_slot,
+        }),
     }
 }

@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use weir_connector_control::{Names, NewSource, Reads, of};
+use weir_connector_control::{Names, NewSource, Reads, of, replication_slot};
 use weir_connector_kinds::cdc::without_changelog_mode;
+use weir_coordination::leader::SlotProtector;
 use weir_coordination::metadata::{JobRecord, SourceRecord, State};
 use weir_coordination::update::UpdateDesign;
 use weir_store_client::StoreClient;
@@ -31,7 +32,7 @@ pub(super) struct AddressChange {
 }
 
 /// Rejects other data or another replication slot for a table that continues.
-pub(super) fn check_edits(store: &StoreClient, old: &JobGraph, new: &JobGraph) -> Result<()> {
+pub(super) fn check_edits(old: &JobGraph, new: &JobGraph) -> Result<()> {
     for (operator, after) in captured(new) {
         let Some((_, before)) = captured(old).find(|(other, _)| other.uid == operator.uid) else { continue };
         let [old_options, new_options] = [before, after].map(|scan| without_changelog_mode(&scan.connector));
@@ -42,7 +43,7 @@ pub(super) fn check_edits(store: &StoreClient, old: &JobGraph, new: &JobGraph) -
                 if address(&before.connector) == address(&after.connector) { RESTORE_HINT } else { ADDRESS_HINT };
             return Err(Error::new(Code::FailedPrecondition, message).with_hint(hint));
         }
-        if slot(store, &before.connector) != slot(store, &after.connector) {
+        if replication_slot(&before.connector) != replication_slot(&after.connector) {
             let message = format!("an update cannot move the CDC table {} to another replication slot", after.table);
             return Err(Error::new(Code::FailedPrecondition, message).with_hint(RESTORE_HINT));
         }
@@ -130,9 +131,9 @@ impl Planner {
             }
         }
         for table in job.graph.operators.iter_mut().filter_map(|operator| operator.spec.table_mut()) {
-            let own_slot = slot(store, table);
+            let own_slot = replication_slot(table);
             let is_affected = |change: &&AddressChange| {
-                change.old == *table || (own_slot.is_some() && slot(store, &change.old) == own_slot)
+                change.old == *table || (own_slot.is_some() && replication_slot(&change.old) == own_slot)
             };
             let Some(change) = changes.iter().find(is_affected) else { continue };
             let before = address(table);
@@ -143,10 +144,10 @@ impl Planner {
     }
 
     /// Lets Weir drop the slots that it owns through their new addresses.
-    pub(super) async fn move_owned_slots(&self, store: &StoreClient, changes: &[AddressChange]) -> Result<()> {
+    pub(super) async fn move_owned_slots(&self, changes: &[AddressChange]) -> Result<()> {
         for AddressChange { old, new } in changes {
-            if let (Some(from), Some(to)) = (slot(store, old), slot(store, new)) {
-                self.slot_locks.move_ownership(&self.node, &from, &to, new).await?;
+            if let (Some(from), Some(to)) = (replication_slot(old), replication_slot(new)) {
+                self.slots.move_ownership(&self.node, &from, &to, new).await?;
             }
         }
         Ok(())
@@ -161,19 +162,20 @@ impl Planner {
         design: &mut UpdateDesign,
     ) -> Result<()> {
         let graph = design.new.graph.clone();
-        let known = slots(store, &job.graph);
+        let known = slots(&job.graph);
         let is_resumed = |operator: &Operator| {
             design.recipe.resumed.iter().any(|resumed| operator.uid.as_ref() == Some(&resumed.uid))
         };
         let copied: Vec<_> = added(&job.graph, &graph).filter(|(operator, _)| !is_resumed(operator)).collect();
-        let has_new_slot = |spec: &SourceSpec| slot(store, &spec.connector).is_some_and(|slot| !known.contains(&slot));
+        let has_new_slot =
+            |spec: &SourceSpec| replication_slot(&spec.connector).is_some_and(|slot| !known.contains(&slot));
         let mut starting = graph.clone();
         starting.operators = copied
             .iter()
             .filter(|(_, spec)| has_new_slot(spec))
             .map(|(operator, _)| Operator::clone(operator))
             .collect();
-        let reservation = self.slot_locks.reserve(&self.node, store, &starting, &job.namespace, None).await?;
+        let reservation = self.slots.reserve(&self.node, store, &starting, &job.namespace, None).await?;
         let own = BTreeSet::from([job.id.clone()]);
         for (operator, spec) in copied {
             let Some(connector) = of(store, spec.connector.kind).splits else { continue };
@@ -191,23 +193,16 @@ impl Planner {
                 }
             }
         }
-        let id = job.id.clone();
-        reservation.hold_until(self.node.clone(), move |state| {
-            state.jobs.get(&id).and_then(|job| job.update.as_ref()).is_some_and(|update| update.number >= number)
-        });
+        reservation.hold_until(SlotProtector::Update(job.id.clone(), number));
         Ok(())
     }
 }
 
 /// Returns the sources of `old` whose slots `new` does not read, with these slots.
-pub(super) fn removed_slots(
-    store: &StoreClient,
-    old: &JobGraph,
-    new: &JobGraph,
-) -> BTreeMap<OperatorUid, ReplicationSlotId> {
-    let kept = slots(store, new);
+pub(super) fn removed_slots(old: &JobGraph, new: &JobGraph) -> BTreeMap<OperatorUid, ReplicationSlotId> {
+    let kept = slots(new);
     let removed = |(operator, spec): (&Operator, &SourceSpec)| {
-        Some((operator.uid.clone()?, slot(store, &spec.connector).filter(|slot| !kept.contains(slot))?))
+        Some((operator.uid.clone()?, replication_slot(&spec.connector).filter(|slot| !kept.contains(slot))?))
     };
     captured(old).filter_map(removed).collect()
 }
@@ -220,12 +215,8 @@ pub(super) fn unread_slot_warnings(state: &State, recipe: &UpdateRecipe) -> BTre
     foreign.map(|slot| format!("the new version does not read {slot}, which retains WAL until you drop it")).collect()
 }
 
-fn slot(store: &StoreClient, table: &ConnectorSpec) -> Option<ReplicationSlotId> {
-    of(store, table.kind).slots?.slot(table)
-}
-
-fn slots(store: &StoreClient, graph: &JobGraph) -> BTreeSet<ReplicationSlotId> {
-    captured(graph).filter_map(|(_, spec)| slot(store, &spec.connector)).collect()
+fn slots(graph: &JobGraph) -> BTreeSet<ReplicationSlotId> {
+    captured(graph).filter_map(|(_, spec)| replication_slot(&spec.connector)).collect()
 }
 
 fn captured(graph: &JobGraph) -> impl Iterator<Item = (&Operator, &SourceSpec)> {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use weir_connector_control::Names;
+use weir_coordination::leader::SlotProtector;
 use weir_coordination::metadata::{JobRecord, JobVersion, NewUpdate, UpdatePlan};
 use weir_coordination::update::{
     self, Resync, TimeIndex, UpdateDesign, UpdateInput, halted_sources, output_history, source_histories,
@@ -101,13 +102,9 @@ impl Planner {
         let mut design = self.run(&owner, design).await?;
         if !is_plan_only {
             // This publishes a table that has replaced another, and creates a slot that was lost.
-            let slots =
-                Box::pin(self.slot_locks.reserve(&self.node, store, &graph, &job.namespace, Some(&known))).await?;
+            let slots = Box::pin(self.slots.reserve(&self.node, store, &graph, &job.namespace, Some(&known))).await?;
             sources = sources::restart(store, &job.id, &graph, &halted, sources).await?;
-            let id = job.id.clone();
-            slots.hold_until(self.node.clone(), move |state| {
-                state.jobs.get(&id).and_then(|job| job.update.as_ref()).is_some_and(|update| update.number >= number)
-            });
+            slots.hold_until(SlotProtector::Update(job.id.clone(), number));
         }
         design.start_copies_at(sources.iter().filter(|source| halted.contains(&source.uid)));
         let UpdateDesign { combined, new, mut recipe, steps } = design;

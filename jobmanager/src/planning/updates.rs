@@ -173,11 +173,11 @@ impl Planner {
         };
         let (mut design, explain) = designed?;
         if !request.plan_only {
-            Box::pin(self.move_owned_slots(store, &addresses)).await?;
+            Box::pin(self.move_owned_slots(&addresses)).await?;
             Box::pin(self.prepare_captured_tables(store, job, *number, &mut design)).await?;
         }
         let UpdateDesign { combined, mut new, mut recipe, steps } = design;
-        recipe.removed_slots = captured_tables::removed_slots(store, &job.graph, &new.graph);
+        recipe.removed_slots = captured_tables::removed_slots(&job.graph, &new.graph);
         warnings.extend(self.node.read(|machine| captured_tables::unread_slot_warnings(&machine.0, &recipe)));
         if let Some((submission, _)) = &script.submission {
             new.graph.options.overrides = stored::shown_overrides(super::settings(submission));
@@ -218,11 +218,14 @@ impl Planner {
         let job = order.job.clone();
         let (graph, explain) = Box::pin(self.new_version(order, script, tolerance)).await?;
         check_slots(order, &graph)?;
-        captured_tables::check_edits(store, &job.graph, &graph)?;
+        captured_tables::check_edits(&job.graph, &graph)?;
         let mut sources = enumerate(store, &job, &graph).await?;
+        let mut output = self.node.read(|machine| output_history(&machine.0, &job));
+        for table in Box::pin(identities::emptied_tables(store, &graph, &script.identities, &output)).await {
+            output.forget_table(&table);
+        }
         let interrupted = if order.request.rollback && tolerance == Tolerance::Exact {
-            let history = self.node.read(|machine| output_history(&machine.0, &job));
-            update::interrupted_captures(&job, &graph, &history, &script.identities)
+            update::interrupted_captures(&job, &graph, &output, &script.identities)
         } else {
             Vec::new()
         };
@@ -238,8 +241,7 @@ impl Planner {
         reachable.sources.retain(|old| sources.iter().all(|source| source.uid != old.uid));
         let mut extents = extents::extents(store, &job.graph, &reachable.sources).await?;
         extents.extend(extents::extents(store, &graph, &sources).await?);
-        let (histories, output) =
-            self.node.read(|machine| (source_histories(&machine.0, &job), output_history(&machine.0, &job)));
+        let histories = self.node.read(|machine| source_histories(&machine.0, &job));
         let savepoint = self.node.read(|machine| rollback_savepoint(&machine.0, order, &output));
         let time_index = order.time_index.clone();
         let identities = script.identities.clone();

@@ -7,7 +7,7 @@ use futures::{Stream, StreamExt, stream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
-use weir_coordination::leader::{Event as Decide, SessionId};
+use weir_coordination::leader::{Event as CoreEvent, SessionId};
 use weir_net::{NodeName, Peer};
 use weir_proto::convert::control::parts::{Incoming, cut};
 use weir_proto::pb::control::v1 as pb;
@@ -87,7 +87,7 @@ async fn listen(
         };
         match message {
             Ok(message) => {
-                let event = Event::Core(Decide::Message { from: task_manager.clone(), session, message });
+                let event = Event::Core(CoreEvent::Message { from: task_manager.clone(), session, message });
                 if events.send(event).await.is_err() {
                     return;
                 }
@@ -95,5 +95,5 @@ async fn listen(
             Err(error) => break format!("it sent an invalid message: {error}"),
         }
     };
-    let _gone = events.send(Event::Core(Decide::SessionClosed { task_manager, session, reason })).await;
+    let _gone = events.send(Event::Core(CoreEvent::SessionClosed { task_manager, session, reason })).await;
 }

@@ -30,6 +30,16 @@ pub(crate) async fn resolve_output(store: &StoreClient, record: &JobRecord, sett
     combine(futures::future::join_all(settled).await)
 }
 
+/// Takes the locks that the commits of `settlement` need, and returns whether there are any.
+pub(crate) async fn lock_output(store: &StoreClient, record: &JobRecord, settlement: &Settlement) -> Result<bool> {
+    let mut has_lock = false;
+    for sink in record.committed_sinks() {
+        let locked = connector(store, &sink)?.lock_output(record, &sink, settlement).await;
+        has_lock |= locked.map_err(|error| naming(record, &sink, error))?;
+    }
+    Ok(has_lock)
+}
+
 /// Checks that the sinks of a job would accept the transactions of a snapshot that is not complete yet.
 pub(crate) async fn try_commit(store: &StoreClient, record: &JobRecord, prepared: &[SinkTransaction]) -> Result<()> {
     let sinks = record.committed_sinks();

@@ -33,7 +33,6 @@ use weir_coordination::metadata::JobRecord;
 use weir_types::connector::SECRET;
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::{Attempt, SubtaskIndex};
-use weir_types::job::JobState;
 use weir_types::output::{CommittedSink, Settlement};
 use weir_types::snapshot::SplitPosition;
 use weir_types::splits::SPLITS_MAX;
@@ -71,6 +70,7 @@ pub(crate) const REGISTRATION: Registration = Registration {
         ..Capabilities::default()
     },
     discovery_interval: monitor_interval,
+    replication_slot: |_| None,
 };
 
 struct Files;
@@ -159,6 +159,22 @@ impl OutputCommitter for Files {
         .await
     }
 
+    async fn lock_output(&self, job: &JobRecord, sink: &CommittedSink, settlement: &Settlement) -> Result<bool> {
+        if Replacement::after(job, sink, settlement).is_none() || job.is_output_detached() {
+            return Ok(false);
+        }
+        let (path, family) = directory(job, sink)?;
+        let writer = marked_writer(job, settlement);
+        let bounds = Bounds::of(&sink.table);
+        blocking(move || {
+            staged::check_within(&bounds, &path, &family)?;
+            check_in_sight(&path, &family, writer)?;
+            OverwriteLock::new(&path, &family, &bounds).acquire().map_err(|error| unsettled(&path, error))?;
+            Ok(true)
+        })
+        .await
+    }
+
     async fn resolve_output(
         &self,
         job: &JobRecord,
@@ -172,8 +188,7 @@ impl OutputCommitter for Files {
             return Ok(());
         }
         let (path, family) = directory(job, sink)?;
-        let writer = settlement.commit.as_ref().map(|commit| commit.writers.attempt);
-        let writer = writer.filter(|attempt| job.has_marker(*attempt));
+        let writer = marked_writer(job, settlement);
         let mut replacement = Replacement::after(job, sink, settlement);
         let sink = sink.clone();
         let ends_job = settlement.below.as_ref().is_some_and(|writers| writers.attempt > job.attempt);
@@ -181,14 +196,14 @@ impl OutputCommitter for Files {
         // A TaskManager of an earlier release reports no transactions, so a skipped commit may have left files.
         settlement.commit = settlement.commit.or_else(|| job.output.committed.clone());
         let mut transactions = transactions.to_vec();
-        let is_cancelled = job.state == JobState::Cancelled;
+        let is_detached = job.is_output_detached();
         blocking(move || {
             let bounds = Bounds::of(&sink.table);
             staged::check_within(&bounds, &path, &family)?;
             check_in_sight(&path, &family, writer)?;
             let lock = OverwriteLock::new(&path, &family, &bounds);
-            // After a forced cancellation, a late commit would replace the result of a newer job.
-            if is_cancelled && replacement.is_some() && !lock.has_begun().map_err(|error| unsettled(&path, error))? {
+            // The job has ended without this commit, which could now replace the result of a newer job.
+            if is_detached && replacement.is_some() && !lock.has_begun().map_err(|error| unsettled(&path, error))? {
                 replacement = None;
                 settlement.commit = None;
                 transactions.clear();
@@ -320,6 +335,11 @@ fn has_files_of(table: &ConnectorSpec, family: &str) -> Result<bool> {
 /// Returns a sink's output directory and its file family, the common prefix of its file names.
 fn directory(job: &JobRecord, sink: &CommittedSink) -> Result<(Directory, String)> {
     Ok((Directory::of(&sink.table)?, file_family(&job.id, &sink.uid)))
+}
+
+/// Returns the attempt whose files a settlement commits, if that attempt has left a marker file.
+fn marked_writer(job: &JobRecord, settlement: &Settlement) -> Option<Attempt> {
+    settlement.commit.as_ref().map(|commit| commit.writers.attempt).filter(|attempt| job.has_marker(*attempt))
 }
 
 fn unsettled(path: &Directory, error: Error) -> Error {

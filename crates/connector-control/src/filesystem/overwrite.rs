@@ -121,7 +121,7 @@ impl Replacement {
     /// Makes the job's files visible with `publish`, and deletes those that they replace. This is idempotent.
     pub(super) fn commit(&self, lock: &OverwriteLock<'_>, publish: impl FnOnce() -> Result<()>) -> Result<()> {
         let unsettled = |error| super::unsettled(lock.table, error);
-        lock.acquire().map_err(unsettled)?;
+        lock.acquire().and_then(|()| lock.begin()).map_err(unsettled)?;
         publish()?;
         self.delete_old_files(lock).and_then(|()| lock.complete()).map_err(unsettled)
     }
@@ -186,6 +186,8 @@ mod tests {
         let partition = table.child("d=1/h=2");
         lock(&table, "a").acquire().unwrap();
         assert_eq!(lock(&partition, "b").acquire().unwrap_err().code, Code::Unavailable);
+        assert_eq!(lock(&table, "a").has_begun(), Ok(false), "a lock that was granted late obliges a job to nothing");
+        lock(&table, "a").begin().unwrap();
         assert_eq!([lock(&table, "a").has_begun(), lock(&partition, "b").has_begun()], [Ok(true), Ok(false)]);
     }
 
@@ -225,7 +227,7 @@ mod tests {
         commit("a", &|| put("part-a-0").and(Err(Error::unavailable("interrupted")))).unwrap_err();
         assert_eq!(commit("b", &|| put("part-b-0")).unwrap_err().code, Code::Unavailable);
         lock("cancelled").clean_up().unwrap();
-        assert_eq!(all_files(&table), [".overwrite-lock", "part-a-0"]);
+        assert_eq!(all_files(&table), [".overwrite-lock", ".overwriting-a", "part-a-0"]);
 
         commit("a", &|| put("part-a-1")).unwrap();
         commit("b", &|| put("part-b-0")).unwrap();

@@ -3,9 +3,12 @@
 //! An overwrite publishes its files and then deletes all others, so two interleaved overwrites would empty the table.
 //!
 //! 1. The job creates the lock file, which names it. The lock outlasts failed tries and a failover.
-//! 2. It publishes its files and deletes the old ones.
-//! 3. It creates its completion file, so that a repeated commit does not delete the files of a later overwrite.
-//! 4. It deletes the lock file. The completion file is deleted when the job has ended.
+//! 2. The leader checks that the job has not been ended meanwhile. Step 1 can be delayed for any time by an outage, and
+//!    the job would then replace the result of a newer one.
+//! 3. It creates its start file. From then on, the overwrite is completed even if the job is ended.
+//! 4. It publishes its files and deletes the old ones.
+//! 5. It creates its completion file, so that a repeated commit does not delete the files of a later overwrite.
+//! 6. It deletes the lock file. The other two files are deleted when the job has ended.
 
 use weir_storage::Created;
 use weir_types::{Code, Error, Result};
@@ -39,7 +42,12 @@ impl<'a> OverwriteLock<'a> {
 
     /// Returns whether this sink may have changed the table, so that its overwrite must be completed.
     pub(super) fn has_begun(&self) -> Result<bool> {
-        Ok(self.is_held()? || self.is_complete()?)
+        Ok(self.table.has_file(&self.start_file())? || self.is_complete()?)
+    }
+
+    /// Records that this sink is about to change the table. It must hold the lock.
+    pub(super) fn begin(&self) -> Result<()> {
+        self.table.storage.put(&self.table.file(&self.start_file()), &[])
     }
 
     /// Takes the lock, unless this sink already holds it.
@@ -76,6 +84,7 @@ impl<'a> OverwriteLock<'a> {
     /// Removes the files of a job that has ended.
     pub(super) fn clean_up(&self) -> Result<()> {
         self.release()?;
+        self.table.delete_file(&self.start_file())?;
         self.table.delete_file(&self.completion_file())
     }
 
@@ -93,6 +102,10 @@ impl<'a> OverwriteLock<'a> {
             Err(error) if error.code == Code::NotFound => Ok(false),
             Err(error) => Err(error),
         }
+    }
+
+    fn start_file(&self) -> String {
+        format!(".overwriting-{}", self.family)
     }
 
     fn completion_file(&self) -> String {

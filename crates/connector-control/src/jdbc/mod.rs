@@ -38,6 +38,7 @@ pub(crate) const REGISTRATION: Registration = Registration {
         ..Capabilities::default()
     },
     discovery_interval: |_| None,
+    replication_slot: |_| None,
 };
 
 struct Jdbc;

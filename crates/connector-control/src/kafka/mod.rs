@@ -40,6 +40,7 @@ pub(crate) const REGISTRATION: Registration = Registration {
         ..Capabilities::default()
     },
     discovery_interval: |table| discovery_interval(table).ok().flatten(),
+    replication_slot: |_| None,
 };
 
 struct Kafka;

@@ -42,6 +42,7 @@ pub(crate) const REGISTRATION: Registration = Registration {
         ..Capabilities::default()
     },
     discovery_interval: |_| None,
+    replication_slot: |_| None,
 };
 
 /// The time limit for checking the tables and finding the start position, which may read one binlog file.

@@ -8,13 +8,13 @@ use weir_connector_kinds::cdc::{CopyProgress, TablePosition};
 use weir_connector_kinds::postgres_cdc::SLOT_NAME;
 use weir_database_client::postgres::replication::format_lsn;
 use weir_database_client::postgres::{self, Connection};
-use weir_types::input::InputStatus;
+use weir_types::input::{InputStatus, SlotState, SlotStatus};
 use weir_types::snapshot::SplitPosition;
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
 use super::{PostgresCdc, catalog, connect, slots};
-use crate::{Reads, RetentionInspector, SlotState, SlotStatus};
+use crate::{Reads, RetentionInspector};
 
 #[async_trait]
 impl RetentionInspector for PostgresCdc {

@@ -24,6 +24,7 @@ pub(crate) const REGISTRATION: Registration = Registration {
         ..Capabilities::default()
     },
     discovery_interval: |_| None,
+    replication_slot: slots::of_table,
 };
 
 struct PostgresCdc;

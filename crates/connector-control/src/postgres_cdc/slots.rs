@@ -7,27 +7,28 @@ use weir_database_client::postgres::replication::format_lsn;
 use weir_database_client::postgres::{self, Connection};
 use weir_types::Result;
 use weir_types::graph::ConnectorSpec;
-use weir_types::input::{ReplicationSlotId, SlotOwnership};
+use weir_types::input::{ReplicationSlotId, SlotOwnership, SlotState, SlotStatus};
 
 use super::{PostgresCdc, catalog, connect};
-use crate::{SlotManager, SlotState, SlotStatus};
+use crate::SlotManager;
 
 /// The server decodes all WAL that a slot skips, and no job can use the slot meanwhile.
 const ADVANCE_BYTES_MAX: u64 = 256 << 20;
 /// Ends a statement before the JobManager stops waiting for it, so that it cannot take effect later.
 const SET_TIMEOUT: &str = "SET statement_timeout = '10s'";
 
+/// Returns the slot of a table, unless the table is only copied.
+pub(super) fn of_table(table: &ConnectorSpec) -> Option<ReplicationSlotId> {
+    if table.kind.is_bounded(table) {
+        return None;
+    }
+    let host = table.text("hostname")?.to_ascii_lowercase();
+    let database = format!("{host}:{}/{}", table.text("port").unwrap_or("5432"), table.text("database-name")?);
+    Some(ReplicationSlotId { database, name: table.text(SLOT_NAME)?.to_owned() })
+}
+
 #[async_trait]
 impl SlotManager for PostgresCdc {
-    fn slot(&self, table: &ConnectorSpec) -> Option<ReplicationSlotId> {
-        if table.kind.is_bounded(table) {
-            return None;
-        }
-        let host = table.text("hostname")?.to_ascii_lowercase();
-        let database = format!("{host}:{}/{}", table.text("port").unwrap_or("5432"), table.text("database-name")?);
-        Some(ReplicationSlotId { database, name: table.text(SLOT_NAME)?.to_owned() })
-    }
-
     async fn observe(&self, table: &ConnectorSpec) -> Result<SlotStatus> {
         let client = connect(table).await?;
         status(&client, table).await

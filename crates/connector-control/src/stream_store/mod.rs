@@ -45,6 +45,7 @@ pub(crate) const REGISTRATION: Registration = Registration {
         }
     },
     discovery_interval: |_| None,
+    replication_slot: |_| None,
 };
 
 struct Streams {

@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 use weir_types::control::{FromTaskManager, Registration, ToTaskManager};
 use weir_types::deployment::{Placement, SplitAssignment};
 use weir_types::ids::{Attempt, JobId, OperatorUid, Parallelism, RequestId, SnapshotId, TaskManagerId};
+use weir_types::input::ReplicationSlotId;
 use weir_types::output::Settlement;
 use weir_types::snapshot::{OperatorSnapshot, SplitPosition};
 use weir_types::time::Millis;
@@ -18,6 +19,7 @@ use crate::metadata::{Command, Import, JobRecord, RecoveryPoint, Reply, Snapshot
 use crate::restore::Prepared;
 use crate::scheduler;
 
+use super::replication_slots::{SlotEffect, SlotEvent};
 use super::rescales::{Rescale, Rescaling};
 use super::verifications::Verdict;
 
@@ -72,6 +74,8 @@ pub enum Then {
     OutputLost(JobId),
     /// The retention policies have marked snapshots for deletion.
     Enforced,
+    /// The ownership of a replication slot has changed, which ends its check.
+    SlotRecorded(ReplicationSlotId),
 }
 
 /// The amount that a grant requests for a snapshot's writers.
@@ -320,15 +324,8 @@ pub enum Event {
         /// A description of the loss and its cause.
         reason: String,
     },
-    /// No job or retained snapshot needs a source's log before an offset.
-    InputReleased {
-        /// The job.
-        job: JobId,
-        /// The source.
-        source: OperatorUid,
-        /// The lowest offset that is still needed.
-        offset: u64,
-    },
+    /// A request for replication slots, or the result of an operation on one.
+    Slot(SlotEvent),
 }
 
 /// An operation that the leader's I/O layer must execute. Effects are started in order, and slow ones continue in the
@@ -511,4 +508,6 @@ pub enum Effect {
         /// The operator that could not read its state.
         operator: Option<OperatorUid>,
     },
+    /// An operation on a replication slot.
+    Slot(SlotEffect),
 }

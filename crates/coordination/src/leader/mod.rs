@@ -14,6 +14,7 @@
 //! - [`policies`] and [`idleness`] decide when snapshots and deletions are due.
 //! - [`rescales`], [`updates`] and [`verifications`] handle those user requests.
 //! - [`relocations`] moves jobs off a TaskManager that is shutting down.
+//! - [`replication_slots`] advances and drops the slots of PostgreSQL sources.
 //! - [`retry_queue`] retries operations until they succeed.
 //!
 //! Invariants:
@@ -43,6 +44,7 @@ mod partition_checks;
 mod policies;
 mod relocations;
 mod removals;
+mod replication_slots;
 mod rescales;
 mod restores;
 mod retry_queue;
@@ -81,6 +83,8 @@ pub use idleness::Idleness;
 use jobs::LiveJob;
 use policies::Policies;
 use removals::Evictions;
+use replication_slots::SlotKeeper;
+pub use replication_slots::{ReservationId, SlotChecks, SlotEffect, SlotEvent, SlotProtector};
 pub use rescales::{Rescale, Rescaling, checkpoint_of};
 use retry_queue::{RetryQueue, RetryTask};
 use sessions::Sessions;
@@ -118,6 +122,8 @@ pub struct Config {
     pub next_scheduled: fn(&Schedule, Millis) -> Result<Millis>,
     /// Returns a table's split discovery interval, or `None` if discovery is disabled.
     pub discovery_interval: fn(&ConnectorSpec) -> Option<Duration>,
+    /// The settings for the checks of replication slots, or `None` if no table can have one.
+    pub slot_checks: Option<SlotChecks>,
 }
 
 /// An operation that continues when a checkpoint that the leader requested completes or fails.
@@ -170,6 +176,7 @@ pub struct Core {
     output_errors: BTreeMap<JobId, Error>,
     policies: Policies,
     verifications: Verifications,
+    slots: SlotKeeper,
     /// The updates in progress.
     updates: BTreeMap<JobId, UpdateDriver>,
     /// The operations that wait for a checkpoint, by the checkpoint's request id.
@@ -197,6 +204,7 @@ impl Core {
             output_errors: BTreeMap::new(),
             policies: Policies::default(),
             verifications: Verifications::default(),
+            slots: SlotKeeper::default(),
             awaited: BTreeMap::new(),
             updates: BTreeMap::new(),
             config,
@@ -209,6 +217,7 @@ impl Core {
         self.follow_updates(&mut turn);
         self.take(&mut turn, event);
         self.drive_updates(&mut turn);
+        self.slots.update_reservations(&mut turn);
         for job in self.jobs.take_changed() {
             self.deadlines.set(&job, self.jobs.get(&job).and_then(LiveJob::next_deadline));
         }
@@ -270,7 +279,7 @@ impl Core {
             Event::SharedDeleted { job, names, deleted } => self.on_shared_deleted(turn, job, names, deleted),
             Event::Examined { job, snapshot, found } => self.on_examined(turn, &job, snapshot, found),
             Event::CutOff { job, snapshot, reason } => self.on_cut_off(turn, &job, snapshot, reason),
-            Event::InputReleased { job, source, offset } => self.on_input_released(turn, job, source, offset),
+            Event::Slot(event) => self.on_slot_event(turn, event),
         }
     }
 
@@ -312,6 +321,7 @@ impl Core {
             Then::OutputLost(job) => self.on_output_changed(turn, &job, reply),
             Then::UpdateChanged(job) => self.on_update_changed(&job),
             Then::Enforced => self.on_enforced(turn, reply),
+            Then::SlotRecorded(slot) => self.end_slot_check(turn, &slot, reply.map(drop)),
         }
     }
 
@@ -351,6 +361,9 @@ impl Core {
             self.advance_discovery(turn, &job);
             self.advance_partition_checks(turn, &job);
         }
+        if let Some(config) = self.config.slot_checks {
+            self.slots.scan(turn, config);
+        }
         for task in self.retry_queue.due(now) {
             match task {
                 RetryTask::Output(job) => self.commit_output(turn, &job),
@@ -368,6 +381,7 @@ impl Core {
             self.scheduler.next_deadline(),
             self.retry_queue.next_deadline(),
             self.deadlines.next(),
+            self.config.slot_checks.map(|_| self.slots.next_deadline()),
             self.updates.values().filter_map(UpdateDriver::next_deadline).min(),
         ];
         due.into_iter().flatten().fold(self.heartbeat_at, Millis::min)

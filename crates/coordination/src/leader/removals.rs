@@ -61,7 +61,7 @@ impl Core {
     }
 
     /// Tells a running source that its external system may discard the log before `offset`.
-    pub(super) fn on_input_released(&self, turn: &mut Turn<'_>, job: JobId, source: OperatorUid, offset: u64) {
+    pub(super) fn release_input(&self, turn: &mut Turn<'_>, job: JobId, source: OperatorUid, offset: u64) {
         let Some(attempt) = self.scheduler.attempt(&job) else { return };
         let task_managers = self.scheduler.task_managers_of(&job);
         let release = ReleaseInput { term: turn.term, job, attempt, source, offset };

@@ -45,6 +45,7 @@ impl Cluster {
             graph_hash: |_| String::new(),
             next_scheduled: |_, since| Ok(since),
             discovery_interval: |_| Some(Duration::from_millis(2_000)),
+            slot_checks: None,
         };
         Self { state, core: Core::new(config, ClusterId::new("c").unwrap(), Term(2), 0), now: 100 }
     }

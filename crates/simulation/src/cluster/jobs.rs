@@ -17,6 +17,7 @@ use weir_types::snapshot::{SourcePositions, SplitPosition};
 use weir_types::splits;
 use weir_types::stream::{Offset, StreamName};
 
+use super::replication_slots::SLOT_OPTION;
 use super::store::Store;
 
 /// The chain of sources.
@@ -36,6 +37,8 @@ pub(super) struct JobSpec {
     pub(super) one_to_one: bool,
     /// Whether the sink commits with snapshots instead of writing immediately.
     pub(super) transactional: bool,
+    /// The replication slot through which the stream is read, if any.
+    pub(super) slot: Option<String>,
     pub(super) options: JobOptions,
     /// The savepoint to restore from. Such a job is submitted only once, and may be rejected.
     pub(super) restore: Option<RestoreSpec>,
@@ -91,10 +94,15 @@ impl JobSpec {
         (0..there).map(|index| splits::stream_partition(PartitionId(index as u32), Offset(0), None)).collect()
     }
 
+    /// Returns the table that the job reads.
+    pub(super) fn table(&self) -> ConnectorSpec {
+        let options = self.slot.iter().map(|slot| (SLOT_OPTION.to_owned(), slot.clone())).collect();
+        ConnectorSpec { kind: stream_store::KIND, options }
+    }
+
     fn graph(&self) -> JobGraph {
         let event_time = Field::new("at", DataType::Timestamp(TimeUnit::Millisecond, None), false);
         let schema = Arc::new(Schema::new(vec![event_time]));
-        let connector = || ConnectorSpec { kind: stream_store::KIND, options: BTreeMap::new() };
         let operator = |id, uid: &str, spec| Operator {
             id: OperatorId(id),
             uid: Some(uid.to_owned()),
@@ -105,7 +113,7 @@ impl JobSpec {
         };
         let source = SourceSpec {
             table: "in".to_owned(),
-            connector: connector(),
+            connector: self.table(),
             scan_schema: schema.clone(),
             metadata: BTreeMap::new(),
             split_filter: None,
@@ -125,7 +133,7 @@ impl JobSpec {
         let options = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let sink = SinkSpec {
             table: "out".to_owned(),
-            connector: ConnectorSpec { options: options.into(), ..connector() },
+            connector: ConnectorSpec { kind: stream_store::KIND, options: options.into() },
             metadata: BTreeMap::new(),
             primary_key: Vec::new(),
         };

@@ -53,7 +53,7 @@ impl World {
                 continue;
             }
             let request = RequestId::new(format!("r{}", self.next_number())).unwrap();
-            match self.random.below(17) {
+            match self.random.below(20) {
                 0..=3 => self.want(&job, request, SnapshotKind::Savepoint, Trigger::User),
                 4 => self.want(&job, request, SnapshotKind::Checkpoint, Trigger::User),
                 5 => {
@@ -76,6 +76,15 @@ impl World {
                     }
                 }
                 15 | 16 => self.restore_any(),
+                17 | 18 => {
+                    let rebuilds = self.random.chance(500);
+                    self.ask_leader(|leader, world| leader.update(world, &job, request, rebuilds));
+                }
+                19 => {
+                    if self.ask_leader(|leader, world| leader.cancel_update(world, &job)) == Some(true) {
+                        self.seen("a user cancels an update");
+                    }
+                }
                 8 if self.random.chance(200) => {
                     let mode = self.random.pick(&[StopMode::Suspend, StopMode::Drain]);
                     self.want(&job, request, SnapshotKind::Savepoint, Trigger::Stop(mode));
@@ -281,8 +290,10 @@ impl World {
     pub(super) fn append_after_a_lull(&mut self) {
         self.pass(LULL_MS);
         let Some(state) = self.leading_state() else { return };
-        let is_checkpointed =
-            |job: &&JobRecord| job.state == JobState::Running && job.graph.options.checkpoint_interval_ms.is_some();
+        self.judge_slots(&state);
+        let is_checkpointed = |job: &&JobRecord| {
+            job.state == JobState::Running && !job.awaits_switch() && job.graph.options.checkpoint_interval_ms.is_some()
+        };
         let jobs: Vec<&JobRecord> = state.jobs.values().filter(is_checkpointed).collect();
         let value = self.next_number();
         self.store.streams.values_mut().for_each(|partitions| partitions[0].records.push(Record { key: 0, value }));
@@ -398,6 +409,10 @@ impl World {
         if stored != charged {
             return Err(format!("{stored} bytes are stored, {charged} are charged"));
         }
+        let slots = self.leaked_slots(state);
+        if !slots.is_empty() {
+            return Err(format!("replication slots are left: {slots:?}"));
+        }
         if !self.store.groups().is_empty() {
             return Err(format!("reader groups of ended jobs are left: {:?}", self.store.groups()));
         }
@@ -416,6 +431,7 @@ impl World {
     /// Checks the invariants that must hold after all jobs have ended.
     pub(super) fn judge_end(&mut self) {
         let state = self.leading_state().unwrap();
+        self.judge_slots(&state);
         for (id, spec) in self.jobs.clone() {
             // The job's restore was rejected.
             let Some(record) = state.jobs.get(&id) else { continue };

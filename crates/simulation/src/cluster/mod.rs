@@ -24,6 +24,7 @@ mod judge;
 mod leader;
 mod members;
 mod repairs;
+mod replication_slots;
 mod scale;
 mod storage;
 mod store;
@@ -46,7 +47,7 @@ const TRACE_LINES: usize = 250;
 /// The minimum number of seeds that must cover everything in `MET`.
 const SEEDS_FOR_ALL: usize = 500;
 /// The faults and protocol kill points that the seeds must cover together.
-const MET: [&str; 72] = [
+const MET: [&str; 77] = [
     "a JobManager crashes",
     "a JobManager's disk loses a sync",
     "a TaskManager comes back to its leader",
@@ -64,6 +65,8 @@ const MET: [&str; 72] = [
     "a message is repeated",
     "a prepared transaction times out",
     "a record comes after a lull",
+    "a replication slot advances",
+    "a replication slot is dropped",
     "a reservation is refused",
     "a restore commits the transactions of its snapshot",
     "a restore is refused",
@@ -78,12 +81,15 @@ const MET: [&str; 72] = [
     "a suspended job is resumed",
     "a user cancels a job",
     "a user cancels a snapshot",
+    "a user cancels an update",
     "a user rescales a job",
     "a user restores a savepoint",
     "a user suspends a job",
     "a user verifies a snapshot",
     "an attempt is adopted",
     "an attempt takes over subtasks",
+    "an update rebuilds",
+    "an update switches",
     "commands are committed together",
     "members are parted",
     "new splits come",
@@ -229,6 +235,11 @@ fn a_write_before_its_grant_is_caught() {
 #[test]
 fn a_fence_for_sinks_that_run_on_is_caught() {
     caught(Planted::WholeFence, 1_000);
+}
+
+#[test]
+fn a_replication_slot_that_is_created_without_a_reservation_is_caught() {
+    caught(Planted::UnreservedSlot, 1_000);
 }
 
 #[test]

@@ -57,6 +57,7 @@ fn start(job: &JobId, size: u32) -> World {
         partitions: (size as usize, 0),
         one_to_one: false,
         transactional: true,
+        slot: None,
         options: JobOptions { checkpoint_interval_ms: None, ..JobOptions::default() },
         restore: None,
     };

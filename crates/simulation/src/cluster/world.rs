@@ -19,6 +19,7 @@ use super::connections::Session;
 use super::jobs::JobSpec;
 use super::leader::{Leader, Leadership};
 use super::members::{History, MemberHost};
+use super::replication_slots::Slots;
 use super::storage::Storage;
 use super::store::{Partition, Record, Store};
 use super::subtask::Element;
@@ -70,6 +71,8 @@ pub(super) enum Planted {
     CommitByListing,
     /// A transaction that has timed out is not reported.
     IgnoredLoss,
+    /// A submission creates a replication slot without reserving it.
+    UnreservedSlot,
 }
 
 type Deed = Box<dyn FnOnce(&mut World)>;
@@ -93,6 +96,9 @@ pub(super) struct World {
     pub(super) places: BTreeMap<u64, MemberHost>,
     pub(super) store: Store,
     pub(super) storage: Storage,
+    pub(super) replication_slots: Slots,
+    /// The leader that was elected last, which may have failed since.
+    pub(super) newest_leader: Option<Leadership>,
     pub(super) managers: BTreeMap<TaskManagerId, TaskManager>,
     /// Slots per TaskManager.
     slots: u32,
@@ -149,6 +155,8 @@ impl World {
             jobs: BTreeMap::new(),
             unanswered: BTreeMap::new(),
             cancelled: BTreeSet::new(),
+            replication_slots: Slots::new(),
+            newest_leader: None,
             suspended: BTreeSet::new(),
             reached: BTreeMap::new(),
             trace,
@@ -172,6 +180,7 @@ impl World {
         };
         let one_to_one = self.random.chance(400);
         let transactional = self.random.chance(700);
+        let slot = self.random.chance(300).then(|| format!("slot{number}"));
         let parallelism = if one_to_one { 2 } else { self.random.pick(&[1, 2]) };
         self.jobs.insert(
             id.clone(),
@@ -182,6 +191,7 @@ impl World {
                 partitions: at_first,
                 one_to_one,
                 transactional,
+                slot,
                 options,
                 restore: None,
             },
@@ -328,7 +338,7 @@ impl World {
 
     /// Delivers an event to a leader, unless it has lost leadership.
     pub(super) fn tell_leader(&mut self, leadership: Leadership, event: Event) {
-        self.with_leadership(leadership, |leader, world| leader.tell(world, event));
+        self.with_leadership(leadership, |leader, world| leader.dispatch(world, event));
     }
 
     /// Runs `act` on a leader, unless it has lost leadership.

@@ -170,3 +170,47 @@ async fn a_rolling_restart_is_no_failure_and_repeats_no_row_of_an_at_least_once_
     numbers.sort_unstable();
     assert_eq!(numbers, Vec::from_iter(1..=numbers.len().max(20) as u64));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_resume_falls_back_from_a_damaged_checkpoint() {
+    let cluster = Cluster::start(1, 1);
+    let script =
+        format!("SET 'state.checkpoints.num-retained' = '2'; {TOTALS}").replace("exactly-once", "at-least-once");
+    measure(&cluster, "1");
+    let first = submit(&cluster, &script, &["--name", "totals"]);
+    covering(&cluster, &first, 1).await;
+    measure(&cluster, "10");
+    has_read(&cluster, &first, 2).await;
+    let newest = cluster.weir_json(&["checkpoint", &first]);
+    cluster.weir_json(&["suspend", "totals"]);
+    let directory = newest["directory"].as_str().expect("a directory");
+    std::fs::write(format!("{directory}/manifest.json"), "{").expect("a manifest");
+
+    let second = id(&cluster.weir_json(&["resume", "totals"]));
+    measure(&cluster, "100");
+    covering(&cluster, &second, 3).await;
+    assert_eq!(read(&cluster, "test/out").last().expect("a row")["total"], 111);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changelog_after_kept_state_is_resumed_from_now() {
+    let cluster = Cluster::start(1, 1);
+    let script = TOTALS.replace("'changelog.mode' = 'upsert'", "'format' = 'debezium-json'");
+    measure(&cluster, "1");
+    covering(&cluster, &submit(&cluster, &script, &["--name", "totals"]), 1).await;
+    cluster.weir_json(&["suspend", "totals"]);
+    let scaled = cluster.write("scaled.sql", &script.replace("SUM(", "100 * SUM("));
+    let rejected = cluster.weir(&["resume", "totals", &scaled, "--from-now"]);
+    assert!(rejected.stderr.contains("is a changelog"), "{}", rejected.stderr);
+
+    let filtered = cluster.write("filtered.sql", &script.replace("GROUP BY", "WHERE reading <> '1' GROUP BY"));
+    let second = id(&cluster.weir_json(&["resume", "totals", &filtered, "--from-now"]));
+    measure(&cluster, "1");
+    measure(&cluster, "10");
+    covering(&cluster, &second, 3).await;
+    cluster.weir_json(&["stop", "totals"]);
+    let total = |change: &Value, image: &str| change[image]["total"].as_i64();
+    let changes = read(&cluster, "test/out");
+    assert_eq!(Vec::from_iter(changes.iter().filter_map(|change| total(change, "before"))), [1]);
+    assert_eq!(Vec::from_iter(changes.iter().filter_map(|change| total(change, "after"))), [1, 11]);
+}

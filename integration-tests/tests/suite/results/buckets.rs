@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::{Cluster, DEADLINE};
+use weir_integration_tests::jobs::job_until;
 use weir_testkit::object_store::{Fault, ObjectServer};
 
 use crate::support::{covering, drain, has_read, runs_after, submit};
@@ -229,4 +230,26 @@ async fn compacted_objects_appear_once_after_a_kill_a_savepoint_and_a_cancellati
     cluster.weir_json(&["cancel", &job]);
     check_files("[[0, 1, 2], [3, 4], [5]]");
     assert_eq!(server.keys("out/.s").expect("a listing"), [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_overwrite_that_obtains_its_lock_after_a_forced_cancellation_changes_nothing() {
+    let Some(server) = minio() else { return };
+    let cluster = Cluster::start(1, 1);
+    let numbers = table(&server, "numbers (n INT)", "numbers", "'format' = 'csv'");
+    query(&cluster, &format!("{numbers} INSERT INTO numbers VALUES (1);"));
+    server.proxy().inject("PUT", ".overwrite-lock", Fault::Status(503), usize::MAX);
+    let script = format!("SET 'execution.runtime-mode' = 'batch'; {numbers} INSERT OVERWRITE numbers VALUES (2);");
+    let job = submit(&cluster, &script, &[]);
+    let deadline = Instant::now() + DEADLINE;
+    while !server.proxy().requests().iter().any(|request| request.contains(".overwrite-lock")) {
+        assert!(Instant::now() < deadline, "no commit has begun");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    cluster.weir_json(&["cancel", "--force", &job]);
+    server.proxy().clear();
+    job_until(&cluster, &job, "settled output", |detail| detail.waiting_for.is_empty()).await;
+    assert_eq!(query(&cluster, &format!("{numbers} SELECT n FROM numbers;")), [json!({"n": 1})]);
+    let rows = query(&cluster, &format!("{numbers} INSERT OVERWRITE numbers VALUES (3); SELECT n FROM numbers;"));
+    assert_eq!(rows, [json!({"n": 3})]);
 }

@@ -7,6 +7,7 @@ use tokio::sync::Notify;
 use weir_coordination::checkpoint::SubtaskKey;
 use weir_coordination::leader::{Event, Prepared};
 use weir_coordination::metadata::{JobRecord, SnapshotEntry};
+use weir_replication::Node;
 use weir_store_client::StoreClient;
 use weir_types::Error;
 use weir_types::deployment::Placement;
@@ -15,19 +16,21 @@ use weir_types::job::JobChange;
 use weir_types::output::Settlement;
 use weir_types::transaction::SinkTransaction;
 
+use crate::cluster::metadata::Machine;
 use crate::leader::prepare;
 use crate::tables::{output, sources};
 
 /// Executes one effect on a job's tables, and returns the event that reports its result, if it has one.
 pub(super) struct TableIo {
     store: StoreClient,
+    node: Node<Machine>,
     /// Wakes the garbage collector.
     garbage: Arc<Notify>,
 }
 
 impl TableIo {
-    pub(super) fn new(store: StoreClient, garbage: Arc<Notify>) -> Self {
-        Self { store, garbage }
+    pub(super) fn new(store: StoreClient, node: Node<Machine>, garbage: Arc<Notify>) -> Self {
+        Self { store, node, garbage }
     }
 
     pub(super) async fn prepare(
@@ -76,7 +79,15 @@ impl TableIo {
     }
 
     pub(super) async fn settle_output(self, record: Box<JobRecord>, settlement: Settlement) -> Event {
-        let settled = output::resolve_output(&self.store, &record, &settlement).await;
+        let settled = async {
+            let has_lock = output::lock_output(&self.store, &record, &settlement).await?;
+            if has_lock && self.node.read_committed(|machine| is_output_detached(machine, &record.id)).await? {
+                // The next try has the job's current record, and discards the commit.
+                return Err(Error::unavailable("the job has ended while its commit waited for a lock"));
+            }
+            output::resolve_output(&self.store, &record, &settlement).await
+        };
+        let settled = settled.await;
         // Until the settlement is recorded, a new leader repeats this step. Otherwise the next run of the job could
         // start from old offsets and repeat its exactly-once output.
         if settled.is_ok() && record.output.ending == Some(JobChange::Finish) {
@@ -107,4 +118,8 @@ impl TableIo {
     pub(super) async fn remove_markers(self, record: Box<JobRecord>, is_abandoned: bool) {
         output::remove_markers(&self.store, *record, is_abandoned).await;
     }
+}
+
+fn is_output_detached(machine: &Machine, job: &JobId) -> bool {
+    machine.0.jobs.get(job).is_none_or(JobRecord::is_output_detached)
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use weir_coordination::checkpoint::{self, Contents, Marked, SubtaskKey};
-use weir_coordination::leader::{Draft, Effect, Event, Unprepared, Verdict};
+use weir_coordination::leader::{Draft, Effect, Event, SlotEffect, Unprepared, Verdict};
 use weir_coordination::metadata::{Command, JobRecord, ReaderGroup, SnapshotEntry};
 use weir_state::manifest::{Manifest, encoded_bytes, publish_manifest, read_manifest};
 use weir_types::control::{SnapshotOutcome, ToTaskManager};
@@ -32,7 +32,7 @@ const DEADLINE_SLACK_MS: u64 = 1_000;
 impl Leader {
     pub(super) fn carry_out(&mut self, world: &mut World, effect: Effect) {
         match effect {
-            Effect::Next(event) => self.tell(world, event),
+            Effect::Next(event) => self.dispatch(world, event),
             Effect::Commit(command, then) => {
                 if let Command::Complete(completion) = &command
                     && planted(world, Planted::EarlyNotify)
@@ -44,6 +44,11 @@ impl Leader {
             Effect::Send(_, session, message) => {
                 if let ToTaskManager::Deploy(deployment) = &message {
                     self.deployed.insert(deployment.job.clone());
+                }
+                if let ToTaskManager::ReleaseInput(release) = &message
+                    && let Some(slot) = world.jobs[&release.job].slot.clone()
+                {
+                    world.confirm_slot(&slot, release.offset).unwrap();
                 }
                 record_message(&message);
                 world.send_down(session.0, message);
@@ -77,6 +82,8 @@ impl Leader {
                 world.note(|| format!("a restore is refused: {error}"));
                 world.seen("a restore is refused");
             }
+            Effect::Reach("update.rebuilding") => world.seen("an update rebuilds"),
+            Effect::Reach("update.switched") => world.seen("an update switches"),
             // The simulation has no watchers other than requesters that get a response, and no output directories.
             Effect::Reach(_)
             | Effect::JobChanged(_)
@@ -96,7 +103,25 @@ impl Leader {
             | Effect::Sweep { .. } => {
                 self.work_on_storage(world, effect);
             }
-            effect => self.work_in_store(world, effect),
+            Effect::Prepare { .. }
+            | Effect::LookForSplits { .. }
+            | Effect::RollBack { .. }
+            | Effect::SettleOutput(..)
+            | Effect::DeleteGroups(_)
+            | Effect::StartGroups { .. }
+            | Effect::KeepPositions(..)
+            | Effect::ReleaseGroups(..) => self.work_in_store(world, effect),
+            Effect::CheckPartitions { record, source } => {
+                let found = world.jobs[&record.id].splits(&world.store, world.now);
+                self.work(world, Vec::new(), move |looked| {
+                    let found = looked.map(|()| found);
+                    Event::PartitionsChecked { job: record.id, attempt: record.attempt, source, found }
+                });
+            }
+            Effect::Slot(effect) => self.work_on_slot(world, effect),
+            Effect::Copy(_) | Effect::StopCopying(..) | Effect::DeleteShared(..) | Effect::Examine { .. } => {
+                panic!("the simulation has no imports, incremental checkpoints or damaged state: {effect:?}")
+            }
         }
     }
 
@@ -480,6 +505,7 @@ pub(super) fn step_of(effect: &Effect) -> Option<&'static str> {
         Effect::KeepPositions(..) => "keep positions",
         Effect::Remove(..) => "remove",
         Effect::Sweep { .. } => "sweep",
+        Effect::Slot(SlotEffect::Drop(..)) => "drop slot",
         _ => return None,
     };
     Some(step)

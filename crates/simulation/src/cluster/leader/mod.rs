@@ -8,7 +8,9 @@
 mod collect;
 mod effects;
 mod restores;
+mod slots;
 mod steps;
+mod updates;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -16,7 +18,9 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 use weir_coordination::checkpoint::{self, Trigger};
-use weir_coordination::leader::{Config, Core, Event, Idleness, Now, Rescale, SessionId, Then as Decided};
+use weir_coordination::leader::{
+    Config, Core, Event, Idleness, Now, Rescale, ReservationId, SessionId, SlotChecks, Then as Decided,
+};
 use weir_coordination::metadata::{Command, Deleter, RULES, Reply, State};
 use weir_coordination::scheduler;
 use weir_proto::convert::metadata::{decode_reply, encode_command};
@@ -32,6 +36,7 @@ use weir_types::time::Millis;
 use weir_types::{Code, Error};
 
 use super::cost::timed;
+use super::replication_slots::slot_of;
 use super::world::{Planted, World};
 pub(super) use steps::Step;
 
@@ -43,6 +48,8 @@ pub(super) const SILENCE_MS: u64 = 400;
 const WRITERS_TIMEOUT_MS: u64 = 1_500;
 /// The split discovery interval.
 const DISCOVERY_MS: u64 = 240;
+/// The interval between two checks of a replication slot.
+const SLOT_CHECK_MS: u64 = 160;
 /// The garbage collection interval.
 const COLLECT_MS: u64 = 1_000;
 /// The root directories of checkpoints and savepoints.
@@ -65,6 +72,10 @@ enum Then {
     Founded,
     Submitted(JobId),
     Marked(SnapshotId),
+    /// An update has been started or cancelled.
+    Updating(JobId),
+    /// The slot of a submission is recorded, and can be created.
+    SlotOwned(ReservationId),
 }
 
 /// The pending result of a proposal.
@@ -77,8 +88,8 @@ pub(super) struct Leader {
     pub(super) over: bool,
     core: Core,
     /// The events not yet delivered to the core.
-    untold: VecDeque<Event>,
-    is_telling: bool,
+    queued_events: VecDeque<Event>,
+    is_dispatching: bool,
     commits: VecDeque<(Command, Then)>,
     /// The batch of commands in flight: each command's receiver, its result if it has arrived, and its follow-up.
     committing: VecDeque<(Answer, Option<weir_replication::Result<bytes::Bytes>>, Then)>,
@@ -88,6 +99,8 @@ pub(super) struct Leader {
     drafts: BTreeMap<SnapshotId, Manifest>,
     /// The jobs whose attempts this leader started.
     deployed: BTreeSet<JobId>,
+    /// The submissions that are creating a replication slot.
+    reserving: BTreeMap<ReservationId, JobId>,
     collect_at: Millis,
     /// Whether this leader has finished taking over.
     pub(super) recovered: bool,
@@ -117,21 +130,24 @@ impl Leader {
             graph_hash: |_| String::new(),
             next_scheduled: |_, _| Err(Error::invalid("nobody schedules anything")),
             discovery_interval: |_| Some(Duration::from_millis(DISCOVERY_MS)),
+            slot_checks: Some(SlotChecks { interval_ms: SLOT_CHECK_MS, slot_of }),
         };
         let cluster = ClusterId::new("sim").unwrap();
+        world.newest_leader = Some(leadership);
         let names = u128::from(world.next_number()) << 64;
         let mut leader = Self {
             leadership,
             term,
             over: false,
             core: Core::new(config, cluster.clone(), term, names),
-            untold: VecDeque::new(),
-            is_telling: false,
+            queued_events: VecDeque::new(),
+            is_dispatching: false,
             commits: VecDeque::new(),
             committing: VecDeque::new(),
             sessions: BTreeMap::new(),
             drafts: BTreeMap::new(),
             deployed: BTreeSet::new(),
+            reserving: BTreeMap::new(),
             collect_at: world.clock(leadership.member).plus(COLLECT_MS),
             recovered: false,
             working: 0,
@@ -162,7 +178,7 @@ impl Leader {
         let now = self.now(world);
         if !self.over && self.recovered {
             if self.core.next_deadline() <= now {
-                self.tell(world, Event::Tick);
+                self.dispatch(world, Event::Tick);
             }
             if self.core.jobs().any(|(job, snapshots)| snapshots.runs() && !self.deployed.contains(job)) {
                 world.seen("an attempt is adopted");
@@ -176,14 +192,14 @@ impl Leader {
     }
 
     /// Passes an event to the core and executes the resulting effects, unless the leader is killed first.
-    pub(super) fn tell(&mut self, world: &mut World, event: Event) {
+    pub(super) fn dispatch(&mut self, world: &mut World, event: Event) {
         self.note(world, &event);
-        self.untold.push_back(event);
-        if std::mem::replace(&mut self.is_telling, true) {
+        self.queued_events.push_back(event);
+        if std::mem::replace(&mut self.is_dispatching, true) {
             return;
         }
         while !self.over
-            && let Some(event) = self.untold.pop_front()
+            && let Some(event) = self.queued_events.pop_front()
         {
             let now = self.now(world);
             let machine = world.places[&self.leadership.member].running.as_ref().unwrap().machine.clone();
@@ -201,7 +217,7 @@ impl Leader {
                 self.carry_out(world, effect);
             }
         }
-        self.is_telling = false;
+        self.is_dispatching = false;
     }
 
     /// Traces an event, and records interesting cases for coverage.
@@ -282,27 +298,33 @@ impl Leader {
         }
         let admitted = reply.as_ref().map(|applied| applied.admitted.clone()).unwrap_or_default();
         match (then, reply) {
-            (Then::Core(then), reply) => return self.tell(world, Event::Committed(then, reply)),
+            (Then::Core(then), reply) => return self.dispatch(world, Event::Committed(then, reply)),
             (Then::Founded, _) => {
-                self.tell(world, Event::TakeOver);
+                self.dispatch(world, Event::TakeOver);
                 self.recovered = true;
             }
             (Then::Submitted(job), Ok(_)) => {
                 if world.jobs[&job].restore.is_some() {
                     world.seen("a user restores a savepoint");
                 }
-                self.tell(world, Event::Submitted(job));
+                self.dispatch(world, Event::Submitted(job));
             }
-            (Then::Marked(snapshot), Ok(_)) => self.tell(world, Event::Marked(snapshot)),
-            (Then::Submitted(_) | Then::Marked(_), Err(_)) => {}
+            (Then::Marked(snapshot), Ok(_)) => self.dispatch(world, Event::Marked(snapshot)),
+            (Then::Updating(job), Ok(_)) => self.dispatch(world, Event::UpdateRequested(job)),
+            (Then::SlotOwned(id), _) => self.create_slot(world, id),
+            (Then::Submitted(_) | Then::Marked(_) | Then::Updating(_), Err(_)) => {}
         }
-        self.tell(world, Event::Admitted(admitted));
+        self.dispatch(world, Event::Admitted(admitted));
     }
 
     // --- what users ask for ---------------------------------------------------------------------------------------
 
     /// Submits a job, or resubmits it if the user got no response.
-    pub(super) fn submit(&mut self, world: &World, job: &JobId) {
+    pub(super) fn submit(&mut self, world: &mut World, job: &JobId) {
+        if world.jobs[job].slot.is_some() { self.reserve_slot(world, job) } else { self.create_job(world, job) }
+    }
+
+    fn create_job(&mut self, world: &World, job: &JobId) {
         let new = world.jobs[job].new_job(&world.store, 0);
         self.commit(Command::CreateJob(Box::new(new)), Then::Submitted(job.clone()));
     }
@@ -313,7 +335,7 @@ impl Leader {
             if self.job_state(world, job) != Some(JobState::Running) {
                 return;
             }
-            self.tell(world, Event::Schedule(scheduler::Event::Stop(job.clone())));
+            self.dispatch(world, Event::Schedule(scheduler::Event::Stop(job.clone())));
         }
         if self.core.snapshots_of(job).is_none() {
             return world.answered(&id, &Err(Error::new(Code::FailedPrecondition, format!("job {job} has ended"))));
@@ -328,24 +350,24 @@ impl Leader {
             annotations: Annotations::default(),
             evict: false,
         };
-        self.tell(world, Event::Step(job.clone(), checkpoint::Event::Requested(request)));
+        self.dispatch(world, Event::Step(job.clone(), checkpoint::Event::Requested(request)));
     }
 
     /// Handles a user's request to rescale a job.
     pub(super) fn rescale(&mut self, world: &mut World, job: &JobId, request: RequestId, to: Parallelism) {
         if self.job_state(world, job).is_some() {
-            self.tell(world, Event::Rescale(Rescale { request, job: job.clone(), to, tries_again: false }));
+            self.dispatch(world, Event::Rescale(Rescale { request, job: job.clone(), to, tries_again: false }));
         }
     }
 
     /// Handles a user's request to verify a snapshot.
     pub(super) fn verify(&mut self, world: &mut World, snapshot: SnapshotId) {
-        self.tell(world, Event::Verify(snapshot));
+        self.dispatch(world, Event::Verify(snapshot));
     }
 
     /// Handles a user's request to cancel a job.
     pub(super) fn cancel(&mut self, world: &mut World, job: &JobId) {
-        self.tell(world, Event::Schedule(scheduler::Event::Cancel(job.clone())));
+        self.dispatch(world, Event::Schedule(scheduler::Event::Cancel(job.clone())));
     }
 
     /// Handles a user's request to suspend a job.
@@ -360,7 +382,7 @@ impl Leader {
         let snapshot = snapshots.in_flight().map(|(reservation, _)| reservation.snapshot.clone());
         if let Some(snapshot) = snapshot.filter(|snapshot| snapshots.can_cancel(snapshot)) {
             world.seen("a user cancels a snapshot");
-            self.tell(world, Event::Step(job.clone(), checkpoint::Event::Cancelled(snapshot)));
+            self.dispatch(world, Event::Step(job.clone(), checkpoint::Event::Cancelled(snapshot)));
         }
     }
 

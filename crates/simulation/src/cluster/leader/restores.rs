@@ -44,7 +44,7 @@ impl Leader {
                 }
                 Err(error) => {
                     let restore = RestoreId(world.next_number());
-                    leader.tell(world, Event::Unrestorable { restore, snapshot, why: error.into() });
+                    leader.dispatch(world, Event::Unrestorable { restore, snapshot, why: error.into() });
                 }
             }
         });

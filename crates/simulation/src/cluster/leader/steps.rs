@@ -29,7 +29,7 @@ impl Leader {
         steps: Vec<Step>,
         end: impl FnOnce(Result<()>) -> Event + 'static,
     ) {
-        self.work_and(world, steps, move |leader, world, result| leader.tell(world, end(result)));
+        self.work_and(world, steps, move |leader, world, result| leader.dispatch(world, end(result)));
     }
 
     /// Like [`Leader::work`], but calls `then` with the result if this is still the leader.

@@ -1,20 +1,20 @@
-//! Derives from the metadata which jobs and snapshots need each replication slot, and decides its next step. Does no I/O.
+//! Derives from the metadata which jobs and snapshots need each replication slot, and decides its next step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use weir_connector_control::{SlotState, SlotStatus, sources};
-use weir_coordination::metadata::{JobRecord, SnapshotEntry, State};
-use weir_store_client::StoreClient;
-use weir_types::graph::ConnectorSpec;
+use weir_types::graph::{ConnectorSpec, JobGraph};
 use weir_types::ids::{JobId, OperatorUid, SnapshotId};
-use weir_types::input::{ReplicationSlotId, SlotOwnership};
-use weir_types::snapshot::SplitPosition;
+use weir_types::input::{ReplicationSlotId, SlotOwnership, SlotState, SlotStatus};
+use weir_types::snapshot::{SnapshotKind, SnapshotState, SourcePositions, SplitPosition};
 
-use super::history::{holds_input, is_transient};
+use crate::metadata::{JobRecord, SnapshotEntry, SourceRecord, State};
+
+/// Returns the replication slot that a table reads, if it uses one.
+pub type SlotOfTable = fn(&ConnectorSpec) -> Option<ReplicationSlotId>;
 
 /// A user of a slot.
-#[derive(Clone, PartialEq)]
-pub(crate) enum SlotUser {
+#[derive(Clone, Debug, PartialEq)]
+pub enum SlotUser {
     /// A source of a job that has not ended, at the position from which it would restart.
     Source(JobId, OperatorUid),
     /// A checkpoint that its job will soon replace.
@@ -29,7 +29,7 @@ impl SlotUser {
     }
 
     /// Returns the id of the job or snapshot, or `None` for a transient checkpoint.
-    pub(crate) fn lasting_id(&self) -> Option<String> {
+    pub fn lasting_id(&self) -> Option<String> {
         match self {
             Self::Source(job, _) => Some(job.to_string()),
             Self::Checkpoint => None,
@@ -39,21 +39,24 @@ impl SlotUser {
 }
 
 /// The position from which a user would read a slot.
-#[derive(Clone)]
-pub(crate) struct SlotPosition {
-    pub(crate) user: SlotUser,
-    pub(crate) namespace: String,
-    pub(crate) offset: u64,
-    pub(super) log_id: Option<String>,
+#[derive(Clone, Debug)]
+pub struct SlotPosition {
+    /// The job or snapshot.
+    pub user: SlotUser,
+    /// The user's namespace.
+    pub namespace: String,
+    /// The offset in the server's log.
+    pub offset: u64,
+    pub(crate) log_id: Option<String>,
 }
 
 impl SlotPosition {
-    pub(super) fn is_in(&self, log_id: &str) -> bool {
+    pub(crate) fn is_in(&self, log_id: &str) -> bool {
         self.log_id.as_deref().is_none_or(|own| own == log_id)
     }
 
     /// Returns whether the position holds the slot back. A snapshot that the slot cannot serve does not.
-    pub(crate) fn holds(&self, status: &SlotStatus) -> bool {
+    pub fn holds(&self, status: &SlotStatus) -> bool {
         let is_readable = matches!(status.state, SlotState::Active | SlotState::Inactive);
         matches!(self.user, SlotUser::Source(..))
             || (is_readable && self.is_in(&status.log_id) && self.offset >= status.confirmed)
@@ -61,16 +64,19 @@ impl SlotPosition {
 }
 
 /// The metadata of one slot.
-pub(crate) struct SlotUsage {
+#[derive(Debug)]
+pub struct SlotUsage {
     /// The table of the newest job, whose credentials are the most likely to be valid.
-    pub(super) table: ConnectorSpec,
-    pub(crate) ownership: Option<SlotOwnership>,
-    pub(crate) positions: Vec<SlotPosition>,
+    pub(crate) table: ConnectorSpec,
+    /// The objects that Weir has created.
+    pub ownership: Option<SlotOwnership>,
+    /// The positions of the slot's users.
+    pub positions: Vec<SlotPosition>,
 }
 
 /// The next step for a slot.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum SlotAction {
+pub(crate) enum SlotAction {
     Keep,
     /// Tell the running sources to confirm this offset.
     Release(u64),
@@ -94,8 +100,14 @@ impl SlotUsage {
         }));
     }
 
+    fn add_snapshots(&mut self, state: &State, job: &JobRecord, source: &str) {
+        for entry in state.snapshots_of(&job.id).into_iter().filter(|entry| holds_input(entry)) {
+            self.add(SlotUser::of(job, entry), &entry.namespace, unfinished_splits(&entry.sources, source));
+        }
+    }
+
     /// Decides the next step. The metadata must have been read after `status`.
-    pub(super) fn action(&self, status: &SlotStatus) -> SlotAction {
+    pub(crate) fn action(&self, status: &SlotStatus) -> SlotAction {
         let has_reader = self.positions.iter().any(|position| matches!(position.user, SlotUser::Source(..)));
         // The address may lead to a standby for a while, which says nothing about the slot on the primary.
         let is_unknown = status.is_standby && status.state == SlotState::Missing;
@@ -125,13 +137,12 @@ impl SlotUsage {
 }
 
 /// Returns every slot that a job or snapshot refers to, or for which Weir has created objects.
-pub(super) fn collect(store: &StoreClient, state: &State) -> BTreeMap<ReplicationSlotId, SlotUsage> {
+pub fn collect(slot_of: SlotOfTable, state: &State) -> BTreeMap<ReplicationSlotId, SlotUsage> {
     let mut slots = BTreeMap::new();
     for (slot, ownership) in &state.owned_slots {
-        slots.insert(
-            slot.clone(),
-            SlotUsage { table: ownership.table.clone(), ownership: Some(ownership.clone()), positions: Vec::new() },
-        );
+        let usage =
+            SlotUsage { table: ownership.table.clone(), ownership: Some(ownership.clone()), positions: Vec::new() };
+        slots.insert(slot.clone(), usage);
     }
     let mut jobs: Vec<_> = state.jobs.values().collect();
     jobs.sort_by_key(|job| std::cmp::Reverse(job.submitted_at));
@@ -142,42 +153,109 @@ pub(super) fn collect(store: &StoreClient, state: &State) -> BTreeMap<Replicatio
             plan.into_iter().flat_map(|plan| [&plan.old, &plan.new]).map(|version| (&version.graph, &version.sources));
         let versions = [(&job.graph, &job.sources)].into_iter().chain(planned);
         let mut seen = BTreeSet::new();
-        for (manager, reads) in
-            versions.flat_map(|(graph, records)| sources(store, graph, records, |connector| connector.slots))
-        {
-            for source in reads.into_iter().filter(|reads| seen.insert(reads.source.uid.clone())) {
-                let Some(slot) = manager.slot(source.table) else { continue };
-                let usage = slots.entry(slot).or_insert_with(|| SlotUsage {
-                    table: source.table.clone(),
-                    ownership: None,
-                    positions: Vec::new(),
-                });
-                if !job.state.is_terminal() {
-                    let restart = state.recovery_point(&job.id).map(|entry| source.unfinished_splits(&entry.sources));
-                    let splits =
-                        restart.filter(|splits| !splits.is_empty()).unwrap_or_else(|| source.source.splits.clone());
-                    usage.add(SlotUser::Source(job.id.clone(), source.source.uid.clone()), &job.namespace, splits);
-                }
-                for entry in state.snapshots_of(&job.id).into_iter().filter(|entry| holds_input(entry)) {
-                    usage.add(SlotUser::of(job, entry), &entry.namespace, source.unfinished_splits(&entry.sources));
-                }
+        for (source, table) in versions.flat_map(|(graph, sources)| tables(graph, sources)) {
+            let Some(slot) = slot_of(table).filter(|_| seen.insert(&source.uid)) else { continue };
+            let unused = || SlotUsage { table: table.clone(), ownership: None, positions: Vec::new() };
+            let usage = slots.entry(slot).or_insert_with(unused);
+            if !job.state.is_terminal() {
+                let restart = state.recovery_point(&job.id).map(|entry| unfinished_splits(&entry.sources, &source.uid));
+                let splits = restart.filter(|splits| !splits.is_empty()).unwrap_or_else(|| source.splits.clone());
+                usage.add(SlotUser::Source(job.id.clone(), source.uid.clone()), &job.namespace, splits);
             }
+            usage.add_snapshots(state, job, &source.uid);
         }
         let removed = job.update.iter().flat_map(|update| &update.history.slots);
-        for (uid, slot) in removed.filter(|(uid, _)| !seen.contains(*uid)) {
-            let Some(usage) = slots.get_mut(slot) else { continue };
-            for entry in state.snapshots_of(&job.id).into_iter().filter(|entry| holds_input(entry)) {
-                let splits = entry.sources.iter().filter(|source| source.uid == *uid).flat_map(|source| &source.splits);
-                usage.add(
-                    SlotUser::of(job, entry),
-                    &entry.namespace,
-                    splits.filter(|split| !split.finished).cloned().collect(),
-                );
+        for (uid, slot) in removed.filter(|(uid, _)| !seen.contains(uid)) {
+            if let Some(usage) = slots.get_mut(slot) {
+                usage.add_snapshots(state, job, uid);
             }
         }
     }
     slots.retain(|_, usage| usage.ownership.is_some() || !usage.positions.is_empty());
     slots
+}
+
+fn tables<'a>(
+    graph: &'a JobGraph,
+    sources: &'a [SourceRecord],
+) -> impl Iterator<Item = (&'a SourceRecord, &'a ConnectorSpec)> {
+    sources.iter().filter_map(|source| {
+        let operator = graph.operators.iter().find(|operator| operator.uid.as_ref() == Some(&source.uid))?;
+        Some((source, operator.spec.table()?.1))
+    })
+}
+
+fn unfinished_splits(positions: &[SourcePositions], source: &str) -> Vec<SplitPosition> {
+    let splits = positions.iter().filter(|of| of.uid == source).flat_map(|of| &of.splits);
+    splits.filter(|split| !split.finished).cloned().collect()
+}
+
+/// Returns whether a snapshot's input must be retained. That includes a damaged snapshot, whose files can be repaired.
+pub fn holds_input(entry: &SnapshotEntry) -> bool {
+    entry.state == SnapshotState::Completed && entry.unrestorable.is_none()
+}
+
+/// Returns whether a snapshot is a checkpoint that its job will soon replace.
+pub fn is_transient(job: &JobRecord, entry: &SnapshotEntry) -> bool {
+    entry.kind == SnapshotKind::Checkpoint && !job.state.is_terminal() && !entry.annotations.pinned
+}
+
+/// Returns the positions of the snapshots that may need the same slot through an address that no job reads any more.
+pub(crate) fn snapshots_at_former_addresses(
+    others: &BTreeMap<ReplicationSlotId, SlotUsage>,
+    slot: &ReplicationSlotId,
+    status: &SlotStatus,
+) -> Vec<SlotPosition> {
+    let is_unread =
+        |usage: &SlotUsage| usage.positions.iter().all(|position| !matches!(position.user, SlotUser::Source(..)));
+    let positions = namesakes(others, slot).filter(|usage| is_unread(usage)).flat_map(|usage| &usage.positions);
+    positions.filter(|position| position.holds(status)).cloned().collect()
+}
+
+/// Returns the slots at other addresses that may be the same one.
+fn namesakes<'a>(
+    others: &'a BTreeMap<ReplicationSlotId, SlotUsage>,
+    slot: &'a ReplicationSlotId,
+) -> impl Iterator<Item = &'a SlotUsage> {
+    // A slot that Weir has created separately is on a copy of the server, which has the same log id.
+    let is_separate = |usage: &SlotUsage| usage.ownership.as_ref().is_some_and(|ownership| ownership.owns_slot);
+    others.iter().filter(move |(other, usage)| other.name == slot.name && !is_separate(usage)).map(|(_, usage)| usage)
+}
+
+/// Returns whether a job or snapshot may need the same slot through another host name or port.
+pub(crate) fn is_used_at_other_address(
+    others: &BTreeMap<ReplicationSlotId, SlotUsage>,
+    slot: &ReplicationSlotId,
+    status: &SlotStatus,
+) -> bool {
+    namesakes(others, slot)
+        .flat_map(|usage| &usage.positions)
+        .any(|position| position.is_in(&status.log_id) && position.holds(status))
+}
+
+/// Returns the reason why a snapshot must give up its position, if it holds back more log than a quota allows.
+pub(crate) fn over_quota<'a>(
+    state: &'a State,
+    slot: &ReplicationSlotId,
+    position: &SlotPosition,
+    status: &SlotStatus,
+) -> Option<(&'a SnapshotEntry, String)> {
+    let SlotUser::Snapshot(snapshot) = &position.user else { return None };
+    let entry = state.snapshots.get(snapshot)?;
+    let held = status.log_end.saturating_sub(position.offset);
+    let (level, limit) = entry.levels().into_iter().find_map(|level| {
+        let limit = state.quotas.limits(&level).wal_bytes.filter(|limit| held > *limit)?;
+        Some((level, limit))
+    })?;
+    let is_protected =
+        entry.annotations.pinned || state.snapshot_status(entry) == "COMMITTING" || !state.holders(snapshot).is_empty();
+    if is_protected || !position.holds(status) {
+        return None;
+    }
+    Some((
+        entry,
+        format!("it held back {held} bytes of WAL in {slot}, and the wal_bytes limit of {level} is {limit} bytes"),
+    ))
 }
 
 #[cfg(test)]
