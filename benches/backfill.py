@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Peak state of jobs that read 10 and 100 days of history, from uneven partitions and from daily files.
 
-For example: benches/backfill.py target/release --against OTHER_BUILD
+For example: benches/run backfill --against OTHER_BUILD
 """
 
 import datetime
@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from common.cli import Parser, positive, print_header, print_row
-from common.weir import Cluster, cluster
+from common.weir import Cluster, cluster, file_options
 
 COLUMNS = "(visitor STRING, ts TIMESTAMP(3), WATERMARK FOR ts AS ts - INTERVAL '5' SECOND)"
 QUERIES = {
@@ -42,7 +42,7 @@ def table(site: Cluster, layout: str, name: str, days: int, rows_per_day: int) -
         path.mkdir()
         for day in range(days):
             write(path / f"{day}.json", numbers[day * len(numbers) // days : (day + 1) * len(numbers) // days], rows_per_day)
-        return f"CREATE TABLE {name} {COLUMNS} WITH ('connector' = 'filesystem', 'path' = '{path}', 'format' = 'json');"
+        return f"CREATE TABLE {name} {COLUMNS} WITH ({file_options(path)});"
     stream = f"bench/{path.name}"
     write(path, numbers, rows_per_day)
     site.weir("stream", "append", stream, str(path), "--create", "4", "--key", "key")

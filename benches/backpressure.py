@@ -1,10 +1,9 @@
 #!/usr/bin/env python3
 """Measures how long snapshots take in backpressured jobs, on Weir and optionally on Flink.
 
-For example: benches/backpressure.py target/release slow-sink
+For example: benches/run backpressure slow-sink
 """
 
-import argparse
 import json
 import os
 import pathlib
@@ -16,9 +15,12 @@ import tempfile
 import threading
 import time
 import urllib.request
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from functools import partial
 from typing import Any
+
+from common.cli import Parser, positive
+from common.weir import cluster
 
 SINK_BYTES_PER_SECOND = 100_000
 SETTINGS = "SET 'parallelism.default' = '2'; SET 'execution.checkpointing.interval' = '5 s';"
@@ -66,43 +68,20 @@ def timed(action: Callable[[], object], limit: float) -> float:
     return seconds if seconds <= limit else float("inf")
 
 
-class Weir:
-    """A local cluster of two TaskManagers with one slot each, so that exchanges cross the network."""
-
-    def __init__(self, programs: str, directory: pathlib.Path, limit: float) -> None:
-        self.command = (f"{programs}/weir", "--dir", str(directory))
-        self.limit = limit
-
-    def call(self, *arguments: str) -> str:
-        return subprocess.run((*self.command, *arguments), check=True, stdout=subprocess.PIPE, text=True, timeout=self.limit).stdout
-
-    def seconds(self, *arguments: str) -> float:
-        return timed(lambda: self.call(*arguments), self.limit)
-
-
-@contextmanager
-def weir_cluster(programs: str, limit: float) -> Iterator[tuple[Weir, pathlib.Path]]:
-    with tempfile.TemporaryDirectory() as name:
-        directory = pathlib.Path(name)
-        (directory / "log").mkdir()
-        for task_manager in ("tm-1", "tm-2"):
-            pipe = directory / "log" / f"{task_manager}.out"
-            os.mkfifo(pipe)
-            read_slowly(pipe)
-        weir = Weir(programs, directory, limit)
-        weir.call("cluster", "start", "--port", "0", "--taskmanagers", "2", "--slots", "1")
-        try:
-            yield weir, directory
-        finally:
-            weir.call("cluster", "stop")
+def slow_down_output(directory: pathlib.Path) -> None:
+    """Replaces the standard output of a new cluster's TaskManagers with pipes that are read slowly."""
+    (directory / "log").mkdir()
+    for task_manager in ("tm-1", "tm-2"):
+        pipe = directory / "log" / f"{task_manager}.out"
+        os.mkfifo(pipe)
+        read_slowly(pipe)
 
 
 def measure_weir(programs: str, script: str, limit: float, warm_up: float) -> dict[str, float]:
     """Times each operation once. The operations after one that exceeds the limit are left out."""
-    with weir_cluster(programs, limit) as (weir, directory):
-        file = directory / "job.sql"
-        file.write_text(SETTINGS + script)
-        job = json.loads(weir.call("run", "--detached", "--json", str(file)))["id"]
+    # Each TaskManager has one slot, so that exchanges cross the network.
+    with cluster(programs, "--slots", "1", task_managers=2, prepare=slow_down_output) as running:
+        job = running.ask("run", "-d", "-", script=SETTINGS + script)["id"]
         operations = {
             "checkpoint": ("checkpoint", job),
             "savepoint": ("savepoint", job),
@@ -112,9 +91,9 @@ def measure_weir(programs: str, script: str, limit: float, warm_up: float) -> di
         seconds = {}
         for name, arguments in operations.items():
             time.sleep(warm_up)
-            seconds[name] = weir.seconds(*arguments)
+            seconds[name] = timed(partial(running.ask, *arguments, timeout=limit), limit)
             if seconds[name] == float("inf"):
-                weir.call("cancel", "--force", job)
+                running.weir("cancel", "--force", job)
                 break
         return seconds
 
@@ -184,21 +163,17 @@ def report(job: str, engine: str, runs: list[dict[str, float]]) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("programs", help="the directory of Weir's programs")
-    parser.add_argument("jobs", nargs="*", help=f"some of {', '.join(JOBS)}; default: all")
-    parser.add_argument("--runs", type=int, default=3)
+    parser = Parser(__doc__, JOBS, compares=False)
+    parser.add_argument("--runs", type=positive, default=3)
     parser.add_argument("--limit", type=float, default=60, help="seconds after which an operation is reported as infinite")
     parser.add_argument("--warm-up", type=float, default=10, help="seconds for which the job runs before each operation")
     parser.add_argument("--flink-rest", metavar="URL", help="the REST address of a Flink cluster with two free slots")
     parser.add_argument("--flink-submit", metavar="COMMAND", help="submits a SQL file, which is appended, to that cluster")
     parser.add_argument("--flink-stdout", metavar="PIPE", type=pathlib.Path, help="the named pipe to which its TaskManager prints")
-    arguments = parser.parse_args()
-    if unknown := set(arguments.jobs) - set(JOBS):
-        parser.error(f"unknown jobs: {', '.join(sorted(unknown))}")
+    arguments = parser.parse()
     if bool(arguments.flink_rest) != bool(arguments.flink_submit):
         parser.error("--flink-rest and --flink-submit must be given together")
-    jobs = arguments.jobs or JOBS
+    jobs = arguments.scenarios
     if arguments.flink_rest and "slow-sink" in jobs:
         if not (arguments.flink_stdout and arguments.flink_stdout.is_fifo()):
             parser.error("slow-sink on Flink needs --flink-stdout with a named pipe")

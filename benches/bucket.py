@@ -1,10 +1,9 @@
 #!/usr/bin/env python3
 """Measures checkpoints and restores in a local MinIO, behind a proxy that delays every request.
 
-For example: benches/bucket.py target/release 5000000 50000000
+For example: benches/run bucket --keys 5000000 50000000
 """
 
-import argparse
 import asyncio
 import collections
 import contextlib
@@ -19,9 +18,10 @@ import threading
 import time
 import urllib.request
 from collections.abc import Iterator
-from typing import Any
 
-from common.system import ROOT, TIMEOUT_SECONDS, free_port, wait_until
+from common.cli import Parser, positive
+from common.system import free_port, installed_server, wait_until
+from common.weir import Cluster, cluster
 
 KEY = "benchmark"
 CLEANUP_SECONDS = 0.5
@@ -105,51 +105,45 @@ def minio(program: pathlib.Path, directory: pathlib.Path) -> Iterator[int]:
             server.kill()
 
 
-class Weir:
-    """A local cluster with one TaskManager, whose snapshots go through the proxy."""
-
-    def __init__(self, programs: str, directory: pathlib.Path, proxy: DelayProxy) -> None:
-        self.command = (f"{programs}/weir", "--json", "--dir", str(directory))
-        self.directory = directory
-        self.environment = {name: value for name, value in os.environ.items() if name.startswith("WEIR_TASKMANAGER_")} | {
-            "HOME": str(directory),
-            "AWS_ENDPOINT_URL": f"http://127.0.0.1:{proxy.port}",
-            "AWS_REGION": "us-east-1",
-            "AWS_ACCESS_KEY_ID": KEY,
-            "AWS_SECRET_ACCESS_KEY": KEY,
-        }
-
-    def call(self, *arguments: str, text: str = "") -> Any:
-        output = subprocess.check_output((*self.command, *arguments), env=self.environment, input=text, text=True, timeout=TIMEOUT_SECONDS)
-        return json.loads(output or "null")
-
-    def change(self, keys: range) -> int:
-        self.call("stream", "append", "bench/changes", "-", "--create", "1", text="".join(f'{{"k":{key}}}\n' for key in keys))
-        return len(keys)
-
-    def wait_for_rows(self, job: str, counter: str, rows: int) -> None:
-        """Waits until a counter of the job's aggregation has reached `rows`."""
-        address = json.loads((self.directory / "cluster.json").read_text())["processes"][-1]["http"]
-
-        def counted() -> int:
-            subtasks = json.loads(fetch(f"http://{address}/subtasks"))
-            return sum(subtask[counter] for subtask in subtasks if job in subtask["subtask"] and subtask["state_bytes"] > 0)
-
-        wait_until(lambda: counted() >= rows, interval=0.01)
+def credentials(home: str, proxy: DelayProxy) -> dict[str, str]:
+    """Returns an environment in which the only object store is the one behind the proxy."""
+    return {name: value for name, value in os.environ.items() if name.startswith("WEIR_TASKMANAGER_")} | {
+        "HOME": home,
+        "AWS_ENDPOINT_URL": f"http://127.0.0.1:{proxy.port}",
+        "AWS_REGION": "us-east-1",
+        "AWS_ACCESS_KEY_ID": KEY,
+        "AWS_SECRET_ACCESS_KEY": KEY,
+    }
 
 
-def measure(weir: Weir, proxy: DelayProxy, keys: int, checkpoints: int) -> None:
+def change(running: Cluster, keys: range) -> int:
+    running.ask("stream", "append", "bench/changes", "-", "--create", "1", script="".join(f'{{"k":{key}}}\n' for key in keys))
+    return len(keys)
+
+
+def wait_for_rows(running: Cluster, job: str, counter: str, rows: int) -> None:
+    """Waits until a counter of the job's aggregation has reached `rows`."""
+    address = running.processes()["tm-1"]["http"]
+
+    def counted() -> int:
+        subtasks = json.loads(fetch(f"http://{address}/subtasks"))
+        return sum(subtask[counter] for subtask in subtasks if job in subtask["subtask"] and subtask["state_bytes"] > 0)
+
+    wait_until(lambda: counted() >= rows, interval=0.01)
+
+
+def measure(running: Cluster, proxy: DelayProxy, keys: int, checkpoints: int) -> None:
     script = SCRIPT.format(keys=keys)
-    rows = keys + weir.change(range(1, 2))
-    job = weir.call("run", "-d", "-p", "2", "-", text=script)["id"]
+    rows = keys + change(running, range(1, 2))
+    job = running.ask("run", "-d", "-p", "2", "-", script=script)["id"]
     durations = []
     for number in range(checkpoints + 1):
         if number > 0:
-            rows += weir.change(range(number, keys + 1, 100))
-        weir.wait_for_rows(job, "rows_in", rows)
+            rows += change(running, range(number, keys + 1, 100))
+        wait_for_rows(running, job, "rows_in", rows)
         proxy.requests.clear()
         started = time.monotonic()
-        checkpoint = weir.call("checkpoint", job)
+        checkpoint = running.ask("checkpoint", job)
         durations.append(time.monotonic() - started)
         # Also count the requests that delete the previous checkpoint.
         time.sleep(CLEANUP_SECONDS)
@@ -159,32 +153,28 @@ def measure(weir: Weir, proxy: DelayProxy, keys: int, checkpoints: int) -> None:
     print(f"{keys} keys, median 1% checkpoint: {statistics.median(durations[1:]):.2f} s")
 
     # The first job keeps running, because it would delete its checkpoints when it ends.
-    weir.wait_for_rows(job, "rows_in", rows + weir.change(range(1, 1001)))
+    wait_for_rows(running, job, "rows_in", rows + change(running, range(1, 1001)))
     proxy.requests.clear()
     started = time.monotonic()
-    restored = weir.call("run", "-d", "-p", "2", "-s", checkpoint["id"], "-", text=script)["id"]
-    weir.wait_for_rows(restored, "rows_out", 1)
+    restored = running.ask("run", "-d", "-p", "2", "-s", checkpoint["id"], "-", script=script)["id"]
+    wait_for_rows(running, restored, "rows_out", 1)
     print(f"{keys} keys, restore to first output: {time.monotonic() - started:.2f} s, {proxy.summary()}", flush=True)
 
 
 def main() -> None:
-    installed = max(ROOT.glob("target/servers/minio-*/bin/minio"), default=None)
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("programs", help="the directory of Weir's programs")
-    parser.add_argument("keys", type=int, nargs="+", help="the number of keys; each number is a separate run")
+    parser = Parser(__doc__, compares=False)
+    parser.add_argument("--keys", type=positive, nargs="+", default=[5_000_000], help="the number of keys; each number is a separate run")
     parser.add_argument("--delay-ms", type=float, default=30)
     parser.add_argument("--checkpoints", type=int, default=3, choices=range(1, 100), metavar="N", help="incremental checkpoints per run")
-    parser.add_argument("--minio", type=pathlib.Path, default=installed, required=not installed, help="default: the one from .ci/servers")
-    arguments = parser.parse_args()
+    parser.add_argument("--minio", type=pathlib.Path, help="default: the one from .ci/servers")
+    arguments = parser.parse()
+    program = arguments.minio or installed_server("minio") / "bin/minio"
+    flags = ("--unsecured", "--slots", "4", "--snapshots", "s3://weir/bench")
     for keys in arguments.keys:
-        with tempfile.TemporaryDirectory() as name, minio(arguments.minio, pathlib.Path(name)) as port:
+        with tempfile.TemporaryDirectory() as name, minio(program, pathlib.Path(name)) as port:
             proxy = DelayProxy(port, arguments.delay_ms / 1000)
-            weir = Weir(arguments.programs, pathlib.Path(name) / "cluster", proxy)
-            weir.call("cluster", "start", "--port", "0", "--unsecured", "-t", "1", "--slots", "4", "--snapshots", "s3://weir/bench")
-            try:
-                measure(weir, proxy, keys, arguments.checkpoints)
-            finally:
-                weir.call("cluster", "stop")
+            with cluster(arguments.programs, *flags, environment=credentials(name, proxy)) as running:
+                measure(running, proxy, keys, arguments.checkpoints)
 
 
 if __name__ == "__main__":

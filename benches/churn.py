@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Resident memory of the servers while jobs are submitted, checkpointed, stopped and cancelled in a loop.
 
-For example: benches/churn.py target/release --jobs 2000
+For example: benches/run churn --jobs 2000
 """
 
 import time
@@ -32,7 +32,7 @@ def live_once(site: Cluster, number: int) -> None:
 
 
 def main() -> None:
-    parser = Parser(__doc__, [])
+    parser = Parser(__doc__)
     parser.add_argument("--jobs", type=positive, default=2000)
     arguments = parser.parse()
     print_header("Build and jobs", "Minutes", *(f"{name}, MB" for name in SERVERS))

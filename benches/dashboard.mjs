@@ -1,7 +1,7 @@
 /**
  * @file Measures the dashboard's load time, and the JobManager's CPU usage with ten pages open.
  *
- * For example: node benches/dashboard.mjs target/release --jobs 1000 --snapshots 10000
+ * For example: benches/run dashboard --jobs 1000 --snapshots 10000
  */
 
 import { execFileSync } from "node:child_process";

@@ -1,10 +1,9 @@
 #!/usr/bin/env python3
 """Measures Weir's PostgreSQL connectors beside Debezium, Flink CDC and Flink's JDBC sink, and the latency of a change.
 
-Needs Java 17, Maven, and the PostgreSQL that .ci/servers installs. For example: benches/databases.py target/release --peers target/peers
+Needs Java 17 and Maven. For example: benches/run databases --peers target/peers
 """
 
-import argparse
 import os
 import pathlib
 import signal
@@ -14,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
+from common.cli import Parser
 from common.java import JAVA, compile_java
 from common.system import ROOT, TIMEOUT_SECONDS, free_port, installed_server, wait_until
 from common.weir import Cluster, cluster
@@ -212,20 +212,16 @@ class Bench:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("programs", help="the directory of Weir's programs")
-    parser.add_argument("scenarios", nargs="*", help=f"of {', '.join(SCENARIOS)}; default: all")
+    parser = Parser(__doc__, SCENARIOS, compares=False)
     parser.add_argument("--peers", type=pathlib.Path, metavar="DIR", help="also run the peers, whose jars are fetched into this directory")
     parser.add_argument("--rows", type=int, default=1_000_000)
-    arguments = parser.parse_args()
-    if unknown := set(arguments.scenarios) - set(SCENARIOS):
-        parser.error(f"there is no scenario {', '.join(unknown)}")
+    arguments = parser.parse()
     if arguments.rows < TRANSACTION_ROWS:
         parser.error(f"--rows must be at least {TRANSACTION_ROWS}")
     with postgres() as server, cluster(arguments.programs) as running:
         bench = Bench(running, server, arguments.peers, arguments.rows)
         bench.load()
-        for name in dict.fromkeys(arguments.scenarios or SCENARIOS):
+        for name in dict.fromkeys(arguments.scenarios):
             getattr(bench, name)()
 
 

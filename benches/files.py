@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """CPU seconds for reading and writing files of Nexmark's bids: Weir's TaskManager, and DuckDB in one thread, in turn.
 
-Needs `duckdb`, and 6 GB in TMPDIR. For example: benches/files.py target/release json csv
+Needs 6 GB in TMPDIR. For example: benches/run files json csv
 """
 
 import pathlib
@@ -9,10 +9,10 @@ import statistics
 import tempfile
 from collections.abc import Callable
 
-from common.cli import Parser
+from common.cli import Parser, positive
 from common.nexmark import BID, generated_tables
-from common.system import command_cpu_seconds
-from common.weir import Cluster, cluster
+from common.system import command_cpu_seconds, installed_server
+from common.weir import Cluster, cluster, file_options
 
 TYPES = {
     "auction": "BIGINT", "bidder": "BIGINT", "price": "BIGINT", "channel": "TEXT", "url": "TEXT", "dateTime": "TIMESTAMP", "extra": "TEXT",
@@ -25,11 +25,12 @@ Measure = Callable[[], float]
 
 
 def duckdb(query: str) -> Measure:
-    return lambda: command_cpu_seconds("duckdb", "-c", f"SET threads = 1; {query}")
+    program = str(installed_server("duckdb") / "duckdb")
+    return lambda: command_cpu_seconds(program, "-c", f"SET threads = 1; {query}")
 
 
-def files(name: str, columns: str, path: object, format_name: str) -> str:
-    return f"CREATE TABLE {name} ({columns}) WITH ('connector' = 'filesystem', 'path' = '{path}', 'format' = '{format_name}');"
+def files(name: str, columns: str, path: pathlib.Path, format_name: str) -> str:
+    return f"CREATE TABLE {name} ({columns}) WITH ({file_options(path, format_name)});"
 
 
 def discarded(query: str) -> str:
@@ -37,7 +38,7 @@ def discarded(query: str) -> str:
 
 
 class Bench:
-    """Each scenario answers its input, and what is measured, by name."""
+    """Prepares the input of each scenario, and returns it with the named measurements."""
 
     def __init__(self, programs: list[str], work: pathlib.Path, events: int) -> None:
         self.programs, self.work = programs, work
@@ -51,7 +52,7 @@ class Bench:
         return path
 
     def wrapped(self, name: str, before: str, after: str) -> pathlib.Path:
-        """The bids in JSON, each between two texts."""
+        """Writes the bids in JSON, each between two strings."""
         path = self.work / name
         path.mkdir()
         with open(path / "part", "w") as out:
@@ -61,14 +62,14 @@ class Bench:
         return path
 
     def each(self, measure: Callable[[Cluster], float]) -> dict[str, Measure]:
-        def anew(programs: str) -> Measure:
+        def on_new_cluster(programs: str) -> Measure:
             def measured() -> float:
                 with cluster(programs) as running:
                     return measure(running)
 
             return measured
 
-        return {programs: anew(programs) for programs in self.programs}
+        return {programs: on_new_cluster(programs) for programs in self.programs}
 
     def read(self, path: pathlib.Path, table: tuple[str, str], wanted: str, peer: str | None) -> tuple[pathlib.Path, dict[str, Measure]]:
         script = files("bids", table[0], path, table[1]) + discarded(f"SELECT {wanted} FROM bids")
@@ -128,8 +129,8 @@ SCENARIOS = ["json", "json-2", "nested", "debezium", "csv", "avro", "parquet", "
 
 def main() -> None:
     parser = Parser(__doc__, SCENARIOS)
-    parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--events", type=int, default=4_000_000)
+    parser.add_argument("--runs", type=positive, default=3)
+    parser.add_argument("--events", type=positive, default=4_000_000)
     arguments = parser.parse()
     with tempfile.TemporaryDirectory() as work:
         bench = Bench([arguments.programs, *arguments.against], pathlib.Path(work), arguments.events)

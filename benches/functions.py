@@ -2,10 +2,9 @@
 """Rows per CPU second with the same Java and Python functions in Weir and in Flink, workers included.
 
 Needs Linux, a JDK, and an interpreter with the package apache-flink. For example:
-benches/functions.py target/release --python target/pyflink/bin/python
+benches/run functions --python target/pyflink/bin/python
 """
 
-import argparse
 import ctypes
 import json
 import os
@@ -16,7 +15,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from common.weir import cluster
+from common.cli import Parser, positive, print_header, print_row
+from common.weir import cluster, file_options
 
 SOURCES = Path(__file__).absolute().with_suffix("")
 FILE_ROWS = 100_000
@@ -100,9 +100,9 @@ class Benchmark:
         elif language == "Python":
             settings = {"python.files": str(SOURCES / "labels.py"), "python.executable": str(self.python)}
             statements.append("CREATE TEMPORARY FUNCTION make_label AS 'labels.label' LANGUAGE PYTHON")
-        sink = csv_options(output) if output else "'connector' = 'blackhole'"
+        sink = file_options(output, "csv") if output else "'connector' = 'blackhole'"
         statements += [
-            f"CREATE TEMPORARY TABLE clicks (id BIGINT, url STRING) WITH ({csv_options(self.input_of(rows))})",
+            f"CREATE TEMPORARY TABLE clicks (id BIGINT, url STRING) WITH ({file_options(self.input_of(rows), 'csv')})",
             f"CREATE TEMPORARY TABLE labels (id BIGINT, name STRING) WITH ({sink})",
             f"INSERT INTO labels SELECT id, {'url' if language == 'none' else 'make_label(id, url)'} FROM clicks",
         ]
@@ -121,16 +121,11 @@ class Benchmark:
         return self.run(engine, language, rows) - startup, startup, results
 
 
-def csv_options(path: Path) -> str:
-    return f"'connector' = 'filesystem', 'path' = '{path}', 'format' = 'csv'"
-
-
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("programs", help="the directory of Weir's programs")
+    parser = Parser(__doc__, compares=False)
     parser.add_argument("--python", type=Path, required=True, help="an interpreter with PyFlink")
-    parser.add_argument("--files", type=int, default=200, help="files of 100,000 rows; Python reads a tenth of them")
-    arguments = parser.parse_args()
+    parser.add_argument("--files", type=positive, default=200, help="files of 100,000 rows; Python reads a tenth of them")
+    arguments = parser.parse()
     python = arguments.python.absolute()
     locate = "import pyflink; print(pyflink.__path__[0])"
     os.environ["FLINK_HOME"] = subprocess.check_output([python, "-c", locate], text=True).strip()
@@ -146,15 +141,14 @@ def main() -> None:
         with flink(python) as engine:
             peer = [benchmark.measure(engine, language, rows) for language, rows in sizes.items()]
 
-    print("| Function | Rows | Weir, rows per CPU second | Flink, rows per CPU second | Ratio | Weir, startup | Flink, startup |")
-    print("|---|--:|--:|--:|--:|--:|--:|")
+    print_header("Function", "Rows", "Weir, rows per CPU second", "Flink, rows per CPU second", "Ratio", "Weir, startup", "Flink, startup")
     for (language, rows), (seconds, startup, results), (peer_seconds, peer_startup, expected) in zip(sizes.items(), own, peer):
         if results != expected or len(results) != FILE_ROWS:
             raise SystemExit(f"the results differ for the function in {language}")
-        rates = "too few rows | |"
+        rates = ["too few rows", "", ""]
         if min(seconds, peer_seconds) > 0:
-            rates = f"{rows / seconds:,.0f} | {rows / peer_seconds:,.0f} | {peer_seconds / seconds:.1f}"
-        print(f"| {language} | {rows:,} | {rates} | {startup:.1f} s | {peer_startup:.1f} s |")
+            rates = [f"{rows / seconds:,.0f}", f"{rows / peer_seconds:,.0f}", f"{peer_seconds / seconds:.1f}"]
+        print_row(language, f"{rows:,}", *rates, f"{startup:.1f} s", f"{peer_startup:.1f} s")
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures the latency of jobs from Kafka to Kafka at a steady rate, on Weir and optionally on Flink.
 
-Needs Java 17 and the Kafka that .ci/servers installs. For example: benches/latency.py target/release --flink "$FLINK_HOME"
+Needs Java 17. For example: benches/run latency --flink "$FLINK_HOME"
 """
 
 import statistics

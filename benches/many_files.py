@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """The cost of a table with many one-row files: a monitoring job that reads them all, and a query of one partition.
 
-For example: benches/many_files.py target/release --files 10000 100000
+For example: benches/run many_files --files 10000 100000
 """
 
 import tempfile
@@ -9,7 +9,7 @@ from pathlib import Path
 
 from common.cli import Parser, positive, print_header, print_row
 from common.system import wait_until
-from common.weir import Cluster, cluster
+from common.weir import Cluster, cluster, file_options
 
 FILES_PER_PARTITION = 100
 SINK = "CREATE TEMPORARY TABLE discarded (n BIGINT) WITH ('connector' = 'blackhole');"
@@ -24,7 +24,7 @@ def write_files(directory: Path, count: int) -> None:
 
 def table(directory: Path, options: str = "") -> str:
     return f"""CREATE TEMPORARY TABLE files (n BIGINT, p INT) PARTITIONED BY (p)
-        WITH ('connector' = 'filesystem', 'path' = '{directory}', 'format' = 'csv'{options});"""
+        WITH ({file_options(directory, "csv")}{options});"""
 
 
 def measure(site: Cluster, directory: Path, count: int) -> list[str]:
@@ -42,7 +42,7 @@ def measure(site: Cluster, directory: Path, count: int) -> list[str]:
 
 
 def main() -> None:
-    parser = Parser(__doc__, [])
+    parser = Parser(__doc__)
     parser.add_argument("--files", type=positive, nargs="+", default=[10_000, 100_000])
     arguments = parser.parse()
     print_header("Build and files", "CPU per file, ms", "TaskManager, MB", "Full checkpoint, MB", "One partition, CPU s")

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures the cores that a keyed aggregation uses at steady input rates, in a narrow and in a wide job.
 
-For example: benches/steady.py target/release narrow --rates 1000 100000
+For example: benches/run steady narrow --rates 1000 100000
 """
 
 import statistics

@@ -2,7 +2,7 @@
 """Measures the CPU time of Nexmark queries over the same JSON records, on Weir and optionally on Flink.
 
 The jobs read a file and discard their results, or with --kafka run from Kafka to Kafka, exactly once. The job `copy`
-copies an input that consists only of bids. For example: benches/throughput.py target/release --kafka --flink "$FLINK_HOME"
+copies an input that consists only of bids. For example: benches/run throughput --kafka --flink "$FLINK_HOME"
 """
 
 import os
@@ -19,7 +19,7 @@ from common import nexmark
 from common.cli import Parser, positive, print_header, print_row
 from common.flink import Flink, add_flink_arguments, flink
 from common.kafka import Kafka, kafka
-from common.weir import cluster
+from common.weir import cluster, file_options
 
 PARTITIONS = 4
 # Flink has no plan for q6, and its filesystem connector does not support the lookup join of q13.
@@ -108,7 +108,7 @@ class Benchmark:
         if (rows, events) not in self.sources:
             file = Path(self.stack.enter_context(tempfile.TemporaryDirectory()), "events.json")
             nexmark.write_json(self.programs, events, rows, file)
-            options = nexmark.file_options(file)
+            options = file_options(file)
             with file.open("rb") as lines:
                 records = sum(1 for _ in lines)
             if self.broker:

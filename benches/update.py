@@ -1,13 +1,15 @@
 #!/usr/bin/env python3
 """Measures `weir update` for an added aggregate call: the pauses in output, and the CPU time against a fresh run.
 
-For example: benches/update.py target/release 10000000 4
+For example: benches/run update --keys 10000000 --rows-per-key 4
 """
 
-import argparse
+import os
 import time
 from collections import defaultdict
 
+from common.cli import Parser, positive
+from common.system import wait_until
 from common.weir import Cluster, cluster
 
 TASKMANAGER = ("tm-1",)
@@ -64,19 +66,18 @@ def follow(running: Cluster, job: str) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("programs", help="the directory of Weir's programs")
-    parser.add_argument("keys", type=int)
-    parser.add_argument("rows_per_key", type=int)
-    arguments = parser.parse_args()
+    parser = Parser(__doc__, compares=False)
+    parser.add_argument("--keys", type=positive, default=10_000_000)
+    parser.add_argument("--rows-per-key", type=positive, default=4)
+    arguments = parser.parse()
+    os.environ.setdefault("WEIR_TASKMANAGER_MEMORY_BUDGET", "6GiB")
     rows = arguments.keys * arguments.rows_per_key
     with cluster(arguments.programs, "--slots", "2", "--unsecured") as running:
         running.run(generator(arguments.keys, rows, 10**9))
         fresh = running.run(aggregation(NEW_CALLS, "bench/fresh", ", 'scan.bounded.mode' = 'latest'"))
         running.weir("stream", "delete", "bench/fresh")
         job = running.ask("run", "-d", "-", script=aggregation({"n": "COUNT(*)"}, "bench/out"))["id"]
-        while running.ask("job", "show", job)["rows_in"] < rows:
-            time.sleep(0.5)
+        wait_until(lambda: running.show(job)["rows_in"] >= rows)
         running.weir("checkpoint", job)
         # A trickle of input makes every pause visible in the output.
         running.ask("run", "-d", "-", script=generator(arguments.keys, 10**9, 200))

@@ -2,30 +2,44 @@
 
 import argparse
 import signal
+import sys
 from collections.abc import Collection
 from pathlib import Path
 
+from .system import build_programs
+
 
 class Parser(argparse.ArgumentParser):
-    """Parses a directory of programs, the names of scenarios, and the builds to compare with."""
+    """Parses the names of scenarios, the directory of Weir's programs and, if the benchmark `compares` builds, the other builds."""
 
-    def __init__(self, description: str | None, scenarios: Collection[str]) -> None:
-        super().__init__(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    def __init__(self, description: str | None, scenarios: Collection[str] = (), *, compares: bool = True) -> None:
+        command = f"benches/run {Path(sys.argv[0]).stem}"
+        super().__init__(command, description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
         self.scenarios = scenarios
-        self.add_argument("programs", type=programs, help="the directory of Weir's programs")
-        self.add_argument("scenarios", nargs="*", help=f"some of {', '.join(scenarios)}; default: all")
-        self.add_argument("--against", type=programs, action="append", default=[], metavar="DIR", help="the programs of another build")
+        self.set_defaults(against=[])
+        if scenarios:
+            self.add_argument("scenarios", nargs="*", help=f"some of {', '.join(scenarios)}; default: all")
+        else:
+            self.set_defaults(scenarios=[])
+        add_programs_argument(self)
+        if compares:
+            self.add_argument("--against", type=programs, action="append", metavar="DIR", help="the programs of another build")
 
     def parse(self) -> argparse.Namespace:
-        """Returns the arguments, in which `builds` maps the label of each build to its directory."""
+        """Builds the programs if necessary, and returns the arguments, in which `builds` maps the label of each build to its directory."""
         arguments = self.parse_intermixed_args()
         if unknown := set(arguments.scenarios) - set(self.scenarios):
             self.error(f"unknown scenarios: {', '.join(sorted(unknown))}")
         arguments.scenarios = arguments.scenarios or list(self.scenarios)
+        arguments.programs = arguments.programs or build_programs()
         arguments.builds = {"Weir": arguments.programs} | {directory: directory for directory in arguments.against}
         # Unwind on SIGTERM too, so that the servers are stopped.
         signal.signal(signal.SIGTERM, signal.default_int_handler)
         return arguments
+
+
+def add_programs_argument(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--programs", type=programs, metavar="DIR", help="the directory of Weir's programs; default: a new release build")
 
 
 def programs(directory: str) -> str:

@@ -5,7 +5,7 @@ import string
 from pathlib import Path
 
 from .system import ROOT
-from .weir import cluster
+from .weir import cluster, file_options
 
 SCRIPTS = ROOT / "benches/nexmark"
 BID = "auction BIGINT, bidder BIGINT, price BIGINT, channel STRING, url STRING, `dateTime` TIMESTAMP(3), extra STRING"
@@ -25,10 +25,6 @@ def generated_tables(events: int) -> str:
 def tables(source: str, parallelism: int) -> str:
     """Defines the tables on a source with the given options."""
     return re.sub(r"'connector' = 'nexmark'[^)]*", lambda _: source, script("tables", PARALLELISM=parallelism))
-
-
-def file_options(path: Path) -> str:
-    return f"'connector' = 'filesystem', 'path' = '{path}', 'format' = 'json'"
 
 
 def write_json(programs: str, events: int, query: str, file: Path) -> None:

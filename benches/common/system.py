@@ -1,5 +1,7 @@
 """Operating system utilities for benchmarks. They need Linux."""
 
+import json
+import os
 import resource
 import socket
 import subprocess
@@ -25,11 +27,29 @@ def free_port() -> int:
         return int(listener.getsockname()[1])
 
 
+def build_programs() -> str:
+    """Builds Weir's programs in the release profile, and returns their directory."""
+    build = ["cargo", "build", "--release", "--locked", "--workspace", "--bins", "--exclude", "xtask", "--exclude", "weir-benches"]
+    try:
+        subprocess.run(build, cwd=ROOT, check=True)
+    except (FileNotFoundError, subprocess.CalledProcessError) as error:
+        raise SystemExit(f"the programs could not be built: {error}") from None
+    metadata = subprocess.check_output(["cargo", "metadata", "--format-version", "1", "--no-deps"], cwd=ROOT)
+    return str(Path(json.loads(metadata)["target_directory"], "release"))
+
+
+def servers_directory() -> Path:
+    return Path(os.environ.get("WEIR_TEST_SERVERS", ROOT / "target/servers")).absolute()
+
+
 def installed_server(name: str) -> Path:
-    """Returns the directory of a server that .ci/servers has installed."""
-    installations = sorted(ROOT.glob(f"target/servers/{name}-*"))
+    """Returns the directory of a server. .ci/servers fetches a missing one, unless WEIR_TEST_SERVERS names another directory."""
+    directory = servers_directory()
+    if not any(directory.glob(f"{name}-*")) and "WEIR_TEST_SERVERS" not in os.environ:
+        subprocess.run([ROOT / ".ci/servers", "--best-effort", name], check=True)
+    installations = sorted(directory.glob(f"{name}-*"))
     if not installations:
-        raise SystemExit(f"{name} is not installed: run .ci/servers")
+        raise SystemExit(f"{name} is not installed in {directory}: run .ci/servers {name}")
     return installations[-1]
 
 
@@ -38,9 +58,9 @@ def process_cpu_seconds(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | CPUCLOCK_SCHED)
 
 
-def command_cpu_seconds(*command: str) -> float:
+def command_cpu_seconds(*command: str, environment: dict[str, str] | None = None) -> float:
     """Runs a command and returns its CPU time."""
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
-    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    subprocess.run(command, env=environment, check=True, stdout=subprocess.DEVNULL)
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
     return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime

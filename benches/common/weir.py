@@ -4,7 +4,7 @@ import json
 import os
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -15,27 +15,31 @@ from .system import TIMEOUT_SECONDS, command_cpu_seconds, process_cpu_seconds
 class Cluster:
     """A local cluster."""
 
-    def __init__(self, programs: str, directory: str) -> None:
+    def __init__(self, programs: str, directory: str, environment: dict[str, str] | None) -> None:
         self.directory = Path(directory)
         self.command = (f"{programs}/weir", "--dir", directory)
+        self.environment = environment
 
     def weir(self, *arguments: str) -> float:
         """Runs a command and returns the client's CPU time."""
-        return command_cpu_seconds(*self.command, *arguments)
+        return command_cpu_seconds(*self.command, *arguments, environment=self.environment)
 
-    def ask(self, *arguments: str, script: str = "") -> Any:
-        """Runs a command and returns its JSON output."""
-        return json.loads(subprocess.check_output([*self.command, "--json", *arguments], input=script, text=True, timeout=TIMEOUT_SECONDS))
+    def ask(self, *arguments: str, script: str = "", timeout: float = TIMEOUT_SECONDS) -> Any:
+        """Runs a command and returns its JSON output, if it has any."""
+        command = [*self.command, "--json", *arguments]
+        return json.loads(subprocess.check_output(command, env=self.environment, input=script, text=True, timeout=timeout) or "null")
+
+    def processes(self) -> dict[str, Any]:
+        """Returns the description of each server process by its name."""
+        return {process["name"]: process for process in json.loads((self.directory / "cluster.json").read_text())["processes"]}
 
     def cpu_seconds(self, names: tuple[str, ...] | None = None) -> float:
         """Returns the CPU time of the named processes, or of all."""
-        processes = json.loads((self.directory / "cluster.json").read_text())["processes"]
-        return sum(process_cpu_seconds(process["id"]["pid"]) for process in processes if names is None or process["name"] in names)
+        return sum(process_cpu_seconds(process["id"]["pid"]) for name, process in self.processes().items() if names is None or name in names)
 
     def resident_bytes(self, name: str) -> int:
         """Returns the resident memory of a process, without its program's file, which the kernel evicts at will."""
-        processes = json.loads((self.directory / "cluster.json").read_text())["processes"]
-        pid = next(process["id"]["pid"] for process in processes if process["name"] == name)
+        pid = self.processes()[name]["id"]["pid"]
         _, resident, shared, *_ = Path(f"/proc/{pid}/statm").read_text().split()
         return (int(resident) - int(shared)) * os.sysconf("SC_PAGE_SIZE")
 
@@ -65,13 +69,26 @@ class Cluster:
         self.weir("cancel", job)
 
 
+def file_options(path: Path, format_name: str = "json") -> str:
+    return f"'connector' = 'filesystem', 'path' = '{path}', 'format' = '{format_name}'"
+
+
 @contextmanager
-def cluster(programs: str, *flags: str, task_managers: int = 1) -> Iterator[Cluster]:
+def cluster(
+    programs: str,
+    *flags: str,
+    task_managers: int = 1,
+    environment: dict[str, str] | None = None,
+    prepare: Callable[[Path], None] | None = None,
+) -> Iterator[Cluster]:
+    """Runs a cluster in a temporary directory, which `prepare` receives first. `environment` replaces that of this process."""
     # These variables would direct the commands to another cluster.
     for name in ("WEIR_JOBMANAGER", "WEIR_STORE"):
         os.environ.pop(name, None)
     with tempfile.TemporaryDirectory() as directory:
-        started = Cluster(programs, directory)
+        started = Cluster(programs, directory, environment)
+        if prepare:
+            prepare(started.directory)
         started.weir("cluster", "start", "--port", "0", "--taskmanagers", str(task_managers), *flags)
         try:
             yield started
