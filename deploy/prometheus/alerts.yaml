@@ -1,5 +1,5 @@
 # Prometheus alert rules for Weir. They expect one scrape job, named "weir", for all servers of a cluster.
-# See docs/operations/monitoring.md.
+# See docs/operations/metrics.md.
 groups:
   - name: weir
     rules:
