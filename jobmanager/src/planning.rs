@@ -35,7 +35,7 @@ use crate::access::{AccessScope, FunctionAccess};
 use crate::artifacts::ArtifactRegistry;
 use crate::cluster::metadata::{Machine, now};
 use crate::config::Config;
-use crate::inputs::slots::SlotReservations;
+use crate::inputs::slots::{SlotReservation, SlotReservations};
 use crate::planning_queue::PlanningQueue;
 use crate::snapshots::aliases::{self, UidAliases};
 use crate::snapshots::roots::Roots;
@@ -320,6 +320,8 @@ pub(crate) struct JobOrder {
     /// The jobs whose resources the new job may take over.
     pub(crate) ended: BTreeSet<JobId>,
     pub(crate) origin: JobOrigin,
+    /// Whether the job will not be submitted, so that no resource is created or taken over for it.
+    pub(crate) is_plan_only: bool,
 }
 
 /// The source of a new job's plan, and the job that it resumes.
@@ -352,7 +354,7 @@ pub(crate) struct JobPlan {
 
 /// Plans a job, checks the resources that it needs, and returns it with warnings for the user.
 pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJob, Vec<String>), Unprepared> {
-    let JobOrder { id: request_id, mut request, scope: reach, restoring, ref ended, origin } = order;
+    let JobOrder { id: request_id, mut request, scope: reach, restoring, ref ended, origin, is_plan_only } = order;
     let planner = &planner.for_caller(&reach);
     let Planner { store, node, .. } = planner;
     let predecessor = origin.predecessor().cloned();
@@ -404,9 +406,13 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     planned.warnings.extend(checks::couple_related_sinks(store, &mut graph).await);
     planned.warnings.extend(checks::check_tables(store, &graph).await?);
     output::check_new(store, &graph, snapshot.is_some()).await?;
-    let slots = Box::pin(planner.slots.reserve(node, store, &graph, &request.namespace, snapshot)).await?;
-    let (mut sources, mut source_warnings) =
-        sources::enumerate(store, &id, &graph, Names::TakeOver(ended), snapshot).await?;
+    let (slots, names) = if is_plan_only {
+        (SlotReservation::default(), Names::LookOver(ended))
+    } else {
+        let slots = Box::pin(planner.slots.reserve(node, store, &graph, &request.namespace, snapshot)).await?;
+        (slots, Names::TakeOver(ended))
+    };
+    let (mut sources, mut source_warnings) = sources::enumerate(store, &id, &graph, names, snapshot).await?;
     match (&predecessor, snapshot) {
         (None, _) => {}
         (Some(_), Some(snapshot)) => planned.warnings.extend(resumption::drain_warning(&graph, snapshot)),

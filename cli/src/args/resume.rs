@@ -25,6 +25,9 @@ pub(crate) struct ResumeArgs {
     /// Accept an edit that applies only to new rows
     #[arg(long, requires = "script")]
     pub from_now: bool,
+    /// Only check whether the job would resume, and show the warnings
+    #[arg(long, conflicts_with = "detached")]
+    pub plan: bool,
     /// Idempotency key: repeating the command with the same key resumes the job only once
     #[arg(long, value_name = "ID")]
     pub request_id: Option<String>,

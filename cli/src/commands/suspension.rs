@@ -62,19 +62,23 @@ pub(crate) async fn resume(global: &Global, args: ResumeArgs) -> Result<()> {
         allow_non_restored_state: args.allow_non_restored_state,
         from_now: args.from_now,
         resync: None,
+        plan_only: args.plan,
         owner: String::new(),
     };
     let resume = |mut jobmanager: JobManager, request| async move { jobmanager.resume_job(request).await };
     let job = connect::ask_once(global, &once, request, resume).await?;
     if global.json {
         output::print_view(&SubmittedJob::from(&job))?;
+    } else if args.plan {
+        output::warn(&job.warnings);
+        output::print(&format!("The resume of job {} ({}) would be accepted.\n", job.job_id, job.name))?;
     } else {
         output::warn(&job.warnings);
         let snapshot = jobs::describe(global, &job.job_id).await?.summary.unwrap_or_default().restored_from;
         let start = if snapshot.is_empty() { "empty state" } else { &snapshot };
         output::print(&format!("Job {} ({}) resumes from {start}\n", job.job_id, job.name))?;
     }
-    if args.detached { Ok(()) } else { await_start(global, &job.job_id).await }
+    if args.detached || args.plan { Ok(()) } else { await_start(global, &job.job_id).await }
 }
 
 /// Waits until all subtasks of a job have started.

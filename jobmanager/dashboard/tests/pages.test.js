@@ -219,7 +219,7 @@ async function failedJobIsRepairedUpdatedAndRolledBack() {
   await see("Completed", region("Update 2"));
   await seeRow("Versions", /^4.*Rollback/);
   await act("Suspend job", `weir suspend ${id}`, "The job is suspended");
-  await act("Plan resume", "weir run --plan -s", "The restore would be accepted");
+  await act("Plan resume", `weir resume ${id} --plan job.sql`, "The resume would be accepted");
 }
 
 async function refreshKeepsFocusSelectionAndScrollPosition() {

@@ -78,14 +78,14 @@ impl Submissions {
         client: UpdateCaller,
         to: Answer<pb::SubmitReply>,
     ) {
-        // A retry comes first, because the job's name now refers to its successor.
-        if let Some(reply) = request_id(&request.request_id).ok().and_then(|id| cx.answered(&id)) {
-            return answer(to, reply.and_then(|applied| views::submitted_view(cx, applied.job.as_ref())));
-        }
         let id = match request_id(&request.request_id) {
             Ok(id) => id,
             Err(error) => return answer(to, Err(error)),
         };
+        // A retry comes first, because the job's name now refers to its successor.
+        if let Some(reply) = cx.answered(&id).filter(|_| !request.plan_only) {
+            return answer(to, reply.and_then(|applied| views::submitted_view(cx, applied.job.as_ref())));
+        }
         request.request_id = id.to_string();
         let original = request.clone();
         let submission = cx.state(|state| {
@@ -100,6 +100,9 @@ impl Submissions {
         match submission {
             Ok((request, origin)) => {
                 let scope = AccessScope::new(&cx.services().config.access, client.caller.clone(), &request.namespace);
+                if original.plan_only {
+                    return plan_resume(cx, id, request, origin, scope, client.disconnect, to);
+                }
                 let snapshot = request.restore_from.clone();
                 self.submit(cx, request, origin, scope, client.disconnect, to);
                 if let Some(submission) = self.planning.get_mut(&id) {
@@ -180,7 +183,15 @@ impl Submissions {
         let ended = restores::ended_jobs(cx);
         let snapshot = restore.as_ref().and_then(|(restore, _)| restore.record.snapshot.clone());
         cx.work(async move {
-            let order = JobOrder { id: id.clone(), request, scope: reach, restoring: restore, ended, origin };
+            let order = JobOrder {
+                id: id.clone(),
+                request,
+                scope: reach,
+                restoring: restore,
+                ended,
+                origin,
+                is_plan_only: false,
+            };
             let job = planning::new_job(&planner, order);
             match calls.run(Box::pin(job)).await {
                 Ok((job, warnings)) => {
@@ -312,6 +323,34 @@ impl Submissions {
             None => {}
         }
     }
+}
+
+/// Checks a resume by the rules of a real one, and responds with its warnings.
+fn plan_resume(
+    cx: &Context,
+    id: RequestId,
+    request: pb::SubmitRequest,
+    origin: JobOrigin,
+    scope: AccessScope,
+    disconnect: Disconnect,
+    to: Answer<pb::SubmitReply>,
+) {
+    let restoring = match restores::restoring(cx, &request) {
+        Ok(restoring) => restoring,
+        Err(error) => return answer(to, Err(error)),
+    };
+    let job_id = origin.predecessor().map(ToString::to_string).unwrap_or_default();
+    let order = JobOrder { id, request, scope, restoring, ended: restores::ended_jobs(cx), origin, is_plan_only: true };
+    let planner = cx.services().planner.clone();
+    cx.work(async move {
+        let (calls, _) = WaitingCalls::new(disconnect);
+        let reply = match calls.run(Box::pin(planning::new_job(&planner, order))).await {
+            Ok((job, warnings)) => Ok(pb::SubmitReply { job_id, name: job.name, warnings }),
+            Err(Unprepared::Damaged(error) | Unprepared::CutOff(error) | Unprepared::Failed(error)) => Err(error),
+        };
+        answer(to, reply);
+        None
+    });
 }
 
 /// Returns a warning if a job would wait for slots even if no other job were running.

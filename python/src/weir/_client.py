@@ -153,14 +153,19 @@ class Client:
         options: Mapping[str, str] | None = None,
         allow_non_restored_state: bool = False,
         from_now: bool = False,
+        plan_only: bool = False,
         idempotency_key: str | None = None,
     ) -> Job:
-        """Continues an ended job from its newest usable snapshot, optionally with a new script. Returns the new job."""
+        """Continues an ended job from its newest usable snapshot, optionally with a new script. Returns the new job.
+
+        With `plan_only`, the request is only checked, and the ended job is returned.
+        """
         body = {
             "sql": sql,
             "options": dict(options or {}),
             "allow_non_restored_state": allow_non_restored_state,
             "from_now": from_now,
+            "plan_only": plan_only,
         }
         submitted = self._control(job, "resume", body, idempotency_key)
         report_warnings(submitted)

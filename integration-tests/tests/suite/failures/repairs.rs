@@ -42,6 +42,8 @@ async fn a_resumed_job_skips_no_input_and_accepts_an_inexact_edit_only_on_reques
     let filtered = cluster.write("filtered.sql", &script.replace("GROUP BY", "WHERE reading <> '1' GROUP BY"));
     let rejected = cluster.weir(&["resume", "totals", &filtered]);
     assert!(rejected.code != 0 && rejected.stderr.contains("--from-now"), "{}", rejected.stderr);
+    assert_eq!(cluster.weir(&["resume", "totals", &filtered, "--plan"]).stderr, rejected.stderr);
+    assert_eq!(id(&cluster.weir_json(&["resume", "totals", &filtered, "--plan", "--from-now"])), second);
     let third = id(&cluster.weir_json(&["resume", "totals", &filtered, "--from-now"]));
     assert!(!cluster.weir(&["list"]).stdout.contains("SUSPENDED"));
     measure(&cluster, "1");

@@ -1,6 +1,6 @@
 /** @file A job's script with its settings and versions, and the actions that deploy an edited script. */
 
-/** @import {Job, JobDetail, JobUpdate, JobVersion, RestorePlan} from "../../api/types.js" */
+/** @import {Job, JobDetail, JobUpdate, JobVersion} from "../../api/types.js" */
 /** @import {Action} from "../../components/action.js" */
 
 import { request } from "../../api/client.js";
@@ -12,7 +12,6 @@ import { table } from "../../components/table.js";
 import { h } from "../../core/dom.js";
 import { count, label, timestamp, weir } from "../../core/format.js";
 import { redraw } from "../../core/redraw.js";
-import { restoreReport } from "../snapshot/reports.js";
 import { editor } from "../sql/editor.js";
 
 /** @typedef {{job: string, sql: string, options: Record<string, string>}} Draft */
@@ -55,10 +54,9 @@ export function scriptTab(detail) {
  * @param {JobDetail} detail
  * @param {Draft} script
  */
-function deployActions({ job, snapshots }, script) {
+function deployActions({ job }, script) {
   if (!job.ended_at_ms) return [update(job, script, true), update(job, script, false)];
-  const newest = snapshots.find(({ state }) => state === "COMPLETED")?.id ?? job.restored_from;
-  return job.state === "FINISHED" ? [] : [...(newest ? [planResume(job, script, newest)] : []), resume(job, script)];
+  return job.state === "FINISHED" ? [] : [planResume(job, script), resume(job, script)];
 }
 
 /** @param {Job} job */
@@ -178,23 +176,22 @@ function cancelUpdate(job) {
 /**
  * @param {Job} job
  * @param {Draft} script
- * @param {string} snapshot
  * @returns {Action}
  */
-function planResume({ name, namespace, parallelism }, script, snapshot) {
-  const flags = ["-p", String(parallelism), `--name=${name}`, `--namespace=${namespace}`, ...settingFlags(script)];
+function planResume(job, script) {
+  const flags = ["job.sql", ...settingFlags(script)];
   return {
     title: "Plan resume",
-    description: `Shows which state of ${snapshot} this script (job.sql) would keep. No job is started.`,
-    fields: [{ ...DISCARD, type: "checkbox" }],
-    command: ({ discard }) => weir("run", "--plan", "-s", snapshot, discard && "-n", ...flags, "job.sql"),
-    run: async ({ discard }) => {
-      const body = { sql: script.sql, options: script.options, name, namespace, parallelism, restore_from: snapshot };
-      /** @type {RestorePlan} */
-      const plan = await request("restore-plans", { body: { ...body, allow_non_restored_state: Boolean(discard) } });
-      const needsConsent = !discard && Boolean(plan.warnings?.length);
-      const consent = "If the results would differ, a resume needs the option to apply the edit to new rows only.";
-      return [needsConsent && notice("warn", consent), ...restoreReport(plan)];
+    description: `Checks whether ${job.name} would resume with this script (job.sql). No job is started.`,
+    fields: [DISCARD, FROM_NOW].map((field) => ({ ...field, type: "checkbox" })),
+    command: ({ discard, fromNow }) =>
+      weir("resume", job.id, "--plan", discard && "-n", fromNow && "--from-now", ...flags),
+    run: async ({ discard, fromNow }) => {
+      const consent = { allow_non_restored_state: Boolean(discard), from_now: Boolean(fromNow) };
+      const body = { sql: script.sql, options: script.options, plan_only: true, ...consent };
+      /** @type {{warnings: string[]}} */
+      const { warnings } = await request(`jobs/${job.id}/resume`, { body });
+      return [notice("good", "The resume would be accepted."), ...warnings.map((warning) => notice("warn", warning))];
     },
   };
 }

@@ -236,11 +236,15 @@ struct ResumeRequest {
     from_now: bool,
     /// The CDC tables to copy again instead of resuming their logs. An empty list stands for all of them.
     resync_tables: Option<Vec<String>>,
+    /// Only checks the request. The response then names the ended job, and has the warnings of a resume.
+    #[serde(default)]
+    plan_only: bool,
 }
 
 async fn resume_job(call: ApiCall, scope: NameScope, body: ResumeRequest) -> Result<Json<SubmittedJob>> {
-    let ResumeRequest { sql, options, allow_non_restored_state, from_now, resync_tables } = body;
+    let ResumeRequest { sql, options, allow_non_restored_state, from_now, resync_tables, plan_only } = body;
     let request = pb::ResumeJobRequest {
+        plan_only,
         request_id: call.request_id(),
         job: call.path("job"),
         namespace: scope.namespace,
