@@ -22,6 +22,7 @@ use weir_types::time::Millis;
 use weir_types::transaction::PreparedTransaction;
 use weir_types::{Code, Error, Result};
 
+use crate::overwrites::Overwrite;
 use crate::{Assignment, Catalogue, DiscoveredSplits, JobSources, Loss, NewSource, Reads};
 
 /// How long [`RetentionInspector::lost`] waits for a server by default.
@@ -290,10 +291,14 @@ pub trait OutputCommitter: Send + Sync {
         Ok(())
     }
 
-    /// Takes the lock that orders a commit among those of other jobs, if the commit replaces their rows. Returns whether
-    /// it has taken one. The call can take any time, so the caller must then check that the job still wants the commit.
-    async fn lock_output(&self, _job: &JobRecord, _sink: &CommittedSink, _settlement: &Settlement) -> Result<bool> {
-        Ok(false)
+    /// Returns the replacement of the sink's earlier rows, if the commit of `settlement` is one.
+    fn overwrite(
+        &self,
+        _job: &JobRecord,
+        _sink: &CommittedSink,
+        _settlement: &Settlement,
+    ) -> Result<Option<Box<dyn Overwrite>>> {
+        Ok(None)
     }
 
     /// Commits and aborts the transactions of a sink as `settlement` specifies. `transactions` are those that it commits and that

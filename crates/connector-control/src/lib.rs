@@ -9,6 +9,7 @@ pub mod cloud_identity;
 mod handle;
 pub mod inference;
 pub mod object_lines;
+pub mod overwrites;
 pub mod secrets;
 
 pub mod filesystem;

@@ -308,6 +308,12 @@ pub fn static_partition_option(column: &str) -> String {
     format!("{OVERWRITE}.{column}")
 }
 
+/// Returns the name of the file that marks a partition as complete, if the table has a commit policy.
+pub fn success_file(spec: &ConnectorSpec) -> Option<&str> {
+    spec.text("sink.partition-commit.policy.kind")?;
+    Some(spec.text("sink.partition-commit.success-file.name").unwrap_or("_SUCCESS"))
+}
+
 const RAW_CHARSET: &str = "raw.charset";
 
 /// Rejects UTF-16 for `raw` files: lines are separated by single bytes, which would split its characters.

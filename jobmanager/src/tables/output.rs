@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
+use weir_connector_control::overwrites::JobOverwrites;
 use weir_connector_control::{OutputCommitter, of};
 use weir_coordination::metadata::{JobRecord, Output, UpdateState};
 use weir_store_client::StoreClient;
@@ -30,14 +31,13 @@ pub(crate) async fn resolve_output(store: &StoreClient, record: &JobRecord, sett
     combine(futures::future::join_all(settled).await)
 }
 
-/// Takes the locks that the commits of `settlement` need, and returns whether there are any.
-pub(crate) async fn lock_output(store: &StoreClient, record: &JobRecord, settlement: &Settlement) -> Result<bool> {
-    let mut has_lock = false;
-    for sink in record.committed_sinks() {
-        let locked = connector(store, &sink)?.lock_output(record, &sink, settlement).await;
-        has_lock |= locked.map_err(|error| naming(record, &sink, error))?;
-    }
-    Ok(has_lock)
+/// Returns the replacements of earlier rows among the commits of `settlement`.
+pub(crate) fn overwrites(store: &StoreClient, record: &JobRecord, settlement: &Settlement) -> Result<JobOverwrites> {
+    let mut sinks = record.committed_sinks();
+    // Jobs that lock their tables in the same order rarely have to release a lock again.
+    sinks.sort_by(|a, b| a.place.name.cmp(&b.place.name));
+    let overwrite = |sink| connector(store, sink)?.overwrite(record, sink, settlement);
+    sinks.iter().map(overwrite).filter_map(Result::transpose).collect()
 }
 
 /// Checks that the sinks of a job would accept the transactions of a snapshot that is not complete yet.

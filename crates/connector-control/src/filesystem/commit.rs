@@ -13,13 +13,14 @@ use std::num::NonZeroUsize;
 use serde::{Deserialize, Serialize};
 use weir_storage::concurrently;
 use weir_types::ids::{Attempt, BarrierId, ChainId, SubtaskIndex};
-use weir_types::output::{CommitMark, Settlement, Writers};
+use weir_types::output::{CommitMark, END_OF_INPUT, Settlement, Writers};
 use weir_types::transaction::PreparedTransaction;
 use weir_types::{Code, Result};
 
 use super::directory::Directory;
 use super::marker::{self, CommitProgress};
-use super::{parts, staged};
+use super::parts;
+use super::staged::{self, Completion};
 use crate::Handle;
 
 /// The files that one subtask has prepared at one barrier. Their names follow from these fields and the barrier.
@@ -54,13 +55,22 @@ pub(super) fn resolve_output(
     chain: ChainId,
     settlement: &Settlement,
     transactions: &[PreparedTransaction],
+    completion: Completion,
 ) -> Result<Vec<String>> {
     let lost = commit_listed(table, family, transactions)?;
+    // A result that is committed in one piece, such as that of a batch job, becomes visible completely or not at all.
+    if let Some(commit) = settlement.commit.as_ref().filter(|commit| commit.barrier == END_OF_INPUT)
+        && !lost.is_empty()
+        && marker::progress(table, family)?.verified == BarrierId(0)
+    {
+        let abort = Settlement { commit: None, below: Some(commit.writers.attempt.next().into()) };
+        return resolve_output(table, family, chain, &abort, &[], completion).map(|_| lost);
+    }
     let barrier = settlement.commit.as_ref().map(|commit| commit.barrier);
     let newest = transactions.iter().filter(|transaction| Some(transaction.barrier) == barrier);
     let clocks_ms: Vec<i64> = newest.filter_map(|transaction| PreparedFiles::decode(transaction)?.clock_ms).collect();
     let unpartitioned = parts::resolve_directory(table, table, family, chain, settlement, Directory::sync)?;
-    let staged = staged::resolve_with_clocks(table, family, chain, settlement, &clocks_ms)?;
+    let staged = staged::resolve_with_clocks(table, family, chain, settlement, &clocks_ms, completion)?;
     tracing::debug!(directory = %table, ?unpartitioned, ?staged, "output settled");
     Ok(lost)
 }

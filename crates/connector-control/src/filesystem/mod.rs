@@ -14,6 +14,7 @@ mod looks;
 pub mod marker;
 pub mod order;
 mod overwrite;
+mod overwrite_checks;
 mod overwrite_lock;
 pub mod partition_names;
 pub mod parts;
@@ -43,10 +44,11 @@ use self::commit::PreparedFiles;
 use self::directory::{Directory, output_error};
 use self::listing::TableFiles;
 use self::overwrite::Replacement;
-use self::overwrite_lock::OverwriteLock;
 use self::parts::file_family;
 use self::segments::Segment;
+use self::staged::Completion;
 use crate::bounds::Bounds;
+use crate::overwrites::Overwrite;
 use crate::{
     Capabilities, DiscoveredSplits, Handle, NewSource, OutputCommitter, Reads, Registration, SplitEnumerator,
     TELLING_ROWS, blocking, check_lost,
@@ -114,7 +116,7 @@ impl OutputCommitter for Files {
     async fn check_new(&self, sink: &CommittedSink, is_restored: bool) -> Result<()> {
         const PROBE: &str = ".write-check";
         if is_restored {
-            overwrite::check_restore(sink)?;
+            overwrite_checks::check_restore(sink)?;
         }
         let directory = Directory::of(&sink.table)?;
         let overwrites = sink.overwrites();
@@ -125,7 +127,7 @@ impl OutputCommitter for Files {
         blocking(move || {
             directory.storage.check_writable(&directory.location)?;
             if overwrites {
-                overwrite::check_target(&directory)?;
+                overwrite_checks::check_target(&directory)?;
             }
             if !directory.location.is_local() {
                 directory.names(PROBE)?;
@@ -144,7 +146,8 @@ impl OutputCommitter for Files {
         }
         let directory = Directory::of(&sink.table)?;
         let inputs = inputs.to_vec();
-        looks::look(path(&sink.table)?.into(), LOOK_WITHIN, move || overwrite::check_inputs(&directory, &inputs)).await
+        looks::look(path(&sink.table)?.into(), LOOK_WITHIN, move || overwrite_checks::check_inputs(&directory, &inputs))
+            .await
     }
 
     async fn mark(&self, job: &JobRecord, sink: &CommittedSink) -> Result<()> {
@@ -159,20 +162,13 @@ impl OutputCommitter for Files {
         .await
     }
 
-    async fn lock_output(&self, job: &JobRecord, sink: &CommittedSink, settlement: &Settlement) -> Result<bool> {
-        if Replacement::after(job, sink, settlement).is_none() || job.is_output_detached() {
-            return Ok(false);
-        }
-        let (path, family) = directory(job, sink)?;
-        let writer = marked_writer(job, settlement);
-        let bounds = Bounds::of(&sink.table);
-        blocking(move || {
-            staged::check_within(&bounds, &path, &family)?;
-            check_in_sight(&path, &family, writer)?;
-            OverwriteLock::new(&path, &family, &bounds).acquire().map_err(|error| unsettled(&path, error))?;
-            Ok(true)
-        })
-        .await
+    fn overwrite(
+        &self,
+        job: &JobRecord,
+        sink: &CommittedSink,
+        settlement: &Settlement,
+    ) -> Result<Option<Box<dyn Overwrite>>> {
+        Ok(Replacement::of(job, sink, settlement)?.map(|replacement| Box::new(replacement) as Box<dyn Overwrite>))
     }
 
     async fn resolve_output(
@@ -189,7 +185,7 @@ impl OutputCommitter for Files {
         }
         let (path, family) = directory(job, sink)?;
         let writer = marked_writer(job, settlement);
-        let mut replacement = Replacement::after(job, sink, settlement);
+        let mut replacement = Replacement::of(job, sink, settlement)?;
         let sink = sink.clone();
         let ends_job = settlement.below.as_ref().is_some_and(|writers| writers.attempt > job.attempt);
         let mut settlement = settlement.clone();
@@ -201,9 +197,11 @@ impl OutputCommitter for Files {
             let bounds = Bounds::of(&sink.table);
             staged::check_within(&bounds, &path, &family)?;
             check_in_sight(&path, &family, writer)?;
-            let lock = OverwriteLock::new(&path, &family, &bounds);
-            // The job has ended without this commit, which could now replace the result of a newer job.
-            if is_detached && replacement.is_some() && !lock.has_begun().map_err(|error| unsettled(&path, error))? {
+            if replacement.as_ref().map(Replacement::has_begun).transpose()? == Some(false) {
+                if !is_detached {
+                    return Err(unsettled(&path, Error::unavailable("the overwrite has not begun")));
+                }
+                // The job has ended without this commit, which could now replace the result of a newer job.
                 replacement = None;
                 settlement.commit = None;
                 transactions.clear();
@@ -213,8 +211,8 @@ impl OutputCommitter for Files {
                 let is_replaced = settlement.below.as_ref().is_some_and(|below| part.attempt < below.started(writer));
                 ends_job || (is_replaced && sink.table.has_change_format())
             };
-            let publish = || {
-                let lost = commit::resolve_output(&path, &family, sink.chain, &settlement, &transactions);
+            let publish = |completion| {
+                let lost = commit::resolve_output(&path, &family, sink.chain, &settlement, &transactions, completion);
                 let mut lost = lost.map_err(|error| unsettled(&path, error))?;
                 if ends_job || (settlement.below.is_some() && settlement.commit.is_some()) {
                     let deleted = segments::publish(&path, &family, &bounds, settlement.commit.as_ref(), is_final);
@@ -224,10 +222,12 @@ impl OutputCommitter for Files {
                 check_in_sight(&path, &family, writer)?;
                 check_lost(&sink, lost)
             };
-            match replacement {
-                Some(replacement) => replacement.commit(&lock, publish),
-                None => publish(),
+            if let Some(replacement) = replacement {
+                // A consumer that waits for the success file must not find the old files.
+                publish(Completion::Deferred)?;
+                replacement.delete_old_files().map_err(|error| unsettled(&path, error))?;
             }
+            publish(Completion::WhenDue)
         })
         .await
     }
@@ -251,7 +251,8 @@ impl OutputCommitter for Files {
             }
             let has_segments =
                 transactions.iter().filter_map(PreparedFiles::decode).any(|handle| handle.segments.is_some());
-            let mut lost = commit::resolve_output(&path, &family, sink.chain, &settlement, &transactions);
+            let mut lost =
+                commit::resolve_output(&path, &family, sink.chain, &settlement, &transactions, Completion::WhenDue);
             if has_segments && let Ok(lost) = &mut lost {
                 let bounds = Bounds::of(&sink.table);
                 let deleted = segments::publish_restored(&path, &family, &bounds, settlement.commit.as_ref());
@@ -310,7 +311,7 @@ impl OutputCommitter for Files {
             if let Err(error) = removed.and_then(|()| path.storage.delete(&marker::published_path(&path, &family))) {
                 tracing::warn!(%job, %path, %error, "could not remove the job's marker file");
             }
-            if overwrites && let Err(error) = OverwriteLock::new(&path, &family, &bounds).clean_up() {
+            if overwrites && let Err(error) = overwrite::clean_up(&path, &job, &family, &bounds) {
                 tracing::warn!(%job, %path, %error, "could not remove the job's overwrite lock");
             }
             Ok(())

@@ -1,69 +1,65 @@
 //! Deletes the files that an `INSERT OVERWRITE` replaces.
 //!
-//! Invariant: no file is deleted before all output of the finished job is visible. The files to delete follow from the
-//! directory alone, so an interrupted deletion can be repeated.
+//! When the commit begins, the sink lists the files that it may replace in its *start file*. It empties the list once
+//! they are deleted, and the file is removed when the job has ended.
+//!
+//! Invariants:
+//!
+//! - No file is deleted before all output of the sink is visible.
+//! - Only listed files are deleted, so a commit that is delayed or repeated leaves the files of later jobs alone.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use arrow_schema::DataType;
 use chrono::NaiveDate;
-use weir_connector_kinds::filesystem::{KIND, is_visible_file, static_partition_option};
+use weir_connector_kinds::filesystem::{is_visible_file, static_partition_option, success_file};
 use weir_coordination::metadata::JobRecord;
-use weir_storage::Location;
-use weir_types::graph::{ConnectorSpec, OperatorSpec};
+use weir_storage::FileInfo;
+use weir_types::graph::OperatorSpec;
+use weir_types::ids::{Attempt, JobId};
 use weir_types::output::{CommittedSink, END_OF_INPUT, Settlement};
 use weir_types::{Code, Error, Result, partition};
 
 use super::directory::Directory;
-use super::listing::TableFiles;
 use super::overwrite_lock::OverwriteLock;
-use super::partition_names::{DEFAULT_NAME, is_null_partition, unescape};
+use super::partition_names::{DEFAULT_NAME, is_null_partition, push_directory, unescape};
+use super::staged::{self, STAGED};
+use super::{check_in_sight, unsettled};
+use crate::bounds::Bounds;
+use crate::overwrites::Overwrite;
 
-/// The deletion that follows the last commit of a sink.
+/// Keeps the path of a table without files in existence, because a bucket has no empty directories.
+const EMPTY_FILE: &str = ".empty";
+
+/// The deletion that accompanies the last commit of a sink.
 pub(super) struct Replacement {
-    /// The common prefix of the job's files. Several of its sinks may write to the same table.
-    new_prefix: String,
-    /// The types of the partition columns, in the order of the directory levels.
+    table: Directory,
+    bounds: Bounds,
+    job: JobId,
+    /// See [`super::parts::file_family`].
+    family: String,
+    /// The attempt whose marker file identifies the directory.
+    writer: Option<Attempt>,
+    partitioning: Partitioning,
+}
+
+/// The partition columns of a table.
+#[derive(Default)]
+struct Partitioning {
+    /// The types of the columns, in the order of the directory levels.
     types: Vec<DataType>,
     /// The value in a directory name that stands for NULL.
     default_name: String,
-    /// The partition that the statement names in full. It is replaced even if it receives no rows.
-    named_partition: Option<PartitionKey>,
+    /// The directory of the partition that the statement names in full. It is replaced even if it receives no rows.
+    named: Option<String>,
+    /// The name of the file that marks a partition as complete.
+    success_file: Option<String>,
 }
 
 /// The normalized name and value of each partition column. An unpartitioned table has one partition, with an empty key.
 type PartitionKey = Vec<(String, Option<String>)>;
 
-/// Rejects a file, and any directory that contains the working directory, where a local cluster keeps its own data.
-pub(super) fn check_target(table: &Directory) -> Result<()> {
-    if let Some(path) = table.location.as_local()
-        && let Ok(working_directory) = Path::new(".").canonicalize()
-        && let Ok(target) = working_directory.join(path).canonicalize()
-        && working_directory.starts_with(&target)
-    {
-        return Err(Error::invalid(format!("cannot overwrite {}", target.display()))
-            .with_detail("It is or contains the working directory of the servers.")
-            .with_hint("INSERT OVERWRITE deletes all files below 'path'. Give the table a directory of its own."));
-    }
-    table.check_not_file()
-}
-
-/// Rejects a job that would delete its own input. Unlike the planner's check, this one resolves patterns and links.
-pub(super) fn check_inputs(table: &Directory, inputs: &[ConnectorSpec]) -> Result<()> {
-    let target = resolve_links(table.location.clone());
-    for input in inputs.iter().filter(|input| input.kind == KIND) {
-        let files = TableFiles::of(input)?;
-        for file in files.list(u64::MAX)? {
-            let location = files.location(&file.name)?;
-            if resolve_links(location.clone()).starts_with(&target) {
-                return Err(Error::invalid(format!("the job overwrites {table}, but also reads its file {location}"))
-                    .with_hint("Write to another directory, or narrow the path of the input."));
-            }
-        }
-    }
-    Ok(())
-}
+type Tree = BTreeMap<String, Vec<FileInfo>>;
 
 /// Returns the spelling in which Weir writes a partition value, if the type has several.
 fn normalized(value: &str, data_type: &DataType) -> Option<String> {
@@ -75,26 +71,8 @@ fn normalized(value: &str, data_type: &DataType) -> Option<String> {
     }
 }
 
-/// Returns the canonical form of a local path that exists, and any other location unchanged.
-fn resolve_links(location: Location) -> Location {
-    location.as_local().and_then(|path| path.canonicalize().ok()).map_or(location, Location::Local)
-}
-
-/// Rejects a restored job, which would delete the part of the result that its predecessor has committed.
-pub(super) fn check_restore(sink: &CommittedSink) -> Result<()> {
-    if sink.overwrites() {
-        return Err(Error::new(Code::Unsupported, "INSERT OVERWRITE cannot be restored from a snapshot")
-            .with_hint("Run the statement again from the beginning."));
-    }
-    Ok(())
-}
-
-impl Replacement {
-    /// Returns the deletion that is due after `settlement`, if any.
-    pub(super) fn after(job: &JobRecord, sink: &CommittedSink, settlement: &Settlement) -> Option<Self> {
-        if !sink.overwrites() || settlement.commit.as_ref()?.barrier != END_OF_INPUT {
-            return None;
-        }
+impl Partitioning {
+    fn of(job: &JobRecord, sink: &CommittedSink) -> Option<Self> {
         let operator = job.graph.operators.iter().find(|operator| operator.uid.as_ref() == Some(&sink.uid))?;
         let OperatorSpec::Sink(spec) = &operator.spec else { return None };
         let mut levels = BTreeMap::new();
@@ -105,25 +83,18 @@ impl Replacement {
             }
         }
         let default_name = sink.table.text("partition.default-name").unwrap_or(DEFAULT_NAME);
-        let named_value = |(name, _): &(&str, DataType)| {
+        let named_level = |(name, _): &(&str, DataType)| {
             let value = sink.table.options.get(&static_partition_option(name))?;
-            let is_null = value.is_empty() || is_null_partition(value, default_name);
-            Some((name.to_lowercase(), (!is_null).then(|| value.clone())))
+            let mut directory = String::new();
+            push_directory(name, if value.is_empty() { default_name } else { value }, &mut directory);
+            Some(directory + "/")
         };
         Some(Self {
-            new_prefix: format!("part-{}-", job.id),
             types: levels.values().map(|(_, data_type)| data_type.clone()).collect(),
             default_name: default_name.to_owned(),
-            named_partition: levels.values().map(named_value).collect(),
+            named: levels.values().map(named_level).collect(),
+            success_file: success_file(&sink.table).filter(|_| !levels.is_empty()).map(str::to_owned),
         })
-    }
-
-    /// Makes the job's files visible with `publish`, and deletes those that they replace. This is idempotent.
-    pub(super) fn commit(&self, lock: &OverwriteLock<'_>, publish: impl FnOnce() -> Result<()>) -> Result<()> {
-        let unsettled = |error| super::unsettled(lock.table, error);
-        lock.acquire().and_then(|()| lock.begin()).map_err(unsettled)?;
-        publish()?;
-        self.delete_old_files(lock).and_then(|()| lock.complete()).map_err(unsettled)
     }
 
     /// Returns the partition that contains a directory. Other writers may spell it differently, as in `m=01` for `m=1`.
@@ -140,55 +111,164 @@ impl Replacement {
         Some(key)
     }
 
-    /// Deletes the visible files of other writers: all of them, or those in the partitions that the job has written.
-    fn delete_old_files(&self, lock: &OverwriteLock<'_>) -> Result<()> {
-        let table = lock.table;
-        let tree = table.storage.tree(&table.location)?;
-        // Check after listing, because a concurrent try of this commit may have passed the lock on to another job.
-        if lock.is_complete()? {
-            return Ok(());
-        }
-        let is_new = |name: &str| name.starts_with(&self.new_prefix);
-        let written: BTreeSet<PartitionKey> = tree
-            .iter()
-            .filter(|(_, files)| files.iter().any(|file| is_new(&file.name)))
-            .filter_map(|(relative, _)| self.partition_of(relative))
-            .chain(self.named_partition.clone())
+    /// Returns the visible files in the named partition and in those that have a file of the job, whose own files begin
+    /// with `prefix`. The job's files are excluded.
+    fn files_replaced_by(&self, prefix: &str, tree: &Tree) -> Vec<String> {
+        let is_new = |file: &FileInfo| file.name.trim_start_matches('.').starts_with(prefix);
+        let staged = format!("{STAGED}/");
+        let written = tree.iter().filter(|(_, files)| files.iter().any(is_new)).map(|(relative, _)| relative);
+        let written: BTreeSet<PartitionKey> = written
+            .chain(&self.named)
+            .filter_map(|relative| self.partition_of(relative.strip_prefix(&staged).unwrap_or(relative)))
             .collect();
-        for (relative, files) in tree {
-            if !self.partition_of(&relative).is_some_and(|key| key.is_empty() || written.contains(&key)) {
-                continue;
-            }
-            let paths = files.iter().filter(|file| !is_new(&file.name)).map(|file| format!("{relative}{}", file.name));
-            let visible: Vec<_> = paths.filter(|path| is_visible_file(path)).map(|path| table.file(&path)).collect();
-            if !visible.is_empty() {
-                table.storage.delete_many(&visible)?;
-                table.child(&relative).sync()?;
-            }
+        let is_replaced =
+            |relative: &str| self.partition_of(relative).is_some_and(|key| key.is_empty() || written.contains(&key));
+        let mut replaced = Vec::new();
+        for (relative, files) in tree.iter().filter(|(relative, _)| is_replaced(relative)) {
+            let paths = files.iter().filter(|file| !is_new(file)).map(|file| format!("{relative}{}", file.name));
+            replaced.extend(paths.filter(|path| is_visible_file(path)));
         }
-        Ok(())
+        replaced
     }
+}
+
+impl Replacement {
+    /// Returns the deletion that is due with `settlement`, if any.
+    pub(super) fn of(job: &JobRecord, sink: &CommittedSink, settlement: &Settlement) -> Result<Option<Self>> {
+        let is_last = settlement.commit.as_ref().is_some_and(|commit| commit.barrier == END_OF_INPUT);
+        let Some(partitioning) = (sink.overwrites() && is_last).then(|| Partitioning::of(job, sink)).flatten() else {
+            return Ok(None);
+        };
+        let (table, family) = super::directory(job, sink)?;
+        let writer = super::marked_writer(job, settlement);
+        Ok(Some(Self { table, bounds: Bounds::of(&sink.table), job: job.id.clone(), family, writer, partitioning }))
+    }
+
+    /// Deletes the replaced files. The sink's own files must be visible.
+    pub(super) fn delete_old_files(&self) -> Result<()> {
+        let table = &self.table;
+        let start_file = table.file(&start_file(&self.family));
+        let listed: BTreeSet<String> = serde_json::from_slice(&table.storage.read(&start_file)?).map_err(|error| {
+            Error::new(Code::Corrupt, format!("{start_file} is damaged")).with_detail(error.to_string())
+        })?;
+        // A failed attempt can have left hidden files in a partition for which the result has no rows.
+        let mut tree = table.storage.tree(&table.location)?;
+        tree.retain(|relative, _| !relative.starts_with(STAGED));
+        let mut old = self.partitioning.files_replaced_by(&self.prefix(), &tree);
+        old.retain(|path| listed.contains(path));
+        let visible =
+            tree.iter().flat_map(|(relative, files)| files.iter().map(move |file| format!("{relative}{}", file.name)));
+        if !table.location.is_local() && visible.filter(|path| is_visible_file(path)).count() == old.len() {
+            table.storage.put(&table.file(EMPTY_FILE), &[])?;
+        }
+        table.storage.delete_many(&old.iter().map(|path| table.file(path)).collect::<Vec<_>>())?;
+        let directories: BTreeSet<&str> =
+            old.iter().map(|path| path.rsplit_once('/').map_or("", |split| split.0)).collect();
+        directories.into_iter().try_for_each(|relative| table.child(relative).sync())?;
+        if let (Some(named), Some(success_file)) = (&self.partitioning.named, &self.partitioning.success_file) {
+            table.storage.put(&table.file(&format!("{named}{success_file}")), &[])?;
+        }
+        // Another writer may reuse the name of a deleted file before this commit is repeated.
+        table.storage.put(&start_file, b"[]")
+    }
+
+    /// Returns the common prefix of the job's files. Several of its sinks may write to the same table.
+    fn prefix(&self) -> String {
+        format!("part-{}-", self.job)
+    }
+
+    fn table_lock(&self) -> OverwriteLock {
+        OverwriteLock::new(&self.table, &self.job, &self.bounds)
+    }
+
+    fn checked<T>(&self, step: impl FnOnce() -> Result<T>) -> Result<T> {
+        staged::check_within(&self.bounds, &self.table, &self.family)?;
+        step().map_err(|error| unsettled(&self.table, error))
+    }
+}
+
+impl Overwrite for Replacement {
+    fn lock(&self) -> Result<()> {
+        check_in_sight(&self.table, &self.family, self.writer)?;
+        self.checked(|| self.table_lock().acquire())
+    }
+
+    fn begin(&self) -> Result<()> {
+        self.checked(|| {
+            let name = start_file(&self.family);
+            if self.table.has_file(&name)? {
+                return Ok(());
+            }
+            let tree = self.table.storage.tree(&self.table.location)?;
+            let replaced = serde_json::json!(self.partitioning.files_replaced_by(&self.prefix(), &tree)).to_string();
+            let file = self.table.file(&name);
+            // The list of a try that has overtaken this one must remain.
+            match self.table.storage.put_if_absent(&file, replaced.as_bytes()) {
+                Err(error) if error.code == Code::Unsupported => self.table.storage.put(&file, replaced.as_bytes()),
+                created => created.map(drop),
+            }
+        })
+    }
+
+    fn has_begun(&self) -> Result<bool> {
+        if self.checked(|| self.table.has_file(&start_file(&self.family)))? {
+            return Ok(true);
+        }
+        // The absence of the file proves nothing in a directory that is not mounted.
+        if !self.checked(|| self.table_lock().is_held())? {
+            check_in_sight(&self.table, &self.family, self.writer)?;
+        }
+        Ok(false)
+    }
+
+    fn withdraw(&self) -> Result<()> {
+        self.checked(|| self.table.delete_file(&start_file(&self.family)))
+    }
+
+    fn unlock(&self) -> Result<()> {
+        self.checked(|| self.table_lock().release())
+    }
+}
+
+/// Removes the start file and the lock of a job that has ended.
+pub(super) fn clean_up(table: &Directory, job: &JobId, family: &str, bounds: &Bounds) -> Result<()> {
+    OverwriteLock::new(table, job, bounds).release()?;
+    table.delete_file(&start_file(family))
+}
+
+fn start_file(family: &str) -> String {
+    format!(".overwriting-{family}")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use weir_connector_kinds::filesystem::KIND;
+    use weir_types::graph::ConnectorSpec;
 
-    fn lock<'a>(table: &'a Directory, family: &'a str) -> OverwriteLock<'a> {
-        let unrestricted = ConnectorSpec { kind: KIND, options: BTreeMap::new() };
-        OverwriteLock::new(table, family, &crate::bounds::Bounds::of(&unrestricted))
+    use super::*;
+    use crate::overwrites::JobOverwrites;
+
+    fn replacement(table: &Directory, job: &str) -> Replacement {
+        Replacement {
+            table: table.clone(),
+            bounds: Bounds::of(&ConnectorSpec { kind: KIND, options: BTreeMap::new() }),
+            job: JobId::new(job).unwrap(),
+            family: format!("{job}-u"),
+            writer: None,
+            partitioning: Partitioning { default_name: DEFAULT_NAME.to_owned(), ..Partitioning::default() },
+        }
     }
 
-    #[test]
-    fn a_partition_shares_the_lock_of_its_table() {
-        let directory = tempfile::tempdir().unwrap();
-        let table = Directory::local(directory.path());
-        let partition = table.child("d=1/h=2");
-        lock(&table, "a").acquire().unwrap();
-        assert_eq!(lock(&partition, "b").acquire().unwrap_err().code, Code::Unavailable);
-        assert_eq!(lock(&table, "a").has_begun(), Ok(false), "a lock that was granted late obliges a job to nothing");
-        lock(&table, "a").begin().unwrap();
-        assert_eq!([lock(&table, "a").has_begun(), lock(&partition, "b").has_begun()], [Ok(true), Ok(false)]);
+    fn overwrites(tables: &[&Directory], job: &str) -> JobOverwrites {
+        tables.iter().map(|table| Box::new(replacement(table, job)) as Box<dyn Overwrite>).collect()
+    }
+
+    async fn begin(tables: &[&Directory], job: &str) -> Result<(), Code> {
+        overwrites(tables, job).begin(async { Ok(()) }).await.map_err(|error| error.code)
+    }
+
+    fn all_files(table: &Directory) -> Vec<String> {
+        table.storage.list_recursive(&table.location).unwrap().into_iter().map(|file| file.name).collect()
     }
 
     /// Returns the files that remain after job `j` has overwritten a table.
@@ -198,43 +278,60 @@ mod tests {
         for name in names {
             table.storage.put(&table.file(name), b"").unwrap();
         }
-        replacement("j", types).commit(&lock(&table, "j-u"), || Ok(())).unwrap();
-        lock(&table, "j-u").clean_up().unwrap();
+        let mut replacement = replacement(&table, "j");
+        replacement.partitioning.types = types;
+        replacement.begin().and_then(|()| replacement.delete_old_files()).unwrap();
+        clean_up(&table, &replacement.job, &replacement.family, &replacement.bounds).unwrap();
         all_files(&table)
     }
 
-    fn replacement(job: &str, types: Vec<DataType>) -> Replacement {
-        Replacement {
-            new_prefix: format!("part-{job}-"),
-            types,
-            default_name: DEFAULT_NAME.to_owned(),
-            named_partition: None,
+    #[tokio::test]
+    async fn the_partitions_of_a_table_share_its_lock_within_one_job() {
+        let directory = tempfile::tempdir().unwrap();
+        let table = Directory::local(directory.path());
+        let partitions = [&table.child("d=1/h=2"), &table.child("d=2")];
+        assert_eq!(begin(&partitions, "a").await, Ok(()));
+        assert_eq!(begin(&[&table], "b").await, Err(Code::Unavailable));
+        overwrites(&partitions, "a").unlock().await.unwrap();
+        assert_eq!(begin(&[&table], "b").await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn a_job_that_waits_or_has_ended_holds_no_lock() {
+        let directory = tempfile::tempdir().unwrap();
+        let [first, second] = ["first", "second"].map(|name| Directory::local(directory.path()).child(name));
+        assert_eq!(begin(&[&second], "a").await, Ok(()));
+        assert_eq!(begin(&[&first, &second], "b").await, Err(Code::Unavailable));
+        assert_eq!(all_files(&first), [""; 0]);
+        overwrites(&[&first], "c").begin(async { Err(Error::unavailable("ended")) }).await.unwrap_err();
+        assert_eq!(all_files(&first), [""; 0]);
+    }
+
+    #[tokio::test]
+    async fn an_ended_job_completes_all_of_its_overwrites_or_none() {
+        let directory = tempfile::tempdir().unwrap();
+        let [first, second] = ["first", "second"].map(|name| Directory::local(directory.path()).child(name));
+        for (begun, expected) in [(vec![&first], Ok(false)), (vec![&first, &second], Ok(true))] {
+            assert_eq!(begin(&begun, "a").await, Ok(()));
+            overwrites(&[&first, &second], "a").withdraw_unless_begun().await.unwrap();
+            assert_eq!(replacement(&first, "a").has_begun(), expected);
         }
     }
 
-    fn all_files(table: &Directory) -> Vec<String> {
-        table.storage.list_recursive(&table.location).unwrap().into_iter().map(|file| file.name).collect()
-    }
-
     #[test]
-    fn overlapping_and_repeated_commits_leave_the_files_of_the_later_job() {
+    fn a_delayed_or_repeated_commit_leaves_later_files() {
         let directory = tempfile::tempdir().unwrap();
         let table = Directory::local(directory.path());
-        let lock = |family| lock(&table, family);
-        let commit = |job, publish: &dyn Fn() -> Result<()>| replacement(job, Vec::new()).commit(&lock(job), publish);
-        let put = |name| table.storage.put(&table.file(name), b"");
-
-        commit("a", &|| put("part-a-0").and(Err(Error::unavailable("interrupted")))).unwrap_err();
-        assert_eq!(commit("b", &|| put("part-b-0")).unwrap_err().code, Code::Unavailable);
-        lock("cancelled").clean_up().unwrap();
-        assert_eq!(all_files(&table), [".overwrite-lock", ".overwriting-a", "part-a-0"]);
-
-        commit("a", &|| put("part-a-1")).unwrap();
-        commit("b", &|| put("part-b-0")).unwrap();
-        commit("a", &|| Ok(())).unwrap();
-        lock("a").clean_up().unwrap();
-        lock("b").clean_up().unwrap();
-        assert_eq!(all_files(&table), ["part-b-0"]);
+        let put = |name| table.storage.put(&table.file(name), b"").unwrap();
+        let replacement = replacement(&table, "a");
+        put("old");
+        for added in [["part-a-0", "part-b-0"], ["old", "part-c-0"]] {
+            replacement.begin().unwrap();
+            added.into_iter().for_each(put);
+            replacement.begin().and_then(|()| replacement.delete_old_files()).unwrap();
+            assert_eq!(table.has_file("old"), Ok(added.contains(&"old")));
+        }
+        assert_eq!(all_files(&table), [".overwriting-a-u", "old", "part-a-0", "part-b-0", "part-c-0"]);
     }
 
     #[test]
@@ -255,17 +352,5 @@ mod tests {
         let months = ["m=01/old", "m=1/part-j-u"];
         assert_eq!(remaining(&months, vec![DataType::Int32]), ["m=1/part-j-u"]);
         assert_eq!(remaining(&months, vec![DataType::Utf8]), months);
-    }
-
-    #[test]
-    fn files_and_the_working_directory_cannot_be_overwritten() {
-        let directory = tempfile::tempdir().unwrap();
-        let file = directory.path().join("a.csv");
-        std::fs::write(&file, "1").unwrap();
-        for path in [Path::new(""), Path::new("."), Path::new("/"), file.as_path()] {
-            assert_eq!(check_target(&Directory::local(path)).unwrap_err().code, Code::InvalidArgument);
-        }
-        check_target(&Directory::local(directory.path())).unwrap();
-        check_target(&Directory::local(&directory.path().join("new"))).unwrap();
     }
 }

@@ -1,4 +1,6 @@
-//! Decodes the names of partition directories, for reading, schema inference and overwriting.
+//! Encodes and decodes the names of partition directories, in the style of Hive and Flink.
+
+use std::fmt::Write as _;
 
 /// The partition name for NULL and empty values, unless `partition.default-name` overrides it.
 pub const DEFAULT_NAME: &str = "__DEFAULT_PARTITION__";
@@ -9,6 +11,29 @@ const HIVE_DEFAULT_NAME: &str = "__HIVE_DEFAULT_PARTITION__";
 /// Returns whether a value in a directory name means NULL, given the table's `partition.default-name`.
 pub fn is_null_partition(value: &str, default_name: &str) -> bool {
     value == default_name || value == HIVE_DEFAULT_NAME
+}
+
+/// Appends the escaped directory name `name=value` to `path`.
+pub fn push_directory(name: &str, value: &str, path: &mut String) {
+    // A leading dot would hide the directory.
+    let name = name.strip_prefix('.').inspect(|_| path.push_str("%2E")).unwrap_or(name);
+    for (text, separator) in [(name, "="), (value, "")] {
+        for character in text.chars() {
+            if is_safe(character) {
+                path.push(character);
+            } else {
+                // Unsafe characters are ASCII; writing to a string cannot fail.
+                let _ = write!(path, "%{:02X}", u32::from(character));
+            }
+        }
+        path.push_str(separator);
+    }
+}
+
+/// Returns whether a character needs no escaping. As in Flink, characters that are special to shells, URLs or Hive are
+/// written as `%XX`.
+fn is_safe(character: char) -> bool {
+    !(character.is_ascii_control() || "\"#%'*/:=?\\{}[]^".contains(character))
 }
 
 /// Decodes `%XX` sequences. Returns `None` if the result is not UTF-8.

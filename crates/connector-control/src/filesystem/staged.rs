@@ -33,6 +33,14 @@ const CLOCK: &str = "clock-";
 /// The placeholder for a clock that has no time yet.
 const NO_TIME: &str = "none";
 
+/// When a settlement marks partitions as complete.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Completion {
+    WhenDue,
+    /// The caller repeats the settlement for that.
+    Deferred,
+}
+
 /// Returns the name of the file that tracks an open partition. `uid` comes from [`weir_types::output::name_of`].
 pub fn due_name(uid: &str, due_ms: i64, mark: &str) -> String {
     format!("{DUE}{uid}-{}-{mark}", due_ms.max(0))
@@ -87,7 +95,7 @@ pub(crate) fn resolve_output(
     chain: ChainId,
     settlement: &Settlement,
 ) -> Result<Settled> {
-    resolve_with_clocks(table, family, chain, settlement, &[])
+    resolve_with_clocks(table, family, chain, settlement, &[], Completion::WhenDue)
 }
 
 /// Like [`resolve_output`], with the clock readings that subtasks have reported in their handles. An idle subtask writes
@@ -98,6 +106,7 @@ pub(super) fn resolve_with_clocks(
     chain: ChainId,
     settlement: &Settlement,
     reported_ms: &[i64],
+    completion: Completion,
 ) -> Result<Settled> {
     let root = table.child(STAGED);
     let tree = tree(table)?;
@@ -125,6 +134,9 @@ pub(super) fn resolve_with_clocks(
         }
     }
     segments::delete_replaced(table, family)?;
+    if completion == Completion::Deferred {
+        return Ok(settled);
+    }
     let in_root = tree.get("").into_iter().flatten();
     let clocks: Vec<_> = in_root.filter_map(|file| Some((&file.name, Clock::parse(family, &file.name)?))).collect();
     let decision = |clock: &Clock| settlement.decision((chain, clock.subtask), clock.attempt, Some(clock.at));

@@ -1,6 +1,4 @@
-//! Encodes and parses partition directory names in the style of Hive and Flink: `dt=2026-01-01/hm=00%3A05`.
-
-use std::fmt::Write as _;
+//! Parses partition directory names in the style of Hive and Flink: `dt=2026-01-01/hm=00%3A05`.
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::cast;
@@ -37,29 +35,6 @@ pub(super) fn check_partition_type(key: &str, column: &ArrayRef, data_type: &Dat
     Err(Error::new(Code::MalformedRecord, message).with_hint(hint))
 }
 
-/// Appends the escaped directory name `name=value` to `path`.
-pub(super) fn push_directory(name: &str, value: &str, path: &mut String) {
-    // A leading dot would hide the directory.
-    let name = name.strip_prefix('.').inspect(|_| path.push_str("%2E")).unwrap_or(name);
-    for (text, behind) in [(name, "="), (value, "")] {
-        for character in text.chars() {
-            if is_safe(character) {
-                path.push(character);
-            } else {
-                // Unsafe characters are ASCII; writing to a string cannot fail.
-                let _ = write!(path, "%{:02X}", u32::from(character));
-            }
-        }
-        path.push_str(behind);
-    }
-}
-
-/// Returns whether a character needs no escaping. As in Flink, characters that are special to shells, URLs or Hive are
-/// written as `%XX`.
-fn is_safe(character: char) -> bool {
-    !(character.is_ascii_control() || "\"#%'*/:=?\\{}[]^".contains(character))
-}
-
 /// Returns the value of partition column `name` from a file's table-relative path.
 ///
 /// # Errors
@@ -84,6 +59,7 @@ pub(super) fn value_in(path: &str, name: &str) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use weir_connector_control::filesystem::partition_names::push_directory;
 
     #[test]
     fn a_partition_is_found_in_another_case_unless_the_exact_name_exists() {

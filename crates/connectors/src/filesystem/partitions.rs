@@ -7,15 +7,14 @@ use arrow::array::{ArrayRef, AsArray, StringArray, UInt32Array};
 use arrow::compute::{SortColumn, cast, lexsort_to_indices, partition, take, take_record_batch};
 use arrow::datatypes::UInt8Type;
 use arrow_schema::{ArrowError, DataType, TimeUnit};
-use weir_connector_control::filesystem::partition_names::DEFAULT_NAME;
+use weir_connector_control::filesystem::partition_names::{DEFAULT_NAME, push_directory};
+use weir_connector_kinds::filesystem::success_file;
 use weir_dataflow::element::Batch;
 use weir_functions::pattern::Pattern;
 use weir_functions::time::{instant, parse_timestamp, zone};
 use weir_types::graph::{ConnectorSpec, SinkSpec};
 use weir_types::partition::parse_key;
 use weir_types::{Error, Result};
-
-use super::folders::push_directory;
 
 /// A batch with more than this many runs of same-partition rows is sorted by partition first.
 const RUNS_MAX: usize = 16;
@@ -64,10 +63,7 @@ fn failed(error: ArrowError) -> Error {
 impl Completion {
     /// Reads the policy from the table's options. Returns `None` if none is configured.
     pub(super) fn of(spec: &ConnectorSpec) -> Result<Option<Self>> {
-        if spec.text("sink.partition-commit.policy.kind").is_none() {
-            return Ok(None);
-        }
-        let mark = spec.text("sink.partition-commit.success-file.name").unwrap_or("_SUCCESS");
+        let Some(mark) = success_file(spec) else { return Ok(None) };
         if !mark.starts_with(['_', '.']) || mark.contains('/') {
             return Err(Error::invalid(format!("option 'sink.partition-commit.success-file.name' cannot be '{mark}'"))
                 .with_hint("Use a name that starts with '_' or '.', so that it is not read as a data file."));

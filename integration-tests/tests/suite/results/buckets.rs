@@ -253,3 +253,35 @@ async fn an_overwrite_that_obtains_its_lock_after_a_forced_cancellation_changes_
     let rows = query(&cluster, &format!("{numbers} INSERT OVERWRITE numbers VALUES (3); SELECT n FROM numbers;"));
     assert_eq!(rows, [json!({"n": 3})]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delayed_overwrite_keeps_later_rows_and_marks_its_partition_last() {
+    let Some(server) = minio() else { return };
+    let cluster = Cluster::start(1, 2);
+    let options = "'format' = 'csv', 'sink.partition-commit.policy.kind' = 'success-file'";
+    let marked = table(&server, "t (n INT, p INT) PARTITIONED BY (p)", "t", options);
+    let plain = table(&server, "t (n INT, p INT) PARTITIONED BY (p)", "t", "'format' = 'csv'");
+    let is_marked = |partition: &str| {
+        let lookup = format!("print(s3.get_file_info('weir/t/{partition}/_SUCCESS').is_file)");
+        python(&server, &[&lookup]).trim() == "True"
+    };
+    python(&server, &["with s3.open_output_stream('weir/t/p=1/old.csv') as file: file.write(b'1')"]);
+    server.proxy().inject("DELETE", "old.csv", Fault::Status(403), usize::MAX);
+    let script = format!("SET 'execution.runtime-mode' = 'batch'; {marked} INSERT OVERWRITE t VALUES (20, 1);");
+    let job = submit(&cluster, &script, &[]);
+    job_until(&cluster, &job, "a failed deletion", |detail| detail.waiting_for.contains("old.csv")).await;
+    assert!(!is_marked("p=1"));
+    query(&cluster, &format!("{plain} INSERT INTO t VALUES (300, 1);"));
+    server.proxy().clear();
+    job_until(&cluster, &job, "settled output", |detail| detail.waiting_for.is_empty()).await;
+    assert_eq!(query(&cluster, &format!("{plain} SELECT SUM(n) AS n FROM t;")), [json!({"n": 320})]);
+    assert!(is_marked("p=1"));
+
+    let nothing = "SELECT n FROM (VALUES (1)) v (n) WHERE n > 1";
+    query(&cluster, &format!("{marked} INSERT OVERWRITE t PARTITION (p = 2) {nothing};"));
+    assert!(is_marked("p=2"));
+    let whole = table(&server, "u (n INT)", "u", "'format' = 'csv'");
+    let emptied =
+        format!("{whole} INSERT INTO u VALUES (1); INSERT OVERWRITE u {nothing}; SELECT COUNT(*) AS n FROM u;");
+    assert_eq!(query(&cluster, &emptied), [json!({"n": 0})]);
+}

@@ -9,12 +9,12 @@ use weir_coordination::leader::{Event, Prepared};
 use weir_coordination::metadata::{JobRecord, SnapshotEntry};
 use weir_replication::Node;
 use weir_store_client::StoreClient;
-use weir_types::Error;
 use weir_types::deployment::Placement;
 use weir_types::ids::{Attempt, JobId, OperatorUid, SnapshotId};
 use weir_types::job::JobChange;
 use weir_types::output::Settlement;
 use weir_types::transaction::SinkTransaction;
+use weir_types::{Code, Error, Result};
 
 use crate::cluster::metadata::Machine;
 use crate::leader::prepare;
@@ -79,21 +79,36 @@ impl TableIo {
     }
 
     pub(super) async fn settle_output(self, record: Box<JobRecord>, settlement: Settlement) -> Event {
-        let settled = async {
-            let has_lock = output::lock_output(&self.store, &record, &settlement).await?;
-            if has_lock && self.node.read_committed(|machine| is_output_detached(machine, &record.id)).await? {
-                // The next try has the job's current record, and discards the commit.
-                return Err(Error::unavailable("the job has ended while its commit waited for a lock"));
-            }
-            output::resolve_output(&self.store, &record, &settlement).await
-        };
-        let settled = settled.await;
+        let settled = self.resolve_output(&record, &settlement).await;
         // Until the settlement is recorded, a new leader repeats this step. Otherwise the next run of the job could
         // start from old offsets and repeat its exactly-once output.
         if settled.is_ok() && record.output.ending == Some(JobChange::Finish) {
             sources::finish(&self.store, &record).await;
         }
         Event::OutputSettled { job: record.id, settlement, settled }
+    }
+
+    async fn resolve_output(&self, record: &JobRecord, settlement: &Settlement) -> Result<()> {
+        let overwrites = output::overwrites(&self.store, record, settlement)?;
+        if record.is_output_detached() {
+            overwrites.withdraw_unless_begun().await?;
+        } else {
+            overwrites.begin(self.check_attached(&record.id)).await?;
+        }
+        let resolved = output::resolve_output(&self.store, record, settlement).await;
+        // A loss ends the retries, like a success.
+        if resolved.as_ref().err().is_none_or(|error| error.code == Code::OutputLost) {
+            overwrites.unlock().await?;
+        }
+        resolved
+    }
+
+    /// Checks that a job still waits for its output. Otherwise the next try has its current record.
+    async fn check_attached(&self, job: &JobId) -> Result<()> {
+        if self.node.read_committed(|machine| is_output_detached(machine, job)).await? {
+            return Err(Error::unavailable("the job has ended while its commit waited for a lock"));
+        }
+        Ok(())
     }
 
     pub(super) async fn keep_positions(self, record: Box<JobRecord>, entry: Box<SnapshotEntry>) -> Event {
