@@ -28,6 +28,7 @@ use weir_types::migration::Tolerance;
 use weir_types::quota::or_default;
 use weir_types::restart::RestartStrategy;
 use weir_types::restore::{ClaimMode, RestorePlan};
+use weir_types::update::OutputHistory;
 use weir_types::{Code, Error, Result};
 use weir_workers::WorkerHost;
 
@@ -395,6 +396,7 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     }
     if let Some((_, held)) = restoring.as_ref().filter(|_| is_from_now) {
         resumption::check_retractions(&graph, held)?;
+        resumption::check_keys(&graph, held)?;
     }
     for warning in &planned.warnings {
         tracing::warn!(request = %request_id, warning, "planner warning");
@@ -429,6 +431,10 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
             planned.warnings.extend(node.read(|Machine(state)| resumption::inherited_warnings(state, predecessor)));
             if node.read(|Machine(state)| state.jobs.get(predecessor).is_some_and(|job| job.import.is_some())) {
                 resumption::check_imported_output(store, &graph, &held.manifest).await?;
+                let exposed =
+                    OutputHistory { partial: resumption::exposed_sinks(&held.manifest), ..OutputHistory::default() };
+                planned.warnings.extend(updates::partial_warnings(&graph, &exposed));
+                restoring.record.partial.extend(exposed.partial);
             }
         }
         planned.warnings.extend(restore::output_warnings(store, &restoring, &held, &graph, node).await);

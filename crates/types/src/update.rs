@@ -288,6 +288,9 @@ pub struct OutputHistory {
     /// The tables that only an abandoned version has written, without transactions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub abandoned_sinks: Vec<TableIdentity>,
+    /// For each of them, a hash of every query that has written it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub abandoned_queries: Vec<(TableIdentity, u64)>,
     /// The edits that were applied only to new rows.
     pub partial: Vec<PartialResult>,
     /// The facts about the version that the last update has replaced.
@@ -319,6 +322,7 @@ impl OutputHistory {
         self.former_sinks.retain(is_other);
         self.refillable_sinks.retain(is_other);
         self.abandoned_sinks.retain(is_other);
+        self.abandoned_queries.retain(|(old, _)| is_other(old));
         self.previous.iter_mut().for_each(|previous| previous.interrupted_sinks.retain(is_other));
     }
 

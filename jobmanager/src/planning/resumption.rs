@@ -161,6 +161,38 @@ pub(super) fn partial_results(graph: &JobGraph, snapshot: &OpenedSnapshot) -> Ve
     partial
 }
 
+/// Returns the sinks that an update may have written before its cluster was lost, and that only that cluster could repair.
+pub(super) fn exposed_sinks(snapshot: &Manifest) -> Vec<PartialResult> {
+    let detail = "the table may hold rows of an update that was in progress when the cluster was lost; `weir update` \
+        with the same script rewrites the current results";
+    let mark = |uid: &String| PartialResult {
+        uid: uid.clone(),
+        detail: detail.to_owned(),
+        update: 0,
+        since: Some(now()),
+        has_known_keys: false,
+    };
+    snapshot.job_context.iter().flat_map(|context| &context.exposed_sinks).map(mark).collect()
+}
+
+/// Rejects another primary key for a table that has rows under the old one.
+pub(super) fn check_keys(graph: &JobGraph, snapshot: &OpenedSnapshot) -> Result<()> {
+    let key = |operator: &Operator| match &operator.spec {
+        OperatorSpec::Sink(sink) => {
+            sink.primary_key.iter().map(|column| operator.schema.field(*column).name().clone()).collect()
+        }
+        _ => BTreeSet::new(),
+    };
+    for (sink, _) in uncorrected_sinks(graph, snapshot) {
+        let old = snapshot.plan.iter().flat_map(|plan| &plan.operators).find(|old| old.uid == sink.uid);
+        if old.map(key).is_some_and(|old| !old.is_empty() && old != key(sink)) {
+            let message = format!("{} has another primary key, so its old rows would never be replaced", sink.name);
+            return Err(Error::new(Code::FailedPrecondition, message).with_hint("Write to a new table."));
+        }
+    }
+    Ok(())
+}
+
 /// Describes the results that are already partial, for example because a suspension has interrupted an update.
 pub(super) fn inherited_warnings(state: &State, predecessor: &JobId) -> Vec<String> {
     let job = state.jobs.get(predecessor);

@@ -351,7 +351,8 @@ impl Planner {
 /// Returns the savepoint of the version to which a rollback returns, if it can still be restored.
 fn rollback_savepoint(state: &State, order: &UpdateOrder, history: &OutputHistory) -> Option<SnapshotEntry> {
     let entry = state.snapshots.get(history.previous.as_ref()?.savepoint.as_ref()?)?;
-    (order.request.rollback && entry.job == order.job.id && entry.is_complete_and_whole()).then(|| entry.clone())
+    let is_own = entry.job == order.job.id || state.predecessors(&order.job.id).any(|job| *job == entry.job);
+    (order.request.rollback && is_own && entry.is_complete_and_whole()).then(|| entry.clone())
 }
 
 /// Returns a request that submits the new script with the job's name and parallelism.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use weir_coordination::checkpoint::{Contents, Marked, Trigger};
 use weir_coordination::leader::Unprepared;
-use weir_coordination::metadata::{JobRecord, RecoveryPoint, SnapshotEntry};
+use weir_coordination::metadata::{JobRecord, RecoveryPoint, SnapshotEntry, UpdateState};
 use weir_proto::convert::graph::encode_graph;
 use weir_service::failpoint;
 use weir_state::manifest::{
@@ -91,9 +91,19 @@ pub(crate) fn manifest(cluster: ClusterId, job: &JobRecord, entry: &SnapshotEntr
             namespace: job.namespace.clone(),
             restored_from: job.restore.as_ref().and_then(|restore| Some(restore.taken.as_ref()?.job.clone())),
             is_final: matches!(entry.trigger, Trigger::Stop(_)),
+            exposed_sinks: exposed_sinks(job, entry),
         }),
         operators: contents.operators,
     }
+}
+
+fn exposed_sinks(job: &JobRecord, entry: &SnapshotEntry) -> Vec<String> {
+    let Some((update, plan)) = job.update.as_ref().and_then(|update| Some((update, update.plan.as_ref()?))) else {
+        return Vec::new();
+    };
+    let is_last_pause = plan.combined.is_none() || update.state == UpdateState::Rebuilding;
+    let marks = plan.exposed_sinks(update.number).filter(|_| entry.trigger == Trigger::UpdatePause && is_last_pause);
+    marks.map(|mark| mark.uid.clone()).collect()
 }
 
 /// Returns the hash of a job graph as 16 hex digits.

@@ -99,7 +99,8 @@ pub use weir_types::quota::Quotas;
 /// - 5: a pinned checkpoint is not deleted when it is superseded or its job ends.
 /// - 6: a savepoint that exceeds a quota evicts the savepoints that updates have taken.
 /// - 7: the checkpoints that a resumed job will replace do not count against its limit on retained checkpoints.
-pub const RULES: u32 = 7;
+/// - 8: a job that fails between the switch of an update and its first snapshot ends with the old version.
+pub const RULES: u32 = 8;
 
 /// The number of ended jobs that are kept. Beyond it, the oldest jobs without snapshots are dropped.
 const ENDED_JOBS_MAX: usize = 256;
@@ -388,6 +389,9 @@ impl State {
 
     fn change_job(&mut self, now: Millis, job: &JobId, change: JobChange, failure: Option<Box<JobFailure>>) -> Reply {
         next_state(self.job(job)?, change)?;
+        if change == JobChange::Fail && self.rules >= 8 {
+            self.abandon_switch(now, job);
+        }
         if self.defer_end(job, change) {
             if let Some((record, failure)) = self.jobs.get_mut(job).zip(failure) {
                 record.failures.note(*failure);

@@ -11,7 +11,7 @@
 
 use weir_types::ids::{JobId, SnapshotId};
 use weir_types::job::{JobChange, JobState};
-use weir_types::output::END_OF_INPUT;
+use weir_types::output::{CommittedSink, END_OF_INPUT};
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
@@ -51,10 +51,31 @@ impl State {
     /// `FAILED_PRECONDITION` if the job cannot be resumed in its state, or the error of [`Recovery::Lost`].
     pub fn resume_point(&self, job: &JobRecord) -> Result<Option<RecoveryPoint>> {
         self.check_resumable(job)?;
+        // A job that could not read its predecessor's snapshot has no state of its own, so an older one will do.
+        let has_no_state = |job: &JobRecord| !job.took_snapshot && matches!(self.recovery(job), Recovery::Lost(_));
+        let mut job = job;
+        while let Some(predecessor) = job.predecessor.as_ref().and_then(|id| self.jobs.get(id))
+            && has_no_state(job)
+        {
+            job = predecessor;
+        }
         match self.recovery(job) {
             Recovery::Nothing => Ok(None),
             Recovery::From(point) => check_no_doubt(job, &point.name()).map(|()| Some(point)),
-            Recovery::Lost(error) => Err(error),
+            Recovery::Lost(error) => Err(self.suggest_previous_version(job, error)),
+        }
+    }
+
+    /// Names the savepoint of the version before the last update, if the current version has no snapshot left.
+    fn suggest_previous_version(&self, job: &JobRecord, error: Error) -> Error {
+        let savepoint = job.update.as_ref().and_then(|update| self.snapshots.get(update.savepoint.as_ref()?));
+        match (savepoint.filter(|entry| entry.is_complete_and_whole()), job.previous_version()) {
+            (Some(savepoint), Ok((version, _))) if error.code == Code::Unrestorable => error.with_hint(format!(
+                "The previous version has a savepoint. Save its script with `weir job script {} {} > old.sql`, start it \
+                 with `weir run -s {} old.sql`, and repeat the update.",
+                job.id, version.number, savepoint.id
+            )),
+            _ => error,
         }
     }
 
@@ -74,10 +95,16 @@ impl State {
                 rejected(&format!("it is {}", job.state)).with_hint(format!("End it first with `weir suspend {id}`."))
             );
         }
-        if job.state == JobState::Finished
-            || job.output.committed.as_ref().is_some_and(|mark| mark.barrier == END_OF_INPUT)
-        {
+        if job.state == JobState::Finished {
             return Err(rejected("it has processed all of its input").with_hint("`weir run` runs a script again."));
+        }
+        if job.output.committed.as_ref().is_some_and(|mark| mark.barrier == END_OF_INPUT) {
+            let hint = if job.committed_sinks().iter().any(CommittedSink::overwrites) {
+                "Its overwrite is discarded unless it had begun. `weir run` repeats it, which is safe in both cases."
+            } else {
+                "Its output is committed as soon as the sinks accept it, so another run would write the rows twice."
+            };
+            return Err(rejected("it has processed all of its input").with_hint(hint));
         }
         if let Some(successor) = self.successor_of(id) {
             return Err(rejected(&format!("job {} has already resumed it", successor.id))
@@ -143,7 +170,7 @@ impl State {
     }
 
     /// Returns the jobs that a job continues, starting with the latest.
-    pub(super) fn predecessors<'a>(&'a self, job: &'a JobId) -> impl Iterator<Item = &'a JobId> {
+    pub fn predecessors<'a>(&'a self, job: &'a JobId) -> impl Iterator<Item = &'a JobId> {
         std::iter::successors(Some(job), |id| self.jobs.get(*id)?.predecessor.as_ref()).skip(1)
     }
 }

@@ -6,10 +6,11 @@
 use std::sync::Arc;
 
 use weir_types::ids::{JobId, SnapshotId};
+use weir_types::time::Millis;
 use weir_types::update::UpdateHistory;
 use weir_types::{Code, Error, Result};
 
-use super::{Applied, JobRecord, JobUpdate, JobVersion, Reply, State, UpdatePlan, no_job};
+use super::{Applied, JobRecord, JobUpdate, JobVersion, Reply, State, UpdateChange, UpdatePlan, no_job};
 
 /// An abandoned update whose rows the old version has yet to remove.
 #[derive(Clone, Debug, PartialEq)]
@@ -38,6 +39,20 @@ impl State {
         }
         let message = format!("job {} is removing the rows of an abandoned update from its tables", job.id);
         Err(Error::new(Code::Unavailable, message).with_hint("Try again after the job's next checkpoint."))
+    }
+
+    /// Returns a failing job to its old version if it has no snapshot of the new one, so that it can be resumed.
+    pub(super) fn abandon_switch(&mut self, now: Millis, job: &JobId) {
+        let reversible = self.jobs.get(job).filter(|job| job.reversal().is_some() && job.output.lost_since.is_none());
+        let Some((record, update)) = reversible.and_then(|record| Some((record, record.update.as_ref()?))) else {
+            return;
+        };
+        let state = record.state;
+        let error = Error::new(Code::FailedPrecondition, format!("job {job} has failed during its update"))
+            .with_hint("`weir job show` has the details, and `weir resume` continues the old version.");
+        let _accepted = self.change_update(now, job.clone(), update.number, UpdateChange::Fail(error));
+        // The return would otherwise count as a restart.
+        self.jobs.get_mut(job).into_iter().for_each(|record| record.state = state);
     }
 
     pub(super) fn give_up_undo(&mut self, job: JobId, number: u32) -> Reply {
@@ -74,10 +89,12 @@ impl State {
         let Some((old, new)) = self.jobs.get(predecessor).zip(self.jobs.get(successor)) else { return };
         let Some((update, pending)) = old.update.as_ref().zip(old.pending_undo()) else { return };
         let layout = |job: &JobRecord| {
-            Vec::from_iter(job.graph.operators.iter().map(|operator| (operator.id, operator.uid.clone())))
+            let operators = job.graph.operators.iter();
+            Vec::from_iter(operators.map(|operator| (operator.id, operator.uid.clone(), operator.schema.clone())))
         };
-        let restored = new.restore.as_ref().and_then(|restore| restore.snapshot.as_ref());
-        if restored != Some(&pending.snapshot) || old.sql != new.sql || layout(old) != layout(new) {
+        let exact = new.restore.as_ref().filter(|restore| restore.partial.is_empty());
+        if exact.and_then(|restore| restore.snapshot.as_ref()) != Some(&pending.snapshot) || layout(old) != layout(new)
+        {
             return;
         }
         let inherited = JobUpdate {

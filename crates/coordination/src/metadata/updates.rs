@@ -20,7 +20,9 @@ use weir_types::job::{JobChange, JobState};
 use weir_types::output::CommittedSink;
 use weir_types::snapshot::{SnapshotKind, SnapshotState, SourcePositions};
 use weir_types::time::Millis;
-use weir_types::update::{Reversal, SavedState, ShadowRole, Undo, UpdateHistory, UpdateRecipe, WindowCuts};
+use weir_types::update::{
+    PartialResult, Reversal, SavedState, ShadowRole, Undo, UpdateHistory, UpdateRecipe, WindowCuts,
+};
 use weir_types::{Code, Error, Result};
 
 use super::{
@@ -100,6 +102,17 @@ impl UpdatePlan {
     /// Returns the repair that the old version's tables need if the update is abandoned after its switch.
     pub fn undo(&self) -> Option<&Undo> {
         self.recipe.reversal.as_ref()?.undo.as_ref()
+    }
+
+    /// Returns a mark for each sink whose table shows the rows of the update `number` before a snapshot covers them.
+    pub fn exposed_sinks(&self, number: u32) -> impl Iterator<Item = &PartialResult> {
+        let marks = self.recipe.reversal.iter().flat_map(|reversal| &reversal.output.partial);
+        marks.filter(move |mark| mark.update == number && mark.since.is_none())
+    }
+
+    fn is_updating_sink(&self, uid: &str) -> bool {
+        let graph = &self.old.graph;
+        graph.operators.iter().any(|sink| sink.uid.as_deref() == Some(uid) && !graph.changelog(sink.id).is_inserts())
     }
 
     /// Adds the new splits of a table to its sources in the combined graph and in the new version.
@@ -527,6 +540,11 @@ impl State {
                 // The attempt may still be running, and must not complete a snapshot of the old graph.
                 update.history.abandoned_attempt = Some(record.attempt);
                 record.switch(&plan, &mut update, now, &cuts);
+                let marks = plan.exposed_sinks(number).filter(|mark| !mark.has_known_keys);
+                let detail = "the table may hold keys that the old version wrote after its last snapshot";
+                let stale =
+                    marks.map(|mark| PartialResult { detail: detail.to_owned(), since: Some(now), ..mark.clone() });
+                update.history.output.partial.extend(stale.filter(|mark| plan.is_updating_sink(&mark.uid)));
             }
             UpdateChange::Fail(error) => record.abandon_update(&plan, &mut update, switched_at, Some(error)),
             UpdateChange::Cancel => record.abandon_update(&plan, &mut update, switched_at, None),

@@ -58,6 +58,7 @@ pub(super) fn extend(
     let mut history = OutputHistory {
         former_sinks: input.output.former_sinks.clone(),
         abandoned_sinks: input.output.abandoned_sinks.clone(),
+        abandoned_queries: input.output.abandoned_queries.clone(),
         partial: partial_results(input, tables, next, sinks),
         ..OutputHistory::default()
     };
@@ -66,6 +67,7 @@ pub(super) fn extend(
     {
         let identity = input.identities.of(&filled.spec.connector);
         history.former_sinks.retain(|former| former.relation(&identity) != TableRelation::Same);
+        history.abandoned_queries.retain(|(abandoned, _)| abandoned.relation(&identity) != TableRelation::Same);
         history.abandoned_sinks.retain(|abandoned| abandoned.relation(&identity) != TableRelation::Same);
     }
     for old in Sink::all(&input.job.graph).filter(|old| find(input.graph, old.uid()).is_none()) {

@@ -6,13 +6,17 @@
 //! Invariant: until its first snapshot, the new version writes only keys that are in one of these states, or that the old
 //! version writes too when it reads the same input again.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
+
 use weir_types::changelog::Takes;
-use weir_types::connector::{SinkStorage, TableRelation};
+use weir_types::connector::{SinkStorage, TableIdentity, TableRelation};
+use weir_types::graph::OperatorSpec;
 use weir_types::output::CommittedSink;
 use weir_types::update::{PartialResult, PathGraph, ResultPath, Reversal, SinkCorrection, Undo, UpdateRecipe};
 
 use super::UpdateInput;
 use super::history::{has_known_keys, has_partial_input};
+use super::operators::upstream;
 use super::results::old_paths;
 use super::sink_table::{Sink, SinkTable};
 use super::sinks::{SinkEffect, SinkPlan, correction};
@@ -38,7 +42,11 @@ pub(super) fn plan(input: &UpdateInput<'_>, tables: &[SinkTable<'_>], sinks: &Si
     let mut undo = Undo { corrections: Vec::new(), output: input.output.clone() };
     for table in tables.iter().filter(|table| table.new.iter().any(shows_new_results)) {
         let identity = input.identities.of(&table.new[0].spec.connector);
-        if table.old.is_empty() && !output.abandoned_sinks.contains(&identity) {
+        if table.old.is_empty() {
+            let query = (identity.clone(), query_hash(input, &table.new));
+            output.abandoned_queries.retain(|known| *known != query);
+            output.abandoned_queries.push(query);
+            output.abandoned_sinks.retain(|known| *known != identity);
             output.abandoned_sinks.push(identity);
         }
         let has_known_keys = has_known_keys(input, table);
@@ -60,6 +68,7 @@ pub(super) fn plan(input: &UpdateInput<'_>, tables: &[SinkTable<'_>], sinks: &Si
         }
     }
     undo.output.abandoned_sinks.clone_from(&output.abandoned_sinks);
+    undo.output.abandoned_queries.clone_from(&output.abandoned_queries);
     let undo = (undo.output != output).then_some(undo);
     recipe.reversal = Some(Reversal { sql: input.job.sql.clone(), explain: input.job.plan.clone(), output, undo });
 }
@@ -105,7 +114,26 @@ pub(super) fn may_keep_abandoned_rows(input: &UpdateInput<'_>, sinks: &[Sink<'_>
     sinks.iter().any(|sink| {
         let table = input.identities.of(&sink.spec.connector);
         let changes = input.graph.changelog(sink.operator.id);
-        (changes.delete || changes.update_before)
-            && input.output.abandoned_sinks.iter().any(|old| old.relation(&table) != TableRelation::Different)
+        let is_same_table = |old: &TableIdentity| old.relation(&table) != TableRelation::Different;
+        let is_other_query =
+            |(old, hash): &(TableIdentity, u64)| is_same_table(old) && *hash != query_hash(input, sinks);
+        ((changes.delete || changes.update_before) && input.output.abandoned_sinks.iter().any(is_same_table))
+            || input.output.abandoned_queries.iter().any(is_other_query)
     })
+}
+
+/// Returns a hash of the computation of some statements. Another build may compute another one, which only causes a rejection.
+fn query_hash(input: &UpdateInput<'_>, sinks: &[Sink<'_>]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for feeder in sinks.iter().flat_map(|sink| upstream(input.graph, sink.operator.id, |_| false)) {
+        match &feeder.spec {
+            // The options of a table can contain secrets.
+            OperatorSpec::Source(scan) => {
+                format!("{:?}", (&feeder.uid, &scan.scan_schema, &scan.calc)).hash(&mut hasher)
+            }
+            other if other.table().is_some() => feeder.uid.hash(&mut hasher),
+            other => format!("{other:?}").hash(&mut hasher),
+        }
+    }
+    hasher.finish()
 }

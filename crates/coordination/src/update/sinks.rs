@@ -9,7 +9,7 @@ use weir_types::connector::{SinkStorage, TableRelation};
 use weir_types::graph::Operator;
 use weir_types::ids::OperatorId;
 use weir_types::migration::StateVerdict;
-use weir_types::update::{ResultPath, SinkCorrection};
+use weir_types::update::{PartialResult, ResultPath, SinkCorrection};
 
 use super::dead_letters::new_failures;
 use super::operators::{downstream, is_stateful, uid, upstream};
@@ -258,9 +258,9 @@ fn is_in_state(input: &UpdateInput<'_>, old: &[Sink<'_>], new: &[Sink<'_>]) -> b
 /// make the table exact, only the first update after the cause does it.
 fn needs_repair(input: &UpdateInput<'_>, table: &SinkTable<'_>) -> bool {
     let is_due = |old: &Sink<'_>| {
-        input
-            .partial_results(old.uid())
-            .any(|partial| !input.has_unknown_rows(old.uid()) || partial.update.saturating_add(1) == input.number)
+        // A job counts its updates from 1, also if it has inherited the cause from its predecessor.
+        let is_first = |partial: &PartialResult| input.number == 1 || partial.update.saturating_add(1) == input.number;
+        input.partial_results(old.uid()).any(|partial| !input.has_unknown_rows(old.uid()) || is_first(partial))
     };
     table.old.iter().any(is_due)
         && !needs_old_rows(table.new[0])

@@ -95,6 +95,9 @@ pub struct JobContext {
     pub restored_from: Option<JobId>,
     /// Whether the job stops after the snapshot.
     pub is_final: bool,
+    /// The sinks that may receive rows of another version after the snapshot, at which an update switches.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub exposed_sinks: Vec<String>,
 }
 
 /// An operator whose uid is derived from the options of a table.

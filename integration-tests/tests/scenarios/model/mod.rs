@@ -63,6 +63,7 @@ impl Scenario {
         }
         scenario.add_expiry_and_rollback(&mut generator(seed, "expiry"));
         scenario.add_resync(&mut generator(seed, "resync"));
+        scenario.add_cancellation(&mut generator(seed, "cancellation"));
         scenario
     }
 
@@ -86,6 +87,16 @@ impl Scenario {
             let kill = (random.below(2) == 0).then(|| (Process::draw(random), UpdateState::draw(random)));
             let position = 1 + random.below(self.steps.len() as u64) as usize;
             self.steps.insert(position, Step::Resync(kill));
+        }
+    }
+
+    /// Lets one of the updates have a first try that is cancelled.
+    fn add_cancellation(&mut self, random: &mut Random) {
+        if let Some(position) = self.steps.iter().rposition(|step| matches!(step, Step::Update(..)))
+            && let Step::Update(edits, _) = self.steps[position].clone()
+            && random.below(4) == 0
+        {
+            self.steps.splice(position..position, [Step::CancelUpdate(edits, UpdateState::draw(random)), Step::Check]);
         }
     }
 

@@ -51,6 +51,8 @@ pub(crate) enum Step {
     Rescale(Parallelism),
     /// Updates the job, and feeds it meanwhile.
     Update(Vec<(Edit, usize)>, Option<UpdateFault>),
+    /// Starts an update, and cancels it once it has reached a state.
+    CancelUpdate(Vec<(Edit, usize)>, UpdateState),
     /// Waits until the job has read all input, and deletes the records of the first table.
     Expire,
     /// Updates the job with `--from-now`.
@@ -123,6 +125,10 @@ impl Step {
             Self::Update(edits, fault) => {
                 job.edited(edits).is_some() && (fault.is_none() || (is_exactly_once && tolerates_faults))
             }
+            // An abandoned table keeps its rows, so a later update could not add it again.
+            Self::CancelUpdate(edits, _) => {
+                tolerates_replay && job.edited(edits).is_some_and(|new| new.destinations == job.destinations)
+            }
             Self::Expire => setup.has_expiring_input(),
             Self::UpdateFromNow(edit) => job.edited_from_now(*edit, 0).is_some(),
             Self::Rollback => true,
@@ -157,6 +163,7 @@ impl Step {
             Self::Feed(volume, lag) => vec![format!("volume={volume:?}"), format!("lag={lag:?}")],
             Self::Restore(_) => vec!["step=Restore".to_owned()],
             Self::Rescale(_) => vec!["step=Rescale".to_owned()],
+            Self::CancelUpdate(_, state) => vec![format!("step=CancelUpdate({state:?})")],
             Self::Resync(_) => vec!["step=Resync".to_owned()],
             Self::Update(edits, fault) => {
                 let fault = fault.map(|fault| match fault {

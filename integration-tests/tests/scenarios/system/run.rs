@@ -181,6 +181,7 @@ impl<'a> Run<'a> {
             }
             Step::Rescale(parallelism) => _ = self.deployment.operate(&["rescale", "-p", parallelism.argument()])?,
             Step::Update(edits, fault) => return self.update(edits, *fault),
+            Step::CancelUpdate(edits, state) => return self.cancel_update(edits, *state),
             Step::Expire => self.expire()?,
             Step::UpdateFromNow(edit) => return self.update_from_now(*edit),
             Step::Rollback => return self.roll_back(),

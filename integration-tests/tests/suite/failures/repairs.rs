@@ -216,3 +216,33 @@ async fn a_changelog_after_kept_state_is_resumed_from_now() {
     assert_eq!(Vec::from_iter(changes.iter().filter_map(|change| total(change, "before"))), [1]);
     assert_eq!(Vec::from_iter(changes.iter().filter_map(|change| total(change, "after"))), [1, 11]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_could_not_read_its_snapshot_is_resumed_from_an_older_one() {
+    let cluster = Cluster::start(1, 1);
+    let script = TOTALS.replace("exactly-once", "at-least-once");
+    measure(&cluster, "1");
+    let first = submit(&cluster, &script, &["--name", "totals"]);
+    has_read(&cluster, &first, 1).await;
+    cluster.weir_json(&["savepoint", &first]);
+    measure(&cluster, "10");
+    has_read(&cluster, &first, 2).await;
+    let newest = cluster.weir_json(&["checkpoint", &first]);
+    cluster.weir_json(&["suspend", "totals"]);
+    let directory = newest["directory"].as_str().expect("a directory");
+    for file in std::fs::read_dir(format!("{directory}/../shared")).expect("state files") {
+        std::fs::remove_file(file.expect("a file").path()).expect("a deletion");
+    }
+
+    let second = id(&cluster.weir_json(&["resume", "-d", "totals"]));
+    job_in_state(&cluster, &second, JobState::Failed).await;
+    let third = id(&cluster.weir_json(&["resume", "totals"]));
+    measure(&cluster, "100");
+    covering(&cluster, &third, 3).await;
+    assert_eq!(read(&cluster, "test/out").last().expect("a row")["total"], 111);
+
+    cluster.weir_json(&["suspend", "totals"]);
+    let rekeyed = cluster.write("rekeyed.sql", &script.replace("KEY (sensor)", "KEY (sensor, total)"));
+    let rejected = cluster.weir(&["resume", "totals", &rekeyed, "--from-now"]);
+    assert!(rejected.stderr.contains("another primary key"), "{}", rejected.stderr);
+}

@@ -4,7 +4,7 @@ use super::{Effect, Run};
 use crate::model::job::{Edit, FromNowEdit, Job};
 use crate::model::query::PERIOD;
 use crate::model::setup::Operation;
-use crate::model::step::{Lag, UpdateFault, Volume};
+use crate::model::step::{Lag, UpdateFault, UpdateState, Volume};
 use crate::oracle::FormerVersion;
 use crate::system::deployment::items;
 use crate::system::{Failure, Result, Symptom};
@@ -48,6 +48,22 @@ impl Run<'_> {
             return self.update(edits, None);
         }
         self.complete_update(new)
+    }
+
+    pub(super) fn cancel_update(&mut self, edits: &[(Edit, usize)], state: UpdateState) -> Result<Effect> {
+        let new = self.job.edited(edits).expect("applicable edits");
+        let file = self.script_file(&new);
+        if let Err(failure) = self.begin_update(&[&file, "-d"])? {
+            // The update that follows decides whether the rejection is allowed.
+            return if is_rejection(&failure) { Ok(Effect::Omitted) } else { Err(failure) };
+        }
+        self.feed(Volume::Small, Lag::None);
+        self.deployment.update_in(&format!("{state:?}").to_uppercase())?;
+        match self.deployment.weir(&["update", &self.deployment.job_id, "--cancel"]) {
+            Ok(_) => self.deployment.eventually(|| self.deployment.operate(&["checkpoint"])).map(|_| Effect::Applied),
+            Err(failure) if is_rejection(&failure) => self.complete_update(new).map(|_| Effect::Omitted),
+            Err(failure) => Err(failure),
+        }
     }
 
     pub(super) fn update_from_now(&mut self, edit: FromNowEdit) -> Result<Effect> {
