@@ -49,7 +49,6 @@ mod reader;
 mod records;
 #[cfg(test)]
 mod tests;
-pub mod tls;
 mod topic;
 mod transactions;
 mod wire;

@@ -12,7 +12,7 @@ use super::has_word;
 use crate::run;
 
 /// Which of the workspace's own crates each one may link. Lower layers first; binaries never link each other.
-const MAY_LINK: [(&str, &[&str]); 37] = [
+const MAY_LINK: [(&str, &[&str]); 38] = [
     ("weir-time-zones", &[]),
     ("weir-types", &["weir-time-zones"]),
     ("weir-durable", &["weir-types"]),
@@ -22,6 +22,7 @@ const MAY_LINK: [(&str, &[&str]); 37] = [
     ("weir-stored", &["weir-types"]),
     ("weir-functions", &["weir-types", "weir-stored"]),
     ("weir-net", &["weir-types"]),
+    ("weir-tls-client", &["weir-types"]),
     ("weir-storage", &["weir-types", "weir-durable", "weir-net"]),
     ("weir-service", &["weir-types", "weir-net"]),
     ("weir-testkit", &["weir-types"]),
@@ -37,8 +38,8 @@ const MAY_LINK: [(&str, &[&str]); 37] = [
     ("weir-dataflow", &["weir-types", "weir-functions", "weir-state"]),
     ("weir-formats", &["weir-types", "weir-connector-kinds", "weir-functions", "weir-storage"]),
     ("weir-store-client", &["weir-types", "weir-net", "weir-proto"]),
-    ("weir-kafka-client", &["weir-types", "weir-net"]),
-    ("weir-database-client", &["weir-types", "weir-net", "weir-connector-kinds", "weir-kafka-client"]),
+    ("weir-kafka-client", &["weir-types", "weir-net", "weir-tls-client"]),
+    ("weir-database-client", &["weir-types", "weir-net", "weir-connector-kinds", "weir-tls-client"]),
     (
         "weir-stream-store",
         &["weir-types", "weir-net", "weir-access", "weir-durable", "weir-proto", "weir-service", "weir-store-client"],
@@ -73,6 +74,7 @@ const MAY_LINK: [(&str, &[&str]); 37] = [
             "weir-dataflow",
             "weir-store-client",
             "weir-kafka-client",
+            "weir-tls-client",
         ],
     ),
     (

@@ -9,8 +9,8 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method};
 use serde_json::Value;
 use weir_connector_kinds::search::hosts;
-use weir_kafka_client::tls::{Store, TlsOptions, accept_any_certificate};
 use weir_net::outbound::{HostPolicy, HttpClient, HttpUrl};
+use weir_tls_client::{Store, TlsOptions, accept_any_certificate};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 

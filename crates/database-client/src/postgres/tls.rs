@@ -6,7 +6,7 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsConnector;
-use weir_kafka_client::tls::{Store, TlsOptions, accept_any_certificate};
+use weir_tls_client::{Store, TlsOptions, accept_any_certificate};
 use weir_types::{Error, Result};
 
 use super::{Stream, connection_lost};

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_net::outbound::HostPolicy;
+pub use weir_tls_client::Secret;
 use weir_types::{Error, Result};
 
 use crate::records::Compression;
@@ -237,22 +238,6 @@ impl fmt::Display for Address {
         } else {
             write!(f, "{}:{}", self.host, self.port)
         }
-    }
-}
-
-/// A string that `Debug` does not show.
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub struct Secret(pub(crate) String);
-
-impl From<&str> for Secret {
-    fn from(text: &str) -> Self {
-        Self(text.to_owned())
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(hidden)")
     }
 }
 

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use weir_net::outbound::{HostPolicy, HttpUrl};
+use weir_tls_client::{Store, TlsOptions};
 use weir_types::{Code, Error, Result};
 
 use super::Secret;
 use super::jaas::Jaas;
 use super::msk_iam::{IamLogin, MSK_IAM};
 use super::properties::Properties;
-use crate::tls::{Store, TlsOptions};
 
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const MECHANISMS_HINT: &str =

@@ -1,11 +1,11 @@
 //! The security protocol and its TLS settings.
 
+use weir_tls_client::{Store, TlsOptions, TlsVersions};
 use weir_types::{Code, Error, Result};
 
 use super::Secret;
 use super::properties::Properties;
 use super::sasl::Login;
-use crate::tls::{Store, TlsOptions, TlsVersions};
 
 /// The encryption and authentication of a connection.
 #[derive(Clone, Debug)]

@@ -9,10 +9,10 @@ use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use weir_tls_client::TlsOptions;
 use weir_types::{Code, Error, Result};
 
 use super::{WRONG_LISTENER, lost};
-use crate::tls::TlsOptions;
 
 /// Caches the TLS configuration, so that connections share the parsed stores and can resume sessions.
 #[derive(Default)]

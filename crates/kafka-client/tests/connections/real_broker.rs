@@ -9,7 +9,7 @@ use weir_types::Result;
 
 macro_rules! testdata {
     ($name:literal) => {
-        concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/", $name)
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../tls-client/testdata/", $name)
     };
 }
 
@@ -44,8 +44,8 @@ async fn mutual_tls(kafka: &Kafka) {
         &[("ssl.keystore.location", testdata!("client-openssl-legacy.p12")), ("ssl.keystore.type", "PKCS12")],
         &[("ssl.keystore.location", testdata!("client-ec.p12"))],
         &[
-            ("ssl.keystore.key", include_str!("../../testdata/key-sha1-3des.pem")),
-            ("ssl.keystore.certificate.chain", include_str!("../../testdata/client.pem")),
+            ("ssl.keystore.key", include_str!("../../../tls-client/testdata/key-sha1-3des.pem")),
+            ("ssl.keystore.certificate.chain", include_str!("../../../tls-client/testdata/client.pem")),
             ("ssl.key.password", "key-secret"),
         ],
     ];

@@ -1,6 +1,6 @@
 //! TLS client settings from the trust stores and key stores that Java clients use: JKS, PKCS#12 and PEM.
 //!
-//! Nothing here is specific to Kafka's protocol, so other clients that take Java's `ssl.*` options can use it too.
+//! The Kafka client, the PostgreSQL client and the Elasticsearch sink share these settings. This crate opens no connection.
 
 mod certificate;
 mod chain;
@@ -12,6 +12,7 @@ mod tests;
 mod unverified;
 mod verifier;
 
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -20,7 +21,6 @@ use rustls::crypto::ring;
 use rustls::version::{TLS12, TLS13};
 use weir_types::{Error, Result};
 
-use crate::config::Secret;
 use identity::Identities;
 pub use unverified::accept_any_certificate;
 use verifier::ServerVerifier;
@@ -66,6 +66,22 @@ pub enum Store {
         /// The password that protects its integrity and, by default, its keys.
         password: Option<Secret>,
     },
+}
+
+/// A string that `Debug` does not show.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct Secret(pub String);
+
+impl From<&str> for Secret {
+    fn from(text: &str) -> Self {
+        Self(text.to_owned())
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("(hidden)")
+    }
 }
 
 impl Store {

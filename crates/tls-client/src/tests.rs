@@ -1,4 +1,4 @@
-//! Certificates and stores as OpenSSL and keytool write them. `crates/kafka-client/testdata/generate.sh` describes each file.
+//! Certificates and stores as OpenSSL and keytool write them. `crates/tls-client/testdata/generate.sh` describes each file.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -14,8 +14,7 @@ use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use weir_types::{Code, Error, Result};
 
-use super::Store;
-use crate::config::Secret;
+use crate::{Secret, Store};
 
 /// The maximum size of a store file. For comparison, Java's default trust store is about 150 KiB.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -182,10 +181,10 @@ mod tests {
 
     /// Key stores that are parsed without a checksum check when they are read without a password.
     const STORES: [&[u8]; 4] = [
-        include_bytes!("../../../testdata/client.jks"),
-        include_bytes!("../../../testdata/client-unprotected.p12"),
-        include_bytes!("../../../testdata/key-pbes2-aes.pem"),
-        include_bytes!("../../../testdata/key-openssl-aes.pem"),
+        include_bytes!("../../testdata/client.jks"),
+        include_bytes!("../../testdata/client-unprotected.p12"),
+        include_bytes!("../../testdata/key-pbes2-aes.pem"),
+        include_bytes!("../../testdata/key-openssl-aes.pem"),
     ];
 
     proptest! {
