@@ -2,12 +2,12 @@
 
 use der::asn1::AnyRef;
 use der::oid::AssociatedOid;
-use der::oid::db::rfc5912::SHA_1_WITH_RSA_ENCRYPTION;
-use der::{Decode, Encode, Reader, SliceReader};
-use ring::signature::{RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY, UnparsedPublicKey};
+use der::{Decode, Encode, Reader, SliceReader, Tag};
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer};
 use webpki::RawPublicKeyEntity;
 use x509_cert::certificate::{CertificateInner, Raw, TbsCertificateInner};
+use x509_cert::ext::Extension;
+use x509_cert::ext::pkix::BasicConstraints;
 use x509_cert::name::Name;
 
 /// A parsed certificate.
@@ -17,7 +17,7 @@ pub(super) struct Certificate {
     pub(super) public_key: SubjectPublicKeyInfoDer<'static>,
     parsed: CertificateInner<Raw>,
     /// The signed part as it was encoded. Encoding the parsed form again could change it.
-    signed_bytes: Vec<u8>,
+    pub(super) signed_bytes: Vec<u8>,
 }
 
 impl Certificate {
@@ -48,38 +48,32 @@ impl Certificate {
 
     /// Whether this certificate names the other one's subject as its issuer. This does not verify the signature.
     pub(super) fn names_as_issuer(&self, other: &Self) -> bool {
-        is_same_name(self.fields().issuer(), other.fields().subject())
+        canonical_name(self.fields().issuer())
+            .is_ok_and(|issuer| Ok(issuer) == canonical_name(other.fields().subject()))
     }
 
-    /// Whether the issuer's key has signed this certificate with one of the algorithms.
-    pub(super) fn is_signed_by(&self, issuer: &Self, algorithms: &[&dyn SignatureVerificationAlgorithm]) -> bool {
-        let Some(signature) = self.signature() else { return false };
-        let declared = self.fields().signature().oid.to_der().unwrap_or_default();
-        let mut matching = algorithms.iter().filter(|algorithm| algorithm.signature_alg_id().starts_with(&declared));
-        matching.any(|algorithm| verify(&issuer.public_key, *algorithm, &self.signed_bytes, signature))
-    }
-
-    /// Whether the issuer's key has signed this certificate with RSA and SHA-1, which webpki does not offer.
-    pub(super) fn is_signed_with_sha1_by(&self, issuer: &Self) -> bool {
-        let key = issuer.fields().subject_public_key_info().subject_public_key.raw_bytes();
-        let key = UnparsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA1_FOR_LEGACY_USE_ONLY, key);
-        self.signature().is_some_and(|signature| key.verify(&self.signed_bytes, signature).is_ok())
-    }
-
-    /// Whether the signature's algorithm and its parameters are among the algorithms, or are RSA with SHA-1.
-    pub(super) fn has_supported_signature(&self, algorithms: &[&dyn SignatureVerificationAlgorithm]) -> bool {
-        let declared = self.fields().signature();
-        let encoded = declared.to_der().unwrap_or_default();
-        declared.oid == SHA_1_WITH_RSA_ENCRYPTION
-            || algorithms.iter().any(|algorithm| encoded.ends_with(&algorithm.signature_alg_id()))
-    }
-
-    /// Returns the signature, unless the certificate contradicts itself about the algorithm.
-    fn signature(&self) -> Option<&[u8]> {
+    /// The signature, unless the certificate contradicts itself about the algorithm.
+    pub(super) fn signature(&self) -> Option<&[u8]> {
         if self.parsed.signature_algorithm().oid != self.fields().signature().oid {
             return None;
         }
         self.parsed.signature().as_bytes()
+    }
+
+    /// The extensions, of which a version 1 certificate has none.
+    pub(super) fn extensions(&self) -> impl Iterator<Item = &Extension> {
+        self.fields().extensions().into_iter().flatten()
+    }
+
+    /// The basic constraints, if they mark the certificate as a CA.
+    pub(super) fn ca_constraints(&self) -> Option<BasicConstraints> {
+        self.extension::<BasicConstraints>().ok().flatten().filter(|constraints| constraints.ca)
+    }
+
+    /// Whether the path length constraint, if any, allows this many intermediate CAs below the certificate.
+    pub(super) fn allows_intermediates(&self, count: usize) -> bool {
+        let limit = self.ca_constraints().and_then(|constraints| constraints.path_len_constraint);
+        limit.is_none_or(|limit| count <= usize::from(limit))
     }
 }
 
@@ -93,11 +87,17 @@ pub(super) fn verify(
     RawPublicKeyEntity::try_from(key).and_then(|key| key.verify_signature(algorithm, message, signature)).is_ok()
 }
 
-/// Compares names without regard to letter case and string type, in which keytool and OpenSSL differ.
-fn is_same_name(left: &Name, right: &Name) -> bool {
-    left.iter().count() == right.iter().count()
-        && left
-            .iter()
-            .zip(right.iter())
-            .all(|(a, b)| a.oid == b.oid && a.value.value().eq_ignore_ascii_case(b.value.value()))
+/// Encodes a name in lower case and with one string type, because keytool and OpenSSL differ in both.
+pub(super) fn canonical_name(name: &Name) -> der::Result<Vec<u8>> {
+    let mut attributes = Vec::new();
+    for attribute in name.iter() {
+        let value = encode(Tag::Utf8String, &[attribute.value.value().to_ascii_lowercase()])?;
+        attributes.push(encode(Tag::Set, &[encode(Tag::Sequence, &[attribute.oid.to_der()?, value])?])?);
+    }
+    encode(Tag::Sequence, &attributes)
+}
+
+/// Encodes a DER value from the parts of its contents.
+pub(super) fn encode(tag: Tag, parts: &[Vec<u8>]) -> der::Result<Vec<u8>> {
+    AnyRef::new(tag, &parts.concat())?.to_der()
 }

@@ -9,7 +9,7 @@ use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
 use super::certificate::Certificate;
-use super::chain::{malformed, rejected};
+use super::rejection::{malformed, rejected};
 
 /// Verifies that a certificate is valid for a host. The common name is used only for a DNS host, and only if the
 /// certificate has no DNS alternative name.

@@ -2,10 +2,11 @@
 //!
 //! The Kafka client, the PostgreSQL client and the Elasticsearch sink share these settings. This crate opens no connection.
 
+mod adapted;
 mod certificate;
-mod chain;
 mod hostname;
 mod identity;
+mod rejection;
 mod store;
 #[cfg(test)]
 mod tests;

@@ -3,9 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConnection, Connection, ServerConfig, ServerConnection, SignatureScheme};
 use weir_types::Code;
@@ -103,6 +104,61 @@ fn server_certificates_that_java_accepts_are_accepted() {
             "pinned",
         ] {
             assert_eq!(handshake(&options, name, "localhost"), Ok(()), "{name} {versions:?}");
+        }
+    }
+}
+
+/// The reasons for the modules `adapted` and `hostname`, and for trusting a server's own certificate.
+#[test]
+fn webpki_alone_rejects_certificates_that_java_accepts() {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add_parsable_certificates([certificates("trust.pem"), certificates("adapted-ca.pem")].concat());
+    let verify = |name: &str| {
+        let chain = certificates(&format!("server-{name}.pem"));
+        let server = webpki::EndEntityCert::try_from(&chain[0])?;
+        let algorithms = ring::default_provider().signature_verification_algorithms.all;
+        let usage = webpki::KeyUsage::server_auth();
+        server.verify_for_usage(algorithms, &roots.roots, &chain[1..], UnixTime::now(), usage, None, None)?;
+        server.verify_is_valid_for_subject_name(&"localhost".try_into().unwrap())
+    };
+    assert_eq!(verify("v3"), Ok(()));
+    for (name, reason) in [
+        ("v1", "UnsupportedCertVersion"),
+        ("common-name", "CertNotValidForName"),
+        ("ca-flag", "CaUsedAsEndEntity"),
+        ("self-signed", "CaUsedAsEndEntity"),
+        ("by-sub-policy", "UnsupportedCriticalExtension"),
+        ("adapted-sha1", "UnsupportedSignatureAlgorithm"),
+        ("adapted-any-usage", "RequiredEkuNotFound"),
+        ("adapted-issuer-case", "UnknownIssuer"),
+    ] {
+        let error = format!("{:?}", verify(name).unwrap_err());
+        assert!(error.starts_with(reason), "{name}: {error}");
+        let trust_store = if name.starts_with("adapted") { "adapted-ca.pem" } else { "trust.pem" };
+        assert_eq!(handshake(&trusting(trust_store, None), name, "localhost"), Ok(()), "{name}");
+    }
+}
+
+/// The adapted form omits parts of a certificate, but the signature must still cover them.
+#[test]
+fn a_chain_with_any_flipped_bit_is_rejected() {
+    let options = TlsOptions { accepts_any_host: true, ..trusting("trust.pem", None) };
+    let verifier = ServerVerifier::new(&options, ring::default_provider().signature_verification_algorithms).unwrap();
+    let is_valid = |chain: &[CertificateDer<'_>]| {
+        verifier
+            .verify_server_cert(&chain[0], &chain[1..], &"localhost".try_into().unwrap(), &[], UnixTime::now())
+            .is_ok()
+    };
+    for (name, index) in [("v1", 0), ("ca-flag", 0), ("sha1", 0), ("by-sub-policy", 1)] {
+        let mut chain = certificates(&format!("server-{name}.pem"));
+        assert!(is_valid(&chain), "{name}");
+        let original = Certificate::parse(&chain[index]).unwrap();
+        // The signed part follows a header of four bytes.
+        for position in (4..4 + original.signed_bytes.len()).chain([original.der.len() - 1]) {
+            let mut damaged = original.der.to_vec();
+            damaged[position] ^= 1 << (position % 8);
+            chain[index] = damaged.into();
+            assert!(!is_valid(&chain), "{name} {position}");
         }
     }
 }

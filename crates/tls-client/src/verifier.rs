@@ -1,11 +1,14 @@
 //! Verifies the server's certificate and its handshake signature.
 //!
-//! webpki is tried first. It implements the rules for public web sites, which many certificates of private CAs do not
-//! meet, so a certificate that it rejects is validated again from scratch by Java's rules (see [`chain`] and
-//! [`hostname`]). webpki treats every anchor as a CA and ignores key usages, so both are checked separately.
+//! webpki builds and validates every chain. It implements the rules for public web sites, which many certificates of
+//! private CAs do not meet, so a chain that it rejects is given to it again in an [`adapted`] form. webpki treats every
+//! anchor as a CA and ignores key usages, so both are checked on the path that it has found.
+//!
+//! A server certificate that is itself in the trust store needs no chain.
 
 use std::sync::Arc;
 
+use der::oid::db::rfc5280::{ID_CE_NAME_CONSTRAINTS, ID_CE_POLICY_CONSTRAINTS};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
@@ -13,10 +16,12 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, OtherError, RootCertStore, SignatureScheme};
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 use weir_types::Result;
+use x509_cert::certificate::Version;
+use x509_cert::ext::pkix;
 
 use super::certificate::{self, Certificate};
-use super::chain::{self, Anchor};
-use super::{TlsOptions, hostname, store};
+use super::rejection::{self, malformed, rejected};
+use super::{TlsOptions, adapted, hostname, store};
 
 /// The server certificate verifier. It rejects a certificate with [`CertificateError::Other`], which holds a
 /// [`weir_types::Error`] that explains the reason.
@@ -40,7 +45,8 @@ impl ServerVerifier {
         };
         let mut roots = RootCertStore::empty();
         // A trust store may also hold the certificates of single servers, whose keys must not vouch for others.
-        let is_ca = |der: &&CertificateDer<'static>| Certificate::parse(der).is_ok_and(|root| chain::is_root_ca(&root));
+        let is_ca =
+            |der: &&CertificateDer<'static>| Certificate::parse(der).is_ok_and(|root| check_root_ca(&root).is_ok());
         roots.add_parsable_certificates(private_roots.iter().chain(&system_roots).filter(is_ca).cloned());
         Ok(Self { roots, private_roots, system_roots, accepts_any_host: options.accepts_any_host, algorithms })
     }
@@ -74,18 +80,35 @@ impl ServerVerifier {
         host: &ServerName<'_>,
         now: UnixTime,
     ) -> Result<()> {
-        let server = Certificate::parse(server).map_err(chain::malformed)?;
+        let server = Certificate::parse(server).map_err(malformed)?;
         if !self.accepts_any_host {
             hostname::verify(&server, host)?;
         }
+        if self.private_roots.contains(&server.der) || self.system_roots.contains(&server.der) {
+            return rejection::check_validity(&server, now);
+        }
         // Anchors are parsed on demand, so that clients which never get here do not keep them in memory.
-        let private = Certificate::parse_all(&self.private_roots).into_iter();
-        let system = Certificate::parse_all(&self.system_roots).into_iter();
-        let anchors: Vec<Anchor> = private
-            .map(|certificate| Anchor { certificate, is_private: true })
-            .chain(system.map(|certificate| Anchor { certificate, is_private: false }))
-            .collect();
-        chain::verify(&server, &Certificate::parse_all(intermediates), &anchors, self.algorithms.all, now)
+        let mut anchors = Certificate::parse_all(&self.private_roots);
+        anchors.extend(Certificate::parse_all(&self.system_roots));
+        let intermediates = Certificate::parse_all(intermediates);
+        let check_path = |issuers: &[&Certificate], anchor: &Certificate| self.check_path(&server, issuers, anchor);
+        adapted::verify(&server, &intermediates, &anchors, self.algorithms.all, now, check_path)
+    }
+
+    /// Applies the restrictions that webpki lacks to a path that it has validated in the adapted form.
+    fn check_path(&self, server: &Certificate, intermediates: &[&Certificate], anchor: &Certificate) -> Result<()> {
+        check_signs_handshakes(server)?;
+        intermediates.iter().try_for_each(|issuer| check_signs_certificates(issuer))?;
+        check_root_ca(anchor)?;
+        if !anchor.allows_intermediates(intermediates.len()) {
+            return Err(rejected(anchor, rejection::PATH_TOO_LONG));
+        }
+        let issued = || [server].into_iter().chain(intermediates.iter().copied());
+        // As in Java, only a CA in the user's trust store may sign with SHA-1.
+        if issued().any(adapted::uses_sha1) && !self.private_roots.contains(&anchor.der) {
+            return Err(rejected(anchor, "is a public CA, whose chains must not use SHA-1"));
+        }
+        issued().chain([anchor]).try_for_each(check_no_constraints)
     }
 }
 
@@ -140,9 +163,43 @@ fn check_key_usages(path: &VerifiedPath<'_>) -> Result<(), webpki::Error> {
     let passes = |der: CertificateDer<'_>, check: fn(&Certificate) -> Result<()>| {
         Certificate::parse(&der).is_ok_and(|certificate| check(&certificate).is_ok())
     };
-    let is_allowed = passes(path.end_entity().der(), chain::check_signs_handshakes)
-        && path.intermediate_certificates().all(|issuer| passes(issuer.der(), chain::check_signs_certificates));
+    let is_allowed = passes(path.end_entity().der(), check_signs_handshakes)
+        && path.intermediate_certificates().all(|issuer| passes(issuer.der(), check_signs_certificates));
     if is_allowed { Ok(()) } else { Err(webpki::Error::UnknownIssuer) }
+}
+
+/// Rejects constraints, because webpki applies them neither to common names nor to Java's wildcards, and ignores policies.
+fn check_no_constraints(certificate: &Certificate) -> Result<()> {
+    let constraints = [ID_CE_NAME_CONSTRAINTS, ID_CE_POLICY_CONSTRAINTS];
+    if certificate.extensions().any(|extension| constraints.contains(&extension.extn_id)) {
+        return Err(rejection::constrained(certificate));
+    }
+    Ok(())
+}
+
+/// Checks that a trusted certificate may issue certificates.
+fn check_root_ca(anchor: &Certificate) -> Result<()> {
+    // A version 1 certificate has no extensions that could mark it as a CA.
+    if anchor.fields().version() != Version::V1 && anchor.ca_constraints().is_none() {
+        return Err(rejected(anchor, rejection::NOT_A_CA));
+    }
+    check_signs_certificates(anchor)
+}
+
+/// Checks the key usage of a server's certificate. Every supported cipher suite signs the handshake.
+fn check_signs_handshakes(server: &Certificate) -> Result<()> {
+    if server.extension::<pkix::KeyUsage>().map_err(malformed)?.is_some_and(|usage| !usage.digital_signature()) {
+        return Err(rejected(server, "has a key usage that does not allow signatures"));
+    }
+    Ok(())
+}
+
+/// Checks the key usage of a CA's certificate.
+fn check_signs_certificates(issuer: &Certificate) -> Result<()> {
+    if issuer.extension::<pkix::KeyUsage>().map_err(malformed)?.is_some_and(|usage| !usage.key_cert_sign()) {
+        return Err(rejected(issuer, "has a key usage that does not allow issuing certificates"));
+    }
+    Ok(())
 }
 
 /// Extracts a certificate's public key, trying webpki's parser first and then the lenient one.

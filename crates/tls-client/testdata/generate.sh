@@ -75,6 +75,14 @@ cat last.pem >> "$out/server-by-sub-deep.pem"
 cp server.key "$out/server-key.pem"
 cat ca.pem ca-v1.pem ca-constrained.pem ca-no-signing.pem trusted-leaf.pem server-{pinned,self-signed,expired}.pem > "$out/trust.pem"
 
+# Certificates that each differ in one respect from those that webpki accepts.
+rsa_key adapted; issue adapted 'Adapted CA' adapted $is_ca
+cp adapted.key lower-case.key; issue lower-case 'adapted ca' lower-case $is_ca
+digest=sha1 server adapted-sha1 adapted subjectAltName=DNS:localhost
+server adapted-any-usage adapted subjectAltName=DNS:localhost extendedKeyUsage=anyExtendedKeyUsage
+server adapted-issuer-case lower-case subjectAltName=DNS:localhost
+cp adapted.pem "$out/adapted-ca.pem"
+
 rsa_key client; issue client client sub-valid
 cat client.pem sub-valid.pem > "$out/client.pem"
 encrypt() { openssl pkcs8 -topk8 -provider legacy -provider default -in client.key -passout pass:key-secret "${@:2}" -out "$out/key-$1.pem"; }
