@@ -7,7 +7,7 @@ use std::{fmt, io, thread};
 use metrics::counter;
 use object_store::path::Path;
 use tokio::runtime::{Builder, Runtime};
-use weir_net::outbound::HostPolicy;
+use weir_net::outbound::{HostPolicy, jittered};
 use weir_types::location::{Bucket, ObjectUrl, Provider};
 use weir_types::{Error, Result};
 
@@ -103,7 +103,7 @@ impl Requester {
             }
             counter!("weir_object_store_retries_total", "operation" => operation).increment(1);
             tracing::debug!(operation, %url, %failure, "retrying a request to an object store");
-            thread::sleep(Duration::from_millis(rand::random_range(PAUSES_MS[retries] / 2..=PAUSES_MS[retries])));
+            thread::sleep(jittered(Duration::from_millis(PAUSES_MS[retries])));
             retries += 1;
         }
     }

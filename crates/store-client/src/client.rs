@@ -11,6 +11,7 @@ use tonic::Streaming;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
+use weir_net::outbound::Retry;
 use weir_net::{Channel, Credentials, Dial, Whom};
 use weir_proto::convert::store::{cut_to_pb, format_to_pb, list_from_pb};
 use weir_proto::list::List;
@@ -20,7 +21,6 @@ use weir_proto::pb::store::v1 as pb;
 use weir_proto::pb::store::v1::quotas_client::QuotasClient;
 use weir_proto::pb::store::v1::streams_client::StreamsClient;
 use weir_proto::{from_status, pb::common::v1 as common};
-use weir_types::backoff::Backoff;
 use weir_types::ids::{ClusterId, Epoch, PartitionId, PinHolder, ProducerId, StoreId, Term};
 use weir_types::quota::{QuotaLevel, Quotas, StreamUsage};
 use weir_types::store::{
@@ -184,15 +184,7 @@ impl StoreClient {
     /// `UNAVAILABLE` if it does not.
     pub async fn wait_ready(&self, patience: Duration) -> Result<()> {
         let deadline = tokio::time::Instant::now() + patience;
-        let mut backoff = Backoff::default();
-        loop {
-            match self.list_streams(Some(NO_SCOPE)).await {
-                Err(error) if error.code.is_retryable() && tokio::time::Instant::now() < deadline => {
-                    tokio::time::sleep_until(deadline.min(tokio::time::Instant::now() + backoff.failed())).await;
-                }
-                answered => return answered.map(drop),
-            }
-        }
+        Retry::default().until(deadline).run(|| self.list_streams(Some(NO_SCOPE))).await.map(drop)
     }
 
     /// Creates a stream. With `if_not_exists`, also succeeds if the stream already exists with the same options.

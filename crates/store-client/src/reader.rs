@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tracing::{debug, info};
+use weir_net::outbound::jittered;
 use weir_proto::convert::store::{cut_to_pb, isolation_to_pb};
 use weir_proto::from_status;
 use weir_proto::pb::store::v1 as pb;
@@ -403,7 +404,7 @@ impl Reader {
             self.retry = None;
             return Err(error);
         }
-        self.retry = Some(Retry { since, at: now + backoff.failed(), backoff, error });
+        self.retry = Some(Retry { since, at: now + jittered(backoff.failed()), backoff, error });
         Ok(())
     }
 }

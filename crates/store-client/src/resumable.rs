@@ -7,8 +7,8 @@
 use std::future::Future;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use tracing::{debug, warn};
-use weir_types::backoff::Backoff;
+use tracing::{Instrument, debug, warn_span};
+use weir_net::outbound::Retry;
 use weir_types::error::Facts;
 use weir_types::ids::{Epoch, ProducerId, TransactionId};
 use weir_types::store::{FamilyDecision, TransactionInfo, TransactionSpec, TransactionState};
@@ -202,21 +202,7 @@ async fn committed(client: &StoreClient, stream: &StreamName, name: &ProducerId)
 ///
 /// # Errors
 /// The first error that is not retryable.
-pub async fn patiently<T, F: Future<Output = Result<T>>>(
-    stream: &StreamName,
-    mut call: impl FnMut() -> F,
-) -> Result<T> {
-    let mut backoff = Backoff::default();
-    loop {
-        match call().await {
-            Err(error) if error.code.is_retryable() => {
-                let pause = backoff.failed();
-                if backoff.is_news() {
-                    warn!(%stream, %error, "the stream store is not responding, retrying");
-                }
-                tokio::time::sleep(pause).await;
-            }
-            answered => return answered,
-        }
-    }
+pub async fn patiently<T, F: Future<Output = Result<T>>>(stream: &StreamName, call: impl FnMut() -> F) -> Result<T> {
+    let retry = Retry::with_warning("the stream store is not responding, retrying");
+    retry.run(call).instrument(warn_span!("request", %stream)).await
 }

@@ -1,4 +1,6 @@
 //! The common backoff policy for retry loops: how long to wait before the next attempt, and which failures to log.
+//!
+//! State machines use it directly. Loops that perform I/O use `weir_net::outbound::Retry`, which adds jitter.
 
 use std::time::Duration;
 
@@ -8,7 +10,7 @@ const FIRST: Duration = Duration::from_millis(20);
 const MOST: Duration = Duration::from_secs(1);
 /// The maximum number of failures between two log messages. An outage can last for hours, so failures are logged at
 /// growing intervals. This cap keeps a recent cause in the log.
-const UNSAID_MAX: u32 = 64;
+const SUPPRESSED_MAX: u32 = 64;
 
 /// The backoff state of an operation, which counts the failures since its last success.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,8 +27,8 @@ impl Backoff {
     }
 
     /// Returns whether the latest failure should be logged.
-    pub fn is_news(self) -> bool {
-        self.failures.is_power_of_two() || (self.failures > 0 && self.failures.is_multiple_of(UNSAID_MAX))
+    pub fn should_log(self) -> bool {
+        self.failures.is_power_of_two() || (self.failures > 0 && self.failures.is_multiple_of(SUPPRESSED_MAX))
     }
 
     /// Returns whether the operation has failed since its last success.
@@ -40,12 +42,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_up_to_a_second_and_ever_fewer_failures_are_news() {
+    fn pauses_grow_up_to_a_second_and_ever_fewer_failures_are_logged() {
         let mut backoff = Backoff::default();
-        assert!(!backoff.has_failed() && !backoff.is_news());
+        assert!(!backoff.has_failed() && !backoff.should_log());
         let pauses: Vec<u128> = (0..8).map(|_| backoff.failed().as_millis()).collect();
         assert_eq!(pauses, [20, 40, 80, 160, 320, 640, 1_000, 1_000]);
-        let news = |failures: &u32| Backoff { failures: *failures }.is_news();
-        assert_eq!((1..200).filter(news).collect::<Vec<_>>(), [1, 2, 4, 8, 16, 32, 64, 128, 192]);
+        let is_logged = |failures: &u32| Backoff { failures: *failures }.should_log();
+        assert_eq!((1..200).filter(is_logged).collect::<Vec<_>>(), [1, 2, 4, 8, 16, 32, 64, 128, 192]);
     }
 }

@@ -71,7 +71,7 @@ fn client() -> Result<HttpClient> {
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::internal("could not set up TLS").with_detail(error.to_string()))?;
     let tls = tls.with_root_certificates(roots).with_no_client_auth();
-    Ok(HttpClient { hosts: HostPolicy::default(), tls: Some(Arc::new(tls)), response_bytes_max: ANSWER_BYTES_MAX })
+    Ok(HttpClient::new(HostPolicy::default(), Some(Arc::new(tls)), ANSWER_BYTES_MAX))
 }
 
 async fn get(http: &HttpClient, url: &HttpUrl) -> Result<Bytes> {

@@ -120,7 +120,7 @@ async fn wait_after(error: Error, backoff: &mut Backoff) -> Result<()> {
         return Err(error);
     }
     let pause = backoff.failed();
-    if backoff.is_news() {
+    if backoff.should_log() {
         report::say(&format!("{error}; trying again\n"));
     }
     tokio::time::sleep(pause).await;

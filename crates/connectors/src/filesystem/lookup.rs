@@ -7,7 +7,7 @@ use tracing::info;
 use weir_connector_control::filesystem::listing::TableFiles;
 use weir_connector_kinds::filesystem::{LOOKUP_RELOAD_INTERVAL, files as splits};
 use weir_dataflow::lookup::{Change, LookupContext};
-use weir_types::backoff::Backoff;
+use weir_net::outbound::Retry;
 use weir_types::{Code, Error, Result};
 
 use crate::lookup::{Sender, load};
@@ -17,7 +17,7 @@ pub(super) async fn files(context: &LookupContext, sender: &Sender) -> Result<()
     let spec = &context.spec.table.connector;
     let interval_ms = spec.duration_ms(LOOKUP_RELOAD_INTERVAL, 0)?;
     let mut read = false;
-    let mut backoff = Backoff::default();
+    let mut retry = Retry::default();
     loop {
         let begun = Instant::now();
         let table = &context.spec.table.table;
@@ -36,12 +36,13 @@ pub(super) async fn files(context: &LookupContext, sender: &Sender) -> Result<()
                     return Ok(());
                 }
                 context.warnings.clear(table);
-                (read, backoff) = (true, Backoff::default());
+                read = true;
+                retry.reset();
                 Duration::from_millis(interval_ms)
             }
             // If a reload fails, keep serving the previous rows.
             Err(error) if read => {
-                let pause = backoff.failed();
+                let pause = retry.next_delay();
                 let message = format!("lookup table {table} could not be reloaded, so its previous rows are used");
                 context.warnings.raise(table, Error::unavailable(message).with_detail(error.to_string()));
                 // The failed load may have been expensive, so pause for at least as long as it took.

@@ -148,7 +148,7 @@ impl Link {
                 }
                 Err(error) if error.code.is_retryable() && started.elapsed() < self.reconnect_timeout => {
                     let pause = backoff.failed();
-                    if backoff.is_news() {
+                    if backoff.should_log() {
                         self.report(error);
                     }
                     sleep(pause).await;

@@ -20,11 +20,10 @@ use weir_connector_kinds::kafka::reset::OffsetReset;
 use weir_dataflow::read_schedule::ReadSchedule;
 use weir_dataflow::warnings::SourceWarnings;
 use weir_kafka_client::{Batch, Client, Loss, LossKind, OffsetAt, Position, Reader, TopicPartition};
-use weir_types::backoff::Backoff;
 use weir_types::graph::SourceSpec;
 use weir_types::{Error, Result};
 
-use super::pause;
+use super::broker_retry;
 use super::silence::Silence;
 
 /// How often the task checks for partitions that cannot be fetched.
@@ -238,10 +237,10 @@ impl Feed {
     }
 
     async fn position_at(&mut self, partition: &TopicPartition, at: OffsetAt) -> Result<Position> {
-        let mut backoff = Backoff::default();
+        let mut retry = broker_retry();
         loop {
             match self.client.offsets(std::slice::from_ref(partition), at).await {
-                Err(error) if error.code.is_retryable() => pause(&mut backoff, &error).await,
+                Err(error) if error.code.is_retryable() => retry.wait(&error).await,
                 offsets => {
                     let offset = offsets?.get(partition).copied().unwrap_or(0);
                     return Ok(Position::at(offset));

@@ -16,18 +16,16 @@ mod upsert_buffer;
 
 use async_trait::async_trait;
 use tokio::runtime::Handle;
-use tracing::warn;
 use weir_connector_control::cloud_identity;
 use weir_connector_kinds::kafka::{guarantee, properties};
 use weir_dataflow::sink::{Sink, SinkContext};
 use weir_dataflow::source::{Source, SourceContext};
 use weir_kafka_client::{Client, Config};
-use weir_net::outbound::HostPolicy;
+use weir_net::outbound::{HostPolicy, Retry};
 use weir_storage::CloudIdentity;
-use weir_types::backoff::Backoff;
+use weir_types::Result;
 use weir_types::graph::{ConnectorSpec, SourceSpec};
 use weir_types::output::EXACTLY_ONCE;
-use weir_types::{Error, Result};
 
 use crate::Runtime;
 use crate::former_decoding::RecordDecoders;
@@ -43,13 +41,9 @@ fn client(table: &ConnectorSpec) -> Result<Client> {
     Ok(Client::new(cloud_identity::lend(CloudIdentity::of(table)?, config)))
 }
 
-/// Backs off before retrying a request while the brokers are unavailable.
-async fn pause(backoff: &mut Backoff, error: &Error) {
-    let pause = backoff.failed();
-    if backoff.is_news() {
-        warn!(%error, "Kafka is unavailable, retrying");
-    }
-    tokio::time::sleep(pause).await;
+/// Starts the retries of a request while the brokers are unavailable.
+fn broker_retry() -> Retry {
+    Retry::with_warning("Kafka is unavailable, retrying")
 }
 
 /// The runtime of both `kafka` and `upsert-kafka`, which differ only in their options.

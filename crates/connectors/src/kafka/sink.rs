@@ -25,7 +25,6 @@ use weir_dataflow::dead_letters::{DeadLetter, Rejections};
 use weir_dataflow::element::Batch;
 use weir_dataflow::sink::{Prepared, Sink, SinkContext};
 use weir_kafka_client::{Client, NewRecord, Producer, RejectedRecord, partition_of};
-use weir_types::backoff::Backoff;
 use weir_types::connector::KEY_FIELDS;
 use weir_types::debloat::DebloatTarget;
 use weir_types::graph::ConnectorSpec;
@@ -34,7 +33,7 @@ use weir_types::output::{END_OF_INPUT, EXACTLY_ONCE};
 use weir_types::snapshot::Barrier;
 use weir_types::{Code, Error, Result};
 
-use super::pause;
+use super::broker_retry;
 use super::transactions::Transactions;
 use super::upsert_buffer::UpsertBuffer;
 use crate::changes::{ChangeEncoding, Upserts};
@@ -318,10 +317,10 @@ impl Places {
         if !self.is_fixed && place.is_none() {
             return Ok(None);
         }
-        let mut backoff = Backoff::default();
+        let mut retry = broker_retry();
         let partitions = loop {
             match producer.partitions(topic).await {
-                Err(error) if error.code == Code::Unavailable => pause(&mut backoff, &error).await,
+                Err(error) if error.code == Code::Unavailable => retry.wait(&error).await,
                 partitions => break partitions?.max(1),
             }
         };
@@ -390,10 +389,10 @@ fn report_outcomes(producer: &Producer, rejections: &Rejections, mut letters: Ve
 
 /// Queues records, retrying for as long as the brokers are unavailable. Any other error is returned immediately.
 pub(super) async fn send(producer: &mut Producer, mut records: &[NewRecord<'_>]) -> Result<()> {
-    let mut backoff = Backoff::default();
+    let mut retry = broker_retry();
     while !records.is_empty() {
         match producer.send_some(records).await {
-            Err(error) if error.code == Code::Unavailable => pause(&mut backoff, &error).await,
+            Err(error) if error.code == Code::Unavailable => retry.wait(&error).await,
             queued => records = &records[queued?..],
         }
     }
@@ -418,10 +417,10 @@ impl Output for Sender {
     type Piece = Piece;
 
     async fn start(&mut self) -> Result<()> {
-        let mut backoff = Backoff::default();
+        let mut retry = broker_retry();
         let producer = loop {
             match Producer::open(&self.client).await {
-                Err(error) if error.code.is_retryable() => pause(&mut backoff, &error).await,
+                Err(error) if error.code.is_retryable() => retry.wait(&error).await,
                 opened => break opened?,
             }
         };

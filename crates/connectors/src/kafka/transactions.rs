@@ -8,11 +8,10 @@ use weir_connector_kinds::kafka::TRANSACTION_TIMEOUT;
 use weir_connector_kinds::kafka::transactions::Transaction;
 use weir_dataflow::sink::SinkContext;
 use weir_kafka_client::{Client, Prepared, Producer};
-use weir_types::backoff::Backoff;
 use weir_types::ids::BarrierId;
 use weir_types::{Code, Error, Result};
 
-use super::pause;
+use super::broker_retry;
 
 /// The open and prepared transactions of one sink subtask.
 pub(super) struct Transactions {
@@ -46,10 +45,10 @@ impl Transactions {
 
     /// Begins a transaction unless one is already open.
     pub(super) async fn enter(&mut self, producer: &mut Producer) -> Result<()> {
-        let mut backoff = Backoff::default();
+        let mut retry = broker_retry();
         while self.open_since.is_none() {
             match producer.begin(&self.next.name(&self.family)).await {
-                Err(error) if error.code.is_retryable() => pause(&mut backoff, &error).await,
+                Err(error) if error.code.is_retryable() => retry.wait(&error).await,
                 begun => {
                     begun?;
                     self.open_since = Some(Instant::now());

@@ -65,7 +65,7 @@ impl BulkClient {
         };
         Ok(Self {
             table: name.to_owned(),
-            http: HttpClient { hosts: HostPolicy::of(table)?, tls: None, response_bytes_max: RESPONSE_BYTES_MAX },
+            http: HttpClient::new(HostPolicy::of(table)?, None, RESPONSE_BYTES_MAX),
             tls: TlsOptions { trust_store: store("truststore"), key_store: store("keystore"), ..TlsOptions::default() },
             is_insecure: table.boolean("allow-insecure", false)?,
             urls,
@@ -83,7 +83,7 @@ impl BulkClient {
             if self.is_insecure {
                 accept_any_certificate(&mut config);
             }
-            self.http.tls = Some(Arc::new(config));
+            self.http = self.http.with_tls(Arc::new(config));
         }
         Ok(())
     }

@@ -37,7 +37,8 @@ fn respond(socket: TcpStream, (status, items): Response, requests: &mpsc::Sender
     requests.send(request).map_err(io::Error::other)?;
     let items: Vec<_> = items.iter().map(|status| json!({"update": {"status": status}})).collect();
     let body = json!({"items": items}).to_string();
-    write!(stream.get_mut(), "HTTP/1.1 {status} Status\r\nContent-Length: {}\r\n\r\n{body}", body.len())?;
+    let head = format!("HTTP/1.1 {status} Status\r\nConnection: close\r\nContent-Length: {}", body.len());
+    write!(stream.get_mut(), "{head}\r\n\r\n{body}")?;
     stream.get_mut().flush()
 }
 

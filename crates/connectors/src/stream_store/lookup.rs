@@ -3,8 +3,8 @@
 use tracing::info;
 use weir_connector_kinds::stream_store::stream;
 use weir_dataflow::lookup::{Change, LookupContext};
+use weir_net::outbound::Retry;
 use weir_store_client::StoreClient;
-use weir_types::backoff::Backoff;
 use weir_types::store::PartitionInfo;
 use weir_types::stream::Offset;
 use weir_types::{Result, splits};
@@ -15,13 +15,7 @@ use crate::lookup::{Reader, Sender, load};
 pub(super) async fn follow(context: &LookupContext, sender: &Sender) -> Result<()> {
     let name = stream(&context.spec.table.connector)?;
     let client = StoreClient::of(&context.store_address)?;
-    let mut backoff = Backoff::default();
-    let info = loop {
-        match client.describe_stream(&name).await {
-            Err(error) if error.code.is_retryable() => tokio::time::sleep(backoff.failed()).await,
-            described => break described?,
-        }
-    };
+    let info = Retry::default().run(|| client.describe_stream(&name)).await?;
     let split = |from: Offset, info: &PartitionInfo, end| splits::stream_partition(info.partition, from, end);
     let until_now = info.partitions.iter().map(|info| split(info.head, info, Some(info.stable_end))).collect();
     let index = load(context, until_now).await?;

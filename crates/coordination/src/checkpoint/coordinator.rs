@@ -202,8 +202,8 @@ impl Coordinator {
     }
 
     /// Returns whether the next storage failure for the snapshot in flight should be logged.
-    pub(crate) fn is_news(&self) -> bool {
-        self.in_flight.as_ref().is_none_or(InFlight::is_news)
+    pub(crate) fn should_log(&self) -> bool {
+        self.in_flight.as_ref().is_none_or(InFlight::should_log)
     }
 
     /// Subtasks whose acknowledgement the snapshot in flight waits for.

@@ -83,10 +83,10 @@ impl InFlight {
     }
 
     /// Returns whether the next storage failure should be logged.
-    pub(super) fn is_news(&self) -> bool {
+    pub(super) fn should_log(&self) -> bool {
         let mut next = self.backoff;
         next.failed();
-        next.is_news()
+        next.should_log()
     }
 
     /// Returns whether the snapshot can still be aborted and is not being aborted already.

@@ -284,7 +284,7 @@ impl Core {
                 Err(error) => {
                     table.unread = Some(format!("new splits of table {}: {}", source.table, error.message));
                     table.backoff.failed();
-                    if table.backoff.is_news() {
+                    if table.backoff.should_log() {
                         tracing::warn!(%job, table = source.table, code = %error.code, %error, "could not discover new splits");
                     }
                 }

@@ -23,9 +23,9 @@ pub(super) fn passed(turn: &mut Turn<'_>, event: &Event) {
 }
 
 /// Logs an event before the coordinator handles it. Repeated storage failures are logged with decreasing frequency.
-pub(super) fn step(job: &JobId, event: &Event, is_news: bool) {
+pub(super) fn step(job: &JobId, event: &Event, should_log: bool) {
     match event {
-        Event::Marked(_, Err(_)) | Event::Settled(_, Err(_)) if !is_news => {}
+        Event::Marked(_, Err(_)) | Event::Settled(_, Err(_)) if !should_log => {}
         Event::Reserved(snapshot, Ok(())) => tracing::debug!(%job, %snapshot, step = "reserved", "reserved"),
         Event::Reserved(snapshot, Err(error)) => {
             tracing::warn!(%job, %snapshot, step = "refused", code = %error.code, %error, "snapshot refused");

@@ -57,7 +57,7 @@ impl RetryQueue {
         progress.is_under_way = false;
         let pause = progress.backoff.failed();
         self.tries.set(&task, Some(now.plus(pause.as_millis() as u64)));
-        progress.backoff.is_news()
+        progress.backoff.should_log()
     }
 
     /// Removes a task that has succeeded or is no longer needed.

@@ -28,8 +28,8 @@ impl Core {
             }
             return self.answer(turn, request.id.clone(), Err(error));
         }
-        let is_news = self.jobs.get(job).is_none_or(|live| live.coordinator.is_news());
-        log::step(job, &event, is_news);
+        let should_log = self.jobs.get(job).is_none_or(|live| live.coordinator.should_log());
+        log::step(job, &event, should_log);
         log::passed(turn, &event);
         let Some(live) = self.jobs.get_mut(job) else { return };
         for action in live.coordinator.on_event(turn.now.clock, event) {

@@ -134,8 +134,8 @@ async fn post(endpoint: &TokenEndpoint) -> Result<Response<Bytes>> {
         (ACCEPT, HeaderValue::from_static("application/json")),
         (CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded")),
     ]);
-    let client = HttpClient { hosts: hosts.clone(), tls, response_bytes_max: RESPONSE_BYTES_MAX };
-    Box::pin(client.send(Method::POST, url, headers, body.into())).await
+    let client = HttpClient::new(hosts.clone(), tls, RESPONSE_BYTES_MAX);
+    client.send(Method::POST, url, headers, body.into()).await
 }
 
 /// Extracts the token and its lifetime from an HTTP response. All failures are retryable except statuses 400, 401 and

@@ -1,40 +1,90 @@
 //! The HTTP client for all requests to servers outside the cluster.
 //!
-//! Each request has its own connection, so each one is checked against the policy. A redirect is returned to the caller
-//! like any other response. A caller that follows it has to send a new request, which is checked again.
+//! A client has one host policy, one TLS identity and one pool of connections, which its clones share. A connection is
+//! therefore reused only under the policy and the identity with which it was opened. A redirect is returned to the
+//! caller like any other response. A caller that follows it has to send a new request, which is checked again.
+//!
+//! Invariant: a request that may have reached the server is repeated only if its method is idempotent.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Bytes;
-use hyper::client::conn::http1;
-use hyper::header::HOST;
-use hyper::{HeaderMap, Method, Request, Response};
-use hyper_util::rt::TokioIo;
+use http_body_util::{BodyExt, Full};
+use hyper::body::{Body, Bytes, Incoming};
+use hyper::header::{HOST, HeaderValue};
+use hyper::{HeaderMap, Method, Request, Response, Uri};
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig};
+use socket2::SockRef;
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
+use super::pool::{BoxError, HttpConnection, IDLE_TIME_MAX, Pool, RequestBody};
 use super::{HostPolicy, HttpUrl, Proxy, connect};
-use crate::{Connection, Peer, tls};
+use crate::tls;
 
 /// Marks every request of this client. Weir's HTTP servers reject such requests, which also protects the servers on other
 /// machines and behind proxies.
 pub const OUTBOUND_HEADER: &str = "weir-outbound";
 
-/// An HTTP/1.1 client.
+/// The idle time after which a connection is not used for a request that cannot be repeated. It is below the usual
+/// keep-alive timeouts, so that the server does not close the connection while the request is on its way.
+const UNREPEATABLE_IDLE_TIME_MAX: Duration = Duration::from_millis(1500);
+/// The slowest upload that does not count as stalled.
+const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
+
+/// An HTTP/1.1 client that keeps its connections open. A connection runs on the runtime of the request that opened it.
 #[derive(Clone, Debug)]
 pub struct HttpClient {
-    /// The hosts that it may connect to.
-    pub hosts: HostPolicy,
-    /// The TLS settings, which `https` URLs require.
-    pub tls: Option<Arc<ClientConfig>>,
-    /// The maximum size of a response body.
-    pub response_bytes_max: usize,
+    hosts: HostPolicy,
+    tls: Option<Arc<ClientConfig>>,
+    proxy: Option<Proxy>,
+    response_bytes_max: usize,
+    pool: Arc<Pool>,
+    idle_time_max: Duration,
+    unrepeatable_idle_time_max: Duration,
+}
+
+/// The treatment of one request.
+#[derive(Clone, Copy)]
+struct Handling {
+    /// The longest idle time of a connection that the request may reuse.
+    idle_max: Duration,
+    /// Whether the request is sent again if a reused connection ends without a response.
+    may_repeat: bool,
+    /// The longest time without progress.
+    stall_timeout: Duration,
+    /// The error code for a response that is too large.
+    oversize_code: Code,
 }
 
 impl HttpClient {
+    /// Creates a client with an empty pool. `https` URLs require `tls`.
+    pub fn new(hosts: HostPolicy, tls: Option<Arc<ClientConfig>>, response_bytes_max: usize) -> Self {
+        Self {
+            hosts,
+            tls,
+            proxy: None,
+            response_bytes_max,
+            pool: Arc::default(),
+            idle_time_max: IDLE_TIME_MAX,
+            unrepeatable_idle_time_max: UNREPEATABLE_IDLE_TIME_MAX,
+        }
+    }
+
+    /// Returns a client with other TLS settings and its own pool.
+    #[must_use]
+    pub fn with_tls(&self, tls: Arc<ClientConfig>) -> Self {
+        Self { tls: Some(tls), pool: Arc::default(), ..self.clone() }
+    }
+
+    /// Returns a client with its own pool, which connects through a proxy unless the host bypasses it.
+    #[must_use]
+    pub fn with_proxy(&self, proxy: Option<Proxy>) -> Self {
+        Self { proxy, pool: Arc::default(), ..self.clone() }
+    }
+
     /// Sends a request and reads the whole response. The caller sets the deadline.
     ///
     /// # Errors
@@ -47,60 +97,98 @@ impl HttpClient {
         headers: HeaderMap,
         body: Bytes,
     ) -> Result<Response<Bytes>> {
-        let request = Request::builder().method(method).uri(url.target()).header(HOST, url.authority());
+        let may_repeat = method.is_idempotent();
+        let idle_max = if may_repeat { self.idle_time_max } else { self.unrepeatable_idle_time_max };
+        let handling =
+            Handling { idle_max, may_repeat, stall_timeout: Duration::MAX, oversize_code: Code::Unavailable };
+        let request = Request::builder().method(method).uri(url.target()).body(Full::new(body));
         let mut request = request
-            .header(OUTBOUND_HEADER, "1")
-            .body(Full::new(body))
             .map_err(|error| Error::invalid(format!("{url} is not a valid URL")).with_detail(error.to_string()))?;
-        request.headers_mut().extend(headers);
-        let stream = TokioIo::new(Box::pin(self.open(url)).await?);
-        let (mut sender, connection) = http1::handshake(stream).await.map_err(|error| no_response(url, &error))?;
-        let exchange = async {
-            let (head, body) =
-                sender.send_request(request).await.map_err(|error| no_response(url, &error))?.into_parts();
-            let body = Limited::new(body, self.response_bytes_max).collect().await.map_err(|error| {
-                Error::unavailable(format!("incomplete response from {url}")).with_detail(error.to_string())
-            })?;
-            Ok(Response::from_parts(head, body.to_bytes()))
-        };
-        let drive = async {
-            let _reported_by_the_exchange = connection.await;
-            std::future::pending().await
-        };
-        tokio::select! {
-            response = exchange => response,
-            never = drive => never,
+        *request.headers_mut() = headers;
+        Box::pin(self.exchange(url, request, handling)).await
+    }
+
+    /// Sends a request with an absolute URI, for a caller that retries failures itself. The request is never repeated,
+    /// because a conditional write is not idempotent. `stall_timeout` limits the time without progress, not the whole
+    /// transfer.
+    ///
+    /// # Errors
+    /// As for [`HttpClient::send`], but a response that is too large is an I/O error.
+    pub async fn transfer<B>(&self, mut request: Request<B>, stall_timeout: Duration) -> Result<Response<Bytes>>
+    where
+        B: Body<Data = Bytes, Error: Into<BoxError>> + Clone + Send + 'static,
+    {
+        let uri = request.uri();
+        let (scheme, authority) =
+            uri.scheme().zip(uri.authority()).ok_or_else(|| Error::invalid("the URL of the request is malformed"))?;
+        let origin: HttpUrl = format!("{scheme}://{authority}").parse()?;
+        *request.uri_mut() = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
+        let handling =
+            Handling { idle_max: self.idle_time_max, may_repeat: false, stall_timeout, oversize_code: Code::Io };
+        Box::pin(self.exchange(&origin, request, handling)).await
+    }
+
+    async fn exchange<B>(&self, url: &HttpUrl, mut request: Request<B>, handling: Handling) -> Result<Response<Bytes>>
+    where
+        B: Body<Data = Bytes, Error: Into<BoxError>> + Clone + Send + 'static,
+    {
+        let host = HeaderValue::try_from(url.authority()).map_err(|_| Error::invalid("the host name is malformed"))?;
+        request.headers_mut().entry(HOST).or_insert(host);
+        request.headers_mut().insert(OUTBOUND_HEADER, HeaderValue::from_static("1"));
+        let upload_time = Duration::from_secs(request.body().size_hint().lower() / UPLOAD_BYTES_PER_SECOND_MIN);
+        let response_timeout = handling.stall_timeout.saturating_add(upload_time);
+        let stalled = |error| no_response(url, &error);
+        let origin = url.origin();
+        // Only the first attempt reuses a connection, so there are at most two.
+        let mut pooled = self.pool.take(&origin, handling.idle_max).await;
+        loop {
+            let is_reused = pooled.is_some();
+            let mut connection = match pooled.take() {
+                Some(connection) => connection,
+                None => timeout(handling.stall_timeout, self.open(url)).await.map_err(stalled)??,
+            };
+            let sending = connection.sender.try_send_request(request.clone().map(boxed));
+            match timeout(response_timeout, sending).await.map_err(stalled)? {
+                Ok(response) => {
+                    let (head, body) = response.into_parts();
+                    let body = self.read_body(url, body, handling).await?;
+                    self.pool.put(origin, connection);
+                    return Ok(Response::from_parts(head, body));
+                }
+                Err(mut failure) => {
+                    let is_unsent = failure.take_message().is_some();
+                    if !(is_reused && (is_unsent || handling.may_repeat)) {
+                        return Err(no_response(url, &failure.into_error()));
+                    }
+                }
+            }
         }
     }
 
-    /// Opens a connection for a caller that sends its own requests. Each must carry [`OUTBOUND_HEADER`].
-    ///
-    /// # Errors
-    /// As for [`HttpClient::send`].
-    pub async fn open(&self, url: &HttpUrl) -> Result<Connection> {
-        self.open_through(None, url).await
+    async fn read_body(&self, url: &HttpUrl, mut frames: Incoming, handling: Handling) -> Result<Bytes> {
+        let incomplete =
+            |cause: String| Error::unavailable(format!("incomplete response from {url}")).with_detail(cause);
+        let mut body = Vec::new();
+        loop {
+            let frame = timeout(handling.stall_timeout, frames.frame()).await;
+            let Some(frame) = frame.map_err(|error| incomplete(error.to_string()))? else { return Ok(body.into()) };
+            let data = frame.map_err(|error| incomplete(error.to_string()))?.into_data().unwrap_or_default();
+            if body.len() + data.len() > self.response_bytes_max {
+                return Err(Error::new(handling.oversize_code, format!("the response from {url} is too large")));
+            }
+            body.extend_from_slice(&data);
+        }
     }
 
-    /// Like [`HttpClient::open`], through a proxy unless the host bypasses it.
-    ///
-    /// # Errors
-    /// As for [`HttpClient::send`].
-    pub async fn open_through(&self, proxy: Option<&Proxy>, url: &HttpUrl) -> Result<Connection> {
-        let stream = match proxy.filter(|proxy| proxy.serves(url.host())) {
+    async fn open(&self, url: &HttpUrl) -> Result<HttpConnection> {
+        let stream = match self.proxy.as_ref().filter(|proxy| proxy.serves(url.host())) {
             Some(proxy) => proxy.connect(&self.hosts, url).await?,
             None => connect(&self.hosts, url.host(), url.port()).await?,
         };
-        let address = stream.peer_addr().map_err(|error| no_response(url, &error))?;
-        let peer = Peer {
-            address,
-            secured: false,
-            tls: url.is_https(),
-            node: None,
-            os_user: None,
-            lifetime: Default::default(),
-        };
+        let failed = |error| no_response(url, &error);
+        let socket = SockRef::from(&stream).try_clone().map_err(failed)?;
         if !url.is_https() {
-            return Ok(Connection::new(Box::new(stream), peer, None));
+            return HttpConnection::start(stream, socket).await.map_err(failed);
         }
         let config = self.tls.clone().ok_or_else(|| Error::internal(format!("there are no TLS settings for {url}")))?;
         let name = ServerName::try_from(url.host().to_owned())
@@ -111,8 +199,12 @@ impl HttpClient {
                 None => no_response(url, &error),
             }
         })?;
-        Ok(Connection::new(Box::new(stream), peer, None))
+        HttpConnection::start(stream, socket).await.map_err(failed)
     }
+}
+
+fn boxed(body: impl Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static) -> RequestBody {
+    body.map_err(Into::into).boxed_unsync()
 }
 
 fn handshake_failure(url: &HttpUrl, error: &rustls::Error) -> Error {
@@ -128,3 +220,6 @@ fn no_response(url: &HttpUrl, error: &dyn std::error::Error) -> Error {
     let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
     Error::unavailable(format!("no response from {url}")).with_detail(format!("{error}{cause}"))
 }
+
+#[cfg(test)]
+mod tests;

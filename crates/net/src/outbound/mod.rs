@@ -10,7 +10,9 @@
 mod client;
 mod paced;
 mod policy;
+mod pool;
 mod proxy;
+mod retry;
 mod url;
 
 use std::io;
@@ -26,6 +28,7 @@ pub use self::client::{HttpClient, OUTBOUND_HEADER};
 pub use self::paced::PacedStream;
 pub use self::policy::{HOSTS_OPTION, HostPolicy};
 pub use self::proxy::Proxy;
+pub use self::retry::{Retry, jittered};
 pub use self::url::HttpUrl;
 use crate::{connect_plain, own_ports};
 

@@ -107,6 +107,11 @@ impl HttpUrl {
         Self { query: Some(query), ..self }
     }
 
+    /// Returns the URL of the server, without the path and the query.
+    pub(super) fn origin(&self) -> Self {
+        Self { path: String::new(), query: None, ..self.clone() }
+    }
+
     /// Returns the path and the query.
     pub(super) fn target(&self) -> String {
         match &self.query {

@@ -25,7 +25,7 @@ async fn mock(response: String) -> u16 {
 }
 
 async fn get(allowed: &str, port: u16) -> Result<(u16, Bytes), Code> {
-    let client = HttpClient { hosts: HostPolicy::parse([allowed]).unwrap(), tls: None, response_bytes_max: 100 };
+    let client = HttpClient::new(HostPolicy::parse([allowed]).unwrap(), None, 100);
     let url = format!("http://localhost:{port}").parse().unwrap();
     let response = client.send(Method::GET, &url, HeaderMap::new(), Bytes::new()).await.map_err(|error| error.code)?;
     Ok((response.status().as_u16(), response.into_body()))

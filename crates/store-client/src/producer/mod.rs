@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tracing::{debug, info};
+use weir_net::outbound::Retry;
 use weir_proto::from_status;
 use weir_proto::pb::store::v1 as pb;
-use weir_types::backoff::Backoff;
 use weir_types::debloat::DebloatTarget;
 use weir_types::ids::{Epoch, Parallelism, PartitionId, ProducerId, TransactionNumber};
 use weir_types::key_range::subtask_of;
@@ -285,7 +285,7 @@ struct Driver {
 
 impl Driver {
     async fn run(mut self) {
-        let mut backoff = Backoff::default();
+        let mut retry = Retry::default();
         // The start of the current outage, and the latest error.
         let mut lost: Option<(Instant, Error)> = None;
         loop {
@@ -293,7 +293,8 @@ impl Driver {
             let Err(error) = self.talk().await;
             let progressed = self.shared.progress.borrow().acknowledged > before;
             if progressed {
-                (backoff, lost) = (Backoff::default(), None);
+                retry.reset();
+                lost = None;
             }
             let now = Instant::now();
             let since = lost.as_ref().map_or(now, |(since, _)| *since);
@@ -307,7 +308,7 @@ impl Driver {
                 info!(stream = %self.stream, producer = %self.id, %error, "lost the connection to the store, retrying");
             }
             lost = Some((since, error));
-            tokio::time::sleep(backoff.failed()).await;
+            tokio::time::sleep(retry.next_delay()).await;
         }
     }
 

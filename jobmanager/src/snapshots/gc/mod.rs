@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use weir_net::outbound::Retry;
 use weir_proto::pb::client::v1 as pb;
 use weir_replication::Node;
 use weir_service::Shutdown;
 use weir_state::store::upload_target;
 use weir_store_client::StoreClient;
-use weir_types::backoff::Backoff;
 use weir_types::group::GroupCheckpointState;
 use weir_types::ids::ClusterId;
 use weir_types::location::{Location, is_object_url};
@@ -58,20 +58,14 @@ impl Collector {
     /// Runs until `shutdown` is requested.
     pub(crate) async fn run(self, shutdown: Shutdown) {
         let delay = if is_object_url(&self.checkpoint_root) { SETTLE_IN_BUCKET } else { SETTLE };
-        let mut backoff = Backoff::default();
+        let mut retry = Retry::with_warning("could not look for garbage, trying again");
         loop {
             let pause = match self.collect().await {
                 Ok(()) => {
-                    backoff = Backoff::default();
+                    retry.reset();
                     INTERVAL
                 }
-                Err(error) => {
-                    let pause = backoff.failed();
-                    if backoff.is_news() {
-                        tracing::warn!(code = %error.code, %error, "could not look for garbage, trying again");
-                    }
-                    pause
-                }
+                Err(error) => retry.failed(&error),
             };
             let asked = async {
                 self.garbage.notified().await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use weir_types::backoff::Backoff;
+use weir_net::outbound::Retry;
 use weir_types::{Error, Result};
 
 use super::{Registry, SchemaText, SchemaType};
@@ -117,10 +117,10 @@ async fn fetch(registry: Registry, schema_type: SchemaType, ids: BTreeMap<u32, A
     let deadline = Instant::now() + REPLICATION_DELAY_MAX;
     let mut fetched = Vec::with_capacity(ids.len());
     for (id, attempt) in ids {
-        let mut backoff = Backoff::default();
+        let mut retry = Retry::default().until(deadline);
         let mut texts = registry.schema(id, schema_type).await?;
-        while texts.is_none() && attempt == Attempt::First && Instant::now() < deadline {
-            tokio::time::sleep(backoff.failed()).await;
+        while texts.is_none() && attempt == Attempt::First && !retry.is_expired() {
+            tokio::time::sleep(retry.next_delay()).await;
             texts = registry.schema(id, schema_type).await?;
         }
         fetched.push((id, texts));

@@ -22,9 +22,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use tracing::{info, warn};
-use weir_net::outbound::{HostPolicy, HttpClient, HttpUrl};
-use weir_types::backoff::Backoff;
+use tracing::info;
+use weir_net::outbound::{HostPolicy, HttpClient, HttpUrl, Retry};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
@@ -156,7 +155,7 @@ impl Registry {
         }
         let is_secure = endpoints.iter().any(|endpoint| endpoint.url.is_https());
         let tls = Some(Arc::new(tls(settings, is_secure)?));
-        let client = HttpClient { hosts: HostPolicy::of(spec)?, tls, response_bytes_max: ANSWER_BYTES_MAX };
+        let client = HttpClient::new(HostPolicy::of(spec)?, tls, ANSWER_BYTES_MAX);
         Ok(Self { client, endpoints: endpoints.into() })
     }
 
@@ -237,7 +236,7 @@ impl Registry {
         body: Option<String>,
     ) -> Result<Option<Value>> {
         let body = Bytes::from(body.unwrap_or_default());
-        let mut backoff = Backoff::default();
+        let mut retry = Retry::with_warning("the schema registry is unavailable, retrying");
         let mut foreign_since = None;
         loop {
             let mut failure = None;
@@ -268,11 +267,7 @@ impl Registry {
                 }
                 (None, None) => return Ok(None),
             };
-            let pause = backoff.failed();
-            if backoff.is_news() {
-                warn!(%error, "the schema registry is unavailable, retrying");
-            }
-            tokio::time::sleep(pause).await;
+            retry.wait(&error).await;
         }
     }
 
