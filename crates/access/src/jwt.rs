@@ -1,5 +1,8 @@
 //! Validates OpenID Connect JSON Web Tokens from a single issuer.
 //!
+//! `jsonwebtoken` verifies the signature, the issuer and the audience. This module selects the key, and adds the checks
+//! that the library omits or that need the caller's clock.
+//!
 //! Invariant: no claim is read before the signature is verified. The key's type restricts the algorithm, so a token
 //! cannot select `none` or a shared-secret algorithm.
 
@@ -7,7 +10,8 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use weir_types::access::{Rights, Secret};
@@ -61,6 +65,7 @@ pub struct Key {
     y: String,
 }
 
+/// The header of a token. That of the library lacks `crit`.
 #[derive(Deserialize)]
 struct Header {
     alg: String,
@@ -70,6 +75,13 @@ struct Header {
 }
 
 impl Header {
+    fn of(token: &Secret) -> Option<Self> {
+        if !is_one(token) {
+            return None;
+        }
+        serde_json::from_slice(&bytes(token.reveal().split('.').next()?)?).ok()
+    }
+
     /// Returns whether the declared type, if any, is that of an ID token or an access token (RFC 8725, section 3.11).
     fn has_login_type(&self) -> bool {
         let Some(media_type) = self.typ.as_deref().map(str::to_ascii_lowercase) else { return true };
@@ -110,19 +122,14 @@ pub(crate) fn is_one(token: &Secret) -> bool {
 impl Issuer {
     /// Returns whether no known key matches the token's header. The issuer may have added the key since the last fetch.
     pub fn lacks_key_of(&self, token: &Secret) -> bool {
-        let header = token.reveal().split('.').next().filter(|_| is_one(token)).and_then(json::<Header>);
-        header.is_some_and(|header| !self.keys.iter().any(|key| key.is_meant_by(&header)))
+        Header::of(token).is_some_and(|header| !self.keys.iter().any(|key| key.is_meant_by(&header)))
     }
 
     pub(crate) fn identify(&self, token: &Secret, now: Millis) -> Result<Caller> {
-        let claims = self.signed_claims(token)?;
-        if claims["iss"].as_str() != Some(&self.name) {
-            return Err(refused("the token is from another issuer").with_detail(format!("it must be {}", self.name)));
-        }
-        if !texts(&claims["aud"]).any(|audience| audience == self.audience) {
-            return Err(
-                refused("the token is for another audience").with_detail(format!("it must be {}", self.audience))
-            );
+        let claims = self.verified_claims(token)?;
+        // The library also accepts a list of issuers.
+        if !claims["iss"].is_string() {
+            return Err(self.rejection(&ErrorKind::InvalidIssuer));
         }
         let time = |claim: &Value| claim.as_f64().map(|seconds| Millis((seconds * 1000.0) as u64));
         let expires_at = time(&claims["exp"]).ok_or_else(|| refused("the token has no expiration time (exp)"))?;
@@ -140,22 +147,41 @@ impl Issuer {
         })
     }
 
-    fn signed_claims(&self, token: &Secret) -> Result<Value> {
-        let malformed = || refused("the token is not a JSON Web Token");
-        let (signed, signature) = token.reveal().rsplit_once('.').ok_or_else(malformed)?;
-        let (header, claims) = signed.split_once('.').ok_or_else(malformed)?;
+    fn verified_claims(&self, token: &Secret) -> Result<Value> {
         // Reject a header with `crit`, because no extensions are supported.
-        let header = json::<Header>(header).filter(|header| header.crit.is_none()).ok_or_else(malformed)?;
-        let signature = bytes(signature).ok_or_else(malformed)?;
-        let mut meant = self.keys.iter().filter(|key| key.is_meant_by(&header));
-        if !meant.any(|key| key.verify(&header.alg, signed.as_bytes(), &signature).is_some()) {
-            return Err(refused("the token is not signed with any of the issuer's keys"));
-        }
-        let claims: Value = json(claims).ok_or_else(malformed)?;
+        let header = Header::of(token).filter(|header| header.crit.is_none());
+        let header = header.ok_or_else(|| self.rejection(&ErrorKind::InvalidToken))?;
+        let unsigned = || self.rejection(&ErrorKind::InvalidSignature);
+        let algorithm: Algorithm = header.alg.parse().map_err(|_| unsigned())?;
+        let mut validation = Validation::new(algorithm);
+        validation.validate_exp = false;
+        validation.set_required_spec_claims(&["iss", "aud"]);
+        validation.set_issuer(&[&self.name]);
+        validation.set_audience(&[&self.audience]);
+        let keys =
+            self.keys.iter().filter(|key| key.is_meant_by(&header)).filter_map(|key| key.for_algorithm(algorithm));
+        let decoded = keys
+            .map(|key| jsonwebtoken::decode::<Value>(token.reveal(), &key, &validation))
+            .find(|decoded| !decoded.as_ref().is_err_and(|error| *error.kind() == ErrorKind::InvalidSignature));
+        let claims = decoded.ok_or_else(unsigned)?.map_err(|error| self.rejection(error.kind()))?.claims;
         if !header.has_login_type() || claims["events"].get(LOGOUT_EVENT).is_some() {
             return Err(refused("the token is neither an access token nor an ID token"));
         }
         Ok(claims)
+    }
+
+    fn rejection(&self, reason: &ErrorKind) -> Error {
+        let other_issuer =
+            || refused("the token is from another issuer").with_detail(format!("it must be {}", self.name));
+        match reason {
+            ErrorKind::InvalidSignature => refused("the token is not signed with any of the issuer's keys"),
+            ErrorKind::InvalidIssuer => other_issuer(),
+            ErrorKind::MissingRequiredClaim(name) if name == "iss" => other_issuer(),
+            ErrorKind::InvalidAudience | ErrorKind::MissingRequiredClaim(_) => {
+                refused("the token is for another audience").with_detail(format!("it must be {}", self.audience))
+            }
+            _ => refused("the token is not a JSON Web Token"),
+        }
     }
 
     fn user(&self, claims: &Value) -> Result<String> {
@@ -208,33 +234,26 @@ impl Key {
         header.kid.is_none() || self.kid.is_none() || self.kid == header.kid
     }
 
-    fn verify(&self, algorithm: &str, message: &[u8], signature: &[u8]) -> Option<()> {
-        if self.alg.as_ref().is_some_and(|only| only != algorithm) {
+    /// Converts the key for the library. Returns `None` if it must not be used with the algorithm.
+    fn for_algorithm(&self, algorithm: Algorithm) -> Option<DecodingKey> {
+        use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
+        if self.alg.as_ref().is_some_and(|only| only.parse().ok() != Some(algorithm)) {
             return None;
         }
-        let rsa = |parameters| {
-            let n = bytes(&self.n)?;
-            let e = bytes(&self.e)?;
-            // Some issuers encode these as signed or fixed-width numbers.
-            let key = RsaPublicKeyComponents { n: without_leading_zeros(&n), e: without_leading_zeros(&e) };
-            key.verify(parameters, message, signature).ok()
-        };
-        let curve = |parameters: &'static signature::EcdsaVerificationAlgorithm, width| {
-            let uncompressed = [vec![4], coordinate(&self.x, width)?, coordinate(&self.y, width)?].concat();
-            UnparsedPublicKey::new(parameters, uncompressed).verify(message, signature).ok()
+        let point = |width| {
+            let encoded = |text| coordinate(text, width).map(|bytes| URL_SAFE_NO_PAD.encode(bytes));
+            DecodingKey::from_ec_components(&encoded(&self.x)?, &encoded(&self.y)?).ok()
         };
         match (self.kty.as_str(), self.crv.as_str(), algorithm) {
-            ("RSA", _, "RS256") => rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
-            ("RSA", _, "RS384") => rsa(&signature::RSA_PKCS1_2048_8192_SHA384),
-            ("RSA", _, "RS512") => rsa(&signature::RSA_PKCS1_2048_8192_SHA512),
-            ("RSA", _, "PS256") => rsa(&signature::RSA_PSS_2048_8192_SHA256),
-            ("RSA", _, "PS384") => rsa(&signature::RSA_PSS_2048_8192_SHA384),
-            ("RSA", _, "PS512") => rsa(&signature::RSA_PSS_2048_8192_SHA512),
-            ("EC", "P-256", "ES256") => curve(&signature::ECDSA_P256_SHA256_FIXED, 32),
-            ("EC", "P-384", "ES384") => curve(&signature::ECDSA_P384_SHA384_FIXED, 48),
-            ("OKP", "Ed25519", "EdDSA") => {
-                UnparsedPublicKey::new(&signature::ED25519, bytes(&self.x)?).verify(message, signature).ok()
+            ("RSA", _, RS256 | RS384 | RS512 | PS256 | PS384 | PS512) => {
+                let n = bytes(&self.n)?;
+                let e = bytes(&self.e)?;
+                // Some issuers encode these as signed or fixed-width numbers.
+                Some(DecodingKey::from_rsa_raw_components(without_leading_zeros(&n), without_leading_zeros(&e)))
             }
+            ("EC", "P-256", ES256) => point(32),
+            ("EC", "P-384", ES384) => point(48),
+            ("OKP", "Ed25519", EdDSA) => DecodingKey::from_ed_components(&self.x).ok(),
             _ => None,
         }
     }
@@ -255,10 +274,6 @@ fn without_leading_zeros(number: &[u8]) -> &[u8] {
 
 fn bytes(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text).ok()
-}
-
-fn json<T: for<'a> Deserialize<'a>>(text: &str) -> Option<T> {
-    serde_json::from_slice(&bytes(text)?).ok()
 }
 
 /// Looks up a claim by its exact name, or else as a dot-separated path into nested claims.

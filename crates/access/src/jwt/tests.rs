@@ -176,3 +176,39 @@ fn leading_zeros_of_key_parameters_are_not_significant() {
     assert_eq!(coordinate("AQAB", 4), Some(vec![0, 1, 0, 1]));
     assert_eq!(coordinate("AQAB", 2), None);
 }
+
+#[test]
+fn tokens_that_the_library_alone_accepts_are_rejected() {
+    let signer = Signer::new("k").unwrap();
+    let issuer = issuer(&signer.keys().to_string());
+    let key = issuer.keys[0].for_algorithm(Algorithm::ES256).unwrap();
+    let mut validation = Validation::new(Algorithm::ES256);
+    validation.validate_nbf = true;
+    validation.set_issuer(&[&issuer.name]);
+    validation.set_audience(&[&issuer.audience]);
+    let exp = 1_u64 << 40;
+    let critical = json!({ "alg": "ES256", "crit": ["b64"] });
+    for (token, reason) in [
+        (signer.sign_under(&critical, &claims(&json!({ "exp": exp }))), "the token is not a JSON Web Token"),
+        (signer.sign(&claims(&json!({ "exp": exp, "nbf": exp.to_string() }))), "the token is not valid yet (nbf)"),
+        (signer.sign(&claims(&json!({ "exp": exp, "iss": [issuer.name, "b"] }))), "the token is from another issuer"),
+    ] {
+        jsonwebtoken::decode::<Value>(&token, &key, &validation).unwrap();
+        assert_eq!(said(&issuer, &token), reason);
+    }
+}
+
+#[test]
+fn key_sets_that_the_library_rejects_are_usable() {
+    let set = json!({ "keys": [{ "kty": "RSA" }, Signer::new("k").unwrap().keys()["keys"][0]] }).to_string();
+    assert!(serde_json::from_str::<jsonwebtoken::jwk::JwkSet>(&set).is_err());
+    assert_eq!(keys(set.as_bytes()).unwrap().len(), 1);
+}
+
+#[test]
+fn a_token_without_a_key_id_is_checked_against_every_key() {
+    let signer = Signer::new("k").unwrap();
+    let set = json!({ "keys": [Signer::new("other").unwrap().keys()["keys"][0], signer.keys()["keys"][0]] });
+    let token = signer.sign_under(&json!({ "alg": "ES256" }), &claims(&json!({})));
+    assert_eq!(said(&issuer(&set.to_string()), &token), "ada");
+}
