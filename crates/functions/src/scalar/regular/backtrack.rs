@@ -4,6 +4,8 @@
 //! [`super::java`] encodes these features as marker groups with reserved names, so that `regex_syntax` can parse the
 //! pattern. The parsed pattern is compiled for a virtual machine that tries alternatives in order, like Java's matcher.
 //! Backtracking can be very slow, so a search is aborted when it exceeds its limits.
+//!
+//! With the feature `compare-fancy-regex`, the tests show why `fancy-regex` cannot replace this matcher.
 
 use std::ops::Range;
 
@@ -348,5 +350,52 @@ fn holds(look: Look, before: Option<char>, next: Option<char>) -> bool {
         Look::WordAsciiNegate | Look::WordUnicodeNegate => is_word(before) == is_word(next),
         // The only other assertion in Java is the word boundary.
         _ => is_word(before) != is_word(next),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::java::translate;
+    use super::*;
+
+    fn find(java: &str, text: &str) -> Result<Option<RegexMatch>, GaveUp> {
+        let hir = regex_syntax::parse(&translate(java).unwrap()).unwrap();
+        Program::compile(&hir).unwrap().find_at(text, 0, 1)
+    }
+
+    /// Patterns and strings, with group 1 in Java 17, which tries the shortest look-behind first.
+    const LOOK_BEHINDS: [(&str, &str, &str); 2] = [(r"(?<=(\d{1,3}))px", "120px", "0"), ("(?<=(a?b))c", "abc", "b")];
+    /// In a string of `a`s, the look-ahead reads the rest of the string at every position.
+    const QUADRATIC: &str = "(?=.*@)a";
+
+    #[test]
+    fn groups_in_a_look_behind_capture_as_in_java() {
+        for (pattern, text, expected) in LOOK_BEHINDS {
+            assert_eq!(&text[find(pattern, text).unwrap().unwrap().group.unwrap()], expected);
+        }
+    }
+
+    #[test]
+    fn the_limit_covers_the_work_inside_a_look_ahead() {
+        assert!(matches!(find(QUADRATIC, &"a".repeat(5_000)), Err(GaveUp)));
+    }
+
+    #[cfg(feature = "compare-fancy-regex")]
+    #[test]
+    fn fancy_regex_captures_the_longest_look_behind_unlike_java() {
+        let groups = LOOK_BEHINDS.map(|(pattern, text, _)| {
+            fancy_regex::Regex::new(pattern).unwrap().captures(text).unwrap().unwrap().get(1).unwrap().as_str()
+        });
+        assert_eq!(groups, ["120", "ab"]);
+    }
+
+    /// The library counts the positions but not the work at each, so a limit that admits ordinary searches in long
+    /// strings does not stop a quadratic search.
+    #[cfg(feature = "compare-fancy-regex")]
+    #[test]
+    fn fancy_regex_does_not_limit_the_work_inside_a_look_ahead() {
+        let text = "a".repeat(5_000);
+        let regex = fancy_regex::RegexBuilder::new(QUADRATIC).backtrack_limit(2 * text.len()).build().unwrap();
+        assert!(!regex.is_match(text.as_str()).unwrap());
     }
 }
