@@ -48,6 +48,8 @@ pub(crate) enum Event {
     UpdatePlanned { update: Box<NewUpdate>, warnings: Vec<String>, to: Answer<pb::JobUpdate> },
     /// The planning of an automatic resync has ended.
     ResyncPlanned(Box<crate::leader::PlannedResync>),
+    /// The source of a replicated database has been examined.
+    SourcePolled(Box<crate::leader::PolledSource>),
     /// Planning and source discovery for a script have finished.
     Planned { request: RequestId, answer: Answer<pb::SubmitReply>, planned: Result<(Box<NewJob>, Vec<String>)> },
     /// Planning of a dry-run restore has finished.

@@ -4,11 +4,13 @@
 //! Invariant: every problem that can be detected in advance is reported here, before the job starts.
 
 mod captured_tables;
+pub(crate) mod replications;
 mod resumption;
 pub(crate) mod resyncs;
 pub(crate) mod stored;
 pub(crate) mod updates;
 mod upsert_tables;
+pub(crate) mod verification;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -360,6 +362,7 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     let Planner { store, node, .. } = planner;
     let predecessor = origin.predecessor().cloned();
     let is_resumed = predecessor.is_some();
+    let is_planned_anew = !matches!(origin, JobOrigin::UnchangedJob(..));
     let must_be_exact = matches!(origin, JobOrigin::ChangedJob(_, tolerance) if tolerance != Tolerance::FromNow);
     let is_from_now =
         matches!(origin, JobOrigin::ChangedJob(_, Tolerance::FromNow)) && !request.allow_non_restored_state;
@@ -388,6 +391,11 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
         }
     };
     let mut graph = planned.graph;
+    if is_planned_anew && !is_plan_only {
+        let old =
+            predecessor.as_ref().and_then(|id| node.read(|Machine(state)| Some(state.jobs.get(id)?.graph.clone())));
+        Box::pin(replications::prepare(&mut graph, old.as_ref())).await?;
+    }
     Box::pin(identities::record(store, &mut graph)).await;
     match &mut restoring {
         Some((_, held)) => planned.warnings.extend(planner.migrate(&request.owner, held, &mut graph).await?),

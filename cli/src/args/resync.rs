@@ -16,6 +16,9 @@ pub(crate) struct ResyncArgs {
     /// Show what would be copied, rebuilt and corrected, and change nothing
     #[arg(long)]
     pub plan: bool,
+    /// Compare the targets with the sources, report the rows that differ, and change nothing
+    #[arg(long, conflicts_with_all = ["prune", "plan", "detached"])]
+    pub check: bool,
     /// Return as soon as the resync has started
     #[arg(short, long)]
     pub detached: bool,

@@ -14,6 +14,7 @@ mod ready;
 mod rescale;
 mod restore_plan;
 mod resync;
+mod resync_check;
 pub(crate) mod run;
 pub(crate) mod show;
 pub(crate) mod snapshots;

@@ -5,14 +5,17 @@ use weir_types::{Code, Error, Result};
 
 use crate::args::Global;
 use crate::args::resync::ResyncArgs;
-use crate::commands::{jobs, update};
+use crate::commands::{jobs, resync_check, update};
 use crate::connect::{self, JobManager, Once};
 use crate::identity::Identity;
 use crate::output;
 
 pub(crate) async fn run(global: &Global, args: ResyncArgs) -> Result<()> {
-    let ResyncArgs { job, tables, prune, plan, detached, request_id, namespace } = args;
+    let ResyncArgs { job, tables, prune, plan, check, detached, request_id, namespace } = args;
     let namespace = Identity::load(global)?.namespace(&namespace)?;
+    if check {
+        return resync_check::run(global, job, namespace, &tables).await;
+    }
     let resync = Some(pb::Resync { tables, prune });
     let once = Once::new(request_id);
     let request_id = once.id.clone();

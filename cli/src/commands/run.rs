@@ -228,6 +228,9 @@ async fn follow_while_led(
                 if reasons != waiting && !quiet {
                     progress.clear();
                     output::print(&format!("  waiting: {reasons}\n"))?;
+                } else if reasons != waiting && reasons.contains(": ") {
+                    // Only a wait that an error prolongs has a cause after the colon.
+                    output::warn(&[format!("job {} is waiting for {reasons}", summary.id)]);
                 }
                 waiting = reasons;
             }

@@ -5,7 +5,7 @@ mod editor;
 mod options;
 mod paint;
 mod prompt;
-mod rows;
+pub(crate) mod rows;
 mod session;
 mod stall;
 pub(crate) mod statements;

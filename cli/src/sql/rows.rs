@@ -23,14 +23,14 @@ pub(super) const CHANGES: [&str; 4] = ["+I", "-U", "+U", "-D"];
 
 /// A batch of rows with the change kind of each. `changes` is `None` if all rows are inserts.
 #[derive(Clone, Debug)]
-pub(super) struct Batch {
-    pub(super) rows: RecordBatch,
+pub(crate) struct Batch {
+    pub(crate) rows: RecordBatch,
     pub(super) changes: Option<Bytes>,
 }
 
 impl Batch {
     /// Decodes a batch from its wire format.
-    pub(super) fn decode(rows: pb::ResultRows) -> Result<Self> {
+    pub(crate) fn decode(rows: pb::ResultRows) -> Result<Self> {
         let unreadable = |why: String| Error::internal("could not decode the result rows").with_detail(why);
         let mut stream =
             StreamReader::try_new(Cursor::new(rows.arrow), None).map_err(|error| unreadable(error.to_string()))?;
@@ -45,7 +45,7 @@ impl Batch {
     }
 
     /// Returns the numeric code of a row's change kind.
-    pub(super) fn change(&self, row: usize) -> u8 {
+    pub(crate) fn change(&self, row: usize) -> u8 {
         self.changes.as_ref().map_or(0, |changes| changes[row])
     }
 

@@ -106,6 +106,7 @@ impl Session {
             options: self.options.clone(),
             owner: self.owner.clone(),
             namespace: self.namespace.clone(),
+            target_query: None,
         }
     }
 

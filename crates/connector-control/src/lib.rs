@@ -10,6 +10,7 @@ mod handle;
 pub mod inference;
 pub mod object_lines;
 pub mod overwrites;
+pub mod replication;
 pub mod secrets;
 
 pub mod filesystem;
@@ -303,6 +304,14 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + '
     tokio::task::spawn_blocking(work)
         .await
         .unwrap_or_else(|error| Err(Error::internal("a file operation was interrupted").with_detail(error.to_string())))
+}
+
+/// Like [`blocking`], for work that an outage can prolong. It would otherwise occupy the threads of all other jobs.
+async fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    let (sender, result) = tokio::sync::oneshot::channel();
+    let thread = std::thread::Builder::new().name("output".to_owned()).spawn(move || drop(sender.send(work())));
+    thread.map_err(|error| Error::io("could not start a thread", &error))?;
+    result.await.unwrap_or_else(|_| Err(Error::internal("a file operation was interrupted")))
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use weir_types::Result;
 
-use crate::blocking;
+use crate::on_own_thread;
 
 /// The replacement of one sink's earlier rows. Every method blocks, and is idempotent.
 pub trait Overwrite: Send + Sync {
@@ -73,7 +73,7 @@ impl JobOverwrites {
     /// The error of a sink that is unreachable. The locks of the others are released if possible.
     pub async fn withdraw_unless_begun(&self) -> Result<()> {
         let overwrites = self.0.clone();
-        blocking(move || {
+        on_own_thread(move || {
             let begun: Vec<Result<bool>> = overwrites.iter().map(|overwrite| overwrite.has_begun()).collect();
             if !begun.contains(&Ok(false)) {
                 return first_error(begun);
@@ -96,7 +96,7 @@ impl JobOverwrites {
             return Ok(());
         }
         let overwrites = self.0.clone();
-        blocking(move || overwrites.iter().try_for_each(|overwrite| step(overwrite.as_ref()))).await
+        on_own_thread(move || overwrites.iter().try_for_each(|overwrite| step(overwrite.as_ref()))).await
     }
 }
 

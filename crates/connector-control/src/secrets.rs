@@ -12,9 +12,10 @@ use weir_types::graph::ConnectorSpec;
 use weir_types::quota::or_default;
 use weir_types::{Code, Error, Result};
 
-/// Internal options that hold the namespace and the directory of a table's secrets. Scripts cannot set them.
-pub(crate) const NAMESPACE: &str = "$namespace";
-pub(crate) const DIRECTORY: &str = "$secrets";
+/// The internal option with the namespace of a table's secrets. Scripts cannot set it.
+pub const NAMESPACE: &str = "$namespace";
+/// The same for their directory.
+pub const DIRECTORY: &str = "$secrets";
 
 /// Returns a copy of the table with its secret references resolved. The result must not be displayed, stored or sent.
 ///

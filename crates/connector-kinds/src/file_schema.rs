@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use weir_types::connector::{OptionKind, OptionSpec};
 use weir_types::graph::ConnectorSpec;
 
+use crate::replication::ReplicatedTable;
+
 /// The option that overrides the inferred type of a column.
 pub(crate) const COLUMN_TYPE: OptionSpec =
     OptionSpec::optional("fields.#.type", OptionKind::Text, "the SQL type of this column, if the schema is inferred");
@@ -29,6 +31,8 @@ pub struct FileSchema {
     pub primary_key: Vec<String>,
     /// The databases or tables of a catalog, if the planner has requested a list.
     pub names: Vec<String>,
+    /// The tables of a database, if the planner has requested them for a replication.
+    pub tables: Vec<ReplicatedTable>,
     /// Warnings about guesses that may be wrong.
     pub warnings: Vec<String>,
 }

@@ -10,6 +10,7 @@ pub mod file_selection;
 pub mod formats;
 pub mod generated;
 pub mod glob;
+pub mod replication;
 pub mod rolling_policy;
 pub mod row_group_filter;
 pub mod secrets;

@@ -52,6 +52,7 @@ pub use explain::with_current_parallelism;
 pub use optimize::Joins;
 pub use planner::jobs::UID_ALIAS;
 pub use planner::limits::run as run_within_limits;
+pub use planner::replication::replication_statement;
 pub use planner::{PlanContext, PlanStep, Planned, Presentation, TableUse, plan, plan_step};
 pub use relations::text::text as expression_text;
 pub use settings::names as setting_names;

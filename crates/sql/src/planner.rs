@@ -10,6 +10,7 @@ mod job_control;
 pub(crate) mod jobs;
 pub(crate) mod limits;
 mod presentation;
+pub(crate) mod replication;
 mod staging;
 mod table_use;
 mod warnings;
@@ -22,6 +23,7 @@ use std::sync::Arc;
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, Ident, Query, Spanned};
 use sqlparser::tokenizer::Location;
+use weir_connector_kinds::replication::Replication;
 use weir_functions::budget::{self, Cancellation};
 use weir_types::declared::{Declaration, DeclarationChange, Session};
 use weir_types::function::FunctionResolver;
@@ -235,6 +237,7 @@ fn plan_after(
         planner.statement(&kind, location)?;
         all_taken(&planner.catalog.hints)?;
     }
+    planner.check_replication_is_alone()?;
     planner.copy_expected_rows()?;
     Ok(Planned { job_statement, ..planner.finish(count, script::is_temporary(script))? })
 }
@@ -259,6 +262,8 @@ struct Planner<'a> {
     presentation: Presentation,
     /// See [`Planned::weighed`].
     weighed: RefCell<BTreeMap<String, ConnectorSpec>>,
+    /// The definition from which the first `writes` were derived.
+    replication: Option<Replication>,
 }
 
 impl<'a> Planner<'a> {
@@ -279,6 +284,7 @@ impl<'a> Planner<'a> {
             boundaries: Vec::new(),
             presentation: Presentation::default(),
             weighed: RefCell::default(),
+            replication: None,
         })
     }
 
@@ -333,6 +339,7 @@ impl<'a> Planner<'a> {
                 self.check_overwrite_in_test(insert, &write)?;
                 self.add_write(write, insert.statement_set);
             }
+            StatementKind::Replicate(statement) => self.replicate(statement, at)?,
             StatementKind::Show(show) => self.show(show)?,
             StatementKind::Describe(name) => self.show(&Show { what: Shown::Columns(name.clone()), like: None })?,
             StatementKind::Query(query) => {

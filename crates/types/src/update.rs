@@ -298,6 +298,21 @@ pub struct OutputHistory {
     pub previous: Option<ReplacedVersion>,
 }
 
+/// A table that a job writes, as `weir resync --check` sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckedTarget {
+    /// The name in the script.
+    pub table: String,
+    /// The names of the tables that it depends on.
+    pub sources: BTreeSet<String>,
+    /// The indexes of its key columns.
+    pub key: Vec<usize>,
+    /// The time that a change of a source normally takes to arrive.
+    pub delay_ms: u64,
+    /// The reason why the table cannot be checked.
+    pub obstacle: Option<String>,
+}
+
 /// The facts with which a rollback continues the version that an update has replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplacedVersion {

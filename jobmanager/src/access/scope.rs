@@ -96,6 +96,14 @@ impl AccessScope {
         Ok(table)
     }
 
+    /// Gives `table` the restrictions that [`Self::confine`] has given to another table of the same statement.
+    pub(crate) fn confine_like(confined: &ConnectorSpec, table: &mut ConnectorSpec) {
+        for key in [HOSTS_OPTION, IDENTITY_OPTION, secrets::NAMESPACE, secrets::DIRECTORY, weir_durable::bounds::ROOTS]
+        {
+            table.options.extend(confined.text(key).map(|value| (key.to_owned(), value.to_owned())));
+        }
+    }
+
     async fn confine_tables(&self, tables: Vec<&mut ConnectorSpec>) -> Result<()> {
         let mut with_paths = Vec::new();
         for table in tables {

@@ -2,7 +2,7 @@
 //!
 //! Invariant: effects and commands are executed in the order in which handlers have caused them, and before the next event.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -13,6 +13,7 @@ use weir_coordination::metadata::{Command, JobRecord, Reply, SnapshotEntry, Stat
 use weir_replication::Node;
 use weir_service::Shutdown;
 use weir_store_client::StoreClient;
+use weir_types::Error;
 use weir_types::Result;
 use weir_types::ids::{ClusterId, JobId, RequestId, SnapshotId, Term};
 
@@ -89,12 +90,21 @@ pub(super) struct Context {
     clock: Clock,
     actions: VecDeque<Action>,
     commits: Commits,
+    /// The reasons why the targets of replications lack tables or columns of their sources.
+    replication_problems: BTreeMap<JobId, Error>,
 }
 
 impl Context {
     pub(super) fn new(services: Services, core: Core) -> Self {
         let clock = Clock::start(services.config.heartbeat.interval_ms);
-        Self { services, core, clock, actions: VecDeque::new(), commits: Commits::default() }
+        Self {
+            services,
+            core,
+            clock,
+            actions: VecDeque::new(),
+            commits: Commits::default(),
+            replication_problems: BTreeMap::new(),
+        }
     }
 
     pub(super) fn services(&self) -> &Services {
@@ -103,6 +113,15 @@ impl Context {
 
     pub(super) fn core(&self) -> &Core {
         &self.core
+    }
+
+    pub(super) fn replication_problem(&self, job: &JobId) -> Option<&Error> {
+        self.replication_problems.get(job)
+    }
+
+    pub(super) fn set_replication_problem(&mut self, job: &JobId, problem: Option<Error>) {
+        self.replication_problems.remove(job);
+        self.replication_problems.extend(problem.map(|problem| (job.clone(), problem)));
     }
 
     pub(super) fn clock(&self) -> &Clock {

@@ -33,7 +33,8 @@ pub(super) fn health_view(state: &State, job: &JobRecord) -> Option<pb::Checkpoi
 
 /// Returns the reason why a CDC table of a job that has not ended needs a resync.
 pub(super) fn out_of_sync(cx: &Context, job: &JobRecord) -> Option<Error> {
-    Drift::of(job, cx.core().counters(&job.id).filter(|_| !job.state.is_terminal())?).into_warning()
+    let drift = Drift::of(job, cx.core().counters(&job.id).filter(|_| !job.state.is_terminal())?);
+    cx.replication_problem(&job.id).cloned().or(drift.into_warning())
 }
 
 /// Replaces all per-job metrics, which removes those of ended jobs.

@@ -30,6 +30,7 @@ mod pending;
 mod policies;
 mod prepare;
 mod quotas;
+mod replications;
 mod requests;
 mod rescale;
 mod restores;
@@ -64,6 +65,7 @@ pub(crate) use health::clear_health;
 use imports::Imports;
 use jobs::JobRequests;
 use pending::answer;
+pub(crate) use replications::PolledSource;
 use rescale::Rescales;
 pub(crate) use resyncs::PlannedResync;
 use resyncs::Resyncs;
@@ -175,7 +177,7 @@ impl Leader {
             if sample_due <= self.cx.clock().now() {
                 sample_due = self.cx.clock().now().plus(SAMPLE_INTERVAL_MS);
                 self.samples.sample_jobs(&self.cx);
-                self.resyncs.resync_jobs(&self.cx);
+                self.resyncs.resync_jobs(&mut self.cx);
             }
             if health_due <= self.cx.clock().now() {
                 health_due = self.cx.clock().now().plus(health::PUBLISH_INTERVAL_MS);
@@ -216,6 +218,7 @@ impl Leader {
                 let then = Then::Update(update.job.clone(), warnings, to);
                 self.cx.commit(Command::BeginUpdate(update), then);
             }
+            Event::SourcePolled(polled) => self.resyncs.on_source_polled(&mut self.cx, *polled),
             Event::ResyncPlanned(planned) => self.resyncs.on_resync_planned(&mut self.cx, *planned),
             Event::RestorePlanned { snapshot, planned, to } => {
                 self.submissions.on_restore_planned(&mut self.cx, snapshot, planned, to)

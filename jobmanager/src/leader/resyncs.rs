@@ -1,9 +1,10 @@
-//! Starts a resync when the sources of a job report that their tables are out of sync, or fails the job if it cannot
-//! have one.
+//! Starts a resync when the sources of a job report that their tables are out of sync, or when a replicated database has
+//! changed. It fails a job that needs a resync and cannot have one.
 
 use std::collections::BTreeMap;
 
 use weir_connector_kinds::cdc::RESYNC_HINT;
+use weir_connector_kinds::replication::Replication;
 use weir_coordination::leader::Event as CoreEvent;
 use weir_coordination::metadata::{Command, JobRecord, NewUpdate};
 use weir_coordination::scheduler;
@@ -14,6 +15,7 @@ use weir_types::{Code, Error, Result};
 
 use super::Then;
 use super::context::Context;
+use super::replications::{PolledSource, SourceStatus, SourceWatch};
 use crate::event::Event;
 use crate::planning::resyncs::ResyncOrder;
 
@@ -31,13 +33,20 @@ pub(crate) struct PlannedResync {
 #[derive(Default)]
 pub(super) struct Resyncs {
     schedules: BTreeMap<JobId, ResyncSchedule>,
+    watches: BTreeMap<JobId, SourceWatch>,
 }
 
 impl Resyncs {
     /// Plans the resyncs that are due.
-    pub(super) fn resync_jobs(&mut self, cx: &Context) {
+    pub(super) fn resync_jobs(&mut self, cx: &mut Context) {
         let now = cx.clock().now();
-        self.schedules.retain(|job, _| cx.core().snapshots_of(job).is_some());
+        for (ended, _) in
+            self.schedules.extract_if(.., |job, _| cx.core().snapshots_of(job).is_none()).collect::<Vec<_>>()
+        {
+            self.watches.remove(&ended);
+            cx.set_replication_problem(&ended, None);
+        }
+        let cx = &*cx;
         cx.state(|state| {
             for (id, _) in cx.core().jobs() {
                 let schedule = self.schedules.entry(id.clone()).or_default();
@@ -48,11 +57,21 @@ impl Resyncs {
                 else {
                     continue;
                 };
-                let drift = Drift::of(job, counters);
+                let watch = self.watches.entry(id.clone()).or_default();
+                if watch.is_polling() {
+                    continue;
+                }
+                let drift = Drift { has_schema_change: watch.has_changed(), ..Drift::of(job, counters) };
                 let Ok(request) = RequestId::new(format!("resync-{}", uuid::Uuid::new_v4().simple())) else {
                     continue;
                 };
-                let Some(tables) = schedule.start(now, number, &drift) else { continue };
+                let Some(tables) = schedule.start(now, number, &drift) else {
+                    if !schedule.is_running() {
+                        watch.poll(cx, job);
+                    }
+                    continue;
+                };
+                watch.forget_change();
                 let cause = drift.cause.filter(|_| tables == drift.halted);
                 let order = ResyncOrder {
                     id: request,
@@ -60,6 +79,7 @@ impl Resyncs {
                     number,
                     tables,
                     resync: Resync::default(),
+                    is_automatic: true,
                     is_plan_only: false,
                     time_index: cx.core().time_index(id).with_retained(state, job),
                 };
@@ -68,12 +88,30 @@ impl Resyncs {
         });
     }
 
+    pub(super) fn on_source_polled(&mut self, cx: &mut Context, polled: PolledSource) {
+        let Some(watch) = self.watches.get_mut(&polled.job) else { return };
+        watch.on_polled(cx.clock().now(), &polled);
+        let PolledSource { job, attempt, status } = polled;
+        match status {
+            Ok(SourceStatus::Current(problem)) => cx.set_replication_problem(&job, problem),
+            Ok(SourceStatus::Changed) => {}
+            Ok(SourceStatus::Forbidden(error)) => {
+                cx.dispatch(CoreEvent::Schedule(scheduler::Event::Broken(job, attempt, error)))
+            }
+            Err(error) => cx.set_replication_problem(&job, Some(error)),
+        }
+    }
+
     pub(super) fn on_resync_planned(&mut self, cx: &mut Context, planned: PlannedResync) {
         let PlannedResync { job, attempt, cause, update } = planned;
         let error = match update {
             Ok(update) => return cx.commit(Command::BeginUpdate(Box::new(update)), Then::Resync(job)),
             Err(error) => error,
         };
+        if cx.state(|state| state.jobs.get(&job).is_some_and(|job| Replication::is_in(&job.graph))) {
+            let message = format!("the job cannot follow the tables of its source: {}", error.message);
+            cx.set_replication_problem(&job, Some(Error { message, ..error.clone() }));
+        }
         let is_permanent = !error.code.is_retryable() && !matches!(error.code, Code::Io | Code::ResourceExhausted);
         match cause {
             _ if !is_permanent => {}

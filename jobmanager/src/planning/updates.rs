@@ -6,6 +6,7 @@ use std::sync::Arc;
 use chrono::{DateTime, SecondsFormat};
 use weir_access::Caller;
 use weir_connector_control::Names;
+use weir_connector_kinds::replication::Replication;
 use weir_coordination::metadata::{
     JobRecord, JobVersion, NewUpdate, SnapshotEntry, SourceRecord, State, UpdatePlan, slots_needed,
 };
@@ -25,7 +26,7 @@ use weir_types::version::VersionCause;
 use weir_types::{Code, Error, Result};
 
 use super::resyncs::{self, ResyncOrder};
-use super::{Planner, STORE_PATIENCE, captured_tables, script, stored};
+use super::{Planner, STORE_PATIENCE, captured_tables, replications, script, stored};
 use crate::access::AccessScope;
 use crate::snapshots::fit::AGGREGATE_RULES;
 use crate::tables::{checks, extents, identities, output, sources};
@@ -82,6 +83,7 @@ impl ResyncOrder {
             tables: resync.tables.clone(),
             // A user may be repairing a target that was edited by hand.
             resync: update::Resync { prunes: resync.prune, rewrites: true, is_resumed: false },
+            is_automatic: false,
             is_plan_only: request.plan_only,
             time_index: order.time_index.clone(),
         })
@@ -159,6 +161,9 @@ impl Planner {
             }
             script.warnings.push(commit_warning(cause));
         }
+        if !request.plan_only {
+            Box::pin(replications::prepare(&mut script.graph, Some(&job.graph))).await?;
+        }
         script.identities = identities::identify(store, &job.graph, &script.graph).await?;
         let mut warnings = std::mem::take(&mut script.warnings);
         warnings.extend(checks::couple_related_sinks(store, &mut script.graph).await);
@@ -182,6 +187,8 @@ impl Planner {
         if let Some((submission, _)) = &script.submission {
             new.graph.options.overrides = stored::shown_overrides(super::settings(submission));
         }
+        // A second plan of the script does not know which objects the job has retired.
+        Replication::of(&script.graph).iter().for_each(|replication| replication.store_in(&mut new.graph.options));
         new.graph.record_identities(&script.identities);
         recipe.cause = Some(cause);
         recipe.renews_logins = renews_logins || !addresses.is_empty();

@@ -35,7 +35,7 @@ use crate::cluster::metadata::Machine;
 use crate::disconnect;
 use crate::event::{Event, Request as Asked};
 use crate::handle::LeaderHandle;
-use crate::planning::{Ahead, Planner};
+use crate::planning::{Ahead, Planner, verification};
 
 /// The intervals for polling a query's job state: while no rows arrive, and after the last row has arrived.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -67,10 +67,10 @@ impl Statements {
         // Require leadership: only the leader is certain to have all earlier declarations.
         self.leader.events().await?;
         let waiting = self.results.wait();
-        let pb::ExecuteRequest { request_id, statement, session, options, owner, namespace } = request;
+        let pb::ExecuteRequest { request_id, statement, session, options, owner, namespace, target_query } = request;
         let mut submission = pb::SubmitRequest {
             request_id: if request_id.is_empty() { uuid::Uuid::new_v4().simple().to_string() } else { request_id },
-            sql: statement,
+            sql: if target_query.is_some() { verification::FRAME.to_owned() } else { statement },
             options,
             owner,
             namespace,
@@ -91,7 +91,10 @@ impl Statements {
         let planned = self.planner.plan(&submission, &reach).await.and_then(|planned| {
             self.node.read(|machine| reach.check_owners(&machine.0, &planned.session_tables))?;
             check_single_result(&planned)?;
-            Ok(planned)
+            match &target_query {
+                Some(query) => self.planner.plan_target_query(&call_context.caller, query, &submission, planned),
+                None => Ok(planned),
+            }
         });
         let mut planned = self.authorizer.audit_denial(&call_context, &subject, planned).await?;
         if let Some(statement) = planned.job_statement.take() {

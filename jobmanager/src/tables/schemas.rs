@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use weir_connector_control::inference;
 use weir_connector_control::jdbc::catalog;
+use weir_connector_control::replication::discover;
 use weir_connector_kinds::file_schema::FileSchema;
+use weir_connector_kinds::replication::Discovery;
 use weir_connector_kinds::{filesystem, jdbc};
 use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec};
 use weir_types::{Code, Error, Result};
@@ -34,13 +36,16 @@ impl FileSampler {
         Self { permits: Arc::new(Semaphore::new(SAMPLES_MAX)) }
     }
 
-    /// See [`inference::infer`] and [`catalog::read`].
+    /// See [`inference::infer`], [`discover`] and [`catalog::read`].
     pub(crate) async fn infer(&self, table: ConnectorSpec, deadline: Instant) -> Result<Arc<FileSchema>> {
+        let is_late = |_| Error::new(Code::Timeout, "the database did not respond in time");
+        if let Some(discovery) = Discovery::requested_by(&table) {
+            let found = tokio::time::timeout_at(deadline.into(), Box::pin(discover(&table, &discovery, &[]))).await;
+            return found.map_err(is_late)??.into_schema().map(Arc::new);
+        }
         if table.kind == jdbc::KIND {
             let read = tokio::time::timeout_at(deadline.into(), Box::pin(catalog::read(&table))).await;
-            return read
-                .map_err(|_| Error::new(Code::Timeout, "the catalog's database did not respond in time"))?
-                .map(Arc::new);
+            return read.map_err(is_late)?.map(Arc::new);
         }
         self.run(deadline, move || inference::infer(&table, deadline).map(Arc::new)).await
     }

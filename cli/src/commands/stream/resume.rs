@@ -119,7 +119,7 @@ async fn wait_after(error: Error, backoff: &mut Backoff) -> Result<()> {
     if !error.code.is_retryable() && error.code != Code::ResourceExhausted {
         return Err(error);
     }
-    let pause = backoff.failed();
+    let pause = weir_net::outbound::jittered(backoff.failed());
     if backoff.should_log() {
         report::say(&format!("{error}; trying again\n"));
     }

@@ -51,7 +51,7 @@ use crate::bounds::Bounds;
 use crate::overwrites::Overwrite;
 use crate::{
     Capabilities, DiscoveredSplits, Handle, NewSource, OutputCommitter, Reads, Registration, SplitEnumerator,
-    TELLING_ROWS, blocking, check_lost,
+    TELLING_ROWS, check_lost, on_own_thread,
 };
 
 /// The timeout for discovering new files.
@@ -85,7 +85,7 @@ impl SplitEnumerator for Files {
         // A queued range would hold back the watermark, and change which rows of a file are late.
         let split_bytes = if source.spec.watermark.is_some() { None } else { text_split_bytes(&connector) };
         let restored = source.restored_splits.unwrap_or_default().to_vec();
-        blocking(move || Ok(splits::initial(&connector, &table, split_bytes, &restored)?.into())).await
+        on_own_thread(move || Ok(splits::initial(&connector, &table, split_bytes, &restored)?.into())).await
     }
 
     async fn rows(&self, table: &ConnectorSpec) -> Option<u64> {
@@ -124,7 +124,7 @@ impl OutputCommitter for Files {
             return Ok(());
         }
         let table = sink.table.clone();
-        blocking(move || {
+        on_own_thread(move || {
             directory.storage.check_writable(&directory.location)?;
             if overwrites {
                 overwrite_checks::check_target(&directory)?;
@@ -154,7 +154,7 @@ impl OutputCommitter for Files {
         let (path, family) = directory(job, sink)?;
         let attempt = job.attempt;
         let bounds = Bounds::of(&sink.table);
-        blocking(move || {
+        on_own_thread(move || {
             bounds.check_location(&marker::path(&path, &family, attempt))?;
             let marked = marker::put(&path, &family, attempt);
             marked.map_err(|error| output_error(format!("could not create the marker file in {path}"), error))
@@ -193,7 +193,7 @@ impl OutputCommitter for Files {
         settlement.commit = settlement.commit.or_else(|| job.output.committed.clone());
         let mut transactions = transactions.to_vec();
         let is_detached = job.is_output_detached();
-        blocking(move || {
+        on_own_thread(move || {
             let bounds = Bounds::of(&sink.table);
             staged::check_within(&bounds, &path, &family)?;
             check_in_sight(&path, &family, writer)?;
@@ -242,7 +242,7 @@ impl OutputCommitter for Files {
         let Some((family, settlement)) = commit::of_restored(sink.chain, transactions) else { return Ok(()) };
         let sink = sink.clone();
         let transactions = transactions.to_vec();
-        blocking(move || {
+        on_own_thread(move || {
             staged::check_within(&Bounds::of(&sink.table), &path, &family)?;
             // A job removes its marker files only after all of its output is committed or aborted.
             let is_unsettled = || marker::is_there(&path, &family, Attempt(0)).map_err(|error| unsettled(&path, error));
@@ -269,7 +269,7 @@ impl OutputCommitter for Files {
     async fn publish_committed(&self, job: &JobRecord, sink: &CommittedSink) -> Result<()> {
         let (path, family) = directory(job, sink)?;
         let bounds = Bounds::of(&sink.table);
-        blocking(move || {
+        on_own_thread(move || {
             let published = segments::publish(&path, &family, &bounds, None, |_| true);
             published.map(drop).map_err(|error| unsettled(&path, error))
         })
@@ -300,7 +300,7 @@ impl OutputCommitter for Files {
         let (job, before) = (job.id.clone(), job.attempt.next());
         let bounds = Bounds::of(&sink.table);
         let overwrites = sink.overwrites();
-        let closed = blocking(move || {
+        let closed = on_own_thread(move || {
             let within =
                 bounds.check_location(&path.file(staged::STAGED)).and_then(|()| bounds.check_location(&path.location));
             within.inspect_err(|error| tracing::warn!(%job, %error, "could not clean up hidden files"))?;

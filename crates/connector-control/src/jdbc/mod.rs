@@ -49,7 +49,7 @@ pub fn split_range(split: &str) -> Option<RangeInclusive<i64>> {
     Some(first.parse().ok()?..=last.parse().ok()?)
 }
 
-async fn connect(table: &ConnectorSpec) -> Result<Session> {
+pub(crate) async fn connect(table: &ConnectorSpec) -> Result<Session> {
     let table = table.clone();
     let table = crate::blocking(move || bounds::check(&table).and_then(|()| secrets::resolved(&table))).await?;
     Session::connect(&ConnectionSettings::from_url_options(&table)?).await

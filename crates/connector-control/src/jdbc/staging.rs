@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::target::{Conflict, StatementFrame, Target};
 
-pub(super) const PREFIX: &str = "weir_staging_";
+pub(crate) const PREFIX: &str = "weir_staging_";
 
 /// The state of a change that the commit skips.
 pub(super) const DISCARDED: u8 = 2;

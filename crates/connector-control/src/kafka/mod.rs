@@ -7,6 +7,7 @@ mod expiry;
 mod identity;
 mod offsets;
 mod output;
+pub(crate) mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -49,6 +49,8 @@ pub const FLUSH_INTERVAL: &str = "sink.buffer-flush.interval";
 pub const SINK_RETRIES: &str = "sink.max-retries";
 /// The internal option with which a catalog requests a list of `databases` or `tables` instead of columns.
 pub const LISTING: &str = "$list";
+/// The option for the number of connections that the tables of a job share in one TaskManager.
+pub const POOL_SIZE: &str = "connection.pool.size";
 /// The name of the split of an unpartitioned scan.
 pub const WHOLE_TABLE: &str = "all";
 
@@ -79,6 +81,8 @@ const OPTIONS: &[OptionSpec] = &[
         .affects(Operation),
     OptionSpec::optional(RETRY_TIMEOUT, OptionKind::Duration, "how long to try to reconnect").affects(Operation),
     OptionSpec::optional(STATEMENT_TIMEOUT, OptionKind::Duration, "how long a write or a lookup may take")
+        .affects(Operation),
+    OptionSpec::optional(POOL_SIZE, OptionKind::Integer, "the number of connections that the job's tables share")
         .affects(Operation),
     OptionSpec::optional(PARTITION_COLUMN, OptionKind::Text, "the column by which a scan is partitioned"),
     OptionSpec::optional(PARTITION_COUNT, OptionKind::Integer, "the number of partitions"),

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::sleep;
+use weir_net::outbound::jittered;
 use weir_types::Error;
 use weir_types::backoff::Backoff;
 
@@ -85,6 +86,6 @@ async fn read_with_retries<D: Database>(feeds: &[Arc<Feed>]) {
             return;
         }
         join_all(feeds.iter().filter(|feed| !feed.is_halted()).map(|feed| feed.disconnect(error.clone()))).await;
-        sleep(backoff.failed()).await;
+        sleep(jittered(backoff.failed())).await;
     }
 }

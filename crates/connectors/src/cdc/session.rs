@@ -29,6 +29,8 @@ use super::feed::Feed;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which the definitions of the tables are checked.
 const DEFINITION_INTERVAL: Duration = Duration::from_secs(5);
+/// Lengthens that interval for many tables, so that the load on the server stays the same.
+const DEFINITION_INTERVAL_PER_TABLE: Duration = Duration::from_millis(100);
 /// The time after which a server that does not respond counts as unreachable.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The interval at which a table that must halt checks whether all tables are at one commit.
@@ -140,8 +142,9 @@ impl<D: Database> Session<'_, D> {
     }
 
     async fn poll_definitions(&self) -> Result<()> {
+        let interval = DEFINITION_INTERVAL.max(DEFINITION_INTERVAL_PER_TABLE * self.feeds.len() as u32);
         loop {
-            sleep(DEFINITION_INTERVAL).await;
+            sleep(interval).await;
             if let Err((table, error)) = self.check_definitions().await {
                 while self.has_epochs && self.feeds[table].halts_on(&error) && !self.is_at_one_commit() {
                     sleep(SETTLE_INTERVAL).await;

@@ -3,6 +3,7 @@
 //! A session that has reported an error is discarded, which rolls back its transaction. The server's time limit is
 //! shorter than the client's, so a statement that the client abandons no longer holds locks.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -10,9 +11,12 @@ use tokio::time::{Instant, sleep, timeout};
 use weir_connector_kinds::jdbc::{RETRY_TIMEOUT, STATEMENT_TIMEOUT};
 use weir_database_client::{ConnectionSettings, Session, TableDescription};
 use weir_dataflow::warnings::SourceWarnings;
+use weir_net::outbound::jittered;
 use weir_types::backoff::Backoff;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
+
+use super::pool::SessionPool;
 
 pub(super) const RETRIES_DEFAULT: u64 = 3;
 const TIMEOUT_DEFAULT_MS: u64 = 60_000;
@@ -80,6 +84,8 @@ pub(super) struct Link {
     name: String,
     settings: ConnectionSettings,
     session: Option<Session>,
+    /// Keeps the session between requests, if the link shares its connections.
+    pool: Option<Arc<SessionPool>>,
     retries: u64,
     reconnect_timeout: Duration,
     statement_timeout: Option<Duration>,
@@ -95,6 +101,7 @@ impl Link {
             name: name.to_owned(),
             settings: ConnectionSettings::from_url_options(table)?,
             session: None,
+            pool: None,
             retries,
             reconnect_timeout: duration(RETRY_TIMEOUT)?,
             statement_timeout: Some(duration(STATEMENT_TIMEOUT)?),
@@ -108,8 +115,22 @@ impl Link {
         self
     }
 
+    pub(super) fn with_pool(mut self, pool: Option<Arc<SessionPool>>) -> Self {
+        self.pool = pool;
+        self
+    }
+
     /// Sends a request until it succeeds, fails permanently or has used up its retries.
     pub(super) async fn run<R: Request>(&mut self, request: &mut R) -> Result<R::Response> {
+        let Some(pool) = self.pool.clone() else { return self.send_with_retries(request).await };
+        let (_permit, idle) = pool.acquire().await;
+        self.session = idle;
+        let response = self.send_with_retries(request).await;
+        self.session.take().into_iter().for_each(|session| pool.release(session));
+        response
+    }
+
+    async fn send_with_retries<R: Request>(&mut self, request: &mut R) -> Result<R::Response> {
         let limit = self.statement_timeout.map_or(Duration::MAX, |limit| limit + CLIENT_GRACE);
         let mut backoff = Backoff::default();
         let mut failures = 0;
@@ -133,7 +154,7 @@ impl Link {
                 return Err(error);
             }
             self.report(error);
-            sleep(backoff.failed()).await;
+            sleep(jittered(backoff.failed())).await;
         }
     }
 
@@ -147,7 +168,7 @@ impl Link {
                     return Ok(session);
                 }
                 Err(error) if error.code.is_retryable() && started.elapsed() < self.reconnect_timeout => {
-                    let pause = backoff.failed();
+                    let pause = jittered(backoff.failed());
                     if backoff.should_log() {
                         self.report(error);
                     }

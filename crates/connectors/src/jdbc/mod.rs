@@ -9,6 +9,7 @@ mod direct;
 mod link;
 mod lookup;
 mod partition;
+mod pool;
 mod sink;
 mod source;
 

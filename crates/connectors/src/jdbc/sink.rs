@@ -28,6 +28,7 @@ use super::commit_rejections::{CommitRejections, takes_part_in_trials};
 use super::direct::DirectWriter;
 use super::internal;
 use super::link::{DescribeRequest, Link, RETRIES_DEFAULT, Transaction};
+use super::pool::SessionPool;
 use crate::writer::{Output, Writer};
 
 /// The buffer sizes at which rows are flushed regardless of the options.
@@ -74,7 +75,8 @@ impl JdbcSink {
                 table,
                 table.integer(SINK_RETRIES, RETRIES_DEFAULT)?,
                 context.warnings.clone(),
-            )?,
+            )?
+            .with_pool(SessionPool::of(format!("sinks of {}", context.job), table)?),
             context: context.clone(),
             destination: Destination::Unknown,
             flush_rows: table.integer(FLUSH_ROWS, 100)?,

@@ -16,6 +16,7 @@ use weir_types::{Error, Result};
 use super::internal;
 use super::link::{DescribeRequest, Link, RETRIES_DEFAULT};
 use super::partition::{Chunk, PartitionScan};
+use super::pool::SessionPool;
 use crate::misfits::DecodedRows;
 use crate::nulled_rows;
 
@@ -39,6 +40,8 @@ impl JdbcSource {
     pub(super) fn new(context: SourceContext) -> Result<Self> {
         let warnings = SourceWarnings::default();
         let link = Link::new(&context.spec.table, &context.spec.connector, RETRIES_DEFAULT, warnings.clone())?;
+        let job = context.name.split('-').next().unwrap_or_default();
+        let link = link.with_pool(SessionPool::of(format!("scans of {job}"), &context.spec.connector)?);
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
         let table = context.spec.table.clone();
         let splits = context.splits.clone();

@@ -73,7 +73,7 @@ impl State {
             (Some(savepoint), Ok((version, _))) if error.code == Code::Unrestorable => error.with_hint(format!(
                 "The previous version has a savepoint. Save its script with `weir job script {} {} > old.sql`, start it \
                  with `weir run -s {} old.sql`, and repeat the update.",
-                job.id, version.number, savepoint.id
+                job.id, version.info.number, savepoint.id
             )),
             _ => error,
         }

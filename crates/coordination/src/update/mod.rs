@@ -29,6 +29,7 @@ mod sources;
 mod state_reuse;
 mod steps;
 mod time_index;
+mod verification;
 mod window_cuts;
 
 use std::collections::BTreeMap;
@@ -59,6 +60,7 @@ use sinks::{SinkEffect, SinkPlan};
 pub use sources::{Compaction, SourceHistory, source_histories};
 use state_reuse::StateReuse;
 pub use time_index::TimeIndex;
+pub use verification::{checked_targets, target_query};
 pub use window_cuts::defer_window_changes;
 pub(crate) use window_cuts::{apply_cuts, choose_cuts};
 

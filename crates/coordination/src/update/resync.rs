@@ -107,7 +107,7 @@ pub(super) fn is_halted(operator: &Operator) -> bool {
     scan(operator).is_some_and(|spec| spec.connector.is_halted())
 }
 
-fn captured(operator: &Operator) -> Option<&SourceSpec> {
+pub(super) fn captured(operator: &Operator) -> Option<&SourceSpec> {
     scan(operator).filter(|spec| spec.connector.kind.descriptor().captures_changes && is_endless(spec))
 }
 
@@ -115,7 +115,10 @@ fn is_endless(spec: &SourceSpec) -> bool {
     !spec.connector.kind.is_bounded(&spec.connector)
 }
 
-fn endless_sources<'g>(graph: &'g JobGraph, sinks: &[Sink<'_>]) -> impl Iterator<Item = &'g Operator> + use<'g> {
+pub(super) fn endless_sources<'g>(
+    graph: &'g JobGraph,
+    sinks: &[Sink<'_>],
+) -> impl Iterator<Item = &'g Operator> + use<'g> {
     let feeders: Vec<_> = sinks.iter().flat_map(|sink| upstream(graph, sink.operator.id, |_| false)).collect();
     feeders.into_iter().filter(|feeder| scan(feeder).is_some_and(is_endless))
 }
@@ -141,7 +144,8 @@ pub(super) fn stored_rows(
     let Some(resync) = input.resync.filter(|resync| resync.reads_back(graph, &table.old)) else { return Ok(None) };
     let sink = table.old[0];
     let name = &sink.operator.name;
-    let Some((mut connector, _)) = sink.spec.connector.kind.read_back(&sink.spec.connector) else {
+    let from = OperatorId(past.graph.operators.last().map_or(0, |last| last.id.0 + 1));
+    let Some(source) = scan_of(sink, from) else {
         let reason = format!("the rows of {name} are in no operator's state, and cannot be read back");
         let detail = "Only JDBC tables with a primary key can be. A table with 'changelog-mode' = 'upsert' keeps its rows in state.";
         let error = obstacle(reason);
@@ -150,6 +154,21 @@ pub(super) fn stored_rows(
     if let Some(source) = endless_sources(graph, &table.old).find(|source| !is_halted(source)) {
         return Err(obstacle(format!("{name} cannot be read back while it receives the rows of {}", source.name)));
     }
+    let collector = Operator { id: OperatorId(from.0 + 1), ..sink.operator.clone() };
+    let exchange = Exchange::Hash { keys: sink.spec.primary_key.clone() };
+    past.graph.edges.push(Edge { from, output: Output::Main, to: collector.id, input: 0, exchange });
+    past.graph.operators.extend([source, collector.clone()]);
+    Ok(collect(past, &collector).pop().map(|path| StoredRows {
+        path,
+        writers: table.old.iter().map(|sink| sink.uid().to_owned()).collect(),
+        prunes: resync.prunes,
+        has_unrecorded_writes: resync.has_unrecorded_writes(graph, &table.old),
+    }))
+}
+
+/// Returns a source with this id that reads the table of a sink, if the table can be read back.
+pub(super) fn scan_of(sink: Sink<'_>, id: OperatorId) -> Option<Operator> {
+    let (mut connector, _) = sink.spec.connector.kind.read_back(&sink.spec.connector)?;
     // A row that does not fit the declared types counts as missing, and is overwritten.
     connector.options.remove(ERROR_TARGET);
     connector.options.insert(ERROR_MODE.to_owned(), "ignore".to_owned());
@@ -167,25 +186,14 @@ pub(super) fn stored_rows(
         calc: None,
         watermark: None,
     };
-    let from = OperatorId(past.graph.operators.last().map_or(0, |last| last.id.0 + 1));
-    let collector = Operator { id: OperatorId(from.0 + 1), ..sink.operator.clone() };
-    let source = Operator {
-        id: from,
+    Some(Operator {
+        id,
         uid: Some(format!("{}{SCAN_SUFFIX}", sink.uid())),
-        name: format!("Rows of {name}"),
+        name: format!("Rows of {}", sink.operator.name),
         spec: OperatorSpec::Source(spec),
         schema,
         parallelism_max: Some(Parallelism::ONE),
-    };
-    let exchange = Exchange::Hash { keys: sink.spec.primary_key.clone() };
-    past.graph.edges.push(Edge { from, output: Output::Main, to: collector.id, input: 0, exchange });
-    past.graph.operators.extend([source, collector.clone()]);
-    Ok(collect(past, &collector).pop().map(|path| StoredRows {
-        path,
-        writers: table.old.iter().map(|sink| sink.uid().to_owned()).collect(),
-        prunes: resync.prunes,
-        has_unrecorded_writes: resync.has_unrecorded_writes(graph, &table.old),
-    }))
+    })
 }
 
 /// Returns the record of the source `original`, if it is a scan that [`stored_rows`] has added.

@@ -34,6 +34,8 @@ pub struct Drift {
     pub suspected: Vec<String>,
     /// The first warning about a table that is possibly out of sync.
     pub suspicion: Option<Error>,
+    /// Whether the job replicates a database whose tables differ from those of its plan.
+    pub has_schema_change: bool,
 }
 
 impl Drift {
@@ -97,7 +99,7 @@ impl ResyncSchedule {
     pub fn start(&mut self, now: Millis, number: u32, drift: &Drift) -> Option<Vec<String>> {
         let suspects = if now >= self.suspected_due { self.due_suspects(now, drift) } else { Vec::new() };
         let tables = [drift.halted.as_slice(), &suspects].concat();
-        if self.running.is_some() || now < self.halted_due || tables.is_empty() {
+        if self.running.is_some() || now < self.halted_due || (tables.is_empty() && !drift.has_schema_change) {
             return None;
         }
         if now.since(self.ended_at) > 2 * SUSPICION_MS_MAX {
@@ -107,6 +109,11 @@ impl ResyncSchedule {
         self.is_planning = true;
         self.suspects = suspects;
         Some(tables)
+    }
+
+    /// Returns whether a resync is being planned or executed.
+    pub fn is_running(&self) -> bool {
+        self.running.is_some()
     }
 
     fn due_suspects(&self, now: Millis, drift: &Drift) -> Vec<String> {

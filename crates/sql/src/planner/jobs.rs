@@ -140,12 +140,16 @@ impl Planner<'_> {
         let reasons = lowering.reasons();
         let tables: Vec<&str> = writes.iter().map(|write| write.table.name.as_str()).collect();
         let name = settings.name.clone().or_else(|| self.context.job_name.clone());
-        let name =
-            name.unwrap_or_else(|| truncated(&format!("insert-into {}", tables.join(", ")), NAME_BYTES_MAX).to_owned());
+        let derived = match &self.replication {
+            Some(replication) => format!("replicate {}", replication.discovery.schemas),
+            None => format!("insert-into {}", tables.join(", ")),
+        };
+        let name = name.unwrap_or_else(|| truncated(&derived, NAME_BYTES_MAX).to_owned());
         check_length("job name", &name, NAME_BYTES_MAX)?;
         let mut options = JobOptions { state_ttls: lowering.state_ttls(), ..settings.options.clone() };
         let aliases = self.context.uid_aliases.iter();
         options.other.extend(aliases.map(|(uid, alias)| (format!("{UID_ALIAS}{uid}"), alias.clone())));
+        self.replication.iter().for_each(|replication| replication.store_in(&mut options));
         options.set_table_rows(&self.context.sizes);
         let (mut nodes, by_order) = lowering.finish(settings.as_they_come, &settings.functions)?;
         options.functions = self.catalog.functions.of_job(nodes.iter().flat_map(functions::called_by));

@@ -18,6 +18,7 @@ pub(crate) mod match_recognize;
 pub(crate) mod parameters;
 pub(crate) mod places;
 mod reader;
+pub(crate) mod replicate;
 pub(crate) mod script;
 mod show;
 mod statement;

@@ -138,6 +138,9 @@ impl Reader<'_> {
         if self.at_query() {
             return Ok(StatementKind::Query(self.query()?));
         }
+        if self.word("REPLICATE") {
+            return self.replicate().map(StatementKind::Replicate);
+        }
         if self.word("ALTER") {
             return self.alter(location);
         }
@@ -370,7 +373,7 @@ impl Reader<'_> {
 }
 
 const SUPPORTED_STATEMENTS: &str = "Statements are CREATE TABLE, CREATE VIEW, CREATE FUNCTION, ALTER TABLE, DROP, SET, RESET, INSERT \
-    INTO, EXECUTE STATEMENT SET, SELECT, EXPLAIN, DESCRIBE and SHOW.";
+    INTO, EXECUTE STATEMENT SET, REPLICATE DATABASE, SELECT, EXPLAIN, DESCRIBE and SHOW.";
 
 #[cfg(test)]
 mod tests {

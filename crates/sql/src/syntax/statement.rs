@@ -11,6 +11,7 @@ use weir_types::function::Language;
 use super::data_type::SqlType;
 use super::jobs::JobStatement;
 use super::places::Places;
+use super::replicate::Replicate;
 
 /// A statement with its location in the script.
 #[derive(Debug)]
@@ -66,6 +67,7 @@ pub(crate) enum StatementKind {
     Nothing,
     Describe(Ident),
     Insert(Insert),
+    Replicate(Replicate),
     /// A standalone query, whose rows are displayed.
     Query(Box<Query>),
     Explain(Vec<Insert>),
@@ -100,6 +102,7 @@ impl StatementKind {
             | Self::DropDatabase { .. }
             | Self::Show(_)
             | Self::Job(_)
+            | Self::Replicate(_)
             | Self::Describe(_)
             | Self::Nothing => {}
         }

@@ -110,7 +110,7 @@ impl Catalog {
     }
 
     /// Returns the caller's response to a request. If there is none yet, records the request and fails.
-    pub(super) fn requested_schema(&self, request: SchemaRequest, at: Location) -> Result<Arc<FileSchema>> {
+    pub(crate) fn requested_schema(&self, request: SchemaRequest, at: Location) -> Result<Arc<FileSchema>> {
         let Some((_, schema)) = self.inference.schemas.iter().find(|(table, _)| *table == request.connector) else {
             self.inference.request.get_or_init(|| request);
             return Err(invalid(at, "the schema of the table is not known"));

@@ -63,7 +63,7 @@ pub(crate) fn listing_request(catalog: &JdbcCatalog, database: Option<&str>) -> 
     Ok(request)
 }
 
-fn request(given: &[(TableOption, Secret)], at: Location) -> Result<SchemaRequest> {
+pub(crate) fn request(given: &[(TableOption, Secret)], at: Location) -> Result<SchemaRequest> {
     let sources = given.iter().filter_map(|(option, _)| Some((option.key.clone(), option.source.clone()?)));
     Ok(SchemaRequest { connector: options::connector(given, at)?, option_sources: sources.collect() })
 }

@@ -2,6 +2,7 @@
 
 mod access;
 mod constraints;
+mod databases;
 mod misfits;
 mod pooling;
 mod reading;

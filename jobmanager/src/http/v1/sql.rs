@@ -69,8 +69,15 @@ async fn execute_statement(call: ApiCall, _: Empty, statement: Statement) -> Res
         None => sql,
     };
     let session = session.map(Into::into);
-    let request =
-        pb::ExecuteRequest { request_id: call.request_id(), statement: sql, session, options, namespace, owner };
+    let request = pb::ExecuteRequest {
+        request_id: call.request_id(),
+        statement: sql,
+        session,
+        options,
+        namespace,
+        owner,
+        target_query: None,
+    };
     let replies = call.execute(request).await?;
     let rows_left = max_rows.unwrap_or(usize::MAX);
     let relay =

@@ -147,6 +147,7 @@ async fn an_update_that_fails_after_its_switch_leaves_no_row_in_an_upsert_table(
     }
 
     server.sql("DROP TRIGGER refuse ON picky; INSERT INTO picky VALUES (7, 7)");
+    job.assert_rejects(&script(&format!("{old} {}", old.replace("totals", "picky"))), "empty the table");
     job.assert_rejects(&script(&format!("{old} {picky}")), "empty the table");
     server.sql("TRUNCATE picky");
     job.update(&script(&format!("{old} {picky}")));

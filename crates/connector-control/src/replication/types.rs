@@ -1,0 +1,178 @@
+//! Chooses the types of a replicated column, and compares the types of a target. This file does no I/O.
+
+use weir_connector_kinds::replication::{ReplicatedColumn, TargetKind};
+use weir_database_client::{ColumnDescription, Dialect, ValueType};
+
+/// PostgreSQL's own types have lower OIDs, so every server has them.
+const FIRST_USER_OID: u32 = 16384;
+
+/// The length of a MySQL key column whose source has none. A key of three such columns fits InnoDB's limit.
+const KEY_LENGTH: u64 = 255;
+
+/// Keys that differ in the source must differ in the target, whatever its default collation is.
+const EXACT_COLLATION: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
+
+pub(super) fn replicated_column(column: &ColumnDescription, is_key: bool, target: TargetKind) -> ReplicatedColumn {
+    let is_same_dialect = target == TargetKind::Database(column.dialect);
+    // The text form also carries the values that SQL's types lack, such as NaN, infinity and a TIME of 30 hours.
+    let is_text = match &column.value_type {
+        ValueType::Decimal(None) => true,
+        ValueType::Time(_) => is_same_dialect || column.dialect == Dialect::MySql,
+        ValueType::Array(_) => target != TargetKind::Topics,
+        other => {
+            is_same_dialect
+                && column.dialect == Dialect::Postgres
+                && (other.has_date() || matches!(other, ValueType::Decimal(_)))
+        }
+    };
+    let target_type = match target {
+        TargetKind::Topics => String::new(),
+        TargetKind::Database(Dialect::Postgres) => postgres_type(column),
+        TargetKind::Database(Dialect::MySql) => mysql_type(column, is_key),
+    };
+    let sql_type = if is_text { "STRING".to_owned() } else { column.sql_type() };
+    ReplicatedColumn { name: column.name.clone(), sql_type, target_type }
+}
+
+fn postgres_type(column: &ColumnDescription) -> String {
+    if column.dialect == Dialect::Postgres {
+        // The type of a domain is already its base type.
+        let is_known =
+            !matches!(&column.value_type, ValueType::Other | ValueType::Array(_)) && column.type_name != "citext";
+        return if is_known || column.type_oid < FIRST_USER_OID { column.type_name.clone() } else { "text".to_owned() };
+    }
+    match &column.value_type {
+        ValueType::Boolean | ValueType::Bit(1) => "boolean".to_owned(),
+        ValueType::Integer(..=16) => "smallint".to_owned(),
+        ValueType::Integer(17..=32) => "integer".to_owned(),
+        ValueType::Integer(33..=64) => "bigint".to_owned(),
+        ValueType::Integer(_) => "numeric(20,0)".to_owned(),
+        ValueType::Float => "real".to_owned(),
+        ValueType::Double => "double precision".to_owned(),
+        ValueType::Decimal(Some((precision, scale))) => format!("numeric({precision},{scale})"),
+        ValueType::Decimal(None) => "numeric".to_owned(),
+        ValueType::Bytes | ValueType::Bit(_) => "bytea".to_owned(),
+        ValueType::Date => "date".to_owned(),
+        ValueType::Timestamp(digits) => format!("timestamp({digits}) without time zone"),
+        ValueType::Instant(digits) => format!("timestamp({digits}) with time zone"),
+        ValueType::Time(_) => "interval".to_owned(),
+        ValueType::Other if column.type_name == "json" => "json".to_owned(),
+        ValueType::Text | ValueType::Other | ValueType::Array(_) => "text".to_owned(),
+    }
+}
+
+fn mysql_type(column: &ColumnDescription, is_key: bool) -> String {
+    let text = || match length(column) {
+        Some(length) if is_key || length <= KEY_LENGTH => format!("varchar({length})"),
+        _ if is_key => format!("varchar({KEY_LENGTH})"),
+        _ => "longtext".to_owned(),
+    };
+    match &column.value_type {
+        ValueType::Other if column.type_name.starts_with("json") && !is_key => "json".to_owned(),
+        ValueType::Text | ValueType::Other | ValueType::Array(_) => text(),
+        ValueType::Bytes if is_key => format!("varbinary({})", length(column).unwrap_or(KEY_LENGTH)),
+        ValueType::Bytes => "longblob".to_owned(),
+        _ if column.dialect == Dialect::MySql => column.type_name.clone(),
+        ValueType::Boolean => "tinyint(1)".to_owned(),
+        ValueType::Integer(..=16) => "smallint".to_owned(),
+        ValueType::Integer(17..=32) => "int".to_owned(),
+        ValueType::Integer(_) | ValueType::Bit(_) => "bigint".to_owned(),
+        ValueType::Float => "float".to_owned(),
+        ValueType::Double => "double".to_owned(),
+        ValueType::Decimal(Some((precision @ ..=65, scale @ ..=30))) if scale <= precision => {
+            format!("decimal({precision},{scale})")
+        }
+        // Every DECIMAL of MySQL would round some values.
+        ValueType::Decimal(_) => text(),
+        ValueType::Date => "date".to_owned(),
+        ValueType::Time(digits) => format!("time({digits})"),
+        // A TIMESTAMP ends in 2038.
+        ValueType::Timestamp(digits) | ValueType::Instant(digits) => format!("datetime({digits})"),
+    }
+}
+
+/// Returns a column as it appears in CREATE TABLE and ALTER TABLE.
+pub(super) fn definition(dialect: Dialect, column: &ReplicatedColumn, is_key: bool) -> String {
+    let is_mysql_text = dialect == Dialect::MySql && described(dialect, column).value_type == ValueType::Text;
+    let collation = if is_mysql_text { EXACT_COLLATION } else { "" };
+    let constraint = if is_key { "NOT NULL" } else { "NULL" };
+    format!("{} {} {collation} {constraint}", dialect.quote(&column.name), column.target_type)
+}
+
+pub(super) fn described(dialect: Dialect, column: &ReplicatedColumn) -> ColumnDescription {
+    ColumnDescription::new(dialect, &column.name, &column.target_type)
+}
+
+/// Returns whether the column `wide` of a target can store every value of the column `narrow` unchanged.
+pub(super) fn can_hold(wide: &ColumnDescription, narrow: &ColumnDescription) -> bool {
+    use ValueType::{Bytes, Decimal, Double, Float, Instant, Integer, Other, Text, Time, Timestamp};
+    let capacity = |column| length(column).unwrap_or(u64::MAX);
+    match (&wide.value_type, &narrow.value_type) {
+        _ if wide.type_name == narrow.type_name => true,
+        (Integer(_), Integer(_)) if wide.type_name.contains("unsigned") && !narrow.type_name.contains("unsigned") => {
+            false
+        }
+        (Integer(more), Integer(less))
+        | (Time(more), Time(less))
+        | (Timestamp(more), Timestamp(less))
+        | (Instant(more), Instant(less)) => more >= less,
+        (Decimal(Some((precision, scale))), Decimal(Some((digits, fraction)))) => {
+            scale >= fraction && precision.saturating_sub(*scale) >= digits.saturating_sub(*fraction)
+        }
+        (Double, Float) | (Decimal(None), Decimal(_)) => true,
+        (Text, Text) | (Bytes, Bytes) => capacity(wide) >= capacity(narrow),
+        // MariaDB reports a JSON column as text.
+        (Text, Other) => wide.dialect == Dialect::MySql && length(wide).is_none(),
+        (Other | ValueType::Array(_), _) => false,
+        (wide, narrow) => wide == narrow,
+    }
+}
+
+/// Returns the greatest length of a string or binary column, if it has one.
+fn length(column: &ColumnDescription) -> Option<u64> {
+    let is_string = matches!(column.value_type, ValueType::Text | ValueType::Bytes);
+    let (_, modifier) = column.type_name.split_once('(').filter(|_| is_string)?;
+    modifier.split(')').next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_column_keeps_every_value_in_each_target() {
+        use Dialect::{MySql, Postgres};
+        for (source, type_name, is_key, target, sql_type, target_type) in [
+            (Postgres, "numeric", false, Postgres, "STRING", "numeric"),
+            (Postgres, "numeric", false, MySql, "STRING", "longtext"),
+            (Postgres, "date", false, Postgres, "STRING", "date"),
+            (Postgres, "text", true, MySql, "STRING", "varchar(255)"),
+            (Postgres, "timestamp with time zone", false, MySql, "TIMESTAMP_LTZ(6)", "datetime(6)"),
+            (MySql, "tinyint(1)", false, Postgres, "TINYINT", "smallint"),
+            (MySql, "bigint unsigned", true, Postgres, "DECIMAL(20, 0)", "numeric(20,0)"),
+            (MySql, "enum('a','b')", false, MySql, "STRING", "longtext"),
+        ] {
+            let column = replicated_column(
+                &ColumnDescription::new(source, "c", type_name),
+                is_key,
+                TargetKind::Database(target),
+            );
+            assert_eq!((column.sql_type.as_str(), column.target_type.as_str()), (sql_type, target_type), "{type_name}");
+        }
+    }
+
+    #[test]
+    fn only_a_wider_type_holds_another() {
+        let column = |type_name| ColumnDescription::new(Dialect::Postgres, "c", type_name);
+        for (wide, narrow) in
+            [("bigint", "integer"), ("text", "character varying(9)"), ("numeric(9,3)", "numeric(8,2)")]
+        {
+            assert!(can_hold(&column(wide), &column(narrow)) && !can_hold(&column(narrow), &column(wide)), "{wide}");
+        }
+        for (one, other) in
+            [("numeric(9,3)", "numeric(9,2)"), ("text", "integer"), ("uuid", "jsonb"), ("text[]", "integer[]")]
+        {
+            assert!(!can_hold(&column(one), &column(other)) && !can_hold(&column(other), &column(one)), "{one}");
+        }
+    }
+}

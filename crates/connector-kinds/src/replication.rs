@@ -1,0 +1,386 @@
+//! The definition of a job that replicates a database: `REPLICATE DATABASE`.
+//!
+//! The planner expands the statement into a CDC table, a target and an INSERT for each table of the database. The job's graph
+//! keeps the definition, so that the leader can plan the job again when the database changes.
+//!
+//! Invariant: the definition contains no credentials. Their values are only in the tables of the graph.
+
+use std::collections::BTreeMap;
+
+use regex::{Regex, RegexBuilder};
+use serde::{Deserialize, Serialize};
+use weir_types::graph::{ConnectorSpec, JobGraph, JobOptions, OperatorSpec};
+use weir_types::{Code, Error, Result};
+
+use crate::jdbc::{self, Dialect, JdbcUrl, TableName};
+use crate::{kafka, mysql_cdc, postgres_cdc};
+
+/// The option of the source that decides how changes of its tables are applied.
+pub const BEHAVIOR: &str = "schema.change.behavior";
+/// The option of the source with a pattern of the tables that are not replicated.
+pub const EXCLUDED: &str = "tables.exclude";
+/// The option with the name of a table, or the pattern of a source's tables.
+pub const TABLE_NAME: &str = "table-name";
+/// The greatest number of tables in one job.
+pub const TABLES_MAX: usize = 1000;
+
+/// The key of the definition in a job's options, and of the [`Discovery`] in the planner's request for the tables.
+const KEY: &str = "$replication";
+
+/// The response to a change of a replicated table. The names are those of Flink CDC.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SchemaChangeBehavior {
+    /// The target gains and widens columns, and keeps all data.
+    #[default]
+    Lenient,
+    /// The target also loses the columns and tables that the source has lost.
+    Evolve,
+    /// As `Evolve`, but the job continues if the target rejects a deletion or a change of a type.
+    TryEvolve,
+    /// The target's columns are not changed.
+    Ignore,
+    /// The job fails.
+    Exception,
+}
+
+impl SchemaChangeBehavior {
+    /// Parses the value of [`BEHAVIOR`].
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` for an unknown value.
+    pub fn parse(value: &str) -> Result<Self> {
+        serde_json::from_value(value.to_lowercase().into()).map_err(|_| {
+            Error::invalid(format!("option '{BEHAVIOR}' cannot be '{value}'"))
+                .with_hint("Its values are lenient, evolve, try_evolve, ignore and exception.")
+        })
+    }
+
+    /// Returns whether the target loses what the source has lost.
+    pub fn drops(self) -> bool {
+        matches!(self, Self::Evolve | Self::TryEvolve)
+    }
+}
+
+/// The kind of system to which the tables are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TargetKind {
+    /// The tables of a database.
+    Database(Dialect),
+    /// One Kafka topic for each table.
+    Topics,
+}
+
+impl TargetKind {
+    /// Returns the kind for a connector's name and, for a database, its URL.
+    ///
+    /// # Errors
+    /// `UNSUPPORTED` for any other connector.
+    pub fn of(connector: &str, url: Option<&str>) -> Result<Self> {
+        if connector == jdbc::KIND.as_str() {
+            let url = url.ok_or_else(|| Error::invalid(format!("the target needs the option '{}'", jdbc::URL)))?;
+            return Ok(Self::Database(JdbcUrl::parse(url)?.dialect));
+        }
+        if [kafka::KIND, kafka::UPSERT_KIND].iter().any(|kind| kind.as_str() == connector) {
+            return Ok(Self::Topics);
+        }
+        Err(Error::new(Code::Unsupported, format!("a database cannot be replicated to connector '{connector}'"))
+            .with_hint("Use a JDBC catalog, or the connector 'jdbc', 'upsert-kafka' or 'kafka'."))
+    }
+
+    /// Returns the option that names the target of one table.
+    pub fn name_option(self) -> &'static str {
+        match self {
+            Self::Database(_) => TABLE_NAME,
+            Self::Topics => kafka::TOPIC,
+        }
+    }
+
+    /// Returns the options that a target has unless the statement sets them.
+    pub fn default_options(self, connector: &str, source: Dialect) -> Vec<(&'static str, &'static str)> {
+        match self {
+            Self::Database(dialect) => {
+                let keeps_schemas = source == Dialect::Postgres && dialect == Dialect::Postgres;
+                let name = if keeps_schemas { "{schema}.{table}" } else { "{table}" };
+                vec![(TABLE_NAME, name), (jdbc::POOL_SIZE, "4"), ("sink.parallelism", "1")]
+            }
+            Self::Topics if connector == kafka::KIND.as_str() => vec![(kafka::TOPIC, "{schema}.{table}")],
+            Self::Topics => vec![(kafka::TOPIC, "{schema}.{table}"), ("key.format", "json"), ("value.format", "json")],
+        }
+    }
+}
+
+/// Returns the dialect of a source's database, and the option that names its schemas.
+///
+/// # Errors
+/// `UNSUPPORTED` if the connector does not capture a database.
+pub fn source_dialect(source: &ConnectorSpec) -> Result<(Dialect, &'static str)> {
+    let known =
+        [(postgres_cdc::KIND, Dialect::Postgres, "schema-name"), (mysql_cdc::KIND, Dialect::MySql, "database-name")];
+    known.into_iter().find(|(kind, ..)| *kind == source.kind).map(|(_, dialect, key)| (dialect, key)).ok_or_else(|| {
+        Error::new(Code::Unsupported, format!("connector '{}' cannot replicate a database", source.kind))
+            .with_hint("Use 'postgres-cdc' or 'mysql-cdc'.")
+    })
+}
+
+/// The tables to look for in a source, and the form in which they are needed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Discovery {
+    /// The pattern of the PostgreSQL schemas or the MySQL databases.
+    pub schemas: String,
+    /// The pattern of the tables.
+    pub tables: String,
+    /// The pattern of the tables to leave out, with or without their schemas.
+    pub excluded: Option<String>,
+    /// The system for which the types are chosen.
+    pub target: TargetKind,
+}
+
+impl Discovery {
+    /// Returns the planner's request for the tables of `source`.
+    pub fn request(&self, mut source: ConnectorSpec) -> ConnectorSpec {
+        source.options.insert(KEY.to_owned(), serde_json::json!(self).to_string());
+        source
+    }
+
+    /// Returns the discovery that a request of the planner describes, if it is one.
+    pub fn requested_by(request: &ConnectorSpec) -> Option<Self> {
+        serde_json::from_str(request.text(KEY)?).ok()
+    }
+
+    /// Returns a test of whether a table is replicated, given its schema and its name.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if a pattern is not a regular expression.
+    pub fn filter(&self) -> Result<impl Fn(&str, &str) -> bool + use<>> {
+        let schemas = whole_name(&self.schemas)?;
+        let tables = whole_name(&self.tables)?;
+        let excluded = self.excluded.as_deref().map(whole_name).transpose()?;
+        Ok(move |schema: &str, table: &str| {
+            let is_excluded =
+                |pattern: &Regex| pattern.is_match(table) || pattern.is_match(&format!("{schema}.{table}"));
+            schemas.is_match(schema) && tables.is_match(table) && !excluded.as_ref().is_some_and(is_excluded)
+        })
+    }
+}
+
+fn whole_name(pattern: &str) -> Result<Regex> {
+    let whole = format!("^(?:{pattern}|{})$", regex::escape(pattern));
+    Regex::new(pattern).and_then(|_| RegexBuilder::new(&whole).case_insensitive(true).build()).map_err(|error| {
+        Error::invalid(format!("'{pattern}' is not a valid regular expression")).with_detail(error.to_string())
+    })
+}
+
+/// A table of the source, as a job reads and writes it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicatedTable {
+    /// The PostgreSQL schema or the MySQL database.
+    pub schema: String,
+    /// The unqualified name.
+    pub name: String,
+    /// The columns of the primary key.
+    pub key: Vec<String>,
+    /// The columns, in the table's order.
+    pub columns: Vec<ReplicatedColumn>,
+    /// A checksum of the table's entries in the catalog, or nothing if the job does not have all of its columns.
+    pub checksum: String,
+}
+
+/// A column of a [`ReplicatedTable`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicatedColumn {
+    /// The exact name.
+    pub name: String,
+    /// The type with which the job declares the column.
+    pub sql_type: String,
+    /// The type in the target's database. It is empty for a topic.
+    pub target_type: String,
+}
+
+impl ReplicatedTable {
+    /// Returns the qualified name, which the table also has in the job.
+    pub fn qualified_name(&self) -> String {
+        format!("{}.{}", self.schema, self.name)
+    }
+
+    /// Returns the column with exactly this name.
+    pub fn column(&self, name: &str) -> Option<&ReplicatedColumn> {
+        self.columns.iter().find(|column| column.name == name)
+    }
+
+    /// Returns the options that make a source read only this table.
+    ///
+    /// # Errors
+    /// As for [`source_dialect`].
+    pub fn source_options(&self, source: &ConnectorSpec) -> Result<[(&'static str, String); 2]> {
+        let (dialect, schema_option) = source_dialect(source)?;
+        // PostgreSQL sources prefer an exact match, whereas MySQL sources always take a name as a pattern.
+        let exact = |name: &str| if dialect == Dialect::MySql { regex::escape(name) } else { name.to_owned() };
+        Ok([(schema_option, exact(&self.schema)), (TABLE_NAME, exact(&self.name))])
+    }
+}
+
+/// A table or a column of a target that the job has written, and no longer writes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetiredObject {
+    /// The target's name, as [`Replication::target_of`] returns it.
+    pub target: String,
+    /// The column, or `None` for the whole table.
+    pub column: Option<String>,
+}
+
+/// The definition of a replication, with the tables of the job's current plan.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replication {
+    /// The choice of the tables.
+    pub discovery: Discovery,
+    /// The response to their changes.
+    pub behavior: SchemaChangeBehavior,
+    /// The name of a target, with the placeholders `{schema}` and `{table}`.
+    pub target_pattern: String,
+    /// The options that all sources have in common.
+    pub source_keys: Vec<String>,
+    /// The options that all targets have in common.
+    pub target_keys: Vec<String>,
+    /// The tables, in the order of their names.
+    pub tables: Vec<ReplicatedTable>,
+    /// The only objects that Weir may drop or rename.
+    pub retired: Vec<RetiredObject>,
+}
+
+impl Replication {
+    /// Returns whether a job replicates a database.
+    pub fn is_in(graph: &JobGraph) -> bool {
+        graph.options.other.contains_key(KEY)
+    }
+
+    /// Returns the definition of a job that replicates a database.
+    pub fn of(graph: &JobGraph) -> Option<Self> {
+        serde_json::from_str(graph.options.other.get(KEY)?).ok()
+    }
+
+    /// Stores the definition in the options of a job.
+    pub fn store_in(&self, options: &mut JobOptions) {
+        options.other.insert(KEY.to_owned(), serde_json::json!(self).to_string());
+    }
+
+    /// Removes the definition from the options of a job that is derived from a replication.
+    pub fn remove_from(options: &mut JobOptions) {
+        options.other.remove(KEY);
+    }
+
+    /// Returns the value of the option that names the target of a table.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if the pattern is not the name of a table.
+    pub fn target_of(&self, table: &ReplicatedTable) -> Result<String> {
+        let fill = |pattern: &str| {
+            let parts = pattern.split("{schema}").map(|part| part.replace("{table}", &table.name));
+            parts.collect::<Vec<_>>().join(&table.schema)
+        };
+        Ok(match self.discovery.target {
+            TargetKind::Database(dialect) => {
+                let pattern = dialect.parse_table(&self.target_pattern)?;
+                dialect
+                    .quote_table(&TableName { schema: pattern.schema.as_deref().map(fill), name: fill(&pattern.name) })
+            }
+            TargetKind::Topics => fill(&self.target_pattern)
+                .replace(|other: char| !other.is_ascii_alphanumeric() && !".-_".contains(other), "_"),
+        })
+    }
+
+    /// Rejects two tables whose rows would be mixed in one source or one target.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`, which names them.
+    pub fn check_names(&self, source: Dialect) -> Result<()> {
+        let mut targets = BTreeMap::new();
+        for table in &self.tables {
+            let target = self.target_of(table)?;
+            let ignores_case =
+                source == Dialect::MySql || self.discovery.target == TargetKind::Database(Dialect::MySql);
+            let mut name = if ignores_case { target.to_lowercase() } else { target.clone() };
+            if let TargetKind::Database(dialect) = self.discovery.target {
+                // PostgreSQL truncates a longer name silently.
+                let TableName { schema, name: unqualified } = dialect.parse_table(&name)?;
+                name = format!("{schema:?}.{}", weir_types::ids::truncated(&unqualified, 63));
+            }
+            if let Some(other) = targets.insert(name, table) {
+                let [first, second] = [other, table].map(ReplicatedTable::qualified_name);
+                return Err(Error::invalid(format!("tables {first} and {second} would both be written to {target}"))
+                    .with_hint(format!(
+                        "Use {{schema}} and {{table}} in the target's '{}', or list one table in '{EXCLUDED}'.",
+                        self.discovery.target.name_option()
+                    )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns one source and one target of a replication. They have the values of the common options.
+///
+/// # Errors
+/// `INTERNAL` if the job lacks one.
+pub fn endpoints(graph: &JobGraph) -> Result<(&ConnectorSpec, &ConnectorSpec)> {
+    let dead_letters = graph.dead_letter_operators();
+    let operators = || graph.operators.iter().filter(|operator| !dead_letters.contains(&operator.id));
+    let source = operators().find(|operator| matches!(operator.spec, OperatorSpec::Source(_)));
+    let target = operators().find(|operator| matches!(operator.spec, OperatorSpec::Sink(_)));
+    let tables = source.zip(target).and_then(|(source, target)| Some((source.spec.table()?.1, target.spec.table()?.1)));
+    tables.ok_or_else(|| Error::internal("a replication has no tables"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn replication(target: TargetKind, pattern: &str, tables: &[(&str, &str)]) -> Replication {
+        let table = |(schema, name): &(&str, &str)| ReplicatedTable {
+            schema: (*schema).to_owned(),
+            name: (*name).to_owned(),
+            key: Vec::new(),
+            columns: Vec::new(),
+            checksum: String::new(),
+        };
+        let excluded = Some(r"tmp_.*|sales\.log".to_owned());
+        Replication {
+            discovery: Discovery { schemas: "public|sales".to_owned(), tables: ".*".to_owned(), excluded, target },
+            behavior: SchemaChangeBehavior::default(),
+            target_pattern: pattern.to_owned(),
+            source_keys: Vec::new(),
+            target_keys: Vec::new(),
+            tables: tables.iter().map(table).collect(),
+            retired: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn the_name_of_a_table_stays_text_in_the_name_of_its_target() {
+        let odd = [("a", "O\".{schema} x")];
+        let tables = replication(TargetKind::Database(Dialect::Postgres), "Copy.{schema}_{table}", &odd);
+        assert_eq!(tables.target_of(&tables.tables[0]).unwrap(), r#""copy"."a_O"".{schema} x""#);
+        let topics = replication(TargetKind::Topics, "{schema}.{table}", &odd);
+        assert_eq!(topics.target_of(&topics.tables[0]).unwrap(), "a.O_._schema__x");
+    }
+
+    #[test]
+    fn two_tables_cannot_share_a_target() {
+        let target = TargetKind::Database(Dialect::Postgres);
+        let tables = [("public", "t"), ("sales", "t")];
+        assert!(replication(target, "{table}", &tables).check_names(Dialect::Postgres).is_err());
+        assert!(replication(target, "{schema}.{table}", &tables).check_names(Dialect::Postgres).is_ok());
+        let spellings = replication(target, "{table}", &[("a", "t"), ("a", "T")]);
+        assert_eq!(
+            [Dialect::Postgres, Dialect::MySql].map(|source| spellings.check_names(source).is_ok()),
+            [true, false]
+        );
+    }
+
+    #[test]
+    fn a_table_is_excluded_by_its_name_with_or_without_its_schema() {
+        let is_replicated = replication(TargetKind::Topics, "", &[]).discovery.filter().unwrap();
+        let tables = [("public", "log"), ("sales", "log"), ("sales", "TMP_1"), ("public2", "log")];
+        assert_eq!(tables.map(|(schema, name)| is_replicated(schema, name)), [true, false, false, false]);
+    }
+}

@@ -1,0 +1,216 @@
+//! Expands `REPLICATE DATABASE` into a CDC table, a target and an INSERT for each table of the database.
+
+use std::sync::Arc;
+
+use sqlparser::ast::Ident;
+use sqlparser::tokenizer::{Location, Span};
+use weir_connector_kinds::cdc;
+use weir_connector_kinds::jdbc::URL;
+use weir_connector_kinds::replication::{
+    BEHAVIOR, Discovery, EXCLUDED, ReplicatedTable, Replication, SchemaChangeBehavior, TABLE_NAME, TargetKind,
+    source_dialect,
+};
+use weir_types::access::Secret;
+use weir_types::graph::ConnectorSpec;
+use weir_types::{Error, Result};
+
+use super::{Planner, Write};
+use crate::error::{invalid, placed};
+use crate::relations::{Table, column};
+use crate::syntax::data_type::parse_type;
+use crate::syntax::replicate::Replicate;
+use crate::syntax::{ColumnDefinition, ColumnKind, CreateTable, TableOption};
+use crate::tables::jdbc_catalog::request;
+use crate::tables::{Entry, create, upsert};
+
+/// The options of one side of the statement.
+#[derive(Clone)]
+struct OptionList {
+    options: Vec<(TableOption, Secret)>,
+    at: Location,
+}
+
+impl OptionList {
+    fn get(&self, key: &str) -> Option<&str> {
+        self.options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.reveal())
+    }
+
+    fn take(&mut self, key: &str) -> Option<String> {
+        let value = self.get(key).map(str::to_owned);
+        self.options.retain(|(option, _)| option.key != key);
+        value
+    }
+
+    fn set(&mut self, key: &str, value: &str) {
+        self.take(key);
+        let option = TableOption { key: key.to_owned(), location: self.at, value_location: self.at, source: None };
+        self.options.push((option, Secret::new(value)));
+    }
+
+    fn set_default(&mut self, key: &str, value: &str) {
+        if self.get(key).is_none() {
+            self.set(key, value);
+        }
+    }
+}
+
+impl Planner<'_> {
+    pub(super) fn replicate(&mut self, statement: &Replicate, at: Location) -> Result<()> {
+        if !self.writes.is_empty() {
+            return Err(not_alone(at));
+        }
+        let here = |error| placed(at, error);
+        let mut source = OptionList { options: statement.source.clone(), at };
+        let behavior = source.take(BEHAVIOR).as_deref().map(SchemaChangeBehavior::parse).transpose().map_err(here)?;
+        let excluded = source.take(EXCLUDED);
+        source.set_default(TABLE_NAME, ".*");
+        let mut request = request(&source.options, at)?;
+        let connector = request.connector.clone();
+        let (dialect, schema_option) = source_dialect(&connector).map_err(here)?;
+
+        let mut target = self.target_options(statement, at)?;
+        let target_connector = target.get("connector").unwrap_or_default().to_owned();
+        let kind = TargetKind::of(&target_connector, target.get(URL)).map_err(here)?;
+        let has_format = target.get("format").is_some();
+        for (key, value) in kind.default_options(&target_connector, dialect) {
+            if !(has_format && key == "value.format") {
+                target.set_default(key, value);
+            }
+        }
+
+        let schemas = connector.text(schema_option).unwrap_or("public").to_owned();
+        let discovery =
+            Discovery { schemas, tables: connector.required(TABLE_NAME)?.to_owned(), excluded, target: kind };
+        discovery.filter().map(drop).map_err(here)?;
+        request.connector = discovery.request(request.connector);
+        let found = self.catalog.requested_schema(request, at)?;
+        found.warnings.iter().for_each(|warning| self.catalog.remark(warning.clone()));
+        if found.tables.is_empty() {
+            return Err(invalid(at, "the database has no table to replicate").with_hint(format!(
+                "Check '{schema_option}', '{TABLE_NAME}', '{EXCLUDED}' and the user's privileges."
+            )));
+        }
+        let mut replication = Replication {
+            discovery,
+            behavior: behavior.unwrap_or_default(),
+            target_pattern: target.get(kind.name_option()).unwrap_or_default().to_owned(),
+            source_keys: common_keys(&connector),
+            target_keys: Vec::new(),
+            tables: found.tables.clone(),
+            retired: Vec::new(),
+        };
+        replication.check_names(dialect).map_err(here)?;
+        for table in &found.tables {
+            for (key, value) in table.source_options(&connector)? {
+                source.set(key, &value);
+            }
+            target.set(kind.name_option(), &replication.target_of(table)?);
+            let write = self.copy(table, [&source, &target], kind)?;
+            self.writes.push(write);
+        }
+        replication.target_keys = common_keys(&self.writes[0].table.connector);
+        self.replication = Some(replication);
+        Ok(())
+    }
+
+    /// Rejects a script that writes more than its replication, which could not be planned again from its definition.
+    pub(super) fn check_replication_is_alone(&self) -> Result<()> {
+        let other = self.replication.as_ref().and_then(|replication| self.writes.get(replication.tables.len()));
+        other.map_or(Ok(()), |write| Err(not_alone(write.at)))
+    }
+
+    fn target_options(&self, statement: &Replicate, at: Location) -> Result<OptionList> {
+        let mut target = OptionList { options: Vec::new(), at };
+        if let Some(name) = &statement.target_database {
+            let parts = name.value.split_once('.');
+            let Some((catalog, database)) =
+                parts.and_then(|(catalog, database)| Some((self.catalog.places.jdbc_catalog(catalog)?, database)))
+            else {
+                return Err(invalid(name.span.start, format!("{} is not a database of a JDBC catalog", name.value))
+                    .with_hint("Write INTO catalog.database, or give the target's options: INTO ('connector' = …)."));
+            };
+            target.options = catalog.table_options(database, TABLE_NAME)?;
+            target.take(TABLE_NAME);
+        }
+        target.options.retain(|(option, _)| statement.target.iter().all(|(own, _)| own.key != option.key));
+        target.options.extend(statement.target.iter().cloned());
+        Ok(target)
+    }
+
+    fn copy(&self, table: &ReplicatedTable, [source, target]: [&OptionList; 2], kind: TargetKind) -> Result<Write> {
+        let at = source.at;
+        let name = table.qualified_name();
+        let sink = Arc::new(self.declared_table(&format!("{name} (target)"), table, target)?);
+        let mut scan = self.declared_table(&name, table, source)?;
+        // A topic cannot be read back, so a resync finds its old rows in state.
+        let keeps_rows = kind == TargetKind::Topics;
+        if keeps_rows || self.settings.upsert_tables.contains(&name) {
+            cdc::prefer_upserts(&mut scan.connector);
+        }
+        let Entry::Table(scan, mut rows) = Entry::table(scan)? else {
+            return Err(Error::internal("a table has no rows"));
+        };
+        if keeps_rows && !scan.connector.is_upsert() {
+            rows = upsert::latest_changes(&scan, rows)?;
+        }
+        let rel = rows.project((0..).map(column).zip(sink.columns.iter().cloned()));
+        Ok(Write { table: sink, rel, at, is_batch: self.settings.is_batch, restore: self.settings.restore.clone() })
+    }
+
+    fn declared_table(&self, name: &str, table: &ReplicatedTable, options: &OptionList) -> Result<Table> {
+        let at = options.at;
+        let identifier = |name: &str| Ident::with_span(Span::new(at, at), name);
+        let mut definition = CreateTable::named(identifier(name), at);
+        definition.options.clone_from(&options.options);
+        definition.primary_key = table.key.iter().map(|part| identifier(part)).collect();
+        for column in &table.columns {
+            let kind = ColumnKind::Physical(parse_type(&column.sql_type, at)?);
+            definition.columns.push(ColumnDefinition {
+                name: identifier(&column.name),
+                kind,
+                written: column.sql_type.clone(),
+            });
+        }
+        create::create(&definition, at, self.time_zone(), &self.catalog.functions)
+    }
+}
+
+/// Returns the options that the user has set. The planner derives the others for each table.
+fn common_keys(table: &ConnectorSpec) -> Vec<String> {
+    let is_given = |key: &&String| table.kind.descriptor().option(key).is_some();
+    table.options.keys().filter(is_given).cloned().collect()
+}
+
+fn not_alone(at: Location) -> Error {
+    invalid(at, "REPLICATE DATABASE cannot share its job with another statement")
+        .with_hint("Run the other statement as a job of its own.")
+}
+
+/// Returns a statement that has the options of a running replication, whose source and target are given.
+///
+/// # Errors
+/// `UNSUPPORTED` if the source is no CDC table.
+pub fn replication_statement(
+    replication: &Replication,
+    (source, target): (&ConnectorSpec, &ConnectorSpec),
+) -> Result<Secret> {
+    let list = |table: &ConnectorSpec, keys: &[String], own: &[(&str, Option<&str>)]| {
+        let common =
+            keys.iter().filter(|key| own.iter().all(|(own, _)| own != key)).map(|key| (key.as_str(), table.text(key)));
+        let options = common.chain(own.iter().copied()).chain([("connector", Some(table.kind.as_str()))]);
+        let literal = |text: &str| format!("'{}'", text.replace('\'', "''"));
+        options
+            .filter_map(|(key, value)| Some(format!("{} = {}", literal(key), literal(value?))))
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    let Discovery { schemas, tables, excluded, target: kind } = &replication.discovery;
+    let patterns = [
+        (source_dialect(source)?.1, Some(schemas.as_str())),
+        (TABLE_NAME, Some(tables)),
+        (EXCLUDED, excluded.as_deref()),
+    ];
+    let source = list(source, &replication.source_keys, &patterns);
+    let target = list(target, &replication.target_keys, &[(kind.name_option(), Some(&replication.target_pattern))]);
+    Ok(Secret::new(format!("REPLICATE DATABASE ({source}) INTO ({target})")))
+}
