@@ -237,6 +237,10 @@ pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
     for reason in &job.waiting_for {
         text += &format!("\nWaiting: {reason}\n");
     }
+    if let Some(pb::ParallelismRecommendation { parallelism, message, automatic, .. }) = &job.recommendation {
+        let mode = if *automatic { ", applied automatically" } else { "" };
+        text += &format!("\nRecommended parallelism: {parallelism}{mode}. {}\n", one_line(message));
+    }
     // Servers of earlier releases report only the counters of the current attempt.
     let totals = job.diagnosis.as_ref().and_then(|diagnosis| diagnosis.totals).unwrap_or_default();
     text += &format!(

@@ -4,6 +4,7 @@
 //! This crate never awaits, reads a clock or generates a random number. The time and new ids are passed as arguments,
 //! and side effects are returned as actions for the caller's I/O layer to execute.
 
+pub mod autoscaler;
 pub mod checkpoint;
 mod deadlines;
 pub mod diagnosis;

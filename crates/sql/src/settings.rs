@@ -1,5 +1,6 @@
 //! Translates `SET 'key' = 'value'` statements, which use Flink's keys, to job options.
 
+mod autoscaler;
 mod fixtures;
 mod functions;
 mod ignored;
@@ -69,6 +70,7 @@ pub(crate) struct Settings {
     /// The time for which an unaligned checkpoint tries to stay aligned.
     aligned_timeout_ms: u64,
     restart: restart::Restart,
+    autoscaler: autoscaler::AutoscalerSettings,
 }
 
 const IDLE_TIMEOUT: &str = "table.exec.source.idle-timeout";
@@ -94,6 +96,9 @@ pub const LEGACY_TYPES: &str = "table.legacy-types";
 
 /// The option for the directory against which `FROM 'file'` resolves a relative path.
 pub const WORKING_DIRECTORY: &str = "sql-client.working-directory";
+
+/// The option with which `weir apply` marks a job, and recognises its script later.
+pub const APPLY_DIGEST: &str = "sql-client.apply-digest";
 
 /// A string option: its key, a description of valid values, and a setter that returns `None` for an invalid value.
 type TextKey = (&'static str, &'static str, fn(&mut Settings, &str) -> Option<()>);
@@ -185,6 +190,7 @@ const TEXTS: &[TextKey] = &[
         settings.fixtures = Some(Arc::new(Fixtures::parse(value)?));
         Some(())
     }),
+    (APPLY_DIGEST, "a string", |_, _| Some(())),
     ("sql-client.execution.result-mode", "a string", |_, _| Some(())),
     ("table.exec.sink.not-null-enforcer", "'ERROR' or 'DROP'", |settings, value| {
         settings.drops_nulls = value.eq_ignore_ascii_case("DROP");
@@ -301,8 +307,8 @@ const SPANS: &[SpanKey] = &[
 
 /// Returns the keys of the supported options, except those of restart strategies.
 pub fn names() -> impl Iterator<Item = &'static str> {
-    let texts = TEXTS.iter().chain(functions::TEXTS).map(|(key, ..)| *key);
-    texts.chain(SPANS.iter().chain(functions::SPANS).map(|(key, ..)| *key))
+    let texts = TEXTS.iter().chain(functions::TEXTS).chain(autoscaler::TEXTS).map(|(key, ..)| *key);
+    texts.chain(SPANS.iter().chain(functions::SPANS).chain(autoscaler::SPANS).map(|(key, ..)| *key))
 }
 
 /// The options that set Flink's snapshot directories.
@@ -370,6 +376,7 @@ impl Settings {
             settings.apply(key, value)?;
         }
         settings.options.restart = settings.restart.strategy(&mut settings.warnings)?;
+        settings.autoscaler.options()?.store(&mut settings.options);
         if settings.fixtures.is_some() {
             settings.restore = RestoreOptions::default();
         }
@@ -395,8 +402,8 @@ impl Settings {
     }
 
     fn apply(&mut self, key: &str, value: &str) -> Result<()> {
-        let texts = || TEXTS.iter().chain(functions::TEXTS).chain(restart::TEXTS);
-        let spans = || SPANS.iter().chain(functions::SPANS).chain(restart::SPANS);
+        let texts = || TEXTS.iter().chain(functions::TEXTS).chain(restart::TEXTS).chain(autoscaler::TEXTS);
+        let spans = || SPANS.iter().chain(functions::SPANS).chain(restart::SPANS).chain(autoscaler::SPANS);
         let fits = if let Some((_, takes, apply)) = texts().find(|(known, ..)| *known == key) {
             Some((apply(self, value.trim()), takes))
         } else if let Some((_, takes, apply)) = spans().find(|(known, ..)| *known == key) {

@@ -6,6 +6,7 @@
 pub mod access;
 pub mod annotations;
 pub mod artifact;
+pub mod autoscaler;
 pub mod backoff;
 pub mod changelog;
 pub mod connector;

@@ -68,6 +68,22 @@ views! {
         remedy: Option<String> = job.remedy.clone(),
         /// Why the last attempt to commit or abort the job's output has failed.
         output_error: Option<ErrorInfo> = optional(&job.output_error),
+        /// The snapshot from which a job that has ended can be resumed.
+        resume_snapshot: Option<String> = job.resume_snapshot.clone(),
+        /// Null if the job has ended.
+        recommendation: Option<ParallelismRecommendation> = optional(&job.recommendation),
+    }
+
+    /// The parallelism that suits a job's load.
+    ParallelismRecommendation(recommendation: &pb::ParallelismRecommendation) {
+        parallelism: u32 = recommendation.parallelism,
+        /// A name such as `BALANCED`, `OVERLOADED` or `SLOW_SINK`.
+        reason: String = recommendation.reason.clone(),
+        message: String = recommendation.message.clone(),
+        /// The fraction of the busiest slot's time that the input needs. Null until it has been measured.
+        utilization: Option<f64> = recommendation.utilization,
+        /// Whether the JobManager applies the recommendation.
+        automatic: bool = recommendation.automatic,
     }
 
     /// The failure of a job attempt.

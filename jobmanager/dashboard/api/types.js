@@ -42,7 +42,7 @@
  * @typedef {{job: Job, chains: Chain[], snapshots: Snapshot[], plan: string, failures: Failure[],
  *   failures_total: number, diagnosis: Diagnosis?,
  *   fallback: {to: string, passed_over: {snapshot: string, reason: string}[]}?, remedy: string?,
- *   output_error: ErrorInfo?}} JobDetail
+ *   output_error: ErrorInfo?, recommendation: {parallelism: number, message: string, automatic: boolean}?}} JobDetail
  * @typedef {{number: number, cause: string, since_ms: number, sql: string, options: Record<string, string>}} JobVersion
  * @typedef {{number: number, state: string, steps: {operator: string, action: string, detail: string}[],
  *   records_read: number, records_total: number, failure: ErrorInfo?, warnings: string[]}} JobUpdate

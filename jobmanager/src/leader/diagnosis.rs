@@ -13,6 +13,7 @@ use weir_types::ids::JobId;
 use weir_types::job::JobState;
 use weir_types::time::Millis;
 
+use super::autoscaling::Autoscalers;
 use super::context::Context;
 use super::job_metrics::{JobMetrics, JobSeries};
 use super::views;
@@ -32,6 +33,8 @@ struct JobSamples {
 #[derive(Default)]
 pub(super) struct Samples {
     samples: BTreeMap<JobId, JobSamples>,
+    /// The autoscalers, which receive every sample.
+    pub(super) autoscalers: Autoscalers,
 }
 
 impl Samples {
@@ -48,6 +51,7 @@ impl Samples {
                 let samples = all.entry(job.id.clone()).or_default();
                 samples.latest = Arc::new(diagnose_job(cx, state, job));
                 samples.history.record(now, &samples.latest);
+                self.autoscalers.observe(cx, state, job, &samples.latest);
                 // Interactive queries are short-lived, and each would leave new series in Prometheus.
                 if !job.graph.is_query() {
                     series.push(JobSeries::new(job, Arc::clone(&samples.latest)));

@@ -24,7 +24,10 @@ impl Leader {
             }
             Effect::Reach(place) => failpoint::reach(place),
             Effect::Answer(request, result) => self.snapshot_requests.answer_request(&self.cx, &request, result),
-            Effect::Rescaled { request, job, result } => self.rescales.answer_rescale(&self.cx, &request, &job, result),
+            Effect::Rescaled { request, job, result } => {
+                self.samples.autoscalers.on_rescaled(&request, &job, result.as_ref().err());
+                self.rescales.answer_rescale(&self.cx, &request, &job, result);
+            }
             Effect::Verify(entry) => verifying::read_all(&self.cx, *entry),
             Effect::VerificationEnded(snapshot, result) => {
                 self.verifications.answer_verification(&self.cx, &snapshot, result)

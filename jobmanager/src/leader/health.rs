@@ -37,10 +37,9 @@ pub(super) fn out_of_sync(cx: &Context, job: &JobRecord) -> Option<Error> {
     cx.replication_problem(&job.id).cloned().or(drift.into_warning())
 }
 
-/// Replaces all per-job metrics, which removes those of ended jobs.
-pub(super) fn publish_health(cx: &Context) {
+/// Replaces all per-job metrics, which removes those of ended jobs. `gauges` are the leader's other metrics.
+pub(super) fn publish_health(cx: &Context, mut gauges: Vec<TransientGauge>) {
     let now = metadata::now();
-    let mut gauges = Vec::new();
     let mut unhealthy = 0_u32;
     cx.state(|state| {
         for job in cx.core().jobs().filter_map(|(job, _)| state.jobs.get(job)) {

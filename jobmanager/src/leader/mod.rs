@@ -12,6 +12,7 @@
 //! - The replicated state can be ahead of the commits that the loop has processed, by the rest of the current group or
 //!   by a whole group that was just applied. A follow-up action must therefore rely on its command's reply.
 
+mod autoscaling;
 mod catalogue;
 mod clock;
 mod commits;
@@ -177,11 +178,12 @@ impl Leader {
             if sample_due <= self.cx.clock().now() {
                 sample_due = self.cx.clock().now().plus(SAMPLE_INTERVAL_MS);
                 self.samples.sample_jobs(&self.cx);
+                self.samples.autoscalers.request_rescales(&mut self.cx);
                 self.resyncs.resync_jobs(&mut self.cx);
             }
             if health_due <= self.cx.clock().now() {
                 health_due = self.cx.clock().now().plus(health::PUBLISH_INTERVAL_MS);
-                health::publish_health(&self.cx);
+                health::publish_health(&self.cx, self.samples.autoscalers.gauges(&self.cx, &self.sessions));
             }
         }
         tracing::info!("no longer leading");

@@ -173,6 +173,8 @@ pub(super) fn job_view(
             failures: failures_view(record, &chains),
             output_error: cx.core().output_error(&record.id).map(Into::into),
             remedy: super::suspension::remedy_view(state, record),
+            resume_snapshot: state.resume_point(record).ok().flatten().map(|point| point.name()),
+            recommendation: samples.autoscalers.recommendation_view(record),
             failures_total: record.failures.total,
             diagnosis: Some(samples.diagnosis_view(record, diagnosis, history_since_ms)),
             chains,

@@ -1,7 +1,7 @@
 //! Diagnoses a job: derives rates and ratios from its subtasks' reports, and finds out why it is slow or has no output.
 //!
-//! A [`JobTracker`] receives every heartbeat, [`diagnose`] evaluates it, and a [`History`] keeps earlier results. No
-//! decision about a job depends on its diagnosis. Findings never contain record data, so every viewer may read them.
+//! A [`JobTracker`] receives every heartbeat, [`diagnose`] evaluates it, and a [`History`] keeps earlier results. Only
+//! the autoscaler acts on a diagnosis. Findings never contain record data, so every viewer may read them.
 
 mod bad_rows;
 mod finding;

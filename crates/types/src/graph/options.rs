@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::autoscaler::AutoscalerOptions;
 use crate::event_time::EventTimeOptions;
 use crate::function::JobFunctions;
 use crate::ids::{OperatorUid, Parallelism};
@@ -127,9 +128,12 @@ impl JobOptions {
     }
 
     /// Returns whether the job is planned for several subtasks per operator. That is always so with unaligned
-    /// checkpoints, because in-flight rows need the same plan at every parallelism.
+    /// checkpoints, because in-flight rows need the same plan at every parallelism, and with the autoscaler, because a
+    /// rescale does not plan the job again.
     pub fn has_parallel_plan(&self) -> bool {
-        self.parallelism > Parallelism::ONE || self.unaligned_after_ms().is_some()
+        self.parallelism > Parallelism::ONE
+            || self.unaligned_after_ms().is_some()
+            || AutoscalerOptions::of(self).is_enabled
     }
 
     /// Returns the table sizes that influenced the job's join order. Snapshots store them, so that the same plan can be

@@ -43,6 +43,7 @@ export function jobPage(id, tabName = "dataflow") {
         detail.remedy && notice("accent", "Next step", detail.remedy),
       ),
       summary(detail),
+      recommendedParallelism(detail),
       tabs(
         "Job",
         views.map(({ name, title }) => ({ title, path: ["jobs", id, name], isCurrent: name === current.name })),
@@ -66,6 +67,14 @@ function findings({ job, diagnosis }) {
   return diagnosis?.history.length
     ? notice("good", "No problems found in the dataflow.")
     : notice("neutral", "Collecting samples…");
+}
+
+/** @param {JobDetail} detail */
+function recommendedParallelism({ job, recommendation }) {
+  if (!recommendation) return null;
+  const { parallelism, message, automatic } = recommendation;
+  const title = `Recommended parallelism: ${parallelism}${automatic ? ", applied automatically" : ""}`;
+  return notice(parallelism === job.parallelism ? "neutral" : "accent", title, message);
 }
 
 /** @param {JobDetail} detail */
