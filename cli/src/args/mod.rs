@@ -3,6 +3,7 @@
 //! Doc comments on commands and flags are their help text, from which `docs/operations/commands.md` is generated.
 
 pub(crate) mod access;
+pub(crate) mod apply;
 pub(crate) mod inside;
 pub(crate) mod policy;
 pub(crate) mod quota;
@@ -92,6 +93,9 @@ pub(crate) enum Command {
     /// Submit a SQL script as a job, and follow the job until it ends
     #[command(after_help = examples(&["weir run -d -p 4 clicks.sql", "weir run -s sp-1422dc62-2 --plan clicks.sql"]))]
     Run(RunArgs),
+    /// Submit, update and resume jobs, and set quotas and policies, so that a namespace matches a directory
+    #[command(after_help = examples(&["weir apply jobs --plan", "weir apply jobs --namespace shop --prune"]))]
+    Apply(apply::ApplyArgs),
     /// Run a script on fixture files, without a cluster, and compare its sinks with expected rows
     #[command(after_help = examples(&["weir test clicks.sql", "weir test clicks.sql tests/late-rows --update"]))]
     Test(TestArgs),

@@ -35,15 +35,13 @@ pub(crate) struct Uploader<'a> {
 impl Uploader<'_> {
     /// Uploads the files that a script and its options name, and rewrites both.
     pub(crate) async fn upload_all(&self, script: &mut String, options: &mut BTreeMap<String, String>) -> Result<()> {
-        for range in path_ranges(script).into_iter().rev() {
-            let uris = self.upload_list(&script[range.clone()]).await?;
-            script.replace_range(range, &uris);
-        }
+        let current = Path::new("");
+        self.upload_script_files(script, current).await?;
         for key in FILE_SETTINGS {
             if let Some(paths) = options.get_mut(key) {
                 let mut uris = Vec::new();
                 for part in lists(key, paths) {
-                    uris.push(self.upload_list(part).await?);
+                    uris.push(self.upload_list(part, current).await?);
                 }
                 *paths = uris.join("#");
             }
@@ -51,13 +49,22 @@ impl Uploader<'_> {
         Ok(())
     }
 
-    async fn upload_list(&self, paths: &str) -> Result<String> {
+    /// Uploads the files that a script names, and rewrites it. Relative paths start at `directory`.
+    pub(crate) async fn upload_script_files(&self, script: &mut String, directory: &Path) -> Result<()> {
+        for range in path_ranges(script).into_iter().rev() {
+            let uris = self.upload_list(&script[range.clone()], directory).await?;
+            script.replace_range(range, &uris);
+        }
+        Ok(())
+    }
+
+    async fn upload_list(&self, paths: &str, directory: &Path) -> Result<String> {
         let mut uris = Vec::new();
         for item in paths.split_inclusive(SEPARATORS) {
             let (text, separator) = item.split_at(item.trim_end_matches(SEPARATORS).len());
-            uris.push(match location::path(text.trim()).map(Path::new) {
-                Ok(path) if path.is_file() || path.is_dir() => {
-                    Box::pin(self.upload(path)).await?.to_string() + separator
+            uris.push(match location::path(text.trim()).map(|path| directory.join(path)) {
+                Ok(path) if !text.trim().is_empty() && (path.is_file() || path.is_dir()) => {
+                    Box::pin(self.upload(&path)).await?.to_string() + separator
                 }
                 _ => item.to_owned(),
             });

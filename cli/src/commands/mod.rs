@@ -2,6 +2,7 @@
 //! responses.
 
 mod access;
+mod apply;
 pub(crate) mod certificates;
 mod cluster;
 pub(crate) mod diagnosis;
@@ -49,6 +50,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
         Command::Certificates(args) => certificates::run(global, &args),
         Command::Sql(args) => sql::run(global, args).await,
         Command::Run(args) => run::run(global, args).await,
+        Command::Apply(args) => Box::pin(apply::run(global, args)).await,
         Command::Test(args) => test::run(global, args).await,
         Command::Explain { script, plan } => run::explain(global, &script, &plan).await,
         Command::List { running, scheduled, all, scope } => jobs::list(global, running, scheduled, all, &scope).await,

@@ -84,7 +84,7 @@ pub(super) async fn describe(
 }
 
 /// Waits until an update has completed.
-async fn follow(global: &Global, started: pb::JobUpdate) -> Result<pb::JobUpdate> {
+pub(super) async fn follow(global: &Global, started: pb::JobUpdate) -> Result<pb::JobUpdate> {
     let request = pb::JobRequest { job: started.job_id.clone(), ..pb::JobRequest::default() };
     let name = format!("update {} of job {}", started.number, started.job_id);
     let mut line = output::Progress::new();

@@ -57,10 +57,12 @@ pub use planner::{PlanContext, PlanStep, Planned, Presentation, TableUse, plan, 
 pub use relations::text::text as expression_text;
 pub use settings::names as setting_names;
 pub use settings::{
-    AGGREGATE_STATE, Fixtures, LEGACY_TYPES, RESTORE_PATHS, RestoreOptions, UPSERT_TABLES, WORKING_DIRECTORY,
+    AGGREGATE_STATE, APPLY_DIGEST, Fixtures, LEGACY_TYPES, RESTORE_PATHS, RestoreOptions, UPSERT_TABLES,
+    WORKING_DIRECTORY,
 };
 pub use syntax::assignments::assigned_settings;
 pub use syntax::jobs::JobStatement;
 pub use syntax::masking::without_secrets;
+pub use syntax::normal_form::significant_tokens;
 pub use syntax::parameters::bind_parameters;
 pub use tables::inferred::FileSchemas;

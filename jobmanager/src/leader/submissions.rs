@@ -6,10 +6,11 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use weir_access::Caller;
 use weir_coordination::leader::{Event as CoreEvent, RestoreId, Unprepared};
-use weir_coordination::metadata::{Command, NewJob, RecoveryPoint, Reply, slots_needed};
+use weir_coordination::metadata::{Command, JobRecord, NewJob, RecoveryPoint, Reply, slots_needed};
 use weir_proto::pb::client::v1 as pb;
 use weir_service::failpoint;
 use weir_types::ids::{JobId, RequestId, SnapshotId};
+use weir_types::quota::or_default;
 use weir_types::{Code, Error, Result};
 
 use super::context::Context;
@@ -35,6 +36,8 @@ struct Submission {
     /// The ended job that the new job resumes.
     predecessor: Option<JobId>,
     resumption: Option<Resumption>,
+    /// The namespace and the name of the job, once it has been planned.
+    planned_name: Option<(String, String)>,
     /// The channel through which duplicate requests keep the submission alive.
     retries: Option<mpsc::Sender<Disconnect>>,
     /// The response channels of duplicate requests with the same request id.
@@ -209,7 +212,7 @@ impl Submissions {
         to: Answer<pb::SubmitReply>,
         planned: Result<(Box<NewJob>, Vec<String>)>,
     ) {
-        match planned {
+        match planned.and_then(|planned| self.check_unique_name(cx, &planned.0).map(|()| planned)) {
             Ok((job, mut warnings)) => {
                 warnings.extend(cx.state(|state| duplicates::warning(state, &job)));
                 warnings.extend(slots_warning(&job, cx.core().scheduler().slots_total()));
@@ -219,6 +222,7 @@ impl Submissions {
                 let id = job.id.clone();
                 let submission = self.planning.entry(request.clone()).or_default();
                 submission.warnings.clone_from(&warnings);
+                submission.planned_name = Some((or_default(job.namespace.clone()), job.name.clone()));
                 let command = match submission.predecessor.clone() {
                     Some(predecessor) => Command::ResumeJob { predecessor, job },
                     None => Command::CreateJob(job),
@@ -235,6 +239,23 @@ impl Submissions {
                 answer(to, Err(error));
             }
         }
+    }
+
+    /// Rejects a job of `weir apply` whose name is in use, so that concurrent runs cannot start it twice.
+    fn check_unique_name(&self, cx: &Context, job: &NewJob) -> Result<()> {
+        if !job.graph.options.overrides.contains_key(weir_sql::APPLY_DIGEST) {
+            return Ok(());
+        }
+        let name = (or_default(job.namespace.clone()), job.name.clone());
+        let is_active =
+            |other: &JobRecord| !other.state.is_terminal() && other.namespace == name.0 && other.name == name.1;
+        if self.planning.values().any(|other| other.planned_name.as_ref() == Some(&name))
+            || cx.state(|state| state.jobs.values().any(is_active))
+        {
+            return Err(Error::new(Code::AlreadyExists, format!("a job named {} has already been started", job.name))
+                .with_hint("Run `weir apply` again to update that job."));
+        }
+        Ok(())
     }
 
     pub(super) fn on_submitted(

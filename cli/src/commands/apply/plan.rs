@@ -1,0 +1,155 @@
+//! Decides what a job needs, from its script and from the state that the cluster reports. This module does no I/O.
+//!
+//! Invariant: a name that has had a job or a snapshot starts with empty state only with the user's consent.
+
+use weir_proto::pb::client::v1 as pb;
+use weir_sql::APPLY_DIGEST;
+use weir_types::{Code, Error, Result};
+
+use super::script::Script;
+use crate::commands::show::{has_ended, job_state};
+
+/// What the cluster knows under a job's name.
+#[derive(Debug)]
+pub(super) enum Observed {
+    Nothing,
+    /// No job, but this snapshot in the catalogue.
+    Snapshot(String),
+    /// No job, but a snapshot that another cluster has left in this directory.
+    LostJob(String),
+    Job(Box<ObservedJob>),
+}
+
+/// A job with its scripts.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ObservedJob {
+    pub(super) summary: pb::JobSummary,
+    pub(super) current: pb::JobVersion,
+    pub(super) past: Vec<pb::JobVersion>,
+    /// The latest update.
+    pub(super) update: Option<pb::JobUpdate>,
+    pub(super) resume_snapshot: Option<String>,
+}
+
+/// The next step for a job that has a script.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Unchanged,
+    /// Another operation must end first.
+    Wait,
+    Submit,
+    /// The job is updated, after a rescale if its script has another parallelism.
+    Update {
+        rescale_to: Option<u32>,
+    },
+    Resume,
+}
+
+/// The next step for a job that has no script.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum PruneStep {
+    /// The job is left alone, for this reason.
+    Keep(&'static str),
+    Wait,
+    Stop,
+}
+
+impl Observed {
+    pub(super) fn job(&self) -> Option<&ObservedJob> {
+        if let Self::Job(job) = self { Some(job) } else { None }
+    }
+}
+
+impl ObservedJob {
+    /// Returns whether the job is being updated, or is about to end.
+    pub(super) fn is_in_transition(&self) -> bool {
+        let state = self.summary.state();
+        let is_updating =
+            |update: &pb::JobUpdate| matches!(update.state.as_str(), "SAVING" | "REBUILDING" | "SWITCHING");
+        matches!(state, pb::JobState::Stopping | pb::JobState::Cancelling | pb::JobState::Failing)
+            || (!has_ended(state) && self.update.as_ref().is_some_and(is_updating))
+    }
+}
+
+/// Returns the job that a name stands for: the one that has not ended, or else the newest.
+///
+/// # Errors
+/// `FAILED_PRECONDITION` if several have not ended.
+pub(super) fn job_named<'a>(jobs: &'a [pb::JobSummary], name: &str) -> Result<Option<&'a pb::JobSummary>> {
+    let named = jobs.iter().filter(|job| job.name == name);
+    let active: Vec<&str> = named.clone().filter(|job| !has_ended(job.state())).map(|job| job.id.as_str()).collect();
+    if active.len() > 1 {
+        return Err(Error::new(Code::FailedPrecondition, format!("{} jobs are named {name}", active.len()))
+            .with_detail(active.join(", "))
+            .with_hint("Stop all but one of them with `weir stop ID`."));
+    }
+    Ok(named.max_by_key(|job| (!has_ended(job.state()), job.submitted_at_ms)))
+}
+
+/// Returns the jobs that have not ended, and have no script.
+pub(super) fn undeclared(jobs: &[pb::JobSummary], has_script: impl Fn(&str) -> bool) -> Vec<&pb::JobSummary> {
+    jobs.iter().filter(|job| !has_ended(job.state()) && !has_script(&job.name)).collect()
+}
+
+/// Returns the next step towards running `script` as the job `name`.
+///
+/// # Errors
+/// `FAILED_PRECONDITION` if the job would lose its state, and `may_start_empty` is not set.
+pub(super) fn step(name: &str, script: &Script, observed: &Observed, may_start_empty: bool) -> Result<Step> {
+    let needs_consent = |problem: String, remedy: &str| {
+        if may_start_empty {
+            return Ok(Step::Submit);
+        }
+        Err(Error::new(Code::FailedPrecondition, problem)
+            .with_hint(format!("{remedy}To start the job with empty state, add --start-empty {name}.")))
+    };
+    let job = match observed {
+        Observed::Nothing => return Ok(Step::Submit),
+        Observed::Snapshot(_) | Observed::LostJob(_) if script.names_snapshot() => return Ok(Step::Submit),
+        Observed::Snapshot(id) => {
+            let remedy = format!("Restore it once with `weir run -d -s {id} SCRIPT`. ");
+            return needs_consent(format!("no job is named {name}, but snapshot {id} has its state"), &remedy);
+        }
+        Observed::LostJob(directory) => {
+            let problem = format!("another cluster has left a snapshot of the job {name} in {directory}");
+            return needs_consent(problem, "Run `weir job import`, and then this command again. ");
+        }
+        Observed::Job(job) => job,
+    };
+    let id = &job.summary.id;
+    match job.summary.state() {
+        _ if job.is_in_transition() => Ok(Step::Wait),
+        pb::JobState::Finished if script.matches(&job.current) => Ok(Step::Unchanged),
+        pb::JobState::Finished => needs_consent(format!("job {id} has finished, and its script has changed since"), ""),
+        state if has_ended(state) && job.resume_snapshot.is_some() => Ok(Step::Resume),
+        state if has_ended(state) => {
+            let problem = format!("job {id} is {} and has no usable snapshot", job_state(&job.summary));
+            needs_consent(problem, &format!("`weir resume {id} --plan` shows the reason. "))
+        }
+        _ if script.matches(&job.current) => Ok(Step::Unchanged),
+        _ => {
+            let edited = script.edited_parallelism(&job.current);
+            Ok(Step::Update { rescale_to: edited.filter(|edited| *edited != job.summary.parallelism_wanted) })
+        }
+    }
+}
+
+/// Returns the next step for a job whose script is not in the directory.
+pub(super) fn prune_step(job: &ObservedJob, prunes: bool) -> PruneStep {
+    // An update by hand drops the digest, but leaves it in the history.
+    let was_applied = job.past.iter().chain([&job.current]).any(|version| version.options.contains_key(APPLY_DIGEST));
+    if has_ended(job.summary.state()) {
+        PruneStep::Keep("it has ended")
+    } else if !was_applied {
+        PruneStep::Keep("it has no script, but `weir apply` did not deploy it")
+    } else if !prunes {
+        PruneStep::Keep("it has no script; --prune stops it")
+    } else if job.is_in_transition() {
+        PruneStep::Wait
+    } else {
+        PruneStep::Stop
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,88 @@
+//! Compares a script with the version that a job has stored.
+//!
+//! A stored script lacks its secrets, so `weir apply` stores a digest of the whole script among the job's settings. The
+//! digest also marks the job as deployed by this command.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroU32;
+
+use ring::pbkdf2;
+use weir_proto::pb::client::v1 as pb;
+use weir_sql::{APPLY_DIGEST, RESTORE_PATHS, assigned_settings, significant_tokens, without_secrets};
+
+use crate::sql::statements::{split, words};
+
+/// Every viewer can read a digest, so testing a guessed secret against it must be slow.
+const SECRET_ITERATIONS: NonZeroU32 = NonZeroU32::MIN.saturating_add(99_999);
+const PARALLELISM: &str = "parallelism.default";
+/// The settings that a job does not store beside its script.
+const OF_THE_JOB: [&str; 3] = ["pipeline.name", PARALLELISM, "parallelism.min"];
+/// The settings that Weir adds to a submission.
+const IMPLICIT: [&str; 2] = [weir_sql::WORKING_DIRECTORY, weir_sql::UPSERT_TABLES];
+
+/// A script in which the URIs of artifacts have replaced the paths of files.
+#[derive(Debug)]
+pub(super) struct Script {
+    pub(super) text: String,
+    pub(super) digest: String,
+    masked: String,
+}
+
+impl Script {
+    pub(super) fn new(namespace: &str, name: &str, text: String) -> Self {
+        let masked = without_secrets(&text);
+        let iterations = if masked == text { NonZeroU32::MIN } else { SECRET_ITERATIONS };
+        let salt = format!("weir apply\0{namespace}\0{name}");
+        let tokens = significant_tokens(&text).join("\0");
+        let mut digest = [0; 16];
+        pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, iterations, salt.as_bytes(), tokens.as_bytes(), &mut digest);
+        Self { text, digest: format!("{:032x}", u128::from_be_bytes(digest)), masked }
+    }
+
+    /// Returns whether a version has this script, apart from its layout and comments.
+    pub(super) fn matches(&self, version: &pb::JobVersion) -> bool {
+        if statements(&self.masked) != statements(&version.sql) {
+            return false;
+        }
+        let mut wanted = assigned_settings(&self.masked);
+        let mut stored = assigned_settings(&version.sql);
+        // `weir resume` with another script keeps the digest, so the digest alone proves nothing.
+        if let Some(digest) = version.options.get(APPLY_DIGEST) {
+            return *digest == self.digest && wanted == stored;
+        }
+        // The SQL shell stores the settings of its session beside the script.
+        stored.extend(version.options.clone());
+        for settings in [&mut stored, &mut wanted] {
+            settings.retain(|key, _| !IMPLICIT.contains(&key.as_str()));
+        }
+        wanted.retain(|key, _| stored.contains_key(key) || !OF_THE_JOB.contains(&key.as_str()));
+        wanted == stored
+    }
+
+    /// Returns the script's parallelism if it has been edited since a version. A job otherwise keeps its own.
+    pub(super) fn edited_parallelism(&self, version: &pb::JobVersion) -> Option<u32> {
+        let of = |script: &str| assigned_settings(script).get(PARALLELISM)?.trim().parse::<u32>().ok();
+        of(&self.masked).filter(|wanted| of(&version.sql) != Some(*wanted))
+    }
+
+    /// Returns whether the script names the snapshot from which a new job starts.
+    pub(super) fn names_snapshot(&self) -> bool {
+        assigned_settings(&self.masked).keys().any(|key| RESTORE_PATHS.contains(&key.as_str()))
+    }
+
+    /// Returns the lines that only a version has, after `-`, and those that only this script has, after `+`.
+    pub(super) fn changed_lines(&self, version: &pb::JobVersion) -> Vec<String> {
+        let only_in = |sign: char, script: &str, other: &str| {
+            let known: BTreeSet<&str> = other.lines().map(str::trim).chain([""]).collect();
+            let lines = script.lines().map(str::trim).filter(|line| !known.contains(line));
+            lines.map(|line| format!("{sign} {line}")).collect::<Vec<_>>()
+        };
+        [only_in('-', &version.sql, &self.masked), only_in('+', &self.masked, &version.sql)].concat()
+    }
+}
+
+/// Returns the tokens of all statements but `SET`.
+fn statements(script: &str) -> Vec<String> {
+    let others = split(script).into_iter().filter(|statement| words(statement.text, 1) != ["SET"]);
+    others.flat_map(|statement| significant_tokens(statement.text)).collect()
+}
