@@ -27,6 +27,9 @@ pub const TABLES_MAX: usize = 1000;
 /// The key of the definition in a job's options, and of the [`Discovery`] in the planner's request for the tables.
 const KEY: &str = "$replication";
 
+/// The internal option of a source with its [`PlannedTypes`].
+const SOURCE_TYPES: &str = "$source-types";
+
 /// The response to a change of a replicated table. The names are those of Flink CDC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -191,6 +194,8 @@ pub struct ReplicatedTable {
 pub struct ReplicatedColumn {
     /// The exact name.
     pub name: String,
+    /// The type in the source's database.
+    pub source_type: String,
     /// The type with which the job declares the column.
     pub sql_type: String,
     /// The type in the target's database. It is empty for a topic.
@@ -217,6 +222,31 @@ impl ReplicatedTable {
         // PostgreSQL sources prefer an exact match, whereas MySQL sources always take a name as a pattern.
         let exact = |name: &str| if dialect == Dialect::MySql { regex::escape(name) } else { name.to_owned() };
         Ok([(schema_option, exact(&self.schema)), (TABLE_NAME, exact(&self.name))])
+    }
+}
+
+/// The types that the columns of a table had when its job was planned. The target may be too narrow for any others.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedTypes {
+    /// The PostgreSQL schema or the MySQL database.
+    pub schema: String,
+    /// The unqualified name of the table.
+    pub name: String,
+    /// The type of each column.
+    pub columns: BTreeMap<String, String>,
+}
+
+impl PlannedTypes {
+    /// Stores the types of a table in the options of its source.
+    pub fn store(table: &ReplicatedTable, source: &mut ConnectorSpec) {
+        let columns = table.columns.iter().map(|column| (column.name.clone(), column.source_type.clone())).collect();
+        let types = Self { schema: table.schema.clone(), name: table.name.clone(), columns };
+        source.options.insert(SOURCE_TYPES.to_owned(), serde_json::json!(types).to_string());
+    }
+
+    /// Returns the types of a source that belongs to a replication.
+    pub fn of(source: &ConnectorSpec) -> Option<Self> {
+        serde_json::from_str(source.text(SOURCE_TYPES)?).ok()
     }
 }
 

@@ -31,7 +31,7 @@ pub(super) fn replicated_column(column: &ColumnDescription, is_key: bool, target
         TargetKind::Database(Dialect::MySql) => mysql_type(column, is_key),
     };
     let sql_type = if is_text { "STRING".to_owned() } else { column.sql_type() };
-    ReplicatedColumn { name: column.name.clone(), sql_type, target_type }
+    ReplicatedColumn { name: column.name.clone(), source_type: column.type_name.clone(), sql_type, target_type }
 }
 
 fn postgres_type(column: &ColumnDescription) -> String {

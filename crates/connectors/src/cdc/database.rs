@@ -139,6 +139,8 @@ pub(crate) enum LogEvent<R> {
     Failure(usize, Box<Error>),
     /// An operation that may have changed rows of a table without logging them. Positions do not count it as a change.
     Unlogged(usize, UnloggedChange),
+    /// The log has described the columns of a table, which it does before their first values and after they have changed.
+    Described(usize),
     /// The [schema](TablePosition::schema) that a table has after the current transaction.
     Schema(usize, Arc<[u8]>),
 }

@@ -9,6 +9,7 @@ mod epochs;
 mod feed;
 #[cfg(test)]
 pub(crate) mod fixture;
+mod planned_types;
 mod reader;
 mod session;
 #[cfg(test)]

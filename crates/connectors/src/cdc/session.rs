@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use weir_connector_kinds::cdc::{CopyProgress, LogPosition, TablePosition};
+use weir_connector_kinds::replication::PlannedTypes;
 use weir_database_client::parents_first;
 use weir_dataflow::delivery::{CopyRole, Leftovers};
 use weir_types::error::Facts;
@@ -24,6 +25,7 @@ use weir_types::{Error, Result};
 use super::database::{Chunk, Database, Snapshot};
 use super::decoding::TableRows;
 use super::feed::Feed;
+use super::planned_types;
 
 /// The interval at which the end of the log is queried and its beginning is released.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -65,10 +67,13 @@ fn halt_together(feeds: &[Arc<Feed>]) -> bool {
 async fn connect<D: Database>(feeds: &[Arc<Feed>]) -> Result<D> {
     let error = match in_time(D::connect(feeds.iter().map(|feed| feed.table()).collect())).await {
         Err(error) if error.facts.as_deref() == Some(&Facts::OutOfSync) => error,
+        Err(error) if !error.code.is_retryable() && PlannedTypes::of(&feeds[0].spec.connector).is_some() => error,
         connected => return connected,
     };
     for feed in feeds {
-        match in_time(D::connect(vec![feed.table()])).await.map(drop) {
+        let alone =
+            async { planned_types::check(&feed.spec).await.and(D::connect(vec![feed.table()]).await.map(drop)) };
+        match in_time(alone).await {
             Err(cause) if feed.halts_on(&cause) => feed.halt(cause),
             result => result?,
         }
@@ -236,6 +241,8 @@ impl<D: Database> Session<'_, D> {
         // A snapshot can wait for other transactions.
         let snapshot = self.database.snapshot(table);
         let snapshot = if is_independent { self.beside_others(table, snapshot).await } else { snapshot.await };
+        // The error of a snapshot that lacks a column would fail the job.
+        in_time(planned_types::check(&feed.spec)).await.map_err(blame)?;
         let snapshot = snapshot.map_err(blame)?;
         snapshot.unlogged_changes().into_iter().try_for_each(|change| feed.report(change)).map_err(blame)?;
         feed.set_rows_to_copy(snapshot.estimated_rows());

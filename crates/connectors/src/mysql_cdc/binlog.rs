@@ -101,7 +101,11 @@ impl Log<Row> for BinlogReader {
                 LogEvent::Change(_, RowChange::Update(old, new) | RowChange::KeyUpdate(old, new)) => {
                     images.extend([old, new])
                 }
-                LogEvent::Boundary(_) | LogEvent::Failure(..) | LogEvent::Unlogged(..) | LogEvent::Schema(..) => {}
+                LogEvent::Boundary(_)
+                | LogEvent::Failure(..)
+                | LogEvent::Unlogged(..)
+                | LogEvent::Described(_)
+                | LogEvent::Schema(..) => {}
             }
         }
         rows::convert_text(&mut self.connection, images).await?;
@@ -279,6 +283,7 @@ impl BinlogReader {
             {
                 self.change_orders(capture, &[(name.clone(), OrderChange::Define(columns.to_vec()))]);
             }
+            self.output.push(LogEvent::Described(capture));
             formats.push((capture, format));
         }
         while let Some(capture) = self.captures.get(self.cascades.len()) {

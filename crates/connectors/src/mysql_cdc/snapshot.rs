@@ -309,7 +309,7 @@ impl ChangeInterval {
                 Some(LogEvent::Unlogged(_, change)) => {
                     self.unlogged.insert(change);
                 }
-                Some(LogEvent::Schema(..)) => {}
+                Some(LogEvent::Described(_) | LogEvent::Schema(..)) => {}
                 Some(LogEvent::Failure(_, error)) => return Err(*error),
                 Some(LogEvent::Change(_, RowChange::Insert(row))) => self.record(ChangedRow { row, exists: true })?,
                 Some(LogEvent::Change(_, RowChange::Delete(row))) => self.record(ChangedRow { row, exists: false })?,

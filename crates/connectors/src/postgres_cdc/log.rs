@@ -85,6 +85,7 @@ impl SlotLog {
                 for subscriber in self.subscribers.get_mut(&relation.oid).into_iter().flatten() {
                     subscriber.layout = subscriber.layout_of(&relation, is_historic).map(Arc::new);
                     subscriber.note_identity(&relation);
+                    events.push(LogEvent::Described(subscriber.table));
                 }
                 self.last_relation = Some(relation);
             }

@@ -7,8 +7,8 @@ use sqlparser::tokenizer::{Location, Span};
 use weir_connector_kinds::cdc;
 use weir_connector_kinds::jdbc::URL;
 use weir_connector_kinds::replication::{
-    BEHAVIOR, Discovery, EXCLUDED, ReplicatedTable, Replication, SchemaChangeBehavior, TABLE_NAME, TargetKind,
-    source_dialect,
+    BEHAVIOR, Discovery, EXCLUDED, PlannedTypes, ReplicatedTable, Replication, SchemaChangeBehavior, TABLE_NAME,
+    TargetKind, source_dialect,
 };
 use weir_types::access::Secret;
 use weir_types::graph::ConnectorSpec;
@@ -142,6 +142,7 @@ impl Planner<'_> {
         let name = table.qualified_name();
         let sink = Arc::new(self.declared_table(&format!("{name} (target)"), table, target)?);
         let mut scan = self.declared_table(&name, table, source)?;
+        PlannedTypes::store(table, &mut scan.connector);
         // A topic cannot be read back, so a resync finds its old rows in state.
         let keeps_rows = kind == TargetKind::Topics;
         if keeps_rows || self.settings.upsert_tables.contains(&name) {

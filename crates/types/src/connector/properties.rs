@@ -9,8 +9,17 @@ use crate::graph::ConnectorSpec;
 const LOGIN_OPTIONS: [&str; 3] = ["username", "$namespace", "$secrets"];
 
 /// The options that the planner and the JobManager add only to restrict access or to speed up a scan.
-const INTERNAL_HINTS: [&str; 8] =
-    ["$declared-fields", "$hosts", "$identity", "$namespace", "$roots", "$row-filter", "$row-groups", "$secrets"];
+const INTERNAL_HINTS: [&str; 9] = [
+    "$declared-fields",
+    "$hosts",
+    "$identity",
+    "$namespace",
+    "$roots",
+    "$row-filter",
+    "$row-groups",
+    "$secrets",
+    "$source-types",
+];
 
 /// The internal option of a [halted](ConnectorSpec::is_halted) source.
 const HALTED: &str = "$halted";

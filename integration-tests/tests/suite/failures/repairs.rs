@@ -231,7 +231,12 @@ async fn a_job_that_could_not_read_its_snapshot_is_resumed_from_an_older_one() {
     cluster.weir_json(&["suspend", "totals"]);
     let directory = newest["directory"].as_str().expect("a directory");
     for file in std::fs::read_dir(format!("{directory}/../shared")).expect("state files") {
-        std::fs::remove_file(file.expect("a file").path()).expect("a deletion");
+        let path = file.expect("a file").path();
+        let mut bytes = std::fs::read(&path).expect("a state file");
+        let position = bytes.len() / 4;
+        bytes[position] ^= 0xff;
+        // The file can be a hard link.
+        std::fs::remove_file(&path).and_then(|()| std::fs::write(&path, bytes)).expect("a writable directory");
     }
 
     let second = id(&cluster.weir_json(&["resume", "-d", "totals"]));

@@ -70,8 +70,8 @@ fn a_database_is_followed_through_its_migrations(product: Product) {
     site.server.sql(&format!(
         "CREATE TABLE shop.items (id INT PRIMARY KEY, name TEXT); INSERT INTO shop.items VALUES (1, 'one');
          DELETE FROM shop.orders WHERE id > 400; ALTER TABLE shop.orders ADD COLUMN tax INT DEFAULT 7;
-         ALTER TABLE shop.orders {}; INSERT INTO shop.orders VALUES (5000000000, 'x', 1, NULL, 8)",
-        site.either("ALTER id TYPE BIGINT", "MODIFY id BIGINT")
+         ALTER TABLE shop.orders {}; INSERT INTO shop.orders VALUES (5000000000, '123456789', 1, NULL, 8)",
+        site.either("ALTER id TYPE BIGINT, ALTER code TYPE VARCHAR(9)", "MODIFY id BIGINT, MODIFY code VARCHAR(9)")
     ));
     await_equal(&site, job, "SELECT * FROM #.orders ORDER BY id; SELECT * FROM #.items");
 

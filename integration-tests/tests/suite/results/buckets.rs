@@ -269,7 +269,7 @@ async fn a_delayed_overwrite_keeps_later_rows_and_marks_its_partition_last() {
     server.proxy().inject("DELETE", "old.csv", Fault::Status(403), usize::MAX);
     let script = format!("SET 'execution.runtime-mode' = 'batch'; {marked} INSERT OVERWRITE t VALUES (20, 1);");
     let job = submit(&cluster, &script, &[]);
-    job_until(&cluster, &job, "a failed deletion", |detail| detail.waiting_for.contains("old.csv")).await;
+    job_until(&cluster, &job, "a failed deletion", |detail| detail.waiting_for.concat().contains("old.csv")).await;
     assert!(!is_marked("p=1"));
     query(&cluster, &format!("{plain} INSERT INTO t VALUES (300, 1);"));
     server.proxy().clear();

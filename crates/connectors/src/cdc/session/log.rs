@@ -12,6 +12,7 @@ use super::{POLL_INTERVAL, Session, halt_together, in_time};
 use crate::cdc::cursor::{self, TableCursor};
 use crate::cdc::database::{Database, Log, LogEvent, RowChange};
 use crate::cdc::decoding::TableRows;
+use crate::cdc::planned_types;
 
 /// A table's cursor, and the changes that it has passed but that have not been sent yet.
 struct TableBuffer<R> {
@@ -109,6 +110,12 @@ impl<D: Database> Session<'_, D> {
                             buffer.cursor.pass_schema(schema);
                         }
                     }
+                    LogEvent::Described(table) if buffers.contains_key(&table) => {
+                        if let Err(error) = in_time(planned_types::check(&self.feeds[table].spec)).await {
+                            return self.end_before(table, error, &mut buffers).await;
+                        }
+                    }
+                    LogEvent::Described(_) => {}
                     LogEvent::Unlogged(table, change) => {
                         if buffers.get(&table).is_some_and(|buffer| buffer.cursor.needs_transaction()) {
                             self.feeds[table].report(change)?;
