@@ -40,3 +40,6 @@ pub mod pb {
 }
 
 pub use convert::error::{from_status, to_status};
+
+#[cfg(test)]
+mod protocol_number;

@@ -4,8 +4,8 @@
 //! member, and from gossip between members. They are stored on disk, so that a restarted member can find members that
 //! are not in its configuration.
 //!
-//! Invariant: members of different releases ignore each other's Raft messages, as in a network partition. They might
-//! apply the same command differently, so a deciding majority must always run a single release.
+//! Invariant: members with different protocol numbers ignore each other's Raft messages, as in a network partition. They
+//! might apply the same command differently, so a deciding majority must always have a single protocol number.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -295,7 +295,7 @@ impl Service {
     }
 
     /// Handles a message from `peer` and returns the Raft message to deliver, if any. `heeded` is set to the peer's
-    /// member id once it has introduced itself with the same release. Without that, its Raft messages are ignored.
+    /// member id once it has introduced itself with the same protocol. Without that, its Raft messages are ignored.
     fn hear(&self, peer: &Peer, message: Message, heeded: &mut Option<NodeId>) -> Result<Option<Bytes>> {
         match message {
             Message::Raft(message) => match (*heeded, weir_replication::sender(&message)) {
@@ -311,8 +311,9 @@ impl Service {
                 let own = members.remove_entry(&from).into_iter().collect();
                 self.book.learn(own, true);
                 self.book.learn(members, false);
-                *heeded = NodeId::new(from).filter(|_| release == RELEASE);
-                if release != RELEASE {
+                let is_compatible = release::is_compatible(&release);
+                *heeded = if is_compatible { NodeId::new(from) } else { None };
+                if !is_compatible {
                     let other = release::called(&release);
                     tracing::warn!(
                         from,
@@ -431,7 +432,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn raft_hears_only_members_of_the_same_release() {
+    async fn raft_hears_only_members_with_the_same_protocol() {
         let directory = tempfile::tempdir().unwrap();
         let id = NodeId::new(2).unwrap();
         let node = Node::start(Config::new(id, vec![id]), directory.path(), Machine::default(), Alone).unwrap();
@@ -450,7 +451,9 @@ mod tests {
         };
         let mut hear = |message| service.hear(&peer, message, &mut heeded).unwrap();
         assert_eq!(hear(Message::Raft(vote.clone())), None, "it has not said yet what it is");
-        for (release, heard) in [(RELEASE, Some(vote.clone())), ("", None), ("0.1.0", None)] {
+        let later = format!("9.0.0+{}", release::PROTOCOL);
+        let compatible = [RELEASE, &later].map(|release| (release, Some(vote.clone())));
+        for (release, heard) in compatible.into_iter().chain([("", None), ("0.1.0", None), ("0.1.0+3", None)]) {
             let members = BTreeMap::from([(1, format!("host-{release}:1"))]);
             let release = release.to_owned();
             let said = pb::Addresses { members: members.clone(), from: 1, release, ..pb::Addresses::default() };

@@ -9,7 +9,7 @@ use weir_coordination::leader::{Event as CoreEvent, SessionId};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::control::{Registration, ToTaskManager};
 use weir_types::ids::TaskManagerId;
-use weir_types::release::{self, RELEASE};
+use weir_types::release;
 use weir_types::{Code, Error, Result};
 
 use super::context::Context;
@@ -135,7 +135,7 @@ impl Sessions {
             slots_free: cx.core().scheduler().slots_free(id),
             last_heartbeat_ms_ago: cx.core().silence_ms(now, id).unwrap_or(0),
             other_release: match session.registration.release.as_str() {
-                RELEASE => String::new(),
+                own if release::is_compatible(own) => String::new(),
                 other => release::called(other).to_owned(),
             },
         };

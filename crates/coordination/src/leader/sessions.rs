@@ -11,7 +11,7 @@ use weir_types::Error;
 use weir_types::control::{FromTaskManager, Registered, Registration, ToTaskManager};
 use weir_types::deployment::SubtaskState;
 use weir_types::ids::{JobId, TaskManagerId};
-use weir_types::release::{RELEASE, called};
+use weir_types::release::{RELEASE, called, is_compatible};
 use weir_types::snapshot::SnapshotTimings;
 use weir_types::time::Millis;
 
@@ -83,7 +83,7 @@ impl Core {
         self.close_session(turn, &task_manager, None, "it is registering again");
         self.sessions.away.remove(&task_manager);
         tracing::info!(%task_manager, slots, process_id, data_address, running = statuses.len(), "task manager registered");
-        let of_other_release = release != RELEASE;
+        let of_other_release = !is_compatible(&release);
         if of_other_release {
             tracing::warn!(%task_manager, release = called(&release), own = RELEASE,
                 "a task manager runs a different release: it finishes its running subtasks and gets no new ones");
