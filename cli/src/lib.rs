@@ -18,14 +18,14 @@ use std::error::Error as _;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
+use clap::CommandFactory;
 use clap::error::ErrorKind;
-use clap::{CommandFactory, Parser};
 use weir_service::report;
 use weir_types::Error;
 
-/// Runs the CLI with the arguments of this process.
-pub fn main() -> ExitCode {
-    let args = match args::Args::try_parse() {
+/// Runs the CLI with the arguments of this process. `commit` is the commit that `--version` prints.
+pub fn main(commit: &str) -> ExitCode {
+    let args = match weir_service::version::try_parse::<args::Args>(commit) {
         Ok(args) => args,
         Err(error) => return usage(&error),
     };

@@ -38,6 +38,7 @@ pub mod rotate;
 pub mod runtime;
 pub mod shutdown;
 pub mod units;
+pub mod version;
 
 mod quiet;
 mod recall;

@@ -4,8 +4,9 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::Parser;
-use weir_service::report;
+use weir_service::{report, version};
+
+const COMMIT: &str = env!("WEIR_COMMIT");
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -13,9 +14,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     let started = std::env::args_os().next().unwrap_or_default();
     match Path::new(&started).file_name().and_then(|name| name.to_str()) {
-        Some("weir-jobmanager") => report::exit(weir_jobmanager::daemon::start(&Parser::parse())),
-        Some("weir-taskmanager") => report::exit(weir_taskmanager::start(&Parser::parse())),
-        Some("weir-store") => report::exit(weir_stream_store::server::daemon::start(&Parser::parse())),
-        _ => weir_cli::main(),
+        Some("weir-jobmanager") => report::exit(weir_jobmanager::daemon::start(&version::parse(COMMIT))),
+        Some("weir-taskmanager") => report::exit(weir_taskmanager::start(&version::parse(COMMIT))),
+        Some("weir-store") => report::exit(weir_stream_store::server::daemon::start(&version::parse(COMMIT))),
+        _ => weir_cli::main(COMMIT),
     }
 }

@@ -2,12 +2,12 @@
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use weir_service::{report, version};
 use weir_stream_store::server::daemon::{Args, start};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    weir_service::report::exit(start(&Args::parse()))
+    report::exit(start(&version::parse::<Args>(env!("WEIR_COMMIT"))))
 }

@@ -1,5 +1,7 @@
 //! Tests the behaviour and output of `weir` commands, and the servers' signal handling.
 
+mod apply;
+mod autoscaling;
 mod cancels;
 mod command_line;
 mod diagnosis;
@@ -10,3 +12,4 @@ mod prompt;
 mod refusals;
 mod script_tests;
 mod signals;
+mod version;
