@@ -329,7 +329,7 @@ impl Starting<'_> {
         let binary = match node {
             NodeName::Store => "weir-store",
             NodeName::JobManager(_) => "weir-jobmanager",
-            NodeName::TaskManager(_) => "weir-taskmanager",
+            NodeName::TaskManager(_) | NodeName::AnyTaskManager => "weir-taskmanager",
         };
         if let Some(certificates) = &self.certificates {
             arguments.extend(certificates.arguments(node)?);

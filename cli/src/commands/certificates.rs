@@ -17,7 +17,7 @@ pub(crate) struct CertificatesArgs {
     /// Directory of the CA; a new CA is created if there is none
     #[arg(value_name = "DIR", value_hint = ValueHint::DirPath)]
     directory: PathBuf,
-    /// Nodes to issue certificates for: store, jobmanager/N, taskmanager/ID
+    /// Nodes to issue certificates for: store, jobmanager/N, taskmanager/ID, or taskmanagers for all TaskManagers
     #[arg(value_name = "NODE", default_values = ["store", "jobmanager/1", "taskmanager/tm-1"])]
     nodes: Vec<NodeName>,
     /// Host name or address that curl, browsers and monitoring use to reach these nodes (not needed by Weir itself);

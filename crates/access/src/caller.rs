@@ -108,7 +108,8 @@ impl Caller {
     /// Checks that the caller may make `call` in at least one namespace.
     pub(crate) fn check_call(&self, call: &Call) -> Result<()> {
         // A local admin can read the nodes' keys anyway.
-        let is_task_manager = matches!(self.login, Login::Node(NodeName::TaskManager(_)) | Login::Local);
+        let is_task_manager =
+            matches!(self.login, Login::Node(NodeName::TaskManager(_) | NodeName::AnyTaskManager) | Login::Local);
         let as_well = match call.also {
             Also::Nobody => false,
             Also::TaskManagers => is_task_manager,

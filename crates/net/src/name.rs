@@ -17,6 +17,8 @@ pub enum NodeName {
     JobManager(u64),
     /// `taskmanager/tm-1`: the TaskManager with this id.
     TaskManager(String),
+    /// `taskmanagers`: a TaskManager with any id. TaskManagers that are started on demand share such a certificate.
+    AnyTaskManager,
     /// `store`.
     Store,
 }
@@ -41,6 +43,7 @@ impl fmt::Display for NodeName {
         match self {
             Self::JobManager(member) => write!(f, "jobmanager/{member}"),
             Self::TaskManager(id) => write!(f, "taskmanager/{id}"),
+            Self::AnyTaskManager => f.write_str("taskmanagers"),
             Self::Store => f.write_str("store"),
         }
     }
@@ -52,13 +55,15 @@ impl FromStr for NodeName {
     fn from_str(text: &str) -> Result<Self> {
         let name = match text.split_once('/') {
             None if text == "store" => Some(Self::Store),
+            None if text == "taskmanagers" => Some(Self::AnyTaskManager),
             Some(("jobmanager", member)) => member.parse().ok().filter(|member| *member > 0).map(Self::JobManager),
             Some(("taskmanager", id)) => TaskManagerId::new(id).ok().map(|id| Self::TaskManager(id.to_string())),
             _ => None,
         };
         name.ok_or_else(|| {
             Error::invalid(format!("{text:?} is not a valid node name")).with_hint(
-                "Use store, jobmanager/N (the JobManager's number) or taskmanager/ID (the TaskManager's id).",
+                "Use store, jobmanager/N (the JobManager's number), taskmanager/ID (the TaskManager's id), or \
+                 taskmanagers for a certificate that all TaskManagers share.",
             )
         })
     }
@@ -86,7 +91,8 @@ impl Whom {
         match self {
             Self::Nodes => true,
             Self::JobManagers => matches!(node, NodeName::JobManager(_)),
-            Self::TaskManagers => matches!(node, NodeName::TaskManager(_)),
+            Self::TaskManagers => matches!(node, NodeName::TaskManager(_) | NodeName::AnyTaskManager),
+            Self::Node(NodeName::TaskManager(_)) if *node == NodeName::AnyTaskManager => true,
             Self::Node(name) => name == node,
         }
     }
@@ -103,7 +109,7 @@ impl fmt::Display for Whom {
         match self {
             Self::Nodes => f.write_str("a node of the cluster"),
             Self::JobManagers => f.write_str("a JobManager"),
-            Self::TaskManagers => f.write_str("a TaskManager"),
+            Self::TaskManagers | Self::Node(NodeName::AnyTaskManager) => f.write_str("a TaskManager"),
             Self::Node(NodeName::JobManager(member)) => write!(f, "JobManager {member}"),
             Self::Node(NodeName::TaskManager(id)) => write!(f, "TaskManager {id}"),
             Self::Node(NodeName::Store) => f.write_str("the stream store"),
@@ -117,11 +123,22 @@ mod tests {
 
     #[test]
     fn node_names_round_trip_and_invalid_ones_are_rejected() {
-        for name in ["store", "jobmanager/2", "taskmanager/tm-1.a"] {
+        for name in ["store", "jobmanager/2", "taskmanager/tm-1.a", "taskmanagers"] {
             assert_eq!(name.parse::<NodeName>().unwrap().to_string(), name);
         }
         for text in ["", "store/1", "jobmanager", "jobmanager/0", "jobmanager/x", "taskmanager/", "taskmanager/../a"] {
             assert!(text.parse::<NodeName>().is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn the_shared_name_stands_for_every_task_manager_and_no_other_node() {
+        let accepts = |name: &str| Whom::Node(name.parse().unwrap()).includes(&NodeName::AnyTaskManager);
+        assert_eq!(
+            ["taskmanager/a", "taskmanager/b", "jobmanager/1", "store"].map(accepts),
+            [true, true, false, false]
+        );
+        assert!(Whom::TaskManagers.includes(&NodeName::AnyTaskManager));
+        assert!(!Whom::JobManagers.includes(&NodeName::AnyTaskManager));
     }
 }

@@ -90,6 +90,7 @@ async fn a_certificate_is_good_for_its_own_name_and_no_other() {
         (credentials(&layout, "jobmanager/8"), [denied, denied, Ok(()), denied]),
         (credentials(&layout, "taskmanager/tm-7"), [denied, Ok(()), denied, Ok(())]),
         (credentials(&layout, "taskmanager/tm-8"), [denied, denied, denied, Ok(())]),
+        (credentials(&layout, "taskmanagers"), [denied, Ok(()), denied, Ok(())]),
         (credentials(&layout, "store"), [denied; 4]),
         (cluster.credentials(), [unknown; 4]),
         (Credentials::NONE, [unknown; 4]),
