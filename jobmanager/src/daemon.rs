@@ -11,6 +11,7 @@ use weir_service::{Overrides, Program, ServiceArgs, Shutdown};
 use weir_store_client::StoreClient;
 use weir_types::ids::Term;
 use weir_types::{Error, Result};
+use weir_workers::Exposure;
 
 use crate::access::Authorizer;
 use crate::cluster::founders::Origin;
@@ -147,6 +148,7 @@ pub async fn run(
     shutdown: Shutdown,
 ) -> Result<()> {
     let (rpc, http): (Listener, Listener) = (rpc.into(), http.into());
+    let exposure = Exposure::of(rpc.is_secured(), &[rpc.address()?, http.address()?]);
     let readiness = Readiness::new();
     let (notice, leader) = leader_handle();
     let authorizer = Authorizer::new(&config, leader.clone())?;
@@ -163,7 +165,7 @@ pub async fn run(
         let (node, book) = join_group(&rpc, &config)?;
         authorizer.open(node.clone(), shutdown.clone());
         let members = members::Service::new(node.clone(), book.clone(), readiness.clone());
-        let planner = Planner::new(node.clone(), StoreClient::connect(&config.store_address)?, &config)?;
+        let planner = Planner::new(node.clone(), StoreClient::connect(&config.store_address)?, &config, exposure)?;
         let server = tokio::spawn(rpc::serve(
             rpc,
             authorizer.clone(),

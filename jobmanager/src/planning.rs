@@ -32,7 +32,7 @@ use weir_types::restart::RestartStrategy;
 use weir_types::restore::{ClaimMode, RestorePlan};
 use weir_types::update::OutputHistory;
 use weir_types::{Code, Error, Result};
-use weir_workers::WorkerHost;
+use weir_workers::{Exposure, WorkerHost};
 
 use crate::access::{AccessScope, FunctionAccess};
 use crate::artifacts::ArtifactRegistry;
@@ -75,7 +75,7 @@ pub(crate) struct Planner {
 }
 
 impl Planner {
-    pub(crate) fn new(node: Node<Machine>, store: StoreClient, config: &Config) -> Result<Self> {
+    pub(crate) fn new(node: Node<Machine>, store: StoreClient, config: &Config, exposure: Exposure) -> Result<Self> {
         Ok(Self {
             turns: PlanningQueue::new(),
             sampler: FileSampler::new(),
@@ -83,7 +83,7 @@ impl Planner {
             node,
             store,
             ahead: Arc::default(),
-            workers: WorkerHost::new(config.functions.clone()),
+            workers: WorkerHost::new(config.functions.clone(), exposure),
             checkpoint_root: config.snapshot_roots()?.0,
             functions: None,
         })

@@ -15,6 +15,7 @@ use weir_service::Shutdown;
 use weir_service::http::Readiness;
 use weir_types::ids::{ClusterId, TaskManagerId};
 use weir_types::{Error, Result};
+use weir_workers::{Exposure, WorkerHost};
 
 use crate::agent::{Agent, Identity};
 use crate::attempt::Host;
@@ -120,6 +121,8 @@ pub async fn run(
         Some(id) => TaskManagerId::new(id.clone())?,
         None => TaskManagerId::new(format!("tm-{:.8}", uuid::Uuid::new_v4().simple()))?,
     };
+    let addresses = [listeners.exchange.address()?, listeners.http.address()?];
+    let exposure = Exposure::of(listeners.exchange.is_secured(), &addresses);
     let identity = Identity {
         id: id.clone(),
         data_address: config.exchange.advertise(listeners.exchange.address()?)?,
@@ -164,7 +167,7 @@ pub async fn run(
         connectors,
         deferred_wakes: DeferredWakes::new(io.clone()),
         io,
-        workers: weir_workers::WorkerHost::new(config.functions.clone()),
+        workers: WorkerHost::new(config.functions.clone(), exposure),
         writers: SnapshotWriters::new(config.slots)?,
         grants: grants.clone(),
         copies,

@@ -26,6 +26,8 @@ pub struct WorkerConfig {
     pub start_timeout: TimeSpan,
     /// How long one call of a function may take.
     pub call_timeout: TimeSpan,
+    /// Whether a server without certificates runs functions although it listens on an address other than loopback.
+    pub allow_unsecured: bool,
 }
 
 impl Default for WorkerConfig {
@@ -38,6 +40,7 @@ impl Default for WorkerConfig {
             memory_limit: ByteSize::mib(1024),
             start_timeout: TimeSpan::secs(120),
             call_timeout: TimeSpan::secs(60),
+            allow_unsecured: false,
         }
     }
 }

@@ -8,6 +8,7 @@ use weir_types::function::{FunctionDefinition, Language};
 
 use crate::artifacts::ArtifactStore;
 use crate::config::WorkerConfig;
+use crate::exposure::Exposure;
 use crate::identity::{Account, WorkerIdentity};
 use crate::java::JavaInstaller;
 use crate::process::WorkerProcess;
@@ -19,13 +20,14 @@ use crate::workspace::Workspace;
 #[derive(Debug)]
 pub struct WorkerHost {
     pub(crate) config: WorkerConfig,
+    exposure: Exposure,
     java: JavaInstaller,
 }
 
 impl WorkerHost {
     /// Creates a host. It starts no process until a function is used.
-    pub fn new(config: WorkerConfig) -> Arc<Self> {
-        Arc::new(Self { config, java: JavaInstaller::default() })
+    pub fn new(config: WorkerConfig, exposure: Exposure) -> Arc<Self> {
+        Arc::new(Self { config, exposure, java: JavaInstaller::default() })
     }
 }
 
@@ -51,6 +53,7 @@ impl Launcher {
     /// Starts a process that can load `function`. This blocks while artifacts are copied.
     pub(crate) fn launch(&self, function: &FunctionDefinition) -> Result<WorkerProcess> {
         let config = &self.host.config;
+        self.host.exposure.check(config)?;
         let account = self.identity.user.as_deref().map(Account::look_up).transpose()?;
         let workspace = Workspace::new()?;
         let store = ArtifactStore::new(&self.checkpoint_root, &self.identity.namespace)?;

@@ -8,6 +8,7 @@
 mod artifacts;
 mod columns;
 mod config;
+mod exposure;
 mod host;
 mod identity;
 mod java;
@@ -23,6 +24,7 @@ mod workspace;
 
 pub use artifacts::{ArtifactPart, ArtifactStore};
 pub use config::WorkerConfig;
+pub use exposure::Exposure;
 pub use host::WorkerHost;
 pub use identity::WorkerIdentity;
 pub use resolver::WorkerResolver;
