@@ -57,7 +57,10 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     for file in made.into_iter().flatten() {
         println!("{} ({} MB)", file.display(), fs::metadata(&file)?.len() / 1_000_000);
     }
-    println!("the container image: docker build -t weir {}", package.image()?.display());
+    let image = package.image()?;
+    let tag = format!("weir:{}", package.version);
+    println!("the container image: docker build -t weir -t {tag} {}", image.display());
+    println!("its variant for functions: deploy/functions-image {} -t {tag}-functions", image.display());
     Ok(())
 }
 
