@@ -1,5 +1,5 @@
 # The cluster of kubernetes.yaml with its snapshots in a bucket, so that it needs no ReadWriteMany volume. Create the
-# namespace and the certificates as that file describes, and then run:
+# namespace and the certificates as docs/operations/kubernetes.md describes, and then run:
 #
 #   kubectl create secret generic -n weir weir-bucket --from-literal=WEIR_SNAPSHOTS=s3://BUCKET/weir \
 #       --from-literal=AWS_REGION=… --from-literal=AWS_ACCESS_KEY_ID=… --from-literal=AWS_SECRET_ACCESS_KEY=…
