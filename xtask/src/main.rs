@@ -1,6 +1,7 @@
 //! `cargo xtask`, the project's own commands. They need only a Rust toolchain. This crate stays small, because every
 //! command compiles it first.
 
+mod deployment;
 mod dist;
 mod run;
 mod suite;
@@ -26,6 +27,9 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
                                  PART selects files by their path
   soak [--debug] [--FLAG VALUE…]  chaos test of a cluster of hosts in containers: --minutes (30), --seed, --faults, --report FILE,
                                  --binaries DIRECTORY (those that are there, instead of building)
+  upgrade [--from COMMIT]        upgrade a cluster of that release (a8134187) server by server under load, and check its output
+  chart-api                      install and upgrade the Helm chart on a Kubernetes API server
+  chart-pods                     run the chart's pods in containers, and a job with functions on them
   tidy                           check what neither rustc nor clippy checks
   bench [ARG…]                   run the micro-benchmarks, as `cargo bench` would with ARG…
   dist [--glibc VERSION]         make packages in target/dist: an archive, a .deb and an .rpm, for machines with this C library
@@ -54,6 +58,9 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         "steady" => run::steady(rest),
         "flink" => run::flink(rest),
         "soak" => run::soak(rest),
+        "upgrade" => deployment::test("rolling_upgrade.py", rest),
+        "chart-api" => deployment::test("chart_api.py", rest),
+        "chart-pods" => deployment::test("chart_pods.py", rest),
         "tidy" => tidy::check(),
         "bench" => run::bench(rest),
         "dist" => dist::run(rest),
