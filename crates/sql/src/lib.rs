@@ -60,7 +60,7 @@ pub use settings::{
     AGGREGATE_STATE, APPLY_DIGEST, Fixtures, LEGACY_TYPES, RESTORE_PATHS, RestoreOptions, UPSERT_TABLES,
     WORKING_DIRECTORY,
 };
-pub use syntax::assignments::assigned_settings;
+pub use syntax::assignments::{assigned_settings, check_tokens};
 pub use syntax::jobs::JobStatement;
 pub use syntax::masking::without_secrets;
 pub use syntax::normal_form::significant_tokens;

@@ -24,6 +24,7 @@ use crate::disconnect::{self, Disconnect};
 use crate::event::{Answer, Event, Request as Asked, UpdateCaller};
 use crate::handle::LeaderHandle;
 use crate::planning::Planner;
+use crate::tables::duplicates;
 
 /// The period within which the changes of a watched job are coalesced into one update.
 const COALESCE: Duration = Duration::from_millis(50);
@@ -100,7 +101,10 @@ impl Client for Service {
         let reach = self.authorizer.reach(&call_context, &request.namespace);
         let planned = self.planner.plan(&request, &reach).await;
         let planned = self.authorizer.audit_denial(&call_context, &subject, planned).await.map_err(status)?;
+        let similar_jobs =
+            |graph| self.planner.node().read(|machine| duplicates::similar_jobs(&machine.0, &request.namespace, graph));
         Ok(Response::new(pb::ExplainReply {
+            similar_jobs: planned.graph.as_ref().map(similar_jobs).unwrap_or_default(),
             text: planned.shown + &planned.explain,
             json: planned.explain_json.to_string(),
             warnings: planned.warnings,

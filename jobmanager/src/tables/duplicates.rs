@@ -1,4 +1,6 @@
-//! Detects a script that was submitted again while its job is still running.
+//! Detects a script that repeats the work of an existing job.
+
+use std::collections::BTreeSet;
 
 use weir_coordination::metadata::{NewJob, State};
 use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec, SinkSpec};
@@ -21,6 +23,24 @@ pub(crate) fn warning(state: &State, new: &NewJob) -> Option<String> {
     })
 }
 
+/// Returns the names of the jobs in a namespace that read a source of `graph` and write to one of its sinks.
+pub(crate) fn similar_jobs(state: &State, namespace: &str, graph: &JobGraph) -> Vec<String> {
+    let namespace = or_default(namespace.to_owned());
+    let is_similar = |other: &JobGraph| {
+        sinks(graph).any(|sink| sinks(other).any(|it| is_same_destination(&sink.connector, &it.connector)))
+            && sources(graph).any(|source| sources(other).any(|it| is_same_table(source, it)))
+    };
+    let similar = state.jobs.values().filter(|job| job.namespace == namespace && is_similar(&job.graph));
+    similar.map(|job| job.name.clone()).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+fn sources(graph: &JobGraph) -> impl Iterator<Item = &ConnectorSpec> {
+    graph.operators.iter().filter_map(|operator| match &operator.spec {
+        OperatorSpec::Source(source) => Some(&source.connector),
+        _ => None,
+    })
+}
+
 fn sinks(graph: &JobGraph) -> impl Iterator<Item = &SinkSpec> {
     graph.operators.iter().filter_map(|operator| match &operator.spec {
         OperatorSpec::Sink(sink) => Some(sink),
@@ -28,10 +48,13 @@ fn sinks(graph: &JobGraph) -> impl Iterator<Item = &SinkSpec> {
     })
 }
 
-/// Compares the options that identify a table's data. A connector without such options stores nothing.
+/// Compares two sinks. A connector without identifying options stores nothing.
 fn is_same_destination(left: &ConnectorSpec, right: &ConnectorSpec) -> bool {
+    !left.kind.descriptor().identity.is_empty() && is_same_table(left, right)
+}
+
+/// Compares the options that identify a table's data.
+fn is_same_table(left: &ConnectorSpec, right: &ConnectorSpec) -> bool {
     let identity = left.kind.descriptor().identity;
-    left.kind == right.kind
-        && !identity.is_empty()
-        && identity.iter().all(|key| left.options.get(*key) == right.options.get(*key))
+    left.kind == right.kind && identity.iter().all(|key| left.options.get(*key) == right.options.get(*key))
 }

@@ -27,6 +27,7 @@ pub(super) struct Directory {
     pub(super) quotas: BTreeMap<QuotaLevel, QuotaLimits>,
     /// The policies, of which only the rules are set.
     pub(super) policies: BTreeMap<QuotaLevel, pb::Policy>,
+    has_limits_file: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -65,6 +66,7 @@ impl Directory {
         let mut directory = Self::default();
         for file in visible_entries(path)? {
             if file.ends_with(LIMITS_FILE) {
+                directory.has_limits_file = true;
                 directory.add_limits(config::read(&file)?, namespace)?;
             } else if file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("sql")) {
                 directory.add_script(&file)?;
@@ -73,8 +75,19 @@ impl Directory {
         Ok(directory)
     }
 
+    /// Rejects a directory that declares nothing. Its path is probably wrong, and pruning would stop every job.
+    pub(super) fn check_prunable(&self, path: &Path) -> Result<()> {
+        if self.scripts.is_empty() && !self.has_limits_file {
+            let hint = format!("Subdirectories are not searched. To stop all jobs, add an empty {LIMITS_FILE}.");
+            return Err(Error::invalid(format!("{} has no scripts", path.display())).with_hint(hint));
+        }
+        Ok(())
+    }
+
     fn add_script(&mut self, file: &Path) -> Result<()> {
         let text = read_script(file)?.trim_start_matches('\u{feff}').to_owned();
+        weir_sql::check_tokens(&text)
+            .map_err(|error| Error { message: format!("{}: {}", file.display(), error.message), ..error })?;
         let stem = || file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         let name = weir_sql::assigned_settings(&text).remove("pipeline.name");
         let name = name.unwrap_or_else(stem).trim().to_owned();
@@ -182,8 +195,9 @@ mod tests {
     }
 
     #[test]
-    fn duplicate_names_and_invalid_limits_are_rejected() {
+    fn duplicate_names_unreadable_names_and_invalid_limits_are_rejected() {
         assert!(read(&[("a.sql", ""), ("b.sql", "SET 'pipeline.name' = 'a';")]).is_err());
+        assert!(read(&[("a.sql", "SET 'pipeline.name' = 'b'; SELECT 'unterminated")]).is_err());
         for limits in ["[quota]\nslot = 1", "[quota]\nslots = -1", "[policy]\nkeep = 1", "[quotas]"] {
             assert!(read(&[(LIMITS_FILE, limits)]).is_err(), "{limits}");
         }

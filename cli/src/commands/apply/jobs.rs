@@ -7,17 +7,14 @@
 use std::collections::BTreeSet;
 
 use weir_proto::pb::client::v1 as pb;
-use weir_sql::{APPLY_DIGEST, WORKING_DIRECTORY};
 use weir_types::{Code, Error, Result};
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::ApplyRun;
+use super::deployment::Deployment;
 use super::observe::{self, LostJobs};
-use super::plan::{self, ObservedJob, PruneStep, Step};
+use super::plan::{self, ObservedJob, Step};
 use super::report::{Action, Outcome};
-use super::script::Script;
-use super::{ApplyRun, Settings};
-use crate::artifacts::Uploader;
-use crate::commands::run::{add_working_directory, follow};
 use crate::commands::show::job_state;
 use crate::commands::update;
 use crate::connect::{self, JobManager};
@@ -32,15 +29,24 @@ pub(super) async fn deploy(run: &ApplyRun<'_>, name: &str, text: &str, lost_jobs
     outcome.ended(result)
 }
 
-/// Reports a job that has no script, and stops it if the run prunes.
-pub(super) async fn prune(run: &ApplyRun<'_>, job: &pb::JobSummary) -> Outcome {
-    let mut outcome = Outcome::new("job", &job.name);
-    outcome.job_id = Some(job.id.clone());
-    let result = within_timeout(run, Box::pin(stop_if_pruned(run, &job.id, &mut outcome))).await;
-    outcome.ended(result)
+/// Returns whether the scripts for which the cluster has no job would be accepted. [`deploy`] reports the errors.
+pub(super) async fn can_start_new_jobs(run: &ApplyRun<'_>, listed: &[pb::JobSummary]) -> bool {
+    for (name, text) in &run.directory.scripts {
+        let check = async { Deployment::prepare(run, name, text).await?.check_new().await };
+        if listed.iter().all(|job| job.name != *name) && check.await.is_err() {
+            return false;
+        }
+    }
+    true
 }
 
-async fn within_timeout(run: &ApplyRun<'_>, work: impl Future<Output = Result<()>>) -> Result<()> {
+pub(super) async fn suspend(run: &ApplyRun<'_>, job: &str) -> Result<()> {
+    let request = pb::JobRequest { request_id: connect::request_id(), job: job.to_owned(), ..Default::default() };
+    let suspend = |mut jobmanager: JobManager, request| async move { jobmanager.suspend_job(request).await };
+    connect::ask(run.global, request, suspend).await.map(drop)
+}
+
+pub(super) async fn within_timeout(run: &ApplyRun<'_>, work: impl Future<Output = Result<()>>) -> Result<()> {
     tokio::time::timeout(run.args.timeout.0, work).await.unwrap_or_else(|_| {
         Err(Error::new(Code::Timeout, format!("the job has not reached its state within {}", run.args.timeout))
             .with_hint("An update or a stop continues in the background. Run the command again to wait for it."))
@@ -63,7 +69,7 @@ async fn converge(
         let unknown = ObservedJob::default();
         let job = observed.job().unwrap_or(&unknown);
         outcome.job_id = observed.job().map(|job| job.summary.id.clone());
-        let step = plan::step(name, script, &observed, run.args.start_empty.iter().any(|job| job == name))?;
+        let step = plan::step(name, script, &observed, run.may_start_empty(name))?;
         let updates = job.update.as_ref().map_or(0, |update| update.number);
         let derived_id = request_id(&[&format!("{step:?}"), &job.summary.id, &updates.to_string(), &script.digest]);
         let is_repeated = rejected.contains(&derived_id);
@@ -81,12 +87,35 @@ async fn converge(
                 tokio::time::sleep(update::POLL_INTERVAL).await;
                 continue;
             }
+            Step::Suspend if run.args.plan => {
+                outcome.set(Action::Resume, "it waits for slots, and is replaced");
+                outcome.changed_lines = script.changed_lines(&job.current);
+                return Ok(());
+            }
+            Step::Suspend => match suspend(run, &job.summary.id).await {
+                Ok(()) => continue,
+                Err(error) => Err(error),
+            },
             Step::Submit => deployment.submit(id, outcome).await.map(|()| None),
-            Step::Resume => deployment.resume(id, job, outcome).await.map(|()| None),
+            Step::Resume => match deployment.resume(id, job, outcome).await {
+                // The first rejection may be due to another run, which the next observation would show.
+                Err(error) if (is_repeated || run.args.plan) && is_incompatible(&error) => {
+                    return Box::pin(start_without_state(run, name, &deployment, job, error, outcome)).await;
+                }
+                resumed => resumed.map(|()| None),
+            },
             Step::Update { rescale_to } => Box::pin(deployment.update(id, job, rescale_to, outcome)).await,
         };
         match started {
-            Ok(Some(update)) => return update::follow(run.global, update).await.map(drop),
+            Ok(Some(update)) => {
+                let result = update::follow(run.global, update).await.map(drop);
+                // The job keeps its old script, so it must also return to the parallelism that it had with it.
+                if result.is_err() && matches!(step, Step::Update { rescale_to: Some(_) }) {
+                    let undone = deployment.restore_parallelism(format!("{derived_id}-undo"), &job.summary).await;
+                    outcome.warnings.extend(undone.err().map(|error| format!("the rescale remains: {error}")));
+                }
+                return result;
+            }
             Ok(None) => return Ok(()),
             Err(error) if run.args.plan || is_repeated || rejected.len() >= REJECTIONS_MAX || is_final(&error) => {
                 return Err(error);
@@ -96,6 +125,35 @@ async fn converge(
     }
 }
 
+/// Submits a job that cannot be resumed with its script, if the user has agreed.
+async fn start_without_state(
+    run: &ApplyRun<'_>,
+    name: &str,
+    deployment: &Deployment<'_>,
+    job: &ObservedJob,
+    rejection: Error,
+    outcome: &mut Outcome,
+) -> Result<()> {
+    let id = &job.summary.id;
+    if !run.may_start_empty(name) {
+        let remedy = match (&job.resume_snapshot, &rejection.hint) {
+            (Some(_), _) if !deployment.script.may_match(&job.current) => format!(
+                "To rebuild the state, run `weir resume {id}` and then this command again. To apply the edit only to \
+                 new rows, add --from-now {name}."
+            ),
+            (_, hint) => hint.clone().unwrap_or_default(),
+        };
+        return Err(rejection.with_hint(format!("{remedy} {}", plan::consent_hint(name, &deployment.script))));
+    }
+    outcome.warnings.push(format!("job {id} is not resumed: {}", rejection.message));
+    deployment.submit(connect::request_id(), outcome).await
+}
+
+/// Returns whether a resumption was rejected because of the job's state or the script.
+fn is_incompatible(error: &Error) -> bool {
+    matches!(error.code, Code::FailedPrecondition | Code::Unrestorable)
+}
+
 const IN_TRANSITION: &str = "the job is being updated or is ending, and the next step depends on the result";
 
 /// Returns whether an error cannot come from the log or from another run.
@@ -103,168 +161,6 @@ fn is_final(error: &Error) -> bool {
     matches!(error.code, Code::InvalidSql | Code::Unsupported | Code::PermissionDenied | Code::Unauthenticated)
 }
 
-fn request_id(parts: &[&str]) -> String {
+pub(super) fn request_id(parts: &[&str]) -> String {
     format!("apply-{:032x}", xxh3_128(parts.join("\0").as_bytes()))
-}
-
-async fn stop_if_pruned(run: &ApplyRun<'_>, id: &str, outcome: &mut Outcome) -> Result<()> {
-    let mut failure = None;
-    loop {
-        let job = observe::job(run, id).await?;
-        match plan::prune_step(&job, run.args.prune) {
-            PruneStep::Keep(reason) => outcome.set(Action::Keep, reason),
-            PruneStep::Wait | PruneStep::Stop if run.args.plan => outcome.set(Action::Stop, "with a savepoint"),
-            PruneStep::Wait => {
-                tokio::time::sleep(update::POLL_INTERVAL).await;
-                continue;
-            }
-            PruneStep::Stop => {
-                outcome.set(Action::Stop, "with a savepoint");
-                // The job runs on, so its stop did not fail because another run was faster.
-                failure.take().map_or(Ok(()), Err)?;
-                let request = pb::StopJobRequest {
-                    request_id: request_id(&["Stop", id, &job.summary.attempt.to_string()]),
-                    job: id.to_owned(),
-                    owner: run.owner.clone(),
-                    ..pb::StopJobRequest::default()
-                };
-                let stop = |mut jobmanager: JobManager, request| async move { jobmanager.stop_job(request).await };
-                match connect::ask(run.global, request, stop).await {
-                    Ok(savepoint) => outcome.set(Action::Stop, format!("with savepoint {}", savepoint.id)),
-                    Err(error) if error.code == Code::FailedPrecondition => {
-                        failure = Some(error);
-                        continue;
-                    }
-                    Err(error) => return Err(error),
-                }
-            }
-        }
-        return Ok(());
-    }
-}
-
-/// A script whose files have been uploaded, with the settings of its requests.
-struct Deployment<'a> {
-    run: &'a ApplyRun<'a>,
-    name: &'a str,
-    script: Script,
-    options: Settings,
-    is_from_now: bool,
-}
-
-impl<'a> Deployment<'a> {
-    async fn prepare(run: &'a ApplyRun<'a>, name: &'a str, text: &str) -> Result<Self> {
-        let mut text = text.to_owned();
-        let uploader = Uploader { global: run.global, owner: &run.owner, namespace: &run.namespace };
-        uploader.upload_script_files(&mut text, &run.args.directory).await?;
-        let script = Script::new(&run.namespace, name, text);
-        let mut options = Settings::new();
-        add_working_directory(run.global, &mut options);
-        if let Some(current) = options.get_mut(WORKING_DIRECTORY) {
-            *current = std::path::Path::new(current).join(&run.args.directory).display().to_string();
-        }
-        options.insert("pipeline.name".to_owned(), name.to_owned());
-        options.insert(APPLY_DIGEST.to_owned(), script.digest.clone());
-        Ok(Self { run, name, script, options, is_from_now: run.args.from_now.iter().any(|job| job == name) })
-    }
-
-    async fn submit(&self, request_id: String, outcome: &mut Outcome) -> Result<()> {
-        let start = if self.script.names_snapshot() { "from the snapshot that it names" } else { "with empty state" };
-        outcome.set(Action::Submit, start);
-        let request = pb::SubmitRequest {
-            request_id,
-            sql: self.script.text.clone(),
-            name: Some(self.name.to_owned()),
-            options: self.options.clone(),
-            owner: self.run.owner.clone(),
-            namespace: self.run.namespace.clone(),
-            ..pb::SubmitRequest::default()
-        };
-        if self.run.args.plan {
-            let explain = |mut jobmanager: JobManager, request| async move { jobmanager.explain(request).await };
-            outcome.warnings.extend(connect::ask(self.run.global, request, explain).await?.warnings);
-            return Ok(());
-        }
-        let submit = |mut jobmanager: JobManager, request| async move { jobmanager.submit(request).await };
-        let job = connect::ask(self.run.global, request, submit).await?;
-        outcome.job_id = Some(job.job_id);
-        outcome.warnings.extend(job.warnings);
-        Ok(())
-    }
-
-    async fn resume(&self, request_id: String, job: &ObservedJob, outcome: &mut Outcome) -> Result<()> {
-        let snapshot = job.resume_snapshot.as_deref().unwrap_or_default();
-        outcome.set(Action::Resume, format!("it was {}, and continues from {snapshot}", job_state(&job.summary)));
-        if !self.script.matches(&job.current) {
-            outcome.changed_lines = self.script.changed_lines(&job.current);
-        }
-        let request = pb::ResumeJobRequest {
-            request_id,
-            job: job.summary.id.clone(),
-            sql: Some(self.script.text.clone()),
-            options: self.options.clone(),
-            owner: self.run.owner.clone(),
-            from_now: self.is_from_now,
-            plan_only: self.run.args.plan,
-            ..pb::ResumeJobRequest::default()
-        };
-        let resume = |mut jobmanager: JobManager, request| async move { jobmanager.resume_job(request).await };
-        let successor = connect::ask(self.run.global, request, resume).await?;
-        outcome.job_id = Some(successor.job_id);
-        outcome.warnings.extend(successor.warnings);
-        Ok(())
-    }
-
-    /// Starts an update, and returns it unless it is only planned.
-    async fn update(
-        &self,
-        request_id: String,
-        job: &ObservedJob,
-        rescale_to: Option<u32>,
-        outcome: &mut Outcome,
-    ) -> Result<Option<pb::JobUpdate>> {
-        let ApplyRun { global, args, owner, .. } = self.run;
-        outcome.changed_lines = self.script.changed_lines(&job.current);
-        let cause = if outcome.changed_lines.is_empty() { "a secret or a setting" } else { "the script" };
-        let rescale = rescale_to.map(|to| format!(", and the parallelism becomes {to}")).unwrap_or_default();
-        outcome.set(Action::Update, format!("{cause} has changed{rescale}"));
-        let request = pb::UpdateJobRequest {
-            request_id,
-            job: job.summary.id.clone(),
-            sql: self.script.text.clone(),
-            options: self.options.clone(),
-            owner: owner.clone(),
-            from_now: self.is_from_now,
-            plan_only: args.plan,
-            ..pb::UpdateJobRequest::default()
-        };
-        // The rescale comes first, because the edit of the parallelism cannot be seen once the script is stored.
-        if let Some(to) = rescale_to.filter(|_| !args.plan) {
-            connect::ask(global, pb::UpdateJobRequest { plan_only: true, ..request.clone() }, update::start).await?;
-            self.rescale(&request, to).await?;
-        }
-        let update = connect::ask(global, request, update::start).await?;
-        outcome.steps.clone_from(&update.steps);
-        outcome.warnings.extend(update.warnings.clone());
-        Ok((!args.plan).then_some(update))
-    }
-
-    /// Rescales the job of an update, and waits for its restart.
-    async fn rescale(&self, update: &pb::UpdateJobRequest, parallelism: u32) -> Result<()> {
-        let job = &update.job;
-        let request_id = format!("{}-rescale", update.request_id);
-        let request = pb::RescaleJobRequest { request_id, job: job.clone(), namespace: None, parallelism };
-        let rescale = |mut jobmanager: JobManager, request| async move { jobmanager.rescale_job(request).await };
-        let reply = connect::ask(self.run.global, request, rescale).await.map_err(|error| match error.code {
-            Code::FailedPrecondition => error.with_hint(format!(
-                "If the job cannot run at its present parallelism, run `weir suspend {job}` and then this command again."
-            )),
-            _ => error,
-        })?;
-        let has_restarted = |detail: &pb::JobDetail| {
-            let is_rescaled = |job: &pb::JobSummary| job.parallelism == parallelism || job.attempt > reply.attempt;
-            detail.summary.as_ref().is_some_and(|job| job.state() == pb::JobState::Running && is_rescaled(job))
-        };
-        follow(self.run.global, job, true, has_restarted).await.map(drop)
-    }
 }

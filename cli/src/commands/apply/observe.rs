@@ -31,15 +31,16 @@ pub(super) async fn named(
     if let Some(summary) = plan::job_named(&jobs(run).await?, name)? {
         return Ok(Observed::Job(Box::new(job(run, &summary.id).await?)));
     }
-    if let Some(snapshot) = snapshot {
-        return Ok(Observed::Snapshot(snapshot));
+    if let Some(pb::Snapshot { id, directory, .. }) = snapshot {
+        return Ok(Observed::Snapshot { id, directory });
     }
-    if run.args.start_empty.iter().any(|job| job == name) {
+    if run.may_start_empty(name) {
         return Ok(Observed::Nothing);
     }
     match lost_jobs.search(run).await {
         Ok(found) => {
-            let lost = found.iter().rfind(|job| job.name == name && job.namespace == run.namespace);
+            let named = found.iter().filter(|job| job.name == name && job.namespace == run.namespace);
+            let lost = named.max_by_key(|job| job.taken_at_ms);
             Ok(lost.map_or(Observed::Nothing, |job| Observed::LostJob(job.directory.clone())))
         }
         Err(error) if error.code == Code::PermissionDenied => {
@@ -83,7 +84,7 @@ async fn latest_update(run: &ApplyRun<'_>, request: &pb::JobRequest) -> Result<O
     }
 }
 
-async fn newest_snapshot(run: &ApplyRun<'_>, name: &str) -> Result<Option<String>> {
+async fn newest_snapshot(run: &ApplyRun<'_>, name: &str) -> Result<Option<pb::Snapshot>> {
     let request = pb::ListSnapshotsRequest {
         job: Some(name.to_owned()),
         namespace: Some(run.namespace.clone()),
@@ -95,7 +96,7 @@ async fn newest_snapshot(run: &ApplyRun<'_>, name: &str) -> Result<Option<String
         reply => reply?.snapshots,
     };
     let has_state = |snapshot: &pb::Snapshot| !matches!(snapshot.state.as_str(), "FAILED" | "DELETING");
-    Ok(snapshots.into_iter().rfind(|snapshot| snapshot.job_name == name && has_state(snapshot)).map(|it| it.id))
+    Ok(snapshots.into_iter().rfind(|snapshot| snapshot.job_name == name && has_state(snapshot)))
 }
 
 impl LostJobs {

@@ -13,8 +13,11 @@ use crate::commands::show::{has_ended, job_state};
 #[derive(Debug)]
 pub(super) enum Observed {
     Nothing,
-    /// No job, but this snapshot in the catalogue.
-    Snapshot(String),
+    /// No job, but snapshots in the catalogue, of which this is the newest.
+    Snapshot {
+        id: String,
+        directory: String,
+    },
     /// No job, but a snapshot that another cluster has left in this directory.
     LostJob(String),
     Job(Box<ObservedJob>),
@@ -43,6 +46,17 @@ pub(super) enum Step {
         rescale_to: Option<u32>,
     },
     Resume,
+    /// The job has no slots, so it cannot be updated. It is suspended, and then resumed with the script.
+    Suspend,
+}
+
+/// Whether a run stops the jobs that have no script.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pruning {
+    Off,
+    On,
+    /// A new script cannot be started, and it may be the renamed script of such a job.
+    Deferred,
 }
 
 /// The next step for a job that has no script.
@@ -52,6 +66,8 @@ pub(super) enum PruneStep {
     Keep(&'static str),
     Wait,
     Stop,
+    /// The job cannot take a savepoint, so it keeps its latest checkpoint.
+    Suspend,
 }
 
 impl Observed {
@@ -100,13 +116,16 @@ pub(super) fn step(name: &str, script: &Script, observed: &Observed, may_start_e
         if may_start_empty {
             return Ok(Step::Submit);
         }
-        Err(Error::new(Code::FailedPrecondition, problem)
-            .with_hint(format!("{remedy}To start the job with empty state, add --start-empty {name}.")))
+        Err(Error::new(Code::FailedPrecondition, problem).with_hint(format!("{remedy}{}", consent_hint(name, script))))
     };
     let job = match observed {
         Observed::Nothing => return Ok(Step::Submit),
-        Observed::Snapshot(_) | Observed::LostJob(_) if script.names_snapshot() => return Ok(Step::Submit),
-        Observed::Snapshot(id) => {
+        // A script keeps naming its first snapshot after the job has taken newer ones.
+        Observed::Snapshot { id, directory } if script.starts_from(id) || script.starts_from(directory) => {
+            return Ok(Step::Submit);
+        }
+        Observed::LostJob(directory) if script.starts_from(directory) => return Ok(Step::Submit),
+        Observed::Snapshot { id, .. } => {
             let remedy = format!("Restore it once with `weir run -d -s {id} SCRIPT`. ");
             return needs_consent(format!("no job is named {name}, but snapshot {id} has its state"), &remedy);
         }
@@ -119,14 +138,17 @@ pub(super) fn step(name: &str, script: &Script, observed: &Observed, may_start_e
     let id = &job.summary.id;
     match job.summary.state() {
         _ if job.is_in_transition() => Ok(Step::Wait),
-        pb::JobState::Finished if script.matches(&job.current) => Ok(Step::Unchanged),
+        pb::JobState::Finished if script.may_match(&job.current) => Ok(Step::Unchanged),
         pb::JobState::Finished => needs_consent(format!("job {id} has finished, and its script has changed since"), ""),
         state if has_ended(state) && job.resume_snapshot.is_some() => Ok(Step::Resume),
+        // The JobManager resumes such a job only if it has never had a snapshot, and otherwise explains the loss.
+        pb::JobState::Failed | pb::JobState::Suspended if !may_start_empty => Ok(Step::Resume),
         state if has_ended(state) => {
             let problem = format!("job {id} is {} and has no usable snapshot", job_state(&job.summary));
             needs_consent(problem, &format!("`weir resume {id} --plan` shows the reason. "))
         }
         _ if script.matches(&job.current) => Ok(Step::Unchanged),
+        pb::JobState::Created if !job.summary.waiting_for.is_empty() => Ok(Step::Suspend),
         _ => {
             let edited = script.edited_parallelism(&job.current);
             Ok(Step::Update { rescale_to: edited.filter(|edited| *edited != job.summary.parallelism_wanted) })
@@ -134,18 +156,40 @@ pub(super) fn step(name: &str, script: &Script, observed: &Observed, may_start_e
     }
 }
 
+/// Describes the flag with which a job starts without its state.
+pub(super) fn consent_hint(name: &str, script: &Script) -> String {
+    let start = script.named_snapshot().map_or("with empty state".to_owned(), |snapshot| format!("from {snapshot}"));
+    format!("To start the job {start}, add --start-empty {name}.")
+}
+
+/// Rejects a new job that seems to be a renamed one, because it would write that job's rows again.
+///
+/// `orphan` is a job without a script that shares a source and a sink with the new job.
+pub(super) fn check_not_renamed(name: &str, script: &Script, orphan: Option<&String>) -> Result<()> {
+    let Some(orphan) = orphan.filter(|_| script.named_snapshot().is_none()) else { return Ok(()) };
+    let problem = format!("the job {orphan} has no script, and has the source and the sink of the new job {name}");
+    Err(Error::new(Code::FailedPrecondition, problem).with_hint(format!(
+        "If the script was renamed, add SET 'pipeline.name' = '{orphan}' to it. {}",
+        consent_hint(name, script)
+    )))
+}
+
 /// Returns the next step for a job whose script is not in the directory.
-pub(super) fn prune_step(job: &ObservedJob, prunes: bool) -> PruneStep {
+pub(super) fn prune_step(job: &ObservedJob, pruning: Pruning) -> PruneStep {
     // An update by hand drops the digest, but leaves it in the history.
     let was_applied = job.past.iter().chain([&job.current]).any(|version| version.options.contains_key(APPLY_DIGEST));
     if has_ended(job.summary.state()) {
         PruneStep::Keep("it has ended")
     } else if !was_applied {
         PruneStep::Keep("it has no script, but `weir apply` did not deploy it")
-    } else if !prunes {
+    } else if pruning == Pruning::Off {
         PruneStep::Keep("it has no script; --prune stops it")
+    } else if pruning == Pruning::Deferred {
+        PruneStep::Keep("it has no script, but a new script that may replace it cannot be started")
     } else if job.is_in_transition() {
         PruneStep::Wait
+    } else if matches!(job.summary.state(), pb::JobState::Created | pb::JobState::Restarting) {
+        PruneStep::Suspend
     } else {
         PruneStep::Stop
     }

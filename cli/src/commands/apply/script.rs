@@ -39,8 +39,14 @@ impl Script {
         Self { text, digest: format!("{:032x}", u128::from_be_bytes(digest)), masked }
     }
 
-    /// Returns whether a version has this script, apart from its layout and comments.
+    /// Returns whether a version is known to have this script, apart from its layout and comments.
     pub(super) fn matches(&self, version: &pb::JobVersion) -> bool {
+        let are_secrets_comparable = self.masked == self.text || version.options.contains_key(APPLY_DIGEST);
+        are_secrets_comparable && self.may_match(version)
+    }
+
+    /// Returns whether no difference from a version is known. Without a digest, its secrets are unknown.
+    pub(super) fn may_match(&self, version: &pb::JobVersion) -> bool {
         if statements(&self.masked) != statements(&version.sql) {
             return false;
         }
@@ -65,9 +71,16 @@ impl Script {
         of(&self.masked).filter(|wanted| of(&version.sql) != Some(*wanted))
     }
 
-    /// Returns whether the script names the snapshot from which a new job starts.
-    pub(super) fn names_snapshot(&self) -> bool {
-        assigned_settings(&self.masked).keys().any(|key| RESTORE_PATHS.contains(&key.as_str()))
+    /// Returns the id or the directory of the snapshot from which a new job starts.
+    pub(super) fn named_snapshot(&self) -> Option<String> {
+        let mut settings = assigned_settings(&self.masked);
+        RESTORE_PATHS.iter().find_map(|key| settings.remove(*key))
+    }
+
+    /// Returns whether a new job starts from the snapshot with this id or directory.
+    pub(super) fn starts_from(&self, snapshot: &str) -> bool {
+        let normalized = |name: &str| name.trim().trim_start_matches("file://").trim_end_matches('/').to_owned();
+        self.named_snapshot().is_some_and(|named| normalized(&named) == normalized(snapshot))
     }
 
     /// Returns the lines that only a version has, after `-`, and those that only this script has, after `+`.

@@ -3,9 +3,18 @@
 use std::collections::BTreeMap;
 
 use sqlparser::tokenizer::{Token, TokenWithSpan};
+use weir_types::Result;
 
 use super::characters;
 use super::reader::{is_word, string_literal};
+
+/// Checks that a script can be split into tokens, so that [`assigned_settings`] finds all of its settings.
+///
+/// # Errors
+/// `INVALID_SQL` for an unterminated string or comment, or for a stray character.
+pub fn check_tokens(script: &str) -> Result<()> {
+    characters::tokens(script).map(drop)
+}
 
 /// Returns the last value that a script assigns to each setting. Text that cannot be tokenized assigns none.
 pub fn assigned_settings(script: &str) -> BTreeMap<String, String> {

@@ -92,6 +92,15 @@ async fn only_applied_jobs_are_pruned_and_a_returning_script_resumes_its_job() {
     covering(&cluster, &id, 3).await;
     std::fs::remove_file(cluster.path("jobs/totals.sql")).expect("a file");
     assert_eq!(apply(&cluster, &[]), ["keep other", "keep totals"]);
+    assert!(cluster.weir(&["apply", "jobs", "--prune"]).stderr.contains("jobs has no scripts"));
+    cluster.write("jobs/namespace.toml", "");
+
+    // A renamed script would write all rows again.
+    cluster.write("jobs/sums.sql", &growing_script());
+    let (code, report) = try_apply(&cluster, &["--prune"]);
+    assert_eq!((code, actions(&report)), (8, ["keep other", "keep totals", "blocked sums"].map(str::to_owned).into()));
+    std::fs::remove_file(cluster.path("jobs/sums.sql")).expect("a file");
+
     assert_eq!(apply(&cluster, &["--prune", "--plan"]), ["keep other", "stop totals"]);
     assert_eq!(job(&cluster, "totals")["state"], "RUNNING");
     assert_eq!(apply(&cluster, &["--prune"]), ["keep other", "stop totals"]);
@@ -111,7 +120,7 @@ async fn rejections_hide_no_other_job_and_a_cancelled_job_needs_consent() {
     cluster.write("jobs/broken.sql", "INSERT INTO nowhere SELECT 1;");
     let (code, report) = try_apply(&cluster, &[]);
     assert_ne!(code, 0);
-    assert_eq!(actions(&report), ["submit broken", "submit totals"]);
+    assert_eq!(actions(&report), ["blocked broken", "submit totals"]);
     assert_eq!((report["changes"].as_u64(), report["failures"].as_u64()), (Some(1), Some(1)));
     std::fs::remove_file(cluster.path("jobs/broken.sql")).expect("a file");
 
@@ -173,4 +182,24 @@ async fn an_edit_of_a_function_beside_the_script_updates_the_job() {
     cluster.write("jobs/weights.py", "def weigh(n: int) -> int:\n    return n * 3\n");
     assert_eq!(apply(&cluster, &["--from-now", "totals"]), ["update totals"]);
     assert_eq!(final_totals(&cluster).await, ["4 9"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_without_slots_is_corrected_and_an_incompatible_edit_needs_consent() {
+    let cluster = start();
+    cluster.write("jobs/totals.sql", &format!("SET 'parallelism.default' = '100';\n{}", growing_script()));
+    assert_eq!(apply(&cluster, &[]), ["submit totals"]);
+    job_until(&cluster, &id_of(&cluster, "totals"), "the wait for slots", |job| !job.waiting_for.is_empty()).await;
+    cluster.write("jobs/totals.sql", &format!("SET 'parallelism.default' = '2';\n{}", growing_script()));
+    assert_eq!(apply(&cluster, &[]), ["resume totals"]);
+    let id = id_of(&cluster, "totals");
+    covering(&cluster, &id, 3).await;
+
+    cluster.weir_json(&["stop", &id]);
+    cluster.write("jobs/totals.sql", &growing_script().replace("SUM(reading)", "SUM(reading * 10)"));
+    let (code, report) = try_apply(&cluster, &[]);
+    assert_eq!(code, 8, "{report:#}");
+    assert!(report["resources"][0]["error"]["hint"].as_str().expect("a hint").ends_with("--start-empty totals."));
+    assert_eq!(apply(&cluster, &["--start-empty", "totals"]), ["submit totals"]);
+    assert_eq!(final_totals(&cluster).await, ["4 40"]);
 }

@@ -54,8 +54,12 @@ fn a_job_from_the_shell_matches_its_script_and_is_never_pruned() {
     let mut job = applied(JobState::Running);
     job.current.sql = weir_sql::without_secrets(&format!("{TABLE}\n{INSERT}"));
     job.current.options = [("table.exec.state.ttl".to_owned(), "1 h".to_owned())].into();
+    // Its password is unknown, and may have been replaced.
+    assert!(matches!(step_of(&text(), &job, false), Some(Step::Update { .. })));
+    let text = || text().replace(", 'password' = 'first'", "");
+    job.current.sql = format!("{TABLE}\n{INSERT}").replace(", 'password' = 'first'", "");
     assert_eq!(step_of(&text(), &job, false), Some(Step::Unchanged));
-    assert!(matches!(prune_step(&job, true), PruneStep::Keep(_)));
+    assert!(matches!(prune_step(&job, Pruning::On), PruneStep::Keep(_)));
     job.current.options.clear();
     assert!(matches!(step_of(&text(), &job, false), Some(Step::Update { .. })));
 }
@@ -64,7 +68,8 @@ fn a_job_from_the_shell_matches_its_script_and_is_never_pruned() {
 fn an_ended_job_resumes_from_its_snapshot_and_starts_empty_only_with_consent() {
     for state in [JobState::Failed, JobState::Suspended, JobState::Stopped, JobState::Cancelled] {
         let mut job = applied(state);
-        assert_eq!([false, true].map(|consent| step_of(&text(), &job, consent)), [None, Some(Step::Submit)]);
+        let unasked = matches!(state, JobState::Failed | JobState::Suspended).then_some(Step::Resume);
+        assert_eq!([false, true].map(|consent| step_of(&text(), &job, consent)), [unasked, Some(Step::Submit)]);
         job.resume_snapshot = Some("sp-1".to_owned());
         assert_eq!(step_of(&text(), &job, true), Some(Step::Resume));
     }
@@ -79,22 +84,34 @@ fn a_finished_job_is_not_run_again() {
 
 #[test]
 fn snapshots_without_a_job_prevent_an_empty_start() {
-    let restoring = script(&format!("SET 'execution.savepoint.path' = 'sp-1'; {INSERT}"));
-    for observed in [Observed::Snapshot("sp-1".to_owned()), Observed::LostJob("/old".to_owned())] {
+    let restoring = |path: &str| script(&format!("SET 'execution.savepoint.path' = '{path}'; {INSERT}"));
+    let catalogued = Observed::Snapshot { id: "sp-2".to_owned(), directory: "/old/sp-2".to_owned() };
+    for observed in [catalogued, Observed::LostJob("/old/sp-2".to_owned())] {
         assert_eq!(step("a", &script(INSERT), &observed, false).unwrap_err().code, Code::FailedPrecondition);
         assert_eq!(step("a", &script(INSERT), &observed, true), Ok(Step::Submit));
-        assert_eq!(step("a", &restoring, &observed, false), Ok(Step::Submit));
+        assert_eq!(step("a", &restoring("file:///old/sp-2/"), &observed, false), Ok(Step::Submit));
+        assert!(step("a", &restoring("/old/sp-1"), &observed, false).is_err());
     }
+}
+
+#[test]
+fn a_job_without_slots_is_suspended_instead_of_being_updated_or_stopped() {
+    let mut job = applied(JobState::Created);
+    job.summary.waiting_for = vec!["slots".to_owned()];
+    assert_eq!(step_of(&text(), &job, false), Some(Step::Unchanged));
+    assert_eq!(step_of(&text().replace("'2'", "'1'"), &job, false), Some(Step::Suspend));
+    assert_eq!(prune_step(&job, Pruning::On), PruneStep::Suspend);
+    assert!(matches!(prune_step(&job, Pruning::Deferred), PruneStep::Keep(_)));
 }
 
 #[test]
 fn an_update_or_a_stop_in_progress_is_awaited() {
     let mut job = applied(JobState::Running);
-    assert_eq!(prune_step(&job, true), PruneStep::Stop);
-    assert!(matches!(prune_step(&job, false), PruneStep::Keep(_)));
+    assert_eq!(prune_step(&job, Pruning::On), PruneStep::Stop);
+    assert!(matches!(prune_step(&job, Pruning::Off), PruneStep::Keep(_)));
     job.update = Some(pb::JobUpdate { state: "SWITCHING".to_owned(), ..pb::JobUpdate::default() });
     for job in [job, applied(JobState::Stopping)] {
-        assert_eq!((step_of(&text(), &job, false), prune_step(&job, true)), (Some(Step::Wait), PruneStep::Wait));
+        assert_eq!((step_of(&text(), &job, false), prune_step(&job, Pruning::On)), (Some(Step::Wait), PruneStep::Wait));
     }
 }
 
