@@ -43,6 +43,11 @@ pub(crate) trait AsyncFunction {
     /// Starts the request for a batch.
     fn start(&mut self, batch: Batch) -> Result<PendingBatches>;
 
+    /// Returns whether the requests are served one after the other, so that a single one uses the whole capacity.
+    fn is_sequential(&self) -> bool {
+        false
+    }
+
     /// Returns whether [`AsyncFunction::finish`] must be called at the end of the input.
     fn has_final_output(&self) -> bool {
         false
@@ -147,6 +152,11 @@ impl AsyncOperator {
     /// Returns whether the subtask must stop reading its input.
     pub(crate) fn is_full(&self) -> bool {
         self.queue.len() >= self.capacity
+    }
+
+    /// Returns whether the function has no capacity left for another request.
+    pub(crate) fn is_saturated(&self) -> bool {
+        self.is_full() || (self.function.is_sequential() && !self.requests.is_empty())
     }
 
     /// Returns the watermark that may be forwarded.

@@ -66,6 +66,10 @@ impl AsyncFunction for FunctionCaller {
         Ok(Box::pin(async move { Ok(Box::new(calls.complete(batch, attempt).await?.into_iter().map(Ok)) as Results) }))
     }
 
+    fn is_sequential(&self) -> bool {
+        true
+    }
+
     fn has_final_output(&self) -> bool {
         self.0.table_calls().next().is_some()
     }

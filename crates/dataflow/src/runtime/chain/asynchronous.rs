@@ -86,7 +86,8 @@ impl OperatorChain {
     /// Waits until there are results, after which the caller must call [`OperatorChain::emit_results`]. Cancel safe.
     pub(crate) async fn results(&mut self) {
         // A subtask that is limited by its requests counts as busy, because more subtasks would speed it up.
-        let activity = if self.is_full() { Activity::Busy } else { Activity::Idle };
+        let is_saturated = self.root.any_async(&mut |operator, _, _| operator.is_saturated());
+        let activity = if is_saturated { Activity::Busy } else { Activity::Idle };
         poll_fn(|cx| {
             let polled = self.poll_results(cx);
             self.meter.wait_if_pending(activity, polled)
