@@ -2,6 +2,9 @@
 {{- if gt (len .Release.Name) 40 }}
 {{- fail "The release's name is too long for the labels of its pods. Use at most 40 characters." }}
 {{- end }}
+{{- if not (regexMatch "^[a-z][-a-z0-9]*$" .Release.Name) }}
+{{- fail "The release's name is not valid for its services. Begin it with a letter, and use no dots." }}
+{{- end }}
 {{- if eq (empty .Values.snapshots.url) (not .Values.snapshots.volume.enabled) }}
 {{- fail "Snapshots need exactly one location. Set either snapshots.url or snapshots.volume.enabled." }}
 {{- end }}
