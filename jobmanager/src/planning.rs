@@ -374,6 +374,11 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
         }
         JobOrigin::Script | JobOrigin::ChangedJob(..) => {
             let (id, mut planned, mut graph) = script(planner, &mut request, &reach).await?;
+            if planned.restore.snapshot.is_some() && request.restore_from.is_none() && !planned.is_query {
+                return Err(Error::invalid("the option that names the snapshot to restore is not spelt literally")
+                    .with_hint("Write 'execution.savepoint.path' without escapes or invisible characters.")
+                    .into());
+            }
             if is_resumed {
                 stored::check_unmasked(request.options.iter(), &graph)?;
             }
@@ -414,7 +419,8 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     let store = &store.only(home.as_ref())?;
     let snapshot = restoring.as_ref().map(|(_, held)| held.manifest.operators.as_slice());
     planned.warnings.extend(checks::couple_related_sinks(store, &mut graph).await);
-    planned.warnings.extend(checks::check_tables(store, &graph).await?);
+    let hinted = |error, graph: &JobGraph| replications::with_resync_hint(error, graph, predecessor.as_ref());
+    planned.warnings.extend(checks::check_tables(store, &graph).await.map_err(|error| hinted(error, &graph))?);
     output::check_new(store, &graph, snapshot.is_some()).await?;
     let (slots, names) = if is_plan_only {
         (SlotReservation::default(), Names::LookOver(ended))
@@ -422,7 +428,8 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
         let slots = Box::pin(planner.slots.reserve(node, store, &graph, &request.namespace, snapshot)).await?;
         (slots, Names::TakeOver(ended))
     };
-    let (mut sources, mut source_warnings) = sources::enumerate(store, &id, &graph, names, snapshot).await?;
+    let (mut sources, mut source_warnings) =
+        sources::enumerate(store, &id, &graph, names, snapshot).await.map_err(|error| hinted(error, &graph))?;
     match (&predecessor, snapshot) {
         (None, _) => {}
         (Some(_), Some(snapshot)) => planned.warnings.extend(resumption::drain_warning(&graph, snapshot)),
@@ -604,10 +611,6 @@ async fn confined_plan(
         Error::new(Code::InvalidSql, "the script has nothing to run")
             .with_hint("A job is made from the INSERT INTO statements of a script; EXPLAIN only shows plans.")
     })?;
-    if planned.restore.snapshot.is_some() && request.restore_from.is_none() && !planned.is_query {
-        return Err(Error::invalid("the option that names the snapshot to restore is not spelt literally")
-            .with_hint("Write 'execution.savepoint.path' without escapes or invisible characters."));
-    }
     graph.validate()?;
     planner.node.read(|machine| reach.check_owners(&machine.0, &planned.tables))?;
     reach.confine(&mut graph).await?;

@@ -203,7 +203,7 @@ impl Checker<'_> {
                     Some(formatters.get(column)?.value(row).to_string()).filter(|_| columns[column].is_valid(row))
                 };
                 let mut hasher = DefaultHasher::new();
-                (0..columns.len()).for_each(|column| value(column).hash(&mut hasher));
+                (0..columns.len()).for_each(|column| value(column).map(normalized).hash(&mut hasher));
                 visit(
                     target.key.iter().filter_map(|column| value(*column)).collect(),
                     hasher.finish(),
@@ -212,6 +212,18 @@ impl Checker<'_> {
             }
         }
     }
+}
+
+/// Removes the differences that a database introduces when it stores a string as JSON or as a time.
+fn normalized(value: String) -> String {
+    if value.starts_with(['{', '['])
+        && let Ok(mut document) = serde_json::from_str::<serde_json::Value>(&value)
+    {
+        document.sort_all_objects();
+        return document.to_string();
+    }
+    let is_time = value.matches(':').count() == 2 && value.chars().all(|c| c.is_ascii_digit() || "-:. ".contains(c));
+    if is_time && value.contains('.') { value.trim_end_matches('0').trim_end_matches('.').to_owned() } else { value }
 }
 
 async fn next(replies: &mut Streaming<pb::ExecuteReply>) -> Result<Event> {
@@ -223,4 +235,18 @@ async fn next(replies: &mut Streaming<pb::ExecuteReply>) -> Result<Event> {
 
 fn malformed(cause: impl ToString) -> Error {
     Error::internal("could not read the rows of a check").with_detail(cause.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_and_times_are_compared_by_value() {
+        let is_same = |[one, other]: [&str; 2]| normalized(one.to_owned()) == normalized(other.to_owned());
+        let same =
+            [["12:00:00.500", "12:00:00.5"], ["12:00:10.000", "12:00:10"], [r#"{"b":1,"a":2}"#, r#"{"a": 2, "b": 1}"#]];
+        assert_eq!(same.map(is_same), [true; 3]);
+        assert_eq!([["1.50", "1.5"], ["12:00:10", "12:00:1"], ["[1]", "[2]"]].map(is_same), [false; 3]);
+    }
 }

@@ -220,6 +220,10 @@ pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
     let mut text = jobs_table(job.summary.as_slice());
     text.extend(job.diagnosis.as_ref().map(findings_text));
     text += &health_text(job);
+    if let Some(cause) = job.summary.as_ref().and_then(|summary| summary.out_of_sync.as_ref()) {
+        text += &format!("\nOut of sync: {}\n", one_line(&cause.message));
+        text.extend(cause.hint.iter().map(|hint| format!("Hint: {hint}\n")));
+    }
     text += &failures_text(job);
     if let Some(error) = job.output_error.clone().map(weir_types::Error::from) {
         text += &format!("\nIts output is blocked: {}\n", error.message);

@@ -232,6 +232,8 @@ pub struct PlannedTypes {
     pub schema: String,
     /// The unqualified name of the table.
     pub name: String,
+    /// The columns of the primary key.
+    pub key: Vec<String>,
     /// The type of each column.
     pub columns: BTreeMap<String, String>,
 }
@@ -240,7 +242,7 @@ impl PlannedTypes {
     /// Stores the types of a table in the options of its source.
     pub fn store(table: &ReplicatedTable, source: &mut ConnectorSpec) {
         let columns = table.columns.iter().map(|column| (column.name.clone(), column.source_type.clone())).collect();
-        let types = Self { schema: table.schema.clone(), name: table.name.clone(), columns };
+        let types = Self { schema: table.schema.clone(), name: table.name.clone(), key: table.key.clone(), columns };
         source.options.insert(SOURCE_TYPES.to_owned(), serde_json::json!(types).to_string());
     }
 
@@ -257,11 +259,22 @@ pub struct RetiredObject {
     pub target: String,
     /// The column, or `None` for the whole table.
     pub column: Option<String>,
+    /// The object's identity in the target's catalog, if it may be dropped. Another object with its name is kept.
+    pub droppable: Option<String>,
+}
+
+impl RetiredObject {
+    /// Returns whether this is the given table, or the given column of it.
+    pub fn is(&self, target: &str, column: Option<&str>) -> bool {
+        self.target == target && self.column.as_deref() == column
+    }
 }
 
 /// The definition of a replication, with the tables of the job's current plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replication {
+    /// The name of the source's database.
+    pub database: String,
     /// The choice of the tables.
     pub discovery: Discovery,
     /// The response to their changes.
@@ -375,6 +388,7 @@ mod tests {
         };
         let excluded = Some(r"tmp_.*|sales\.log".to_owned());
         Replication {
+            database: String::new(),
             discovery: Discovery { schemas: "public|sales".to_owned(), tables: ".*".to_owned(), excluded, target },
             behavior: SchemaChangeBehavior::default(),
             target_pattern: pattern.to_owned(),

@@ -1,6 +1,6 @@
 //! Watches the source of each job that replicates a database for tables that were created, altered or dropped.
 
-use weir_connector_control::replication::{NewTables, drop_retired, evolve};
+use weir_connector_control::replication::{NewTables, drop_retired, evolve, unpublish_keyless};
 use weir_connector_kinds::replication::{Replication, endpoints};
 use weir_coordination::metadata::JobRecord;
 use weir_types::graph::JobGraph;
@@ -90,7 +90,9 @@ async fn examine(graph: &JobGraph, is_clean: bool) -> Result<SourceStatus> {
         Replication::of(graph).ok_or_else(|| Error::internal("the definition of a replication is malformed"))?;
     let source = source_tables(graph, &replication).await?;
     let evolution = evolve(&replication, &source.tables, NewTables::Added)?;
-    if let Err(error) = evolution.check_allowed() {
+    // Without another table, the job would keep writing a table by its old key.
+    let has_tables = if source.tables.is_empty() { Ok(()) } else { evolution.check_has_tables() };
+    if let Err(error) = evolution.check_allowed().and(has_tables) {
         return Ok(SourceStatus::Forbidden(error));
     }
     if !evolution.is_empty() {
@@ -98,7 +100,9 @@ async fn examine(graph: &JobGraph, is_clean: bool) -> Result<SourceStatus> {
     }
     let mut dropped = Ok(());
     if !is_clean {
-        let dropping = tokio::time::timeout(DROP_TIMEOUT, Box::pin(drop_retired(endpoints(graph)?.1, &replication)));
+        let (from, to) = endpoints(graph)?;
+        let cleaning = async { unpublish_keyless(from, &replication).await.and(drop_retired(to, &replication).await) };
+        let dropping = tokio::time::timeout(DROP_TIMEOUT, Box::pin(cleaning));
         dropped = dropping.await.unwrap_or_else(|_| Err(Error::unavailable("the target does not respond")));
     }
     Ok(SourceStatus::Current(dropped.and(source.check_keys()).err()))

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use weir_connector_kinds::cdc::RESYNC_HINT;
-use weir_connector_kinds::replication::Replication;
+use weir_connector_kinds::replication::{Replication, SchemaChangeBehavior};
 use weir_coordination::leader::Event as CoreEvent;
 use weir_coordination::metadata::{Command, JobRecord, NewUpdate};
 use weir_coordination::scheduler;
@@ -108,13 +108,17 @@ impl Resyncs {
             Ok(update) => return cx.commit(Command::BeginUpdate(Box::new(update)), Then::Resync(job)),
             Err(error) => error,
         };
-        if cx.state(|state| state.jobs.get(&job).is_some_and(|job| Replication::is_in(&job.graph))) {
+        let behavior = cx.state(|state| Some(Replication::of(&state.jobs.get(&job)?.graph)?.behavior));
+        if behavior.is_some() {
             let message = format!("the job cannot follow the tables of its source: {}", error.message);
             cx.set_replication_problem(&job, Some(Error { message, ..error.clone() }));
         }
         let is_permanent = !error.code.is_retryable() && !matches!(error.code, Code::Io | Code::ResourceExhausted);
+        // The other tables of a replication keep streaming until the obstacle, such as a view, has been removed.
+        let waits = behavior.is_some_and(|it| it != SchemaChangeBehavior::Exception) && !is_inherent_rejection(&error);
         match cause {
             _ if !is_permanent => {}
+            Some(_) if waits => {}
             Some(cause) => {
                 let failure = Error { detail: Some(error.message.clone()), facts: None, ..cause };
                 let failure = Error { hint: remedy(&error, &failure), ..failure };

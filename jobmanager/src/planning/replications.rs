@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_connector_control::replication::{Evolution, SourceTables, discover, prepare_targets};
+use weir_connector_control::replication::{Evolution, SourceTables, discover, prepare_targets, updated_tables};
 use weir_connector_kinds::file_schema::FileSchema;
-use weir_connector_kinds::replication::{Replication, endpoints};
+use weir_connector_kinds::replication::{Discovery, Replication, endpoints};
 use weir_coordination::metadata::JobRecord;
-use weir_sql::{PlanContext, PlanStep};
+use weir_sql::{FileSchemas, PlanContext, PlanStep};
 use weir_types::connector::MASK;
-use weir_types::graph::{JobGraph, OperatorSpec};
-use weir_types::{Code, Error, Result};
+use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec};
+use weir_types::ids::JobId;
+use weir_types::{Error, Result};
 
 use super::Planner;
 use crate::access::AccessScope;
@@ -55,18 +56,50 @@ pub(super) async fn prepare(graph: &mut JobGraph, old: Option<&JobGraph>) -> Res
     Ok(())
 }
 
+/// Returns the qualified names of the new tables whose targets cannot be created.
+pub(super) async fn rejected_tables(graph: &JobGraph, evolution: &Evolution) -> Result<Vec<String>> {
+    let mut rejected = Vec::new();
+    for table in evolution.next.tables.iter().filter(|table| evolution.added.contains(&table.qualified_name())) {
+        let mut alone = Replication { tables: vec![table.clone()], ..evolution.next.clone() };
+        match Box::pin(prepare_targets(endpoints(graph)?, &mut alone, &[])).await {
+            Err(error) if error.code.is_retryable() => return Err(error),
+            prepared => rejected.extend(prepared.is_err().then(|| table.qualified_name())),
+        }
+    }
+    Ok(rejected)
+}
+
+/// Returns the tables for the new script of a replication, if they differ from those that it has `found`.
+pub(super) fn schemas_for_update(old: &JobGraph, new: &JobGraph, found: &FileSchemas) -> Option<FileSchemas> {
+    let new = Replication::of(new)?;
+    let current = Replication { behavior: new.behavior, ..Replication::of(old)? };
+    let tables = updated_tables(&current, &new.tables);
+    let is_different = tables != new.tables;
+    let schema = Arc::new(FileSchema { tables, ..FileSchema::default() });
+    let updated = |(request, reply): &(ConnectorSpec, _)| match Discovery::requested_by(request) {
+        Some(_) => (request.clone(), Ok(Arc::clone(&schema))),
+        None => (request.clone(), Result::clone(reply)),
+    };
+    is_different.then(|| found.iter().map(updated).collect())
+}
+
+/// Recommends a resync for a replication that cannot be resumed, because its source has probably been altered.
+pub(super) fn with_resync_hint(error: Error, graph: &JobGraph, predecessor: Option<&JobId>) -> Error {
+    match predecessor.filter(|_| Replication::is_in(graph) && !error.code.is_retryable()) {
+        Some(job) => error.with_hint(format!(
+            "If tables were altered, `weir resync {job}` resumes the job, alters its targets and copies the tables again."
+        )),
+        None => error,
+    }
+}
+
 impl Planner {
     /// Plans a job with the tables of `evolution`, and prepares their targets. Returns the graph and its `EXPLAIN` text.
     ///
     /// The stored script lacks its secrets, so the statement is derived from the job's tables.
     pub(super) async fn evolved(&self, job: &JobRecord, evolution: &Evolution) -> Result<(JobGraph, String)> {
         let next = &evolution.next;
-        if next.tables.is_empty() {
-            let message = format!("the job cannot continue without table {}", evolution.changed.join(", "));
-            return Err(Error::new(Code::FailedPrecondition, message)
-                .with_detail("It was dropped or has another primary key, and the job has no other table.")
-                .with_hint("Drop its target, and submit the job without a snapshot."));
-        }
+        evolution.check_has_tables()?;
         let (source, target) = endpoints(&job.graph)?;
         let statement = weir_sql::replication_statement(next, (source, target))?;
         let mut overrides = weir_sql::assigned_settings(&job.sql);

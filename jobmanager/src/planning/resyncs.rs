@@ -50,7 +50,7 @@ impl Planner {
         let Some(replication) = Replication::of(&order.job.graph).filter(|_| !order.is_plan_only) else {
             return Box::pin(self.plan_copies(order, None)).await;
         };
-        let source = replications::source_tables(&order.job.graph, &replication).await?.tables;
+        let mut source = replications::source_tables(&order.job.graph, &replication).await?.tables;
         let evolution = evolve(&replication, &source, NewTables::Added)?;
         // Only a user resumes a job for a resync.
         if order.is_automatic && halted_sources(&order.job.graph).is_empty() {
@@ -58,8 +58,18 @@ impl Planner {
         }
         let planned = Box::pin(self.plan_copies(order.clone(), Some(&evolution))).await;
         let has_other_work = !evolution.changed.is_empty() || !order.tables.is_empty() || !order.is_automatic;
+        // A table that cannot be added must not hold up the others.
+        if planned.is_err() && evolution.added.len() > 1 {
+            let rejected = Box::pin(replications::rejected_tables(&order.job.graph, &evolution)).await?;
+            source.retain(|table| !rejected.contains(&table.qualified_name()));
+            if (1..evolution.added.len()).contains(&rejected.len()) {
+                let evolution = evolve(&replication, &source, NewTables::Added)?;
+                if let Ok(planned) = Box::pin(self.plan_copies(order.clone(), Some(&evolution))).await {
+                    return Ok(planned);
+                }
+            }
+        }
         if planned.is_err() && !evolution.added.is_empty() && has_other_work {
-            // A table that cannot be added must not hold up the others.
             let evolution = evolve(&replication, &source, NewTables::Postponed)?;
             return Box::pin(self.plan_copies(order, Some(&evolution))).await;
         }

@@ -26,7 +26,7 @@ use weir_types::version::VersionCause;
 use weir_types::{Code, Error, Result};
 
 use super::resyncs::{self, ResyncOrder};
-use super::{Planner, STORE_PATIENCE, captured_tables, replications, script, stored};
+use super::{Planner, STORE_PATIENCE, UidAliases, captured_tables, replications, script, stored};
 use crate::access::AccessScope;
 use crate::snapshots::fit::AGGREGATE_RULES;
 use crate::tables::{checks, extents, identities, output, sources};
@@ -93,7 +93,14 @@ impl ResyncOrder {
 impl NewScript {
     async fn planned(planner: &Planner, order: &UpdateOrder) -> Result<Self> {
         let mut request = submission(order);
-        let (_, planned, graph) = Box::pin(script(planner, &mut request, &order.scope)).await?;
+        let (_, mut planned, mut graph) = Box::pin(script(planner, &mut request, &order.scope)).await?;
+        if let Some(schemas) = replications::schemas_for_update(&order.job.graph, &graph, &planned.file_schemas) {
+            let sizes = graph.options.table_rows();
+            planned = planner.plan_with(&request, Joins::Anew, sizes, UidAliases::new(), &schemas).await?;
+            graph = planned.graph.take().ok_or_else(|| Error::internal("the script no longer has a job"))?;
+            order.scope.confine(&mut graph).await?;
+            planned.file_schemas = schemas;
+        }
         stored::check_unmasked(request.options.iter(), &graph)?;
         Ok(Self {
             sql: stored::shown_script(std::iter::empty(), request.sql.clone()),

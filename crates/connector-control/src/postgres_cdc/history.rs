@@ -6,6 +6,7 @@
 use async_trait::async_trait;
 use weir_connector_kinds::cdc::{CopyProgress, TablePosition};
 use weir_connector_kinds::postgres_cdc::SLOT_NAME;
+use weir_connector_kinds::unlogged::resyncs_automatically;
 use weir_database_client::postgres::replication::format_lsn;
 use weir_database_client::postgres::{self, Connection};
 use weir_types::input::{InputStatus, SlotState, SlotStatus};
@@ -33,15 +34,21 @@ impl RetentionInspector for PostgresCdc {
                 TablePosition::from_split(splits.first().ok_or_else(|| Error::internal("a CDC source has no split"))?)?;
             let wal_bytes = Some(slot.log_end.saturating_sub(position.log.offset));
             let mut lost = loss(name, &slot, &position);
+            let mut warning = limits.warning.clone();
             if lost.is_none()
                 && let Err(error) = catalog::check_published(&client, table, &position.table_ids).await
             {
                 if !matches!(error.code, Code::NotFound | Code::InvalidArgument) {
                     return Err(error);
                 }
-                lost = Some(error.message);
+                // A job that restarts halts a dropped table, and a resync follows the change or explains the failure.
+                if error.code == Code::NotFound && resyncs_automatically(table) {
+                    warning = Some(error.message);
+                } else {
+                    lost = Some(error.message);
+                }
             }
-            statuses.push(InputStatus { lost, wal_bytes, ..limits.clone() });
+            statuses.push(InputStatus { lost, wal_bytes, warning, ..limits.clone() });
         }
         Ok(statuses)
     }

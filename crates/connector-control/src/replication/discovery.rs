@@ -8,7 +8,7 @@ use weir_database_client::{ConnectionSettings, Dialect, Session, TableName};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
-use super::types::replicated_column;
+use super::types::{limit_row_size, replicated_column};
 use crate::jdbc::staging;
 use crate::{blocking, bounds, secrets};
 
@@ -120,6 +120,7 @@ pub async fn discover(
                 table.columns.push(replicated_column(column, table.key.contains(&column.name), discovery.target));
             }
         }
+        limit_row_size(&mut table, discovery.target);
         if table.key.is_empty() || table.key.iter().any(|part| table.column(part).is_none()) {
             found.keyless.push(table.qualified_name());
         } else {

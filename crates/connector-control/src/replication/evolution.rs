@@ -40,6 +40,20 @@ impl Evolution {
         self.changed.is_empty() && self.added.is_empty()
     }
 
+    /// Rejects a plan without tables.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION`, which names the tables that the job loses.
+    pub fn check_has_tables(&self) -> Result<()> {
+        if !self.next.tables.is_empty() {
+            return Ok(());
+        }
+        let message = format!("the job cannot continue without table {}", self.changed.join(", "));
+        Err(Error::new(Code::FailedPrecondition, message)
+            .with_detail("It was dropped or has another primary key, and the job has no other table.")
+            .with_hint("Drop its target, and submit the job without a snapshot."))
+    }
+
     /// Rejects a change that only a user may accept.
     ///
     /// # Errors
@@ -67,9 +81,14 @@ pub fn evolve(current: &Replication, source: &[ReplicatedTable], new_tables: New
         let new = source.iter().find(|new| is_same(old, new)).and_then(|new| continued(current, old, new));
         if new.as_ref().is_none_or(|new| new.columns != old.columns || new.key != old.key) {
             let target = current.target_of(old)?;
-            let retired = |column: Option<&String>| RetiredObject { target: target.clone(), column: column.cloned() };
+            let retired = |column: Option<&String>| RetiredObject {
+                target: target.clone(),
+                column: column.cloned(),
+                droppable: None,
+            };
             let is_returning = |column: &ReplicatedColumn| {
-                old.column(&column.name).is_none() && current.retired.contains(&retired(Some(&column.name)))
+                old.column(&column.name).is_none()
+                    && current.retired.iter().any(|it| it.is(&target, Some(&column.name)))
             };
             let is_second_step = new
                 .as_ref()
@@ -97,6 +116,16 @@ pub fn evolve(current: &Replication, source: &[ReplicatedTable], new_tables: New
     }
     evolution.next.tables.sort_by(|one, other| (&one.schema, &one.name).cmp(&(&other.schema, &other.name)));
     Ok(evolution)
+}
+
+/// Returns the tables that a changed script replicates. With `ignore`, those of `current` gain no columns.
+pub fn updated_tables(current: &Replication, source: &[ReplicatedTable]) -> Vec<ReplicatedTable> {
+    let updated = |new: &ReplicatedTable| {
+        let old = current.tables.iter().find(|old| old.qualified_name() == new.qualified_name());
+        let old = old.filter(|_| current.behavior == SchemaChangeBehavior::Ignore);
+        old.and_then(|old| continued(current, old, new)).unwrap_or_else(|| new.clone())
+    };
+    source.iter().map(updated).collect()
 }
 
 /// Returns a table as the next plan has it, or `None` if its target must be created again.
@@ -130,7 +159,8 @@ fn continued(current: &Replication, old: &ReplicatedTable, new: &ReplicatedTable
 }
 
 fn is_wider_integer(before: &str, after: &str) -> bool {
-    let rank = |name: &str| ["TINYINT", "SMALLINT", "INT", "BIGINT"].iter().position(|known| *known == name);
+    let rank =
+        |name: &str| ["TINYINT", "SMALLINT", "INT", "BIGINT", "DECIMAL(20, 0)"].iter().position(|known| *known == name);
     rank(before).zip(rank(after)).is_some_and(|(before, after)| before < after)
 }
 
@@ -159,6 +189,7 @@ mod tests {
     /// Returns the tables of each plan until the job follows `source`, and whether `exception` would allow the plan.
     fn plans(behavior: SchemaChangeBehavior, source: &[&str]) -> Vec<(Vec<ReplicatedTable>, bool)> {
         let mut current = Replication {
+            database: String::new(),
             discovery: Discovery { schemas: String::new(), tables: String::new(), excluded: None, target: TARGET },
             behavior,
             target_pattern: "{table}".to_owned(),

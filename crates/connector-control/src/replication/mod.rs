@@ -3,9 +3,12 @@
 
 mod discovery;
 mod evolution;
+mod source;
+mod target_database;
 mod targets;
 mod types;
 
 pub use discovery::{SourceTables, discover};
-pub use evolution::{Evolution, NewTables, evolve};
+pub use evolution::{Evolution, NewTables, evolve, updated_tables};
+pub use source::unpublish_keyless;
 pub use targets::{drop_retired, prepare_targets};

@@ -1,6 +1,6 @@
 //! Chooses the types of a replicated column, and compares the types of a target. This file does no I/O.
 
-use weir_connector_kinds::replication::{ReplicatedColumn, TargetKind};
+use weir_connector_kinds::replication::{ReplicatedColumn, ReplicatedTable, TargetKind};
 use weir_database_client::{ColumnDescription, Dialect, ValueType};
 
 /// PostgreSQL's own types have lower OIDs, so every server has them.
@@ -9,8 +9,9 @@ const FIRST_USER_OID: u32 = 16384;
 /// The length of a MySQL key column whose source has none. A key of three such columns fits InnoDB's limit.
 const KEY_LENGTH: u64 = 255;
 
-/// Keys that differ in the source must differ in the target, whatever its default collation is.
-const EXACT_COLLATION: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
+/// The bytes that the strings of a MySQL row may declare, and those that InnoDB must keep within its page.
+const ROW_BYTES_MAX: u64 = 48_000;
+const PAGE_BYTES_MAX: u64 = 5000;
 
 pub(super) fn replicated_column(column: &ColumnDescription, is_key: bool, target: TargetKind) -> ReplicatedColumn {
     let is_same_dialect = target == TargetKind::Database(column.dialect);
@@ -68,7 +69,10 @@ fn mysql_type(column: &ColumnDescription, is_key: bool) -> String {
         _ => "longtext".to_owned(),
     };
     match &column.value_type {
-        ValueType::Other if column.type_name.starts_with("json") && !is_key => "json".to_owned(),
+        // MySQL's JSON would round the numbers that PostgreSQL can store.
+        ValueType::Other if column.type_name == "json" && column.dialect == Dialect::MySql && !is_key => {
+            "json".to_owned()
+        }
         ValueType::Text | ValueType::Other | ValueType::Array(_) => text(),
         ValueType::Bytes if is_key => format!("varbinary({})", length(column).unwrap_or(KEY_LENGTH)),
         ValueType::Bytes => "longblob".to_owned(),
@@ -91,10 +95,25 @@ fn mysql_type(column: &ColumnDescription, is_key: bool) -> String {
     }
 }
 
-/// Returns a column as it appears in CREATE TABLE and ALTER TABLE.
-pub(super) fn definition(dialect: Dialect, column: &ReplicatedColumn, is_key: bool) -> String {
+/// Removes the lengths of a table's strings if MySQL would reject its rows as too large.
+pub(super) fn limit_row_size(table: &mut ReplicatedTable, target: TargetKind) {
+    let bytes = |column: &ReplicatedColumn| {
+        let is_limited = target == TargetKind::Database(Dialect::MySql) && column.target_type.starts_with("varchar");
+        length(&described(Dialect::MySql, column)).filter(|_| is_limited).map(|characters| 4 * characters)
+    };
+    let sizes = || table.columns.iter().filter_map(bytes);
+    if sizes().sum::<u64>() > ROW_BYTES_MAX || sizes().filter(|size| *size < 256).sum::<u64>() > PAGE_BYTES_MAX {
+        for column in table.columns.iter_mut().filter(|it| bytes(it).is_some() && !table.key.contains(&it.name)) {
+            "longtext".clone_into(&mut column.target_type);
+        }
+    }
+}
+
+/// Returns a column as it appears in CREATE TABLE and ALTER TABLE. Keys that differ in the source must differ in the
+/// target, so a string in MySQL gets an exact `collation`.
+pub(super) fn definition(dialect: Dialect, column: &ReplicatedColumn, is_key: bool, collation: &str) -> String {
     let is_mysql_text = dialect == Dialect::MySql && described(dialect, column).value_type == ValueType::Text;
-    let collation = if is_mysql_text { EXACT_COLLATION } else { "" };
+    let collation = if is_mysql_text { format!("CHARACTER SET utf8mb4 COLLATE {collation}") } else { String::new() };
     let constraint = if is_key { "NOT NULL" } else { "NULL" };
     format!("{} {} {collation} {constraint}", dialect.quote(&column.name), column.target_type)
 }
@@ -119,7 +138,7 @@ pub(super) fn can_hold(wide: &ColumnDescription, narrow: &ColumnDescription) -> 
         (Decimal(Some((precision, scale))), Decimal(Some((digits, fraction)))) => {
             scale >= fraction && precision.saturating_sub(*scale) >= digits.saturating_sub(*fraction)
         }
-        (Double, Float) | (Decimal(None), Decimal(_)) => true,
+        (Decimal(Some((20.., 0))), Integer(_)) | (Double, Float) | (Decimal(None), Decimal(_)) => true,
         (Text, Text) | (Bytes, Bytes) => capacity(wide) >= capacity(narrow),
         // MariaDB reports a JSON column as text.
         (Text, Other) => wide.dialect == Dialect::MySql && length(wide).is_none(),

@@ -1,4 +1,4 @@
-//! Halts a replicated table whose columns have other types than its job was planned for, before a value that the target
+//! Halts a replicated table whose columns or key differ from those that its job was planned for, before a value that the target
 //! may not accept. The leader then alters the target and copies the table again.
 
 use weir_connector_kinds::cdc::{RESYNC_HINT, out_of_sync};
@@ -20,14 +20,14 @@ pub(super) async fn check(spec: &SourceSpec) -> Result<()> {
         Session::connect(&ConnectionSettings::from_host_options(source_dialect(table)?.0, table)?).await?;
     let described = session.describe(&TableName::new(&planned.schema, &planned.name)).await;
     session.close();
-    let columns = match described {
-        Err(error) if error.code == Code::NotFound => Vec::new(),
-        described => described?.columns,
+    let (columns, key) = match described {
+        Err(error) if error.code == Code::NotFound => Default::default(),
+        described => described.map(|table| (table.columns, table.primary_key))?,
     };
     let is_unchanged = |(name, type_name): (&String, &String)| {
         columns.iter().any(|column| column.name == *name && column.type_name == *type_name)
     };
-    if planned.columns.iter().all(is_unchanged) {
+    if planned.key == key && planned.columns.iter().all(is_unchanged) {
         return Ok(());
     }
     let error = Error::new(Code::Unsupported, format!("table {} was altered or dropped", spec.table));

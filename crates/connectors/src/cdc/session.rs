@@ -51,10 +51,29 @@ pub(super) async fn run<D: Database>(feeds: &[Arc<Feed>]) -> Result<()> {
             return std::future::pending().await;
         }
         let result = read::<D>(&active, feeds.len()).await;
+        // A change of a replicated table can fail any step that describes it.
+        if let Err(error) = &result
+            && error.facts.is_none()
+        {
+            for feed in &active {
+                let cause = explained(feed, error.clone()).await;
+                if feed.halts_on(&cause) {
+                    feed.halt(cause);
+                }
+            }
+        }
         if !active.iter().any(|feed| feed.is_halted()) {
             return result;
         }
     }
+}
+
+/// Returns the error that halts a replicated table if it has been altered, which can have caused `error`.
+async fn explained(feed: &Feed, error: Error) -> Error {
+    if error.code.is_retryable() || error.facts.is_some() {
+        return error;
+    }
+    in_time(planned_types::check(&feed.spec)).await.err().unwrap_or(error)
 }
 
 /// Returns whether all tables halt if one does. Output that is committed at barriers must never show one table at a later

@@ -17,6 +17,8 @@ use crate::metadata::{JobRecord, UpdateState};
 /// The pause after a resync that has failed. It doubles with each further one.
 const RETRY_MS: u64 = 1000;
 const RETRY_MS_MAX: u64 = 5 * 60 * 1000;
+/// A change of one replicated table that keeps being rejected must not delay those of the others for longer.
+const SCHEMA_RETRY_MS_MAX: u64 = 30_000;
 /// The least pause between two resyncs for a suspicion. It doubles until the job has had none for the longest pause.
 const SUSPICION_MS: u64 = 5000;
 const SUSPICION_MS_MAX: u64 = 60 * 60 * 1000;
@@ -99,7 +101,11 @@ impl ResyncSchedule {
     pub fn start(&mut self, now: Millis, number: u32, drift: &Drift) -> Option<Vec<String>> {
         let suspects = if now >= self.suspected_due { self.due_suspects(now, drift) } else { Vec::new() };
         let tables = [drift.halted.as_slice(), &suspects].concat();
-        if self.running.is_some() || now < self.halted_due || (tables.is_empty() && !drift.has_schema_change) {
+        let latest = if drift.has_schema_change { self.ended_at.plus(SCHEMA_RETRY_MS_MAX) } else { self.halted_due };
+        if self.running.is_some()
+            || now < self.halted_due.min(latest)
+            || (tables.is_empty() && !drift.has_schema_change)
+        {
             return None;
         }
         if now.since(self.ended_at) > 2 * SUSPICION_MS_MAX {

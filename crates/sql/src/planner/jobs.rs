@@ -141,7 +141,7 @@ impl Planner<'_> {
         let tables: Vec<&str> = writes.iter().map(|write| write.table.name.as_str()).collect();
         let name = settings.name.clone().or_else(|| self.context.job_name.clone());
         let derived = match &self.replication {
-            Some(replication) => format!("replicate {}", replication.discovery.schemas),
+            Some(replication) => format!("replicate {}", replication.database),
             None => format!("insert-into {}", tables.join(", ")),
         };
         let name = name.unwrap_or_else(|| truncated(&derived, NAME_BYTES_MAX).to_owned());

@@ -91,6 +91,7 @@ impl Planner<'_> {
             )));
         }
         let mut replication = Replication {
+            database: connector.text("database-name").unwrap_or_default().to_owned(),
             discovery,
             behavior: behavior.unwrap_or_default(),
             target_pattern: target.get(kind.name_option()).unwrap_or_default().to_owned(),

@@ -75,6 +75,11 @@ fn a_database_is_followed_through_its_migrations(product: Product) {
     ));
     await_equal(&site, job, "SELECT * FROM #.orders ORDER BY id; SELECT * FROM #.items");
 
+    site.server.sql("ALTER TABLE shop.items RENAME COLUMN name TO title; INSERT INTO shop.items VALUES (7, 'seven')");
+    await_equal(&site, job, "SELECT id, title FROM #.items ORDER BY id");
+    site.server.sql("ALTER TABLE shop.items RENAME COLUMN title TO name; DELETE FROM shop.items WHERE id = 7");
+    await_equal(&site, job, "SELECT id, name FROM #.items ORDER BY id");
+
     // These changes happen while the job is down.
     site.cluster.kill("tm-1");
     site.server.sql(&format!(
@@ -83,7 +88,8 @@ fn a_database_is_followed_through_its_migrations(product: Product) {
         site.either("ALTER code TYPE INT USING code::int", "MODIFY code INT")
     ));
     site.cluster.restart("tm-1");
-    await_equal(&site, job, "SELECT id, code, total, tax FROM #.orders ORDER BY id; SELECT * FROM #.items ORDER BY id");
+    await_equal(&site, job, "SELECT id, code, total, tax FROM #.orders ORDER BY id");
+    await_equal(&site, job, "SELECT id, name FROM #.items ORDER BY id");
     assert_eq!(columns(&site, "orders"), ["code", "code_until", "day", "id", "tax", "total"]);
     assert_eq!(site.server.sql("SELECT COUNT(*) FROM copy.notes"), ["2"]);
 
@@ -143,6 +149,35 @@ fn each_behavior_treats_a_replaced_column_in_its_own_way() {
         becomes(expected, || columns(site, "t"));
         site.cluster.weir_json(&["cancel", &job]);
     }
+}
+
+#[test]
+fn evolve_drops_only_what_the_source_has_lost_and_waits_for_a_view() {
+    let Some(site) = &Site::start(Product::Postgres) else { return };
+    let tables = ["a", "dropped", "keyless"].map(|name| {
+        format!("CREATE TABLE shop.{name} (id INT PRIMARY KEY, v VARCHAR(3)); INSERT INTO shop.{name} VALUES (1, 'x');")
+    });
+    site.server.sql(&format!("CREATE SCHEMA shop; {}", tables.concat()));
+    let script = statement(site, ", 'schema.change.behavior' = 'evolve'", &copy_in(&site.server));
+    let job = &submit(&site.cluster, &script, &[]);
+    await_equal(site, job, "SELECT * FROM #.a; SELECT * FROM #.dropped; SELECT * FROM #.keyless");
+    site.server.sql(
+        r#"DROP TABLE shop.dropped; ALTER TABLE shop.keyless DROP CONSTRAINT keyless_pkey;
+           ALTER TABLE shop.a RENAME v TO "V""#,
+    );
+    becomes(true, || columns(site, "dropped").is_empty());
+    // PostgreSQL rejects this statement while the table is published.
+    becomes(true, || site.server.try_sql("UPDATE shop.keyless SET v = 'y'").is_ok());
+
+    site.server.sql(
+        r#"CREATE TABLE copy.dropped (restored INT); CREATE VIEW copy.report AS SELECT * FROM copy.a;
+           ALTER TABLE shop.a ALTER "V" TYPE VARCHAR(9); INSERT INTO shop.a VALUES (2, 'a longer')"#,
+    );
+    becomes(true, || site.show(job)["out_of_sync"].to_string().contains("view"));
+    site.server.sql("DROP VIEW copy.report; DROP TABLE shop.keyless");
+    await_equal(site, job, "SELECT * FROM #.a ORDER BY id");
+    assert_eq!(columns(site, "dropped"), ["restored"]);
+    assert_eq!(site.server.sql("SELECT v FROM copy.keyless"), ["x"]);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use weir_dataflow::delivery::Leftovers;
 use weir_dataflow::element::RowOp;
 use weir_types::{Code, Error, Result};
 
-use super::{POLL_INTERVAL, Session, halt_together, in_time};
+use super::{POLL_INTERVAL, Session, explained, halt_together, in_time};
 use crate::cdc::cursor::{self, TableCursor};
 use crate::cdc::database::{Database, Log, LogEvent, RowChange};
 use crate::cdc::decoding::TableRows;
@@ -124,7 +124,8 @@ impl<D: Database> Session<'_, D> {
                     LogEvent::Failure(table, error) => {
                         let Some(buffer) = buffers.get_mut(&table) else { continue };
                         if buffer.cursor.is_next_change_new() {
-                            return self.end_before(table, *error, &mut buffers).await;
+                            let error = explained(&self.feeds[table], *error).await;
+                            return self.end_before(table, error, &mut buffers).await;
                         }
                         buffer.cursor.pass_change();
                     }

@@ -1,0 +1,279 @@
+//! The statements that create, alter and drop the tables of a replication's target.
+
+use weir_connector_kinds::replication::{
+    ReplicatedColumn, ReplicatedTable, Replication, RetiredObject, SchemaChangeBehavior,
+};
+use weir_database_client::{Dialect, Session, TableDescription, TableName};
+use weir_types::graph::ConnectorSpec;
+use weir_types::ids::truncated;
+use weir_types::{Code, Error, Result};
+
+use super::types::{can_hold, definition, described};
+
+/// A long query in the target must not make all others queue behind an ALTER TABLE.
+const LOCK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+/// The length of a name that leaves room for the suffix of a renamed object.
+const RENAMED_BYTES_MAX: usize = 40;
+
+/// Lists the collations of MySQL and MariaDB in which all strings differ, even by trailing spaces.
+const EXACT_COLLATIONS: &str = "SELECT COLLATION_NAME FROM information_schema.COLLATIONS \
+    WHERE COLLATION_NAME IN ('utf8mb4_0900_bin', 'utf8mb4_nopad_bin') ORDER BY 1 DESC";
+
+/// A connection to a target.
+pub(super) struct TargetDatabase {
+    session: Session,
+    dialect: Dialect,
+    behavior: SchemaChangeBehavior,
+    /// The collation of new text columns in MySQL.
+    collation: String,
+}
+
+impl TargetDatabase {
+    pub(super) async fn connect(target: &ConnectorSpec, behavior: SchemaChangeBehavior) -> Result<Self> {
+        let mut session = crate::jdbc::connect(target).await?;
+        session.limit_lock_waits(LOCK_TIMEOUT).await?;
+        let dialect = session.dialect();
+        let exact = if dialect == Dialect::MySql { session.strings(EXACT_COLLATIONS).await? } else { Vec::new() };
+        let collation = exact.into_iter().next().unwrap_or_else(|| "utf8mb4_bin".to_owned());
+        Ok(Self { session, dialect, behavior, collation })
+    }
+
+    pub(super) fn close(self) {
+        self.session.close();
+    }
+
+    /// Rejects targets that the source's patterns select, whose copies would be copied without end.
+    pub(super) async fn check_outside_source(
+        &mut self,
+        other: &mut Session,
+        plan: &Replication,
+        names: &[String],
+    ) -> Result<()> {
+        let (server, schema) = match self.dialect {
+            Dialect::Postgres => (
+                "SELECT concat(extract(epoch FROM pg_postmaster_start_time()), current_database())",
+                "SELECT current_schema()",
+            ),
+            Dialect::MySql => ("SELECT CONCAT(@@hostname, @@port, @@datadir)", "SELECT DATABASE()"),
+        };
+        let is_same =
+            other.dialect() == self.dialect && other.strings(server).await? == self.session.strings(server).await?;
+        let default_schema = self.session.strings(schema).await?.concat();
+        let is_selected = plan.discovery.filter()?;
+        for name in names.iter().filter(|_| is_same) {
+            let TableName { schema, name: table } = self.dialect.parse_table(name)?;
+            if is_selected(schema.as_deref().unwrap_or(&default_schema), &table) {
+                return Err(Error::invalid(format!("the target {name} is among the tables that the job replicates"))
+                    .with_hint(
+                        "Write to another database or schema, for example with 'table-name' = 'copy.{table}'.",
+                    ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn describe(&mut self, name: &str) -> Result<Option<TableDescription>> {
+        match self.session.describe(&self.dialect.parse_table(name)?).await {
+            Err(error) if error.code == Code::NotFound => Ok(None),
+            described => described.map(Some),
+        }
+    }
+
+    /// Returns a string that changes if a table or a column is dropped and created again, or `None` if it does not exist.
+    /// MySQL has none for a column.
+    pub(super) async fn identity(&mut self, table: &str, column: Option<&str>) -> Result<Option<String>> {
+        let Some(found) = self.describe(table).await? else { return Ok(None) };
+        let literal = |text: &str| self.dialect.literal(text);
+        let query = match (self.dialect, column.map(|column| found.column(column))) {
+            (_, Some(Err(_))) => return Ok(None),
+            (Dialect::Postgres, None) => format!("SELECT {}::regclass::oid::text", literal(table)),
+            (Dialect::Postgres, Some(Ok(column))) => format!(
+                "SELECT concat(attrelid, '.', attnum) FROM pg_attribute WHERE attrelid = {}::regclass AND attname = {}",
+                literal(table),
+                literal(&column.name)
+            ),
+            (Dialect::MySql, None) => format!(
+                "SELECT CAST(CREATE_TIME AS CHAR) FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
+                found.name.schema.as_deref().map_or("DATABASE()".to_owned(), literal),
+                literal(&found.name.name)
+            ),
+            (Dialect::MySql, Some(Ok(column))) => return Ok(Some(column.type_name.clone())),
+        };
+        Ok(self.session.strings(&query).await?.pop())
+    }
+
+    /// Drops a retired object if it is the one that the job has written, and may be dropped. Returns whether it did.
+    pub(super) async fn drop_retired(&mut self, retired: &RetiredObject) -> Result<bool> {
+        let RetiredObject { target, column, droppable } = retired;
+        if !self.behavior.drops()
+            || droppable.is_none()
+            || self.identity(target, column.as_deref()).await? != *droppable
+        {
+            return Ok(false);
+        }
+        let statement = match column {
+            Some(column) => format!("ALTER TABLE {target} DROP COLUMN {}", self.dialect.quote(column)),
+            None => format!("DROP TABLE {target}"),
+        };
+        self.try_execute(&statement).await
+    }
+
+    /// Lets a column that is no longer written be NULL.
+    pub(super) async fn make_optional(&mut self, table: &str, column: &str) -> Result<()> {
+        let existing = self.describe(table).await?;
+        let found = existing.as_ref().and_then(|existing| existing.column(column).ok());
+        let Some(found) = found.filter(|found| !found.is_nullable && !found.has_default) else { return Ok(()) };
+        let name = self.dialect.quote(&found.name);
+        let change = match self.dialect {
+            Dialect::Postgres => format!("ALTER COLUMN {name} DROP NOT NULL"),
+            Dialect::MySql => {
+                let collation = found.collation.as_ref().map(|name| format!("COLLATE {name}")).unwrap_or_default();
+                format!("MODIFY COLUMN {name} {} {collation} NULL", found.type_name)
+            }
+        };
+        self.session.execute(&format!("ALTER TABLE {table} {change}")).await
+    }
+
+    /// Returns whether a table is as good as a new one, as after an earlier attempt to prepare it.
+    async fn is_unused(&mut self, existing: &TableDescription, table: &ReplicatedTable) -> Result<bool> {
+        let fits = |column: &ReplicatedColumn| {
+            existing.column(&column.name).is_ok_and(|found| can_hold(found, &described(self.dialect, column)))
+        };
+        let any_row = format!("SELECT '' FROM {} LIMIT 1", self.dialect.quote_table(&existing.name));
+        Ok(existing.primary_key == table.key
+            && table.columns.iter().all(fits)
+            && self.session.strings(&any_row).await?.is_empty())
+    }
+
+    /// Gives the target `name` the columns of a table. The `returning` objects have outdated rows.
+    pub(super) async fn prepare(
+        &mut self,
+        table: &ReplicatedTable,
+        name: &str,
+        returning: &[RetiredObject],
+    ) -> Result<()> {
+        let Some(existing) = self.describe(name).await? else { return self.create(table, name).await };
+        let retired = |column: Option<&str>| returning.iter().find(|retired| retired.is(name, column));
+        if let Some(retired) = retired(None)
+            && !self.is_unused(&existing, table).await?
+        {
+            self.set_aside(&existing, retired).await?;
+            return self.create(table, name).await;
+        }
+        for column in table.columns.iter().filter(|_| self.behavior != SchemaChangeBehavior::Ignore).collect::<Vec<_>>()
+        {
+            let is_key = table.key.contains(&column.name);
+            let wanted = described(self.dialect, column);
+            // In PostgreSQL, a column that differs in case is another one.
+            let found = existing
+                .column(&column.name)
+                .ok()
+                .filter(|found| found.name == column.name || table.column(&found.name).is_none());
+            match found {
+                Some(found) if can_hold(found, &wanted) => continue,
+                Some(found) if can_hold(&wanted, found) => {
+                    self.widen(name, &ReplicatedColumn { name: found.name.clone(), ..column.clone() }, is_key).await?;
+                    continue;
+                }
+                Some(_) => match retired(Some(&column.name)) {
+                    Some(retired) => self.set_aside(&existing, retired).await?,
+                    // The owner of the target has chosen this type, and the sink checks whether it can write it.
+                    None => continue,
+                },
+                None => {}
+            }
+            let added = definition(self.dialect, column, false, &self.collation);
+            self.session.execute(&format!("ALTER TABLE {name} ADD COLUMN {added}")).await?;
+        }
+        Ok(())
+    }
+
+    async fn create(&mut self, table: &ReplicatedTable, name: &str) -> Result<()> {
+        let dialect = self.dialect;
+        if let Some(schema) = dialect.parse_table(name)?.schema {
+            // Even with IF NOT EXISTS, CREATE SCHEMA needs a privilege.
+            let lookup = format!(
+                "SELECT schema_name FROM information_schema.schemata WHERE schema_name = {}",
+                dialect.literal(&schema)
+            );
+            if self.session.strings(&lookup).await?.is_empty() {
+                self.session.execute(&format!("CREATE SCHEMA IF NOT EXISTS {}", dialect.quote(&schema))).await?;
+            }
+        }
+        let columns = table
+            .columns
+            .iter()
+            .map(|column| definition(dialect, column, table.key.contains(&column.name), &self.collation));
+        let columns = columns.collect::<Vec<_>>().join(", ");
+        let key = dialect.quote_list(&table.key);
+        self.session.execute(&format!("CREATE TABLE IF NOT EXISTS {name} ({columns}, PRIMARY KEY ({key}))")).await
+    }
+
+    async fn widen(&mut self, table: &str, column: &ReplicatedColumn, is_key: bool) -> Result<()> {
+        let change = match self.dialect {
+            Dialect::Postgres => {
+                format!("ALTER COLUMN {} TYPE {}", self.dialect.quote(&column.name), column.target_type)
+            }
+            Dialect::MySql => format!("MODIFY COLUMN {}", definition(self.dialect, column, is_key, &self.collation)),
+        };
+        self.try_execute(&format!("ALTER TABLE {table} {change}")).await.map(drop)
+    }
+
+    /// Frees the name of a retired table or column, and keeps its data unless the behaviour drops it.
+    async fn set_aside(&mut self, table: &TableDescription, retired: &RetiredObject) -> Result<()> {
+        if self.drop_retired(retired).await? {
+            return Ok(());
+        }
+        let dialect = self.dialect;
+        let name = dialect.quote_table(&table.name);
+        let column = retired.column.as_ref().map(|column| table.column(column)).transpose()?.map(|it| it.name.as_str());
+        self.check_no_views(&name, column).await?;
+        let suffix = chrono::Utc::now().format("%Y%m%d_%H%M%S");
+        let renamed = |name: &str| format!("{}_until_{suffix}", truncated(name, RENAMED_BYTES_MAX));
+        let change = match (column, dialect) {
+            (Some(column), _) => {
+                format!("RENAME COLUMN {} TO {}", dialect.quote(column), dialect.quote(&renamed(column)))
+            }
+            (None, Dialect::Postgres) => format!("RENAME TO {}", dialect.quote(&renamed(&table.name.name))),
+            (None, Dialect::MySql) => {
+                format!(
+                    "RENAME TO {}",
+                    dialect.quote_table(&TableName { name: renamed(&table.name.name), ..table.name.clone() })
+                )
+            }
+        };
+        self.session.execute(&format!("ALTER TABLE {name} {change}")).await
+    }
+
+    /// Rejects a rename that PostgreSQL's views would follow, so that they would never show a new row.
+    async fn check_no_views(&mut self, table: &str, column: Option<&str>) -> Result<()> {
+        if self.dialect != Dialect::Postgres {
+            return Ok(());
+        }
+        let of_column = column.map(|name| format!("AND attname = {}", self.dialect.literal(name))).unwrap_or_default();
+        let query = format!(
+            "SELECT DISTINCT ev_class::regclass::text FROM pg_depend JOIN pg_rewrite r ON r.oid = objid
+             LEFT JOIN pg_attribute ON attrelid = refobjid AND attnum = refobjsubid
+             WHERE classid = 'pg_rewrite'::regclass AND refobjid = {}::regclass {of_column}",
+            self.dialect.literal(table)
+        );
+        let views = self.session.strings(&query).await?;
+        if views.is_empty() {
+            return Ok(());
+        }
+        let message = format!("the views {} would keep reading the old rows", views.join(", "));
+        Err(Error::new(Code::FailedPrecondition, message)
+            .with_hint("Drop them, and create them again after the change."))
+    }
+
+    /// Runs a statement whose rejection `try_evolve` tolerates. Returns whether it has succeeded.
+    async fn try_execute(&mut self, statement: &str) -> Result<bool> {
+        match self.session.execute(statement).await {
+            Err(error) if self.behavior == SchemaChangeBehavior::TryEvolve && !error.code.is_retryable() => {
+                tracing::warn!(statement, %error, "the target of a replication has rejected a schema change");
+                Ok(false)
+            }
+            executed => executed.map(|()| true),
+        }
+    }
+}
