@@ -53,7 +53,7 @@ pub trait Connector: Send + Sync {
 
     /// Returns whether the table's options let the source continue automatically when the records at its position have
     /// been deleted.
-    fn goes_on_behind_gaps(&self, _table: &ConnectorSpec) -> bool {
+    fn skips_deleted_records(&self, _table: &ConnectorSpec) -> bool {
         false
     }
 

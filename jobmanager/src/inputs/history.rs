@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use chrono::{DateTime, SecondsFormat};
-use futures::future::join_all;
+use futures::StreamExt;
 use weir_connector_control::{Reads, RetentionInspector, input_lost, sources};
 use weir_connector_kinds::cdc::RESYNC_HINT;
 use weir_coordination::metadata::{JobRecord, SnapshotEntry, SourceRecord, State};
@@ -186,6 +186,8 @@ pub(crate) async fn check_restore(store: &StoreClient, graph: &JobGraph, planned
     }
 }
 
+const CONCURRENT_INSPECTIONS: usize = 8;
+
 /// Returns whether a source resumes from the snapshot, and the plan has no other reason to reject it.
 fn resumes(source: &SourcePlan) -> bool {
     use SplitFate::{Continues, Missing, Recreated, TooShort, Truncated};
@@ -194,14 +196,16 @@ fn resumes(source: &SourcePlan) -> bool {
         && !fates().any(|fate| matches!(fate, Missing | Recreated | TooShort { .. } | Truncated { .. }))
 }
 
-/// Returns the inputs of each snapshot. All sources are inspected concurrently.
+/// Returns the inputs of each snapshot.
 async fn inspect(sources: Vec<ExternalSource<'_>>, snapshots: &[Vec<SourcePositions>]) -> Vec<Vec<InputCheck>> {
     let mut calls = Vec::new();
     for source in sources {
         calls.push(inspect_source(source, snapshots));
     }
     let mut results = vec![Vec::new(); snapshots.len()];
-    for (index, input) in join_all(calls).await.into_iter().flatten() {
+    // Each call can open a connection, and a job can have hundreds of tables in one database.
+    let inputs: Vec<_> = futures::stream::iter(calls).buffered(CONCURRENT_INSPECTIONS).collect().await;
+    for (index, input) in inputs.into_iter().flatten() {
         results[index].push(input);
     }
     results

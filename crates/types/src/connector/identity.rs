@@ -3,7 +3,8 @@
 //! Options cannot decide this alone: `localhost` and `127.0.0.1` are one server, and two databases can have tables of
 //! the same name. The ids that the external system reports therefore take precedence.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use serde::{Deserialize, Serialize};
 
@@ -112,7 +113,8 @@ impl TableIdentity {
 /// The identities that external systems have reported for some tables.
 #[derive(Clone, Debug, Default)]
 pub struct TableIdentities {
-    reported: Vec<(ConnectorSpec, TableIdentity)>,
+    /// The tables by the hash of their declarations. An update compares every table with every other.
+    reported: BTreeMap<u64, Vec<(ConnectorSpec, TableIdentity)>>,
     /// The pairs of an old and a new table whose relation the reported identities do not settle.
     doubts: Vec<[ConnectorSpec; 2]>,
 }
@@ -120,7 +122,7 @@ pub struct TableIdentities {
 impl TableIdentities {
     /// Records the reported identity of a table.
     pub fn insert(&mut self, table: &ConnectorSpec, identity: TableIdentity) {
-        self.reported.push((table.clone(), identity));
+        self.reported.entry(table.declaration_hash()).or_default().push((table.clone(), identity));
     }
 
     /// Records that `new` may have all, some or none of the rows that a job has written to `old`.
@@ -130,7 +132,8 @@ impl TableIdentities {
 
     /// Returns the reported identity of a table, or else the one that its options give.
     pub fn of(&self, table: &ConnectorSpec) -> TableIdentity {
-        let reported = self.reported.iter().find(|(known, _)| known.is_declared_like(table));
+        let mut candidates = self.reported.get(&table.declaration_hash()).into_iter().flatten();
+        let reported = candidates.find(|(known, _)| known.is_declared_like(table));
         reported.map_or_else(|| table.kind.identity(table), |(_, identity)| identity.clone())
     }
 
@@ -188,8 +191,17 @@ impl OperatorSpec {
 impl ConnectorSpec {
     /// Returns whether two tables differ at most in the internal options that Weir has added.
     pub fn is_declared_like(&self, other: &Self) -> bool {
-        let [own, others] = [self, other].map(|table| table.options.iter().filter(|(key, _)| !key.starts_with('$')));
-        self.kind == other.kind && own.eq(others)
+        self.kind == other.kind && self.declared_options().eq(other.declared_options())
+    }
+
+    fn declared_options(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.options.iter().filter(|(key, _)| !key.starts_with('$'))
+    }
+
+    fn declaration_hash(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        self.declared_options().for_each(|option| option.hash(&mut hasher));
+        hasher.finish()
     }
 }
 
