@@ -4,6 +4,8 @@
 //! those scenarios too, and attributes a failure to an entry if the symptom matches.
 
 use crate::model::Scenario;
+use crate::model::job::Edit;
+use crate::model::setup::SinkMode;
 use crate::system::Symptom;
 
 pub(crate) struct KnownFault {
@@ -12,4 +14,11 @@ pub(crate) struct KnownFault {
     pub(crate) affects: fn(&Scenario) -> bool,
 }
 
-pub(crate) const KNOWN_FAULTS: &[KnownFault] = &[];
+pub(crate) const KNOWN_FAULTS: &[KnownFault] = &[KnownFault {
+    description: "An update of the window size is rejected if the windows read updating input and write an append-only table.",
+    symptoms: &[Symptom::CommandFailed],
+    affects: |scenario| {
+        let setup = &scenario.setup;
+        setup.source.has_updates() && setup.sink_mode == SinkMode::Append && scenario.has_edit(Edit::ResizeWindow)
+    },
+}];

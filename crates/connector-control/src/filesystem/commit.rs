@@ -229,7 +229,8 @@ mod tests {
 
     fn commit(table: &Path, transactions: &[PreparedTransaction]) -> Vec<String> {
         let (family, settlement) = of_restored(CHAIN, transactions).unwrap();
-        resolve_output(&Directory::local(table), &family, CHAIN, &settlement, transactions).unwrap()
+        resolve_output(&Directory::local(table), &family, CHAIN, &settlement, transactions, Completion::WhenDue)
+            .unwrap()
     }
 
     #[test]
@@ -309,7 +310,8 @@ mod tests {
     fn fail_once(table: &Path, transactions: &[PreparedTransaction]) {
         let (family, settlement) = of_restored(CHAIN, transactions).unwrap();
         fs::write(table.join("dt=1"), "").unwrap();
-        resolve_output(&Directory::local(table), &family, CHAIN, &settlement, transactions).unwrap_err();
+        resolve_output(&Directory::local(table), &family, CHAIN, &settlement, transactions, Completion::WhenDue)
+            .unwrap_err();
         fs::remove_file(table.join("dt=1")).unwrap();
     }
 

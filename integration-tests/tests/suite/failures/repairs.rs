@@ -233,7 +233,7 @@ async fn a_job_that_could_not_read_its_snapshot_is_resumed_from_an_older_one() {
     for file in std::fs::read_dir(format!("{directory}/../shared")).expect("state files") {
         let path = file.expect("a file").path();
         let mut bytes = std::fs::read(&path).expect("a state file");
-        let position = bytes.len() / 4;
+        let position = bytes.len() / 2;
         bytes[position] ^= 0xff;
         // The file can be a hard link.
         std::fs::remove_file(&path).and_then(|()| std::fs::write(&path, bytes)).expect("a writable directory");
