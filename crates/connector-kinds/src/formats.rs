@@ -357,12 +357,12 @@ pub static PROTOBUF: Format = Format::new(
         OptionSpec::optional(
             "protobuf.confluent.ssl.truststore.location",
             OptionKind::Text,
-            "a PEM file with the certificates to trust; default those of the system",
+            "a PEM file, or PEM text, with the certificates to trust; default those of the system",
         ),
         OptionSpec::optional(
             "protobuf.confluent.ssl.keystore.location",
             OptionKind::Text,
-            "a PEM file with the certificate and key for the registry",
+            "a PEM file, or PEM text, with the certificate and key for the registry",
         ),
         OptionSpec::optional("protobuf.ignore-parse-errors", OptionKind::Boolean, ON_ERROR),
         OptionSpec::optional(

@@ -410,7 +410,7 @@ impl Retry {
             info!(%error, "retrying a kafka request");
             self.told = true;
         }
-        sleep(self.pause).await;
+        sleep(weir_net::outbound::jittered(self.pause)).await;
         self.doubts_contact.store(true, Ordering::Relaxed);
         self.pause = (self.pause * 2).min(self.pause_max);
         Ok(())

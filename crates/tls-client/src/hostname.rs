@@ -42,7 +42,8 @@ pub(super) fn verify(certificate: &Certificate, host: &ServerName<'_>) -> Result
     let valid_for: Vec<String> = names.chain(addresses.iter().map(|address| format!("IP:{address}"))).collect();
     Err(rejected(certificate, &format!("is not valid for host {}", host.to_str()))
         .with_detail(format!("It is valid for [{}].", valid_for.join(", ")))
-        .with_hint("Connect by one of these names, or set ssl.endpoint.identification.algorithm to the empty string."))
+        .with_hint("Connect by one of these names. To skip the check, a Kafka table sets ssl.endpoint.identification.algorithm to \
+             the empty string, and a PostgreSQL table sets sslmode=verify-ca."))
 }
 
 fn address(octets: &[u8]) -> Option<IpAddr> {

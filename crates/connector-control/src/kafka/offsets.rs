@@ -208,7 +208,7 @@ async fn extents_of(client: &Client, partitions: &[TopicPartition]) -> Result<BT
 /// See [`crate::RetentionInspector::lost`].
 pub(super) async fn lost(sources: &[Reads<'_>], positions: &[SourcePositions]) -> Result<Option<Error>> {
     let mut gaps = Gaps::default();
-    for source in sources.iter().filter(|source| !source.table.kind.goes_on_behind_gaps(source.table)) {
+    for source in sources.iter().filter(|source| !source.table.kind.skips_deleted_records(source.table)) {
         let splits = source.unfinished_splits(positions);
         if splits.is_empty() {
             continue;
@@ -240,7 +240,7 @@ pub(super) async fn statuses(
         let mut status = InputStatus::default();
         if !gaps.descriptions.is_empty() {
             let reason = gaps.descriptions.join("; ");
-            if table.kind.goes_on_behind_gaps(table) {
+            if table.kind.skips_deleted_records(table) {
                 status.warning = Some(format!("{reason}; the table's options let a restore skip them"));
             } else {
                 status.lost = Some(reason);

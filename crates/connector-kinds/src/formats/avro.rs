@@ -86,15 +86,15 @@ macro_rules! registry_options {
             OptionSpec::optional(
                 concat!($format, ".ssl.truststore.location"),
                 OptionKind::Text,
-                "a PEM file with the certificates to trust; default those of the system",
+                "a PEM file, or PEM text, with the certificates to trust; default those of the system",
             ),
-            OptionSpec::secret(concat!($format, ".ssl.truststore.password"), "accepted for Flink compatibility: PEM needs no password"),
+            OptionSpec::secret(concat!($format, ".ssl.truststore.password"), "the password of that store"),
             OptionSpec::optional(
                 concat!($format, ".ssl.keystore.location"),
                 OptionKind::Text,
-                "a PEM file with the client certificate and key",
+                "a PEM file, or PEM text, with the client certificate and key",
             ),
-            OptionSpec::secret(concat!($format, ".ssl.keystore.password"), "accepted for Flink compatibility: PEM needs no password"),
+            OptionSpec::secret(concat!($format, ".ssl.keystore.password"), "the password of that store"),
             OptionSpec::secret(concat!($format, ".properties.basic.auth.user.info"), "as `basic-auth.user-info`"),
             OptionSpec::secret(concat!($format, ".properties.bearer.auth.token"), "as `bearer-auth.token`"),
             OptionSpec::secret(

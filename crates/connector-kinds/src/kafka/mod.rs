@@ -120,7 +120,7 @@ impl Connector for Kafka {
         }
     }
 
-    fn goes_on_behind_gaps(&self, table: &ConnectorSpec) -> bool {
+    fn skips_deleted_records(&self, table: &ConnectorSpec) -> bool {
         matches!(OffsetReset::of(table), Ok(Some(_)))
     }
 

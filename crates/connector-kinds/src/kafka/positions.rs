@@ -90,7 +90,7 @@ pub fn is_pattern(table: &ConnectorSpec) -> bool {
 
 /// Returns whether a topic that was deleted and created again is read from its beginning. Otherwise the job fails.
 pub fn reads_recreated_topics(table: &ConnectorSpec) -> bool {
-    is_pattern(table) || table.kind.goes_on_behind_gaps(table)
+    is_pattern(table) || table.kind.skips_deleted_records(table)
 }
 
 /// Returns whether a source commits its offsets to its consumer group.

@@ -90,7 +90,7 @@ impl BulkOutput {
             // A retryable code would mark the source of the same chain as unavailable.
             let message = format!("writes to table {} are being retried", self.table);
             self.warnings.raise(&warning_key, Error::new(Code::Io, message).with_detail(error.to_string()));
-            sleep(delay).await;
+            sleep(weir_net::outbound::jittered(delay)).await;
             retries += 1;
             if !self.is_delay_constant && delay < DELAY_MAX {
                 delay = (delay * 2).min(DELAY_MAX);

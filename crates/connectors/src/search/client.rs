@@ -59,13 +59,19 @@ impl BulkClient {
         let store = |kind: &str| {
             Some(Store::file(table.text(&format!("ssl.{kind}.location"))?, table.text(&format!("ssl.{kind}.password"))))
         };
+        let connect_ms = table.duration_ms("connection.timeout", 1000)?;
         let timeout = match table.duration_ms("socket.timeout", 90_000)? {
             0 => Duration::MAX,
-            millis => Duration::from_millis(millis.saturating_add(table.duration_ms("connection.timeout", 1000)?)),
+            millis => Duration::from_millis(millis.saturating_add(connect_ms)),
         };
+        let mut http = HttpClient::new(HostPolicy::of(table)?, None, RESPONSE_BYTES_MAX);
+        // Giving up early helps only if another server can take over.
+        if urls.len() > 1 && connect_ms > 0 {
+            http = http.with_connect_timeout(Duration::from_millis(connect_ms));
+        }
         Ok(Self {
             table: name.to_owned(),
-            http: HttpClient::new(HostPolicy::of(table)?, None, RESPONSE_BYTES_MAX),
+            http,
             tls: TlsOptions { trust_store: store("truststore"), key_store: store("keystore"), ..TlsOptions::default() },
             is_insecure: table.boolean("allow-insecure", false)?,
             urls,
@@ -88,11 +94,14 @@ impl BulkClient {
         Ok(())
     }
 
-    /// Returns the error of each action, if it has one. A server that is unavailable is replaced by the next one.
+    /// Returns the error of each action, if it has one. A server that is unavailable, or whose certificate is rejected, is
+    /// replaced by the next one.
     pub(super) async fn send(&mut self, actions: &[Action]) -> Result<Vec<Option<Error>>> {
         for _ in 1..self.urls.len() {
             match self.request(actions).await {
-                Err(error) if error.code.is_retryable() => self.urls.rotate_left(1),
+                Err(error) if error.code.is_retryable() || error.code == Code::FailedPrecondition => {
+                    self.urls.rotate_left(1)
+                }
                 outcome => return outcome,
             }
         }

@@ -46,13 +46,13 @@ pub(crate) fn lay_out(job: &JobRecord, mut restore: Option<Restore>, is_own: boo
         let reported = left_off.remove(&source.uid).unwrap_or_default();
         let combined = listing::combine(reported.iter().copied());
         let mut positions: BTreeMap<_, _> = combined.iter().map(|at| (at.split.as_str(), at)).collect();
-        let go_on = |split: &SplitPosition| match positions.remove(split.split.as_str()) {
+        let resume = |split: &SplitPosition| match positions.remove(split.split.as_str()) {
             // The plan of the restore has restarted this split in a new log.
             Some(position) if !is_own && position.context.is_other_log(&split.context) => split.clone(),
             Some(position) => position.clone().until(split.end),
             None => split.clone(),
         };
-        let mut assigned = assign_splits(&source.uid, source.parallelism, source.splits.iter().map(go_on));
+        let mut assigned = assign_splits(&source.uid, source.parallelism, source.splits.iter().map(resume));
         share_listing_offset(&mut assigned, &reported, source.parallelism.get() as usize);
         splits.extend(assigned);
         if is_own && let Some((split, _)) = positions.pop_first() {

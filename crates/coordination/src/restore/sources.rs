@@ -25,7 +25,7 @@ pub(super) fn take_positions(
     subscription: SubscriptionLookup,
 ) -> (SourceRecord, SourcePlan) {
     let mut positions = positions(held, &source.uid);
-    let goes_on = connector.is_some_and(|table| table.kind.goes_on_behind_gaps(table));
+    let skips_gaps = connector.is_some_and(|table| table.kind.skips_deleted_records(table));
     let mut splits = Vec::new();
     let mut note = |position: &SplitPosition, fate: SplitFate| {
         splits.push(SplitPlan { split: position.split.clone(), offset: position.offset, fate });
@@ -33,12 +33,12 @@ pub(super) fn take_positions(
     // A generator's splits are fixed when its original job is created, so take them from the snapshot.
     let generator = connector.and_then(|table| Some((table, table.kind.generator()?)));
     if let Some((table, generator)) = generator.filter(|_| !positions.is_empty()) {
-        let go_on = |position: SplitPosition| match generator.end(table, &position.split) {
+        let resume = |position: SplitPosition| match generator.end(table, &position.split) {
             Ok(end) => position.until(end),
             Err(_) => position,
         };
-        source.splits = positions.into_values().map(go_on).collect();
-        source.splits.iter().for_each(|position| note(position, fate(position, extents, goes_on)));
+        source.splits = positions.into_values().map(resume).collect();
+        source.splits.iter().for_each(|position| note(position, fate(position, extents, skips_gaps)));
     } else {
         // A source can be in the snapshot without positions, for example if its pattern matched no topic yet.
         let is_restored = held.iter().any(|part| part.uid == source.uid);
@@ -56,7 +56,7 @@ pub(super) fn take_positions(
                 }
                 Some(position) => {
                     *split = position.until(split.end);
-                    note(split, fate(split, extents, goes_on));
+                    note(split, fate(split, extents, skips_gaps));
                 }
                 None => {
                     if is_restored {
@@ -100,16 +100,16 @@ fn positions(held: &[OperatorSnapshot], uid: &OperatorUid) -> BTreeMap<String, S
     positions.into_iter().map(|position| (position.split.clone(), position)).collect()
 }
 
-fn fate(position: &SplitPosition, extents: Option<&BTreeMap<String, Extent>>, goes_on: bool) -> SplitFate {
+fn fate(position: &SplitPosition, extents: Option<&BTreeMap<String, Extent>>, skips_gaps: bool) -> SplitFate {
     if position.finished {
         return SplitFate::Finished;
     }
     let Some(Extent { head, end }) = extents.and_then(|extents| extents.get(&position.split)).copied() else {
         return SplitFate::Continues { behind: None };
     };
-    if position.offset < head && !goes_on {
+    if position.offset < head && !skips_gaps {
         SplitFate::Truncated { head, lost: head - position.offset }
-    } else if position.offset > end && !goes_on {
+    } else if position.offset > end && !skips_gaps {
         SplitFate::TooShort { end }
     } else {
         let end = position.end.map_or(end, |its_end| its_end.min(end));

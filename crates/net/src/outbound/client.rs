@@ -41,6 +41,7 @@ pub struct HttpClient {
     tls: Option<Arc<ClientConfig>>,
     proxy: Option<Proxy>,
     response_bytes_max: usize,
+    connect_timeout: Duration,
     pool: Arc<Pool>,
     idle_time_max: Duration,
     unrepeatable_idle_time_max: Duration,
@@ -67,6 +68,7 @@ impl HttpClient {
             tls,
             proxy: None,
             response_bytes_max,
+            connect_timeout: Duration::MAX,
             pool: Arc::default(),
             idle_time_max: IDLE_TIME_MAX,
             unrepeatable_idle_time_max: UNREPEATABLE_IDLE_TIME_MAX,
@@ -83,6 +85,12 @@ impl HttpClient {
     #[must_use]
     pub fn with_proxy(&self, proxy: Option<Proxy>) -> Self {
         Self { proxy, pool: Arc::default(), ..self.clone() }
+    }
+
+    /// Returns a client that waits at most this long for a server to accept a connection.
+    #[must_use]
+    pub fn with_connect_timeout(self, connect_timeout: Duration) -> Self {
+        Self { connect_timeout, ..self }
     }
 
     /// Sends a request and reads the whole response. The caller sets the deadline.
@@ -172,7 +180,7 @@ impl HttpClient {
         loop {
             let frame = timeout(handling.stall_timeout, frames.frame()).await;
             let Some(frame) = frame.map_err(|error| incomplete(error.to_string()))? else { return Ok(body.into()) };
-            let data = frame.map_err(|error| incomplete(error.to_string()))?.into_data().unwrap_or_default();
+            let data = frame.map_err(|error| incomplete(with_cause(&error)))?.into_data().unwrap_or_default();
             if body.len() + data.len() > self.response_bytes_max {
                 return Err(Error::new(handling.oversize_code, format!("the response from {url} is too large")));
             }
@@ -183,7 +191,10 @@ impl HttpClient {
     async fn open(&self, url: &HttpUrl) -> Result<HttpConnection> {
         let stream = match self.proxy.as_ref().filter(|proxy| proxy.serves(url.host())) {
             Some(proxy) => proxy.connect(&self.hosts, url).await?,
-            None => connect(&self.hosts, url.host(), url.port()).await?,
+            None => {
+                let connecting = timeout(self.connect_timeout, connect(&self.hosts, url.host(), url.port()));
+                connecting.await.map_err(|error| no_response(url, &error))??
+            }
         };
         let failed = |error| no_response(url, &error);
         let socket = SockRef::from(&stream).try_clone().map_err(failed)?;
@@ -217,8 +228,12 @@ fn handshake_failure(url: &HttpUrl, error: &rustls::Error) -> Error {
 }
 
 fn no_response(url: &HttpUrl, error: &dyn std::error::Error) -> Error {
+    Error::unavailable(format!("no response from {url}")).with_detail(with_cause(error))
+}
+
+fn with_cause(error: &dyn std::error::Error) -> String {
     let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-    Error::unavailable(format!("no response from {url}")).with_detail(format!("{error}{cause}"))
+    format!("{error}{cause}")
 }
 
 #[cfg(test)]

@@ -178,8 +178,8 @@ impl<'a> Facts<'a> {
         let left = self.of(&join.left);
         let right = self.of(&join.right);
         let width = join.left.columns.len();
-        let takes_back = !matches!(join.kind, JoinKind::Inner | JoinKind::Semi) || left.changes || right.changes;
-        let changes = takes_back && join.bounds.is_none();
+        let retracts = !matches!(join.kind, JoinKind::Inner | JoinKind::Semi) || left.changes || right.changes;
+        let changes = retracts && join.bounds.is_none();
         if join.kind.is_filter() {
             return RelStats { changes, share: left.share * 0.4, ..RelStats::clone(&left) };
         }

@@ -116,7 +116,7 @@ impl<T: Cell> Page<T> {
     #[inline]
     pub(crate) fn own(&mut self) -> &mut Vec<T> {
         if self.lent.is_some() {
-            self.take_back();
+            self.reclaim();
         }
         &mut self.own
     }
@@ -128,7 +128,7 @@ impl<T: Cell> Page<T> {
     }
 
     #[cold]
-    fn take_back(&mut self) {
+    fn reclaim(&mut self) {
         if let Some(loan) = self.lent.take() {
             self.own = loan.take();
         }

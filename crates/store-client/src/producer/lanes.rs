@@ -197,7 +197,7 @@ impl Lanes {
     }
 
     /// Requeues all in-flight blocks after a lost connection, so that they are resent first and in order.
-    pub(super) fn take_back(&mut self) {
+    pub(super) fn requeue(&mut self) {
         for (index, lane) in self.lanes.iter_mut().enumerate() {
             while let Some(block) = lane.in_flight.pop_back() {
                 lane.ready.push_front(block);

@@ -315,7 +315,7 @@ impl Driver {
     /// Sends blocks and receives replies on one connection until it fails.
     async fn talk(&mut self) -> Result<std::convert::Infallible> {
         self.sent.clear();
-        self.shared.lanes.lock().take_back();
+        self.shared.lanes.lock().requeue();
         // Do not connect until there is a block to send.
         let mut linger = self.stage();
         while !self.shared.lanes.lock().has_ready() {

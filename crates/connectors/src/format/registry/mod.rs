@@ -17,13 +17,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tracing::info;
 use weir_net::outbound::{HostPolicy, HttpClient, HttpUrl, Retry};
+use weir_tls_client::{Store, TlsOptions};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
@@ -154,7 +153,7 @@ impl Registry {
             endpoints.push(Endpoint { url: address.url.clone(), login: configured.clone().or(in_address) });
         }
         let is_secure = endpoints.iter().any(|endpoint| endpoint.url.is_https());
-        let tls = Some(Arc::new(tls(settings, is_secure)?));
+        let tls = is_secure.then(|| tls(settings)).transpose()?.map(Arc::new);
         let client = HttpClient::new(HostPolicy::of(spec)?, tls, ANSWER_BYTES_MAX);
         Ok(Self { client, endpoints: endpoints.into() })
     }
@@ -344,36 +343,13 @@ fn login(settings: Settings<'_>) -> Result<Option<HeaderValue>> {
 
 /// Builds the TLS configuration. It trusts the table's trust store if there is one, and otherwise the system's
 /// certificates.
-fn tls(settings: Settings<'_>, is_secure: bool) -> Result<ClientConfig> {
-    let file = |option: &str| settings.either(option, &format!("schema.registry.{option}"));
-    let mut roots = RootCertStore::empty();
-    match file("ssl.truststore.location") {
-        Some(path) => {
-            let certificates = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-            let certificates = certificates.map_err(|error| no_pem(path, &error))?;
-            if roots.add_parsable_certificates(certificates).0 == 0 {
-                return Err(no_pem(path, &"it contains no certificate"));
-            }
-        }
-        None if is_secure => _ = roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs),
-        None => {}
-    }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let failed = |error: rustls::Error| Error::invalid("https cannot be set up").with_detail(error.to_string());
-    let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(failed)?;
-    let config = config.with_root_certificates(roots);
-    let Some(path) = file("ssl.keystore.location") else { return Ok(config.with_no_client_auth()) };
-    let chain = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let chain = chain.map_err(|error| no_pem(path, &error))?;
-    let key = PrivateKeyDer::from_pem_file(path).map_err(|error| no_pem(path, &error))?;
-    config.with_client_auth_cert(chain, key).map_err(failed)
-}
-
-fn no_pem(path: &str, error: &dyn std::fmt::Display) -> Error {
-    Error::invalid(format!("{path} contains no PEM certificates")).with_detail(error.to_string()).with_hint(
-        "Java key stores are not supported. Convert one with `keytool -importkeystore -srckeystore OLD \
-         -destkeystore new.p12 -deststoretype pkcs12`, then `openssl pkcs12 -in new.p12 -nodes -out new.pem`.",
-    )
+fn tls(settings: Settings<'_>) -> Result<ClientConfig> {
+    let option = |option: &str| settings.either(option, &format!("schema.registry.{option}"));
+    let store = |kind: &str| {
+        Some(Store::file(option(&format!("ssl.{kind}.location"))?, option(&format!("ssl.{kind}.password"))))
+    };
+    TlsOptions { trust_store: store("truststore"), key_store: store("keystore"), ..TlsOptions::default() }
+        .client_config()
 }
 
 #[cfg(test)]

@@ -78,7 +78,7 @@ impl Unsettled {
     /// `error`, if too many rows are pending.
     pub(super) fn note(&mut self, row: &Batch, error: Error) -> Result<()> {
         let Some(name) = self.names(row)?.pop() else { return Ok(()) };
-        if takes_back(row, 0) {
+        if is_retraction(row, 0) {
             self.retract(&name);
             return Ok(());
         }
@@ -163,7 +163,7 @@ impl Unsettled {
     }
 }
 
-fn takes_back(batch: &Batch, row: usize) -> bool {
+fn is_retraction(batch: &Batch, row: usize) -> bool {
     let op = batch.ops.as_ref().and_then(|ops| ops.get(row));
     op.is_some_and(|op| *op == RowOp::UpdateBefore as u8 || *op == RowOp::Delete as u8)
 }

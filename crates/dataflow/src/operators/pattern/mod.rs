@@ -130,7 +130,7 @@ impl Matches {
             let Begun { paths, expires_ms } = &mut self.begun[key as usize];
             let kept = (&self.sorted, self.time.as_ref());
             let before = paths.bytes();
-            let reached = self.search.go_on(kept, key, paths, limit, &mut self.scratch, &mut found)?;
+            let reached = self.search.resume(kept, key, paths, limit, &mut self.scratch, &mut found)?;
             self.paths_bytes = self.paths_bytes + paths.bytes() - before;
             if reached.gone > 0 {
                 gone.push((key, self.sorted.lists[key as usize].take_first(reached.gone)));

@@ -172,7 +172,7 @@ impl Search {
     }
 
     /// Resumes the search in the rows of a key.
-    pub(super) fn go_on(
+    pub(super) fn resume(
         &self,
         (kept, time): (&Sorted, Option<&EventTime>),
         key: u32,
