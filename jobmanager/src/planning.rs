@@ -10,7 +10,6 @@ pub(crate) mod resyncs;
 pub(crate) mod stored;
 pub(crate) mod updates;
 mod upsert_tables;
-pub(crate) mod verification;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};

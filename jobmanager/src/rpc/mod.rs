@@ -8,6 +8,7 @@ mod job_statements;
 mod results;
 mod statements;
 mod tokens;
+mod verification;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

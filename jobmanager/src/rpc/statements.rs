@@ -28,14 +28,14 @@ use weir_types::quota::or_default;
 use weir_types::{Code, Error, Result};
 
 use super::results::{Results, Waiting};
-use super::{ask, status};
+use super::{ask, status, verification};
 use crate::access::Authorizer;
 use crate::access::idempotency::DECLARATION_PREFIX;
 use crate::cluster::metadata::Machine;
 use crate::disconnect;
 use crate::event::{Event, Request as Asked};
 use crate::handle::LeaderHandle;
-use crate::planning::{Ahead, Planner, verification};
+use crate::planning::{Ahead, Planner};
 
 /// The intervals for polling a query's job state: while no rows arrive, and after the last row has arrived.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -92,7 +92,9 @@ impl Statements {
             self.node.read(|machine| reach.check_owners(&machine.0, &planned.session_tables))?;
             check_single_result(&planned)?;
             match &target_query {
-                Some(query) => self.planner.plan_target_query(&call_context.caller, query, &submission, planned),
+                Some(query) => {
+                    verification::plan_target_query(&self.node, &call_context.caller, query, &submission, planned)
+                }
                 None => Ok(planned),
             }
         });
