@@ -159,8 +159,7 @@ fn continued(current: &Replication, old: &ReplicatedTable, new: &ReplicatedTable
 }
 
 fn is_wider_integer(before: &str, after: &str) -> bool {
-    let rank =
-        |name: &str| ["TINYINT", "SMALLINT", "INT", "BIGINT", "DECIMAL(20, 0)"].iter().position(|known| *known == name);
+    let rank = |name: &str| ["TINYINT", "SMALLINT", "INT", "BIGINT"].iter().position(|known| *known == name);
     rank(before).zip(rank(after)).is_some_and(|(before, after)| before < after)
 }
 

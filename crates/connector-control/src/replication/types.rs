@@ -138,7 +138,7 @@ pub(super) fn can_hold(wide: &ColumnDescription, narrow: &ColumnDescription) -> 
         (Decimal(Some((precision, scale))), Decimal(Some((digits, fraction)))) => {
             scale >= fraction && precision.saturating_sub(*scale) >= digits.saturating_sub(*fraction)
         }
-        (Decimal(Some((20.., 0))), Integer(_)) | (Double, Float) | (Decimal(None), Decimal(_)) => true,
+        (Double, Float) | (Decimal(None), Decimal(_)) => true,
         (Text, Text) | (Bytes, Bytes) => capacity(wide) >= capacity(narrow),
         // MariaDB reports a JSON column as text.
         (Text, Other) => wide.dialect == Dialect::MySql && length(wide).is_none(),
