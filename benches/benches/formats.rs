@@ -73,7 +73,13 @@ fn batches(rows: &RecordBatch) -> impl Iterator<Item = RecordBatch> {
 /// Writes a file and returns its name.
 async fn write(connector: ConnectorSpec, directory: &Path, rows: RecordBatch) -> String {
     let context = SinkContext {
-        spec: SinkSpec { table: "bids".to_owned(), connector, metadata: BTreeMap::new(), primary_key: Vec::new() },
+        spec: SinkSpec {
+            table: "bids".to_owned(),
+            connector,
+            metadata: BTreeMap::new(),
+            primary_key: Vec::new(),
+            ignores_update_before: false,
+        },
         schema: rows.schema(),
         io: tokio::runtime::Handle::current(),
         store_address: StoreAddress::default(),

@@ -23,7 +23,7 @@ use weir_dataflow::subtask::{Control, SubtaskEvent};
 use weir_dataflow::testing::LocalJob;
 use weir_sql::{PlanContext, plan};
 use weir_state::spill::SpillDisk;
-use weir_types::deployment::{Deployment, Placement, Restore};
+use weir_types::deployment::{Deployment, Placement, Restore, UndoOrigin};
 use weir_types::graph::{JobGraph, OperatorSpec, SourceSpec};
 use weir_types::ids::{
     Attempt, BarrierId, JobId, OperatorId, OperatorUid, Parallelism, SnapshotId, SubtaskId, SubtaskIndex,
@@ -403,9 +403,13 @@ impl Job {
             placements,
             splits: assigned,
             restore,
-            checkpoint_root: String::new(),
+            checkpoint_root: self.snapshots.path().display().to_string(),
             store_address: Default::default(),
             markers: false,
+            undo_origins: vec![UndoOrigin {
+                job: self.id.clone(),
+                barrier: self.completed.as_ref().map_or(BarrierId(0), |completed| completed.mark.barrier),
+            }],
             handover: None,
             roots: Vec::new(),
         })

@@ -102,6 +102,7 @@ fn graph(exchange: Exchange, parallelism: u32) -> JobGraph {
         connector: connector(blackhole::KIND),
         metadata: BTreeMap::new(),
         primary_key: Vec::new(),
+        ignores_update_before: false,
     });
     JobGraph {
         name: "test".to_owned(),
@@ -147,6 +148,7 @@ fn deployment(graph: &JobGraph, attempt: u32, on: &[&Session]) -> Deployment {
         checkpoint_root: String::new(),
         store_address: Default::default(),
         markers: false,
+        undo_origins: Vec::new(),
         handover: None,
         roots: Vec::new(),
     }

@@ -130,6 +130,7 @@ impl Table {
                 connector: self.connector.clone(),
                 metadata: self.metadata.clone(),
                 primary_key: self.primary_key.clone(),
+                ignores_update_before: false,
             },
             schema: Arc::clone(&self.schema),
             io: tokio::runtime::Handle::current(),

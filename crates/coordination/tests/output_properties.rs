@@ -178,6 +178,7 @@ fn graph() -> JobGraph {
         connector: ConnectorSpec { kind: KIND, options },
         metadata: BTreeMap::new(),
         primary_key: Vec::new(),
+        ignores_update_before: false,
     };
     JobGraph {
         name: "j".to_owned(),

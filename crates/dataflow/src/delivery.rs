@@ -40,7 +40,8 @@ impl Retractions {
     /// Analyses the input of the sink `id`.
     pub fn of(graph: &JobGraph, id: OperatorId, sink: &SinkSpec) -> Self {
         let changelogs = graph.changelog_of_each();
-        if !changelogs.get(&id).is_some_and(|changes| changes.delete || changes.update_before) {
+        let retracts = |changes: &Changelog| changes.delete || (changes.update_before && !sink.ignores_update_before);
+        if !changelogs.get(&id).is_some_and(retracts) {
             return Self::None;
         }
         if separations(graph, &changelogs).get(&id) != Some(&Separation::WithinKey) {

@@ -108,6 +108,7 @@ pub(crate) fn sink(id: u32, table: &str) -> Operator {
             connector: connector(blackhole::KIND),
             metadata: BTreeMap::new(),
             primary_key: Vec::new(),
+            ignores_update_before: false,
         }),
         schema: schema(),
         parallelism_max: None,
@@ -172,6 +173,7 @@ pub(crate) fn deployment(graph: JobGraph, attempt: u32, splits: &[(&str, Vec<Spl
         checkpoint_root: String::new(),
         store_address: Default::default(),
         markers: false,
+        undo_origins: Vec::new(),
         handover: None,
         roots: Vec::new(),
     }

@@ -175,6 +175,14 @@ pub trait Sink {
     /// Returns an error that fails the job, for example if a row cannot be encoded or an earlier write has failed.
     fn write(&mut self, batch: &Batch) -> Result<()>;
 
+    /// Like [`Sink::write`], for the corrections of an update. They need not continue the changelog of the input.
+    ///
+    /// # Errors
+    /// As [`Sink::write`].
+    fn correct(&mut self, corrections: &Batch) -> Result<()> {
+        self.write(corrections)
+    }
+
     /// Waits until the queue has capacity for more rows. The method must be cancel safe.
     ///
     /// # Errors
@@ -191,8 +199,8 @@ pub trait Sink {
     }
 
     /// Called before a barrier, or with [`END_OF_INPUT`](weir_types::output::END_OF_INPUT) before [`Sink::finish`].
-    /// `is_last` is set if the subtask may end there. A sink whose commits can reject rows starts to report them and returns
-    /// true. The call is then repeated after [`Sink::ready`].
+    /// `is_last` is set if the subtask may end there. A sink that has more to do first, such as reporting the rows that its commit would
+    /// reject, starts that work and returns true. The call is then repeated after [`Sink::ready`].
     ///
     /// # Errors
     /// Returns an error if the sink has failed.

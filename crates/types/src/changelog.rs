@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::connector::{CHANGELOG_MODE, UPSERT};
+use crate::connector::{CHANGELOG_MODE, SinkStorage, UPSERT};
 use crate::graph::{ConnectorSpec, GroupAggregateSpec, JoinSpec, OverMode, OverSpec, RankSpec, RowChanges};
 
 /// The kinds of changes, in addition to inserts, that a stream can contain. Displayed as in Flink's plans:
@@ -67,6 +67,13 @@ impl ConnectorSpec {
         // Flink CDC spells the option with a hyphen.
         let is_set = |key| self.text(key) == Some(UPSERT);
         self.kind.descriptor().is_upsert || is_set(CHANGELOG_MODE) || is_set("changelog-mode")
+    }
+
+    /// Returns whether the table, as a sink, replaces and deletes rows by key without waiting for a snapshot.
+    pub fn publishes_upserts(&self) -> bool {
+        self.kind.descriptor().storage == SinkStorage::Stored
+            && self.kind.writes_upserts(self)
+            && matches!(self.kind.output(self), Ok(None))
     }
 
     /// Returns whether the table's format distinguishes inserts, updates and deletes.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::graph::JobGraph;
-use crate::ids::{Attempt, ChainId, JobId, OperatorUid, SubtaskIndex, TaskManagerId, Term};
+use crate::ids::{Attempt, BarrierId, ChainId, JobId, OperatorUid, SubtaskIndex, TaskManagerId, Term};
 use crate::migration::StateMigrations;
 use crate::snapshot::{OperatorSnapshot, SplitPosition};
 use crate::store::StoreAddress;
@@ -43,6 +43,17 @@ pub struct Deployment {
     /// The permitted roots of the job's namespace. A snapshot path under one of them must still be under it on every
     /// machine after symbolic links are resolved.
     pub roots: Vec<String>,
+    /// The jobs whose output follows the state that the attempt starts from, oldest first. The last one is this job.
+    pub undo_origins: Vec<UndoOrigin>,
+}
+
+/// A part of a job's output that a restore undoes, if the job's sinks keep undo logs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct UndoOrigin {
+    /// The job.
+    pub job: JobId,
+    /// The barrier after which the part begins, or 0 for all output.
+    pub barrier: BarrierId,
 }
 
 /// The location at which a subtask runs.

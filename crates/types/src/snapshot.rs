@@ -351,6 +351,8 @@ pub struct SharedFile {
 
 /// The path prefix of shared files, relative to a snapshot's directory.
 pub const SHARED_PREFIX: &str = "../shared/";
+/// The prefix of the files of undo logs, which sinks keep among their job's shared files.
+pub const UNDO_FILE: &str = "undo-";
 /// The prefix of all state file names. In a shared file's name, it follows the id of the snapshot that wrote the file.
 const STATE_FILE: &str = "state-";
 /// The separator between the snapshot id and the rest of a shared file's name. Ids cannot contain it.

@@ -7,9 +7,11 @@ mod table_io;
 
 use weir_coordination::leader::Effect;
 use weir_service::failpoint;
+use weir_types::ids::JobId;
 
 use super::context::Context;
 use super::{Leader, Then, drafts, verifying};
+use crate::snapshots::undo_logs;
 use snapshot_io::SnapshotIo;
 use table_io::TableIo;
 
@@ -62,7 +64,10 @@ impl Leader {
             }
             Effect::Settle(entry) => self.cx.work_for_core(snapshot_io(&self.cx).settle(entry)),
             Effect::MarkAborted(entry) => self.cx.work_for_core(snapshot_io(&self.cx).mark_aborted(entry)),
-            Effect::Remove(entry, record) => self.cx.work_for_core(snapshot_io(&self.cx).remove(entry, record)),
+            Effect::Remove(entry, record) => {
+                delete_undo_logs(&self.cx, &entry.job);
+                self.cx.work_for_core(snapshot_io(&self.cx).remove(entry, record));
+            }
             Effect::DeleteShared(job, names) => self.cx.work_for_core(snapshot_io(&self.cx).delete_shared(
                 self.cx.services().checkpoint_root.clone(),
                 job,
@@ -102,7 +107,10 @@ impl Leader {
             Effect::ReleaseGroups(record, snapshot) => {
                 spawn_cleanup(table_io(&self.cx).release_groups(record, snapshot))
             }
-            Effect::DeleteGroups(record) => spawn_cleanup(table_io(&self.cx).delete_groups(record)),
+            Effect::DeleteGroups(record) => {
+                [&record.id].into_iter().chain(&record.predecessor).for_each(|job| delete_undo_logs(&self.cx, job));
+                spawn_cleanup(table_io(&self.cx).delete_groups(record));
+            }
             Effect::NoteRefusal(record, snapshot, error) => {
                 spawn_cleanup(table_io(&self.cx).note_refusal(record, snapshot, error))
             }
@@ -120,6 +128,18 @@ fn snapshot_io(cx: &Context) -> SnapshotIo {
 
 fn table_io(cx: &Context) -> TableIo {
     TableIo::new(cx.services().store.clone(), cx.services().node.clone(), cx.services().garbage.clone())
+}
+
+/// Starts to delete the undo logs of a job, unless a restore can still need them.
+fn delete_undo_logs(cx: &Context, job: &JobId) {
+    let root = &cx.services().checkpoint_root;
+    if let Some(deletion) = cx.state(|state| undo_logs::delete_if_obsolete(state, root, job)) {
+        spawn_cleanup(async move {
+            if let Err(error) = deletion.await {
+                tracing::warn!(%error, "could not delete an undo log");
+            }
+        });
+    }
 }
 
 /// Starts an effect without a result. The garbage collector removes anything that it leaves.

@@ -13,3 +13,4 @@ pub(crate) mod restore;
 pub(crate) mod roots;
 pub(crate) mod stoppable;
 pub(crate) mod storage;
+pub(crate) mod undo_logs;

@@ -2,8 +2,8 @@
 
 use weir_types::access::Secret;
 use weir_types::control::ToTaskManager;
-use weir_types::deployment::{Deployment, Placement, Restore, SplitAssignment};
-use weir_types::ids::{Attempt, ChainId, JobId, StoreId, SubtaskIndex, TaskManagerId, Term};
+use weir_types::deployment::{Deployment, Placement, Restore, SplitAssignment, UndoOrigin};
+use weir_types::ids::{Attempt, BarrierId, ChainId, JobId, StoreId, SubtaskIndex, TaskManagerId, Term};
 use weir_types::store::StoreAddress;
 use weir_types::{Error, Result};
 
@@ -84,6 +84,20 @@ impl TryFrom<pb::Restore> for Restore {
     }
 }
 
+impl From<&UndoOrigin> for pb::UndoOrigin {
+    fn from(origin: &UndoOrigin) -> Self {
+        Self { job: origin.job.to_string(), barrier: origin.barrier.0 }
+    }
+}
+
+impl TryFrom<pb::UndoOrigin> for UndoOrigin {
+    type Error = Error;
+
+    fn try_from(origin: pb::UndoOrigin) -> Result<Self> {
+        Ok(Self { job: JobId::new(origin.job)?, barrier: BarrierId(origin.barrier) })
+    }
+}
+
 impl From<&Deployment> for pb::Deployment {
     fn from(deployment: &Deployment) -> Self {
         let Deployment {
@@ -97,6 +111,7 @@ impl From<&Deployment> for pb::Deployment {
             checkpoint_root,
             store_address,
             markers,
+            undo_origins,
             handover,
             roots,
         } = deployment;
@@ -114,6 +129,7 @@ impl From<&Deployment> for pb::Deployment {
             store: id.as_ref().map(ToString::to_string),
             store_token: token.as_ref().map(|token| token.reveal().to_owned()),
             markers: *markers,
+            undo_origins: undo_origins.iter().map(Into::into).collect(),
             handover: handover.as_deref().map(|handover| Box::new(handover.into())),
             roots: roots.clone(),
         }
@@ -137,6 +153,7 @@ impl TryFrom<pb::Deployment> for Deployment {
             store,
             store_token,
             markers,
+            undo_origins,
             handover,
             roots,
         } = deployment;
@@ -155,6 +172,7 @@ impl TryFrom<pb::Deployment> for Deployment {
                 token: store_token.map(Secret::new),
             },
             markers,
+            undo_origins: all(undo_origins)?,
             handover: handover.map(|handover| (*handover).try_into()).transpose()?.map(Box::new),
             roots,
         })
@@ -256,6 +274,7 @@ mod tests {
                 token: Some(Secret::new("t")),
             },
             markers: true,
+            undo_origins: vec![UndoOrigin { job: JobId::new("old").unwrap(), barrier: BarrierId(3) }],
             handover: None,
             roots: vec!["/data/shop".to_owned()],
         };

@@ -240,6 +240,7 @@ mod tests {
             // The partition keys are not in column order.
             metadata: BTreeMap::from([(0, key(1, "hm")), (2, key(0, "dt"))]),
             primary_key: Vec::new(),
+            ignores_update_before: false,
         }
     }
 

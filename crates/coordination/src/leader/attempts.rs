@@ -12,6 +12,7 @@ use weir_types::{Code, Error};
 use super::Core;
 use super::deployments::DeploymentSplitter;
 use super::event::Then;
+use super::restores::undo_origins;
 use super::turn::Turn;
 use crate::checkpoint::{self, RunningAttempt, SourcePlan, SubtaskKey};
 use crate::metadata::{Command, JobRecord, Reply, SourceRecord};
@@ -174,6 +175,7 @@ impl Core {
             markers: true,
             handover,
             roots: Vec::new(),
+            undo_origins: undo_origins(turn.state, record, self.start_of(&job)),
         };
         tracing::info!(%job, %attempt, task_managers = task_managers.len(), "deploying");
         let retained = self.scheduler.retained_by(&job);

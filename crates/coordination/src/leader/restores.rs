@@ -6,8 +6,8 @@
 //! Invariant: the I/O layer only reads files and makes calls. This module decides which snapshot is used, how it is
 //! distributed, and how damage is handled.
 
-use weir_types::deployment::{Placement, Restore};
-use weir_types::ids::{Attempt, JobId, SnapshotId};
+use weir_types::deployment::{Placement, Restore, UndoOrigin};
+use weir_types::ids::{Attempt, BarrierId, JobId, SnapshotId};
 use weir_types::snapshot::{OperatorSnapshot, SnapshotState};
 use weir_types::{Error, Result};
 
@@ -15,9 +15,24 @@ use super::Core;
 use super::event::{Effect, RestoreId, Then, Unprepared};
 use super::fallback::{cut_off, damaged, log_damaged};
 use super::turn::Turn;
-use crate::metadata::{Command, RecoveryPoint, StartAttempt, State};
+use crate::metadata::{Command, JobRecord, RecoveryPoint, StartAttempt, State};
 use crate::restore::{Asked, Prepared, Restoring, lay_out};
 use crate::scheduler;
+
+/// Returns the output that follows the point from which an attempt starts.
+pub(super) fn undo_origins(state: &State, record: &JobRecord, point: Option<&RecoveryPoint>) -> Vec<UndoOrigin> {
+    let restored = point.and_then(|point| state.snapshots.get(point.snapshot.as_ref()?));
+    let mut origins = Vec::new();
+    let mut next = Some(record);
+    // A predecessor that took no snapshot of its own has started from the same point.
+    while let Some(job) = next.filter(|job| restored.is_none_or(|entry| entry.job != job.id)) {
+        origins.push(UndoOrigin { job: job.id.clone(), barrier: BarrierId(0) });
+        next = job.predecessor.as_ref().and_then(|id| state.jobs.get(id)).filter(|earlier| !earlier.took_snapshot);
+    }
+    origins.extend(restored.map(|entry| UndoOrigin { job: entry.job.clone(), barrier: entry.barrier }));
+    origins.reverse();
+    origins
+}
 
 impl Core {
     /// Starts a job's pending attempt. The attempt keeps waiting while a snapshot is in flight (which may become its
@@ -141,7 +156,7 @@ impl Core {
     }
 
     /// Returns the recovery point of a job's latest attempt.
-    fn start_of(&self, job: &JobId) -> Option<&RecoveryPoint> {
+    pub(super) fn start_of(&self, job: &JobId) -> Option<&RecoveryPoint> {
         self.jobs.get(job)?.start.point.as_ref()
     }
 

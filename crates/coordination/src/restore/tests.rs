@@ -111,6 +111,7 @@ fn graph(source: &str, window: &str, parallelism: u32) -> JobGraph {
         connector,
         metadata: BTreeMap::new(),
         primary_key: Vec::new(),
+        ignores_update_before: false,
     });
     let operator = |id: u32, uid: &str, name: &str, spec: OperatorSpec| Operator {
         id: OperatorId(id),

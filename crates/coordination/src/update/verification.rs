@@ -69,6 +69,7 @@ pub fn target_query(graph: &JobGraph, table: &str, is_stored: bool, client: Conn
             connector: client,
             metadata: BTreeMap::new(),
             primary_key: Vec::new(),
+            ignores_update_before: false,
         }),
         ..sink.operator.clone()
     };

@@ -243,13 +243,14 @@ impl Node {
             (Stage::Head, Task::Rows(Arrival { batch, .. })) => return out.emit(Output::Main, batch),
             (Stage::Operator(operator), task) => task.run(operator.as_mut(), &mut out),
             (Stage::Spilling(spilling), task) => task.run(spilling.as_mut(), &mut out),
-            (Stage::Sink(sink), Task::Rows(Arrival { batch, .. })) => {
+            (Stage::Sink(sink), Task::Rows(Arrival { input, batch, .. })) => {
                 out.flow.rows_out += batch.len() as u64;
                 out.flow.call.rows_out += batch.len() as u64;
                 self.rejecting.iter_mut().for_each(|rejecting| rejecting.needs_flush = true);
                 self.written_keys.iter().for_each(|keys| keys.record(&batch));
                 self.newer_keys.iter_mut().try_for_each(|keys| keys.record(&batch))?;
-                sink.write(&batch).map(|()| Progress::Done)
+                let written = if input == injection::CORRECTIONS { sink.correct(&batch) } else { sink.write(&batch) };
+                written.map(|()| Progress::Done)
             }
             (Stage::Head | Stage::Sink(_), Task::More) => Ok(Progress::Done),
         };

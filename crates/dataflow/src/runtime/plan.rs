@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use weir_types::deployment::{ChannelId, Deployment, Placement, Restore};
+use weir_types::deployment::{ChannelId, Deployment, Placement, Restore, UndoOrigin};
 use weir_types::graph::{Chain, Edge, Exchange, JobGraph};
 use weir_types::ids::{ChainId, OperatorUid, SubtaskId, SubtaskIndex, TaskManagerId};
 use weir_types::key_range::KeyRange;
@@ -64,6 +64,10 @@ pub struct SubtaskPlan {
     pub has_job_manager: bool,
     /// State to start from.
     pub restore: Option<Arc<Restore>>,
+    /// The root of the checkpoint directories.
+    pub checkpoint_root: String,
+    /// See [`Deployment::undo_origins`].
+    pub undo_origins: Vec<UndoOrigin>,
     /// The input channels.
     pub inputs: Vec<Endpoint>,
     /// The output channels.
@@ -176,6 +180,7 @@ impl<'a> Planner<'a> {
             source_splits: Arc::clone(&self.source_splits),
             has_job_manager: true,
             restore: self.restore.clone(),
+            checkpoint_root: self.deployment.checkpoint_root.clone(),
             handover: self.handover.clone(),
             source_marks: self.source_marks.clone(),
             inputs: self.endpoints(chain, index, |edge| edge.to)?,
@@ -183,6 +188,7 @@ impl<'a> Planner<'a> {
             store_address: self.deployment.store_address.clone(),
             replaces_all: !self.placements.values().any(|at| at.chain == chain.id && at.started_in.is_some()),
             markers: self.deployment.markers,
+            undo_origins: self.deployment.undo_origins.clone(),
             roots: self.deployment.roots.as_slice().into(),
         })
     }

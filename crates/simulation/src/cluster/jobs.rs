@@ -136,6 +136,7 @@ impl JobSpec {
             connector: ConnectorSpec { kind: stream_store::KIND, options: options.into() },
             metadata: BTreeMap::new(),
             primary_key: Vec::new(),
+            ignores_update_before: false,
         };
         JobGraph {
             name: self.id.to_string(),

@@ -38,7 +38,7 @@ pub(crate) fn append(graph: &mut JobGraph, sink: &DeadLetterSink) -> Result<()> 
     let conversion = OperatorSpec::Calc(calc_spec(None, &sink.exprs, dead_letters::schema())?);
     let name = format!("Sink({})", sink.table.name);
     graph.operators.push(operator(calc, None, "DeadLetters".to_owned(), conversion));
-    graph.operators.push(operator(writer, Some(sink.uid.clone()), name, sink_spec(&sink.table)?));
+    graph.operators.push(operator(writer, Some(sink.uid.clone()), name, sink_spec(&sink.table, false)?));
     graph.edges.extend(edges);
     graph.edges.push(Edge { from: calc, output: Output::Main, to: writer, input: 0, exchange: Exchange::Chained });
     graph.validate()

@@ -107,7 +107,9 @@ pub(crate) fn build(mut nodes: Vec<Node>, name: String, options: JobOptions) -> 
             }
             NodeKind::Correlate(each) => (correlate::spec(each, &schemas[&index])?, each.name()),
             NodeKind::Call(call) => (OperatorSpec::Call(call.clone()), spec::call_name(call, &node.columns)),
-            NodeKind::Sink(SinkNode { table, .. }) => (sink_spec(table)?, format!("Sink({})", table.name)),
+            NodeKind::Sink(SinkNode { table, ignores_update_before, .. }) => {
+                (sink_spec(table, *ignores_update_before)?, format!("Sink({})", table.name))
+            }
         };
         let edges = edges(&nodes, index, &ids, &mut single, &graph.options);
         let parallelism_max = is_single(&node.kind).then_some(Parallelism::ONE).or(sink_parallelism(&node.kind));

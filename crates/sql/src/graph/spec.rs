@@ -224,7 +224,7 @@ pub(super) fn window_name(window: &WindowNode, input: &SchemaRef) -> String {
     if keys.is_empty() { shape } else { format!("{shape} by {}", keys.join(", ")) }
 }
 
-pub(super) fn sink_spec(table: &Table) -> Result<OperatorSpec> {
+pub(super) fn sink_spec(table: &Table, ignores_update_before: bool) -> Result<OperatorSpec> {
     let writable = table.writable();
     formats::check(table, writable.iter().map(|index| &table.columns[*index]))?;
     let position = |column: &usize| writable.iter().position(|written| written == column);
@@ -241,5 +241,6 @@ pub(super) fn sink_spec(table: &Table) -> Result<OperatorSpec> {
         connector,
         metadata: metadata.collect(),
         primary_key: table.primary_key.iter().filter_map(position).collect(),
+        ignores_update_before,
     }))
 }

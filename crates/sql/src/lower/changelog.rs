@@ -11,6 +11,7 @@
 mod final_rows;
 mod identity;
 mod keys;
+mod replay;
 mod volatile;
 
 use sqlparser::tokenizer::Location;
@@ -89,17 +90,22 @@ impl RowIdentity {
 ///
 /// # Errors
 /// `INVALID_SQL` if a sink cannot consume the changes that it would receive.
-pub(crate) fn infer(nodes: &mut [Node]) -> Result<Vec<String>> {
+pub(crate) fn infer(nodes: &mut [Node], options: &JobOptions) -> Result<Vec<String>> {
     let mut produced: Vec<Produced> = Vec::with_capacity(nodes.len());
     for index in 0..nodes.len() {
         let node = produce(nodes, &produced, index, keys::distinct)?;
         produced.push(node);
     }
-    let needed = needed_before(nodes, &produced);
+    let mut needed = needed_before(nodes, &produced);
     let volatile = VolatileColumns::of(nodes, &produced);
     let mut warnings = volatile.warnings(nodes, &produced);
-    warnings.extend(nodes.iter().filter_map(|node| obsolete_rows_warning(nodes, node, &produced)));
-    for (node, update_before) in nodes.iter_mut().zip(needed) {
+    let mut logging_sinks = Vec::new();
+    if options.checkpoint_interval_ms.is_some() {
+        logging_sinks = replay::request_old_rows(nodes, &produced, &mut needed);
+    } else {
+        warnings.extend(nodes.iter().filter_map(|node| replay::obsolete_rows_warning(nodes, node, &produced)));
+    }
+    for (index, (node, update_before)) in nodes.iter_mut().zip(needed).enumerate() {
         let updating =
             node.inputs.iter().any(|input| input.output == Output::Main && !produced[input.from].is_inserts());
         match &mut node.kind {
@@ -131,6 +137,7 @@ pub(crate) fn infer(nodes: &mut [Node]) -> Result<Vec<String>> {
             }
             NodeKind::Sink(sink) => {
                 sink.updating = updating;
+                sink.ignores_update_before = logging_sinks.contains(&index);
                 sink.volatile = volatile.entering(&node.inputs, 0);
             }
             NodeKind::Source(_)
@@ -415,42 +422,6 @@ fn refuse(nodes: &[Node], input: &Produced, sink: &SinkNode) -> Result<()> {
         return Err(error);
     }
     Err(error.with_hint(format!("{hint} To write only the final result, SET 'execution.runtime-mode' = 'batch'.")))
-}
-
-/// Warns about an at-least-once sink whose query can write a key that the replay after a failure does not produce again.
-fn obsolete_rows_warning(nodes: &[Node], node: &Node, produced: &[Produced]) -> Option<String> {
-    let NodeKind::Sink(sink) = &node.kind else { return None };
-    let kind = sink.table.kind();
-    let remedy = if search::KINDS.contains(&kind) {
-        ""
-    } else if kind == jdbc::KIND && matches!(kind.output(&sink.table.connector), Ok(None)) {
-        "; set 'sink.delivery-guarantee' = 'exactly-once' to prevent this"
-    } else {
-        return None;
-    };
-    let input = merged(&node.inputs, produced, 0);
-    let moves_rows = !has_key(&input, &sink.key_columns()) || sink.table.connector.takes() == Takes::All;
-    let filters_updates = any_upstream(nodes, node, |index| {
-        matches!(nodes[index].kind, NodeKind::Calc { predicate: Some(_), .. }) && produced[index].updates
-    });
-    let removes_keys = input.deletes || (input.updates && (moves_rows || filters_updates));
-    // The changes of any other node can depend on the order and the batching of its input.
-    let is_per_row = |index: usize| matches!(nodes[index].kind, NodeKind::Source(_) | NodeKind::Calc { .. });
-    (removes_keys && any_upstream(nodes, node, |index| !is_per_row(index))).then(|| {
-        format!(
-            "table {}: the query can delete rows, so a restart can leave obsolete rows in the table{remedy}",
-            sink.table.name
-        )
-    })
-}
-
-/// Returns whether `test` holds for the index of any node upstream of `node`.
-fn any_upstream(nodes: &[Node], node: &Node, test: impl Fn(usize) -> bool) -> bool {
-    let mut found: Vec<bool> = Vec::with_capacity(nodes.len());
-    for (index, Node { inputs, .. }) in nodes.iter().enumerate() {
-        found.push(test(index) || inputs.iter().any(|input| found[input.from]));
-    }
-    node.inputs.iter().any(|input| found[input.from])
 }
 
 /// Returns whether the upsert key consists of exactly the columns in `key`.

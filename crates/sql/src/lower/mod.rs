@@ -114,7 +114,13 @@ impl<'a> Lowering<'a> {
 
     fn sink(&mut self, table: &Arc<Table>, at: Location, columns: Vec<Column>, inputs: Vec<Input>, late: bool) {
         let uid = Some(self.uids.of_sink(table, late));
-        let kind = NodeKind::Sink(SinkNode { table: Arc::clone(table), at, updating: false, volatile: Vec::new() });
+        let kind = NodeKind::Sink(SinkNode {
+            table: Arc::clone(table),
+            at,
+            updating: false,
+            ignores_update_before: false,
+            volatile: Vec::new(),
+        });
         self.nodes.push(Node { kind, columns, inputs, uid });
     }
 

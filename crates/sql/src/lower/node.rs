@@ -113,6 +113,8 @@ pub(crate) struct SinkNode {
     pub(crate) at: Location,
     /// Whether the input may contain updates or deletes.
     pub(crate) updating: bool,
+    /// See [`weir_types::graph::SinkSpec::ignores_update_before`].
+    pub(crate) ignores_update_before: bool,
     /// The columns in which a retraction may differ from its row.
     pub(crate) volatile: Vec<usize>,
 }

@@ -161,7 +161,7 @@ impl Planner<'_> {
             batch::check_tables(&nodes, &self.catalog.replacements)?;
             batch::adjust_options(&mut options, settings, writes);
         }
-        for warning in changelog::infer(&mut nodes)? {
+        for warning in changelog::infer(&mut nodes, &options)? {
             self.catalog.remark(warning);
         }
         let of_client = |node: &Node| match &node.kind {

@@ -20,6 +20,8 @@ pub struct SinkSpec {
     pub metadata: BTreeMap<usize, String>,
     /// Columns of the declared primary key.
     pub primary_key: Vec<usize>,
+    /// Whether the input has `-U` rows only for the sink's undo log, so that the table must not receive them.
+    pub ignores_update_before: bool,
 }
 
 impl SinkSpec {

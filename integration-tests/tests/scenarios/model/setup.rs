@@ -214,8 +214,7 @@ impl Setup {
 
     /// Returns whether an at-least-once sink ends up with exact rows even if the job repeats some of its output.
     pub(crate) fn is_idempotent(&self) -> bool {
-        let is_copy = self.operation == Operation::Select && self.input.is_stateless() && self.summary == Summary::No;
-        is_copy && self.sink_mode == SinkMode::Upsert
+        self.sink_mode == SinkMode::Upsert
     }
 }
 

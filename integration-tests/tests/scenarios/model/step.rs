@@ -135,8 +135,7 @@ impl Step {
             Self::Migrate(Migration::Truncate) => setup.source.is_database() && !setup.uses_event_time(),
             Self::Resync(kill) => setup.source.is_database() && (kill.is_none() || tolerates_faults),
             Self::Migrate(_) => setup.source.is_database(),
-            Self::Resume => is_exactly_once,
-            Self::Rescale(_) | Self::RollingRestart => tolerates_replay,
+            Self::Resume | Self::Rescale(_) | Self::RollingRestart => tolerates_replay,
             Self::Kill(_) | Self::Crash(_) => tolerates_faults,
             Self::Disconnect => {
                 tolerates_faults && (setup.source == Source::PostgresCdc || setup.sink == Sink::Postgres)

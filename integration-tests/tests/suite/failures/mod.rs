@@ -14,3 +14,4 @@ mod restarts;
 mod snapshot_steps;
 mod store_churn;
 mod transfers;
+mod upserts;

@@ -139,16 +139,17 @@ pub(super) fn the_risk_of_obsolete_rows_is_reported(site: &Site) {
     let grouped = "SELECT k, part, MAX(n) FROM changes GROUP BY k, part";
     let growing = "SELECT k, part, MAX(n) FROM (VALUES ('a', 1, 1), ('b', 2, 2)) v (k, part, n) GROUP BY k, part";
     let filtered = format!("{growing} HAVING COUNT(*) = 1");
-    for (guarantee, query, warns) in [
-        ("at-least-once", grouped, true),
-        ("exactly-once", grouped, false),
-        ("at-least-once", growing, false),
-        ("at-least-once", filtered.as_str(), true),
-        ("at-least-once", "SELECT * FROM changes", false),
+    for (interval, guarantee, query, warns) in [
+        ("0", "at-least-once", grouped, true),
+        ("1 s", "at-least-once", grouped, false),
+        ("0", "exactly-once", grouped, false),
+        ("0", "at-least-once", growing, false),
+        ("0", "at-least-once", filtered.as_str(), true),
+        ("0", "at-least-once", "SELECT * FROM changes", false),
     ] {
         let table = site.table("target", KEYED, &format!(", 'sink.delivery-guarantee' = '{guarantee}'"));
-        let file =
-            site.cluster.write("risk.sql", &format!("{} {table} INSERT INTO target {query}", changes(site, &[])));
+        let tables = format!("SET 'execution.checkpointing.interval' = '{interval}'; {} {table}", changes(site, &[]));
+        let file = site.cluster.write("risk.sql", &format!("{tables} INSERT INTO target {query}"));
         let ran = site.cluster.weir(&["explain", &file]);
         assert_eq!(
             (ran.code, (ran.stdout + &ran.stderr).contains("obsolete rows")),

@@ -12,6 +12,7 @@ use weir_types::snapshot::{SnapshotState, shared_file_writer};
 
 use super::directories::{directories, files};
 use super::judge::Garbage;
+use crate::snapshots::undo_logs;
 
 /// The directory of one job's checkpoints.
 #[derive(Debug, PartialEq, Eq)]
@@ -31,6 +32,8 @@ pub(super) struct KnownShared {
     pub(super) files: BTreeMap<JobId, BTreeSet<String>>,
     /// The queued and in-progress snapshots, whose files are not known yet.
     pub(super) in_flight: BTreeSet<SnapshotId>,
+    /// The jobs whose undo logs are obsolete.
+    pub(super) obsolete_undo_logs: BTreeSet<JobId>,
 }
 
 impl KnownShared {
@@ -41,10 +44,14 @@ impl KnownShared {
         }
         let under_way =
             state.snapshots.values().filter(|e| matches!(e.state, SnapshotState::Queued | SnapshotState::InProgress));
-        Self { files, in_flight: under_way.map(|entry| entry.id.clone()).collect() }
+        let in_flight = under_way.map(|entry| entry.id.clone()).collect();
+        Self { files, in_flight, obsolete_undo_logs: undo_logs::obsolete(state) }
     }
 
     fn is_named(&self, job: &JobId, name: &str) -> bool {
+        if undo_logs::is_undo_file(name) {
+            return !self.obsolete_undo_logs.contains(job);
+        }
         self.files.get(job).is_some_and(|files| files.contains(name))
             || shared_file_writer(name).is_none_or(|writer| self.in_flight.iter().any(|it| it.as_str() == writer))
     }
@@ -107,6 +114,7 @@ mod tests {
         let known = KnownShared {
             files: [(job("a"), BTreeSet::from(["chk-a-1+kept".to_owned()]))].into(),
             in_flight: [SnapshotId::new("chk-a-2").unwrap()].into(),
+            ..KnownShared::default()
         };
         let jobs = [("a", false), ("b", true), ("c", true), ("d", true)].map(|(name, ended)| (job(name), ended)).into();
         let stray = |name: &str| Garbage::Shared(root.path().join("a").into(), name.to_owned());

@@ -142,12 +142,13 @@ impl TryFrom<pb::Source> for SourceSpec {
 
 impl From<&SinkSpec> for pb::Sink {
     fn from(sink: &SinkSpec) -> Self {
-        let SinkSpec { table, connector, metadata, primary_key } = sink;
+        let SinkSpec { table, connector, metadata, primary_key, ignores_update_before } = sink;
         Self {
             table: table.clone(),
             connector: Some(connector.into()),
             metadata: metadata_to_wire(metadata),
             primary_key: columns(primary_key),
+            ignores_update_before: *ignores_update_before,
         }
     }
 }
@@ -156,12 +157,13 @@ impl TryFrom<pb::Sink> for SinkSpec {
     type Error = Error;
 
     fn try_from(sink: pb::Sink) -> Result<Self> {
-        let pb::Sink { table, connector, metadata, primary_key } = sink;
+        let pb::Sink { table, connector, metadata, primary_key, ignores_update_before } = sink;
         Ok(Self {
             table,
             connector: required(connector, "connector")?.try_into()?,
             metadata: metadata_from_wire(metadata),
             primary_key: indices(primary_key),
+            ignores_update_before,
         })
     }
 }

@@ -90,6 +90,7 @@ fn sink() -> OperatorSpec {
         connector: connector(print::KIND),
         metadata: BTreeMap::from([(1, "key".to_owned())]),
         primary_key: vec![0, 1],
+        ignores_update_before: true,
     })
 }
 

@@ -26,6 +26,7 @@ pub(in crate::metadata) fn graph_to(stream: &str) -> JobGraph {
         connector: ConnectorSpec { kind: stream_store::KIND, options },
         metadata: BTreeMap::new(),
         primary_key: Vec::new(),
+        ignores_update_before: false,
     };
     JobGraph {
         name: "j".to_owned(),

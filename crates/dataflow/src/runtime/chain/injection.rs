@@ -9,6 +9,9 @@ use crate::element::{Batch, Watermark};
 use crate::operator::{Collector, Progress};
 use crate::runtime::handover::{Injection, NewerKeys};
 
+/// The input on which a sink receives corrections.
+pub(super) const CORRECTIONS: usize = 1;
+
 impl Node {
     /// Makes a sink drop the corrections that the results of new input have made obsolete.
     pub(crate) fn record_newer_keys_in(&mut self, keys: NewerKeys) {
@@ -29,7 +32,7 @@ impl Node {
         let keys = self.newer_keys.take();
         let needed = keys.as_ref().map_or_else(|| Ok(Some(corrections.clone())), |keys| keys.still_needed(corrections));
         if let Some(batch) = needed? {
-            self.process(Arrival { input: 0, batch, passed: Watermark::MIN }, flow)?;
+            self.process(Arrival { input: CORRECTIONS, batch, passed: Watermark::MIN }, flow)?;
         }
         self.newer_keys = keys;
         Ok(())

@@ -15,7 +15,7 @@ use weir_state::{Horizon, LocalCopies, read_state};
 use weir_types::changelog::Changelog;
 use weir_types::debloat::DebloatTarget;
 use weir_types::deployment::ChannelId;
-use weir_types::graph::{Exchange, Operator, OperatorSpec, Output, SourceSpec};
+use weir_types::graph::{Exchange, Operator, OperatorSpec, Output, SinkSpec, SourceSpec};
 use weir_types::ids::{OperatorId, OperatorUid};
 use weir_types::snapshot::{IN_FLIGHT_UID, SplitPosition};
 use weir_types::{Error, Result};
@@ -51,6 +51,7 @@ use crate::runtime::overtaking::OvertakingGate;
 use crate::runtime::plan::{Endpoint, SubtaskPlan};
 use crate::runtime::source_reader::{FileTable, Files, Pairing, ReaderRules, SourceCalls, SourceReader};
 use crate::runtime::spill::{Make, Spilling, StoredState};
+use crate::runtime::undo_log;
 use crate::runtime::written_keys::WrittenKeys;
 use crate::sink::{PeerSink, SinkContext};
 use crate::source::SourceContext;
@@ -291,28 +292,41 @@ impl<'a> Builder<'a> {
                 let rows = BatchLimits::default().rows;
                 Stage::Operator(Box::new(Unnest::new(spec.clone(), output, rows)))
             }
-            OperatorSpec::Sink(spec) => Stage::Sink(self.factory.sink(SinkContext {
-                spec: spec.clone(),
-                schema: Arc::clone(&operator.schema),
-                io: self.io.clone(),
-                store_address: self.plan.store_address.clone(),
-                job: self.plan.id.job.clone(),
-                uid: uid(operator)?,
-                subtask: self.plan.id.index.0,
-                parallelism: self.plan.chain.parallelism.get(),
-                attempt: self.plan.id.attempt.0,
-                retractions: Retractions::of(&self.plan.graph, operator.id, spec),
-                replaces_all: self.plan.replaces_all,
-                warnings: warnings.clone(),
-                rejections,
-                peers: PeerSink::all(&self.plan.graph, operator, spec),
-                has_marker: self.plan.markers,
-                has_checkpoints: self.plan.graph.options.checkpoint_interval_ms.is_some(),
-                debloat: match self.plan.graph.options.unaligned_after_ms() {
-                    Some(_) => self.debloat.with_short_queues(),
-                    None => self.debloat,
-                },
-            })?),
+            OperatorSpec::Sink(spec) => {
+                let sink = self.factory.sink(self.sink_context(operator, spec, warnings, rejections)?)?;
+                Stage::Sink(undo_log::around(self.plan, operator, self.io, warnings, sink).await?)
+            }
+        })
+    }
+
+    fn sink_context(
+        &self,
+        operator: &Operator,
+        spec: &SinkSpec,
+        warnings: &SourceWarnings,
+        rejections: Option<Rejections>,
+    ) -> Result<SinkContext> {
+        Ok(SinkContext {
+            spec: spec.clone(),
+            schema: Arc::clone(&operator.schema),
+            io: self.io.clone(),
+            store_address: self.plan.store_address.clone(),
+            job: self.plan.id.job.clone(),
+            uid: uid(operator)?,
+            subtask: self.plan.id.index.0,
+            parallelism: self.plan.chain.parallelism.get(),
+            attempt: self.plan.id.attempt.0,
+            retractions: Retractions::of(&self.plan.graph, operator.id, spec),
+            replaces_all: self.plan.replaces_all,
+            warnings: warnings.clone(),
+            rejections,
+            peers: PeerSink::all(&self.plan.graph, operator, spec),
+            has_marker: self.plan.markers,
+            has_checkpoints: self.plan.graph.options.checkpoint_interval_ms.is_some(),
+            debloat: match self.plan.graph.options.unaligned_after_ms() {
+                Some(_) => self.debloat.with_short_queues(),
+                None => self.debloat,
+            },
         })
     }
 
