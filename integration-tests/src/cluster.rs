@@ -355,6 +355,12 @@ impl Cluster {
         self.processes[name].addresses.get("exchange").expect("a TaskManager").to_string()
     }
 
+    /// Returns the URL at which a JobManager that was started with `postgres.address` serves the default namespace.
+    pub fn postgres_url(&self, name: &str) -> String {
+        let address = self.processes[name].addresses.get("postgres").expect("a listener for PostgreSQL clients");
+        format!("postgresql://weir@{address}/default")
+    }
+
     /// Returns the location of the cluster's CA files, which exist only with TLS.
     pub fn certificates(&self) -> Layout {
         Layout(self.dir.path().join("security"))

@@ -12,6 +12,7 @@ use weir_net::Security;
 use weir_service::http::RequestCheck;
 use weir_service::log::LogConfig;
 use weir_service::units::{ByteSize, TimeSpan};
+use weir_serving::{PostgresConfig, TablesConfig};
 use weir_storage::StorageConfig;
 use weir_types::location::Location;
 use weir_types::quota::{QuotaDefaults, QuotaLimits};
@@ -272,6 +273,10 @@ pub struct Config {
     pub cluster: ClusterConfig,
     /// HTTP: health, metrics, REST.
     pub http: HttpConfig,
+    /// The listener for PostgreSQL clients.
+    pub postgres: PostgresConfig,
+    /// The limits on reading materialized tables.
+    pub materialized_tables: TablesConfig,
     /// The stream store, `host:port`.
     pub store_address: String,
     /// TaskManager failure detection.
@@ -301,6 +306,8 @@ impl Default for Config {
             rpc: RpcConfig::default(),
             cluster: ClusterConfig::default(),
             http: HttpConfig::default(),
+            postgres: PostgresConfig::default(),
+            materialized_tables: TablesConfig::default(),
             store_address: "127.0.0.1:6124".to_owned(),
             heartbeat: HeartbeatConfig::default(),
             scheduling: SchedulingConfig::default(),
@@ -318,6 +325,7 @@ impl Default for Config {
 impl weir_service::config::Config for Config {
     fn validate(&self) -> Result<()> {
         self.functions.validate()?;
+        self.materialized_tables.validate()?;
         self.quota_defaults().job.check_for_job()?;
         if !(10..=3_600_000).contains(&self.snapshots.input_check_interval_ms) {
             return Err(Error::invalid("snapshots.input_check_interval_ms must be between 10 and 3600000"));

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use weir_net::child::SharedListener;
 use weir_net::{Listener, NodeName};
 use weir_replication::{Config as RaftConfig, Node, NodeId, Role, Status};
 use weir_service::http::Readiness;
@@ -21,6 +22,7 @@ use crate::config::{ClusterConfig, Config};
 use crate::handle::{LeaderNotice, leader_handle};
 use crate::leader::Leader;
 use crate::planning::Planner;
+use crate::query_server::QueryServer;
 use crate::snapshots::roots::probe_configured;
 use crate::{http, rpc};
 
@@ -57,6 +59,9 @@ pub struct Args {
     /// Serve health, metrics and REST (HTTP) on this address
     #[arg(long, value_name = "HOST:PORT")]
     pub http_listen: Option<String>,
+    /// Serve PostgreSQL clients on this address
+    #[arg(long, value_name = "HOST:PORT")]
+    pub postgres_listen: Option<String>,
     /// The stream store's address
     #[arg(long, value_name = "HOST:PORT")]
     pub store: Option<String>,
@@ -81,6 +86,9 @@ pub struct Args {
     /// Read one snapshot for the parent JobManager instead of serving
     #[arg(long, hide = true)]
     pub snapshot_worker: bool,
+    /// Answer queries over materialized tables for the parent JobManager instead of serving
+    #[arg(long, hide = true)]
+    pub query_server: bool,
     /// The options that all Weir servers share.
     #[command(flatten)]
     pub service: ServiceArgs,
@@ -97,6 +105,7 @@ impl Args {
             .set("data_dir", path(&self.data_dir))
             .set("rpc.address", self.listen.as_ref())
             .set("http.address", self.http_listen.as_ref())
+            .set("postgres.address", self.postgres_listen.as_ref())
             .set("store_address", self.store.as_ref())
             .set("snapshots.checkpoint_dir", path(&self.checkpoint_root))
             .set("snapshots.savepoint_dir", path(&self.savepoint_root))
@@ -113,9 +122,12 @@ pub fn start(args: &Args) -> Result<()> {
     if args.snapshot_worker {
         return http::run_snapshot_worker();
     }
+    if args.query_server {
+        return weir_serving::run();
+    }
     let runtime = weir_service::runtime::build("jobmanager", WORKERS)?;
     let shutdown = Shutdown::on_signals(&args.service, &runtime)?;
-    let Some(config) = weir_service::config::load::<Config>(PROGRAM, &args.service, &args.overrides())? else {
+    let Some(mut config) = weir_service::config::load::<Config>(PROGRAM, &args.service, &args.overrides())? else {
         return Ok(());
     };
     weir_service::log::init(PROGRAM, &config.log)?;
@@ -130,8 +142,16 @@ pub fn start(args: &Args) -> Result<()> {
         }
         let rpc = Listener::bind("rpc.address", &config.rpc.address, secured.as_ref()).await?;
         let http = Listener::bind("http.address", &config.http.address, secured.as_ref()).await?;
-        args.service.announce(&[("rpc", &rpc), ("http", &http)])?;
-        Box::pin(run(rpc, http, config, shutdown)).await
+        let mut postgres = None;
+        if let Some(address) = &mut config.postgres.address {
+            let listener = postgres.insert(Listener::bind("postgres.address", address, secured.as_ref()).await?);
+            // The cluster's status shows the port that was selected.
+            *address = listener.address()?.to_string();
+        }
+        let listeners =
+            [("rpc", &rpc), ("http", &http)].into_iter().chain(postgres.iter().map(|postgres| ("postgres", postgres)));
+        args.service.announce(&listeners.collect::<Vec<_>>())?;
+        Box::pin(serve(rpc, http, postgres, config, shutdown)).await
     });
     runtime.shutdown_timeout(FILES_TIMEOUT);
     ended
@@ -147,8 +167,20 @@ pub async fn run(
     config: Config,
     shutdown: Shutdown,
 ) -> Result<()> {
-    let (rpc, http): (Listener, Listener) = (rpc.into(), http.into());
-    let exposure = Exposure::of(rpc.is_secured(), &[rpc.address()?, http.address()?]);
+    serve(rpc.into(), http.into(), None, config, shutdown).await
+}
+
+async fn serve(
+    rpc: Listener,
+    http: Listener,
+    postgres: Option<Listener>,
+    config: Config,
+    shutdown: Shutdown,
+) -> Result<()> {
+    let addresses = [&rpc, &http].into_iter().chain(&postgres).map(Listener::address).collect::<Result<Vec<_>>>()?;
+    let exposure = Exposure::of(rpc.is_secured(), &addresses);
+    let postgres = postgres.map(SharedListener::new).transpose();
+    let postgres = postgres.map_err(|error| Error::io("could not listen for PostgreSQL clients", &error))?;
     let readiness = Readiness::new();
     let (notice, leader) = leader_handle();
     let authorizer = Authorizer::new(&config, leader.clone())?;
@@ -166,11 +198,13 @@ pub async fn run(
         authorizer.open(node.clone(), shutdown.clone());
         let members = members::Service::new(node.clone(), book.clone(), readiness.clone());
         let planner = Planner::new(node.clone(), StoreClient::connect(&config.store_address)?, &config, exposure)?;
+        let (query_server, supervisor) = QueryServer::new(&config, rpc.address()?, node.clone(), postgres);
+        let supervisor = tokio::spawn(supervisor.run());
         let server = tokio::spawn(rpc::serve(
             rpc,
             authorizer.clone(),
             leader,
-            planner.clone(),
+            (planner.clone(), query_server),
             members,
             service_slot,
             shutdown.clone(),
@@ -184,6 +218,7 @@ pub async fn run(
             refused = founders.refused(|| node.status().borrow().is_new()) => Err(refused),
         };
         shutdown.request();
+        supervisor.abort();
         // Release the requests that are waiting for a leader.
         drop(leadership);
         // Hands leadership to another member, if there is one. The gRPC server still receives that member's messages

@@ -121,6 +121,8 @@ pub(crate) enum Request {
     Policies(pb::ListPoliciesRequest, Answer<pb::ListPoliciesReply>),
     ReplicationSlots(pb::ListReplicationSlotsRequest, Answer<pb::ListReplicationSlotsReply>),
     Declare(Box<Declare>, Answer<()>),
+    /// Drops the materialized tables of a job that has ended.
+    DropTables(JobId, Answer<()>),
     Access(Box<AccessChange>, Answer<()>),
 }
 

@@ -22,6 +22,7 @@ mod inputs;
 mod leader;
 mod planning;
 mod planning_queue;
+mod query_server;
 mod rpc;
 mod schedule;
 mod snapshots;

@@ -25,6 +25,7 @@ use weir_sql::{FileSchemas, Joins, PlanContext, PlanStep, Planned};
 use weir_store_client::StoreClient;
 use weir_types::graph::{JobGraph, TableRows};
 use weir_types::ids::{JobId, RequestId};
+use weir_types::materialized::{self, MaterializedTable};
 use weir_types::migration::Tolerance;
 use weir_types::quota::or_default;
 use weir_types::restart::RestartStrategy;
@@ -258,8 +259,10 @@ impl Planner {
         let sql = request.sql.clone();
         let overrides = request.options.clone().into_iter().collect();
         let namespace = or_default(request.namespace.clone());
-        let (catalogue, functions) = self.node.read(|Machine(state)| {
-            (state.declared.of(&namespace), self.functions.as_ref().map(|access| access.resolver(state)))
+        let (catalogue, materialized_tables, functions) = self.node.read(|Machine(state)| {
+            let jobs = state.table_jobs().filter(|job| job.namespace == namespace);
+            let tables = jobs.flat_map(|job| MaterializedTable::all(&job.graph)).collect();
+            (state.declared.of(&namespace), tables, self.functions.as_ref().map(|access| access.resolver(state)))
         });
         let context = PlanContext {
             overrides,
@@ -267,6 +270,7 @@ impl Planner {
             job_index: request.job_index.map(|index| index as usize),
             job_name: request.name.clone().filter(|n| !n.is_empty()),
             catalogue,
+            materialized_tables,
             functions,
             session: request.session.clone().map(TryInto::try_into).transpose()?,
             client: Some(request.client.clone()).filter(|client| !client.is_empty()),
@@ -474,13 +478,16 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     planned.warnings.extend(source_warnings);
     planned.warnings.extend(planner.sampler.missing_columns(&graph).await);
     slots.hold_until(SlotProtector::Job(id.clone()));
-    let declared = request.session.into_iter().flat_map(|session| session.temporary);
+    let session = request.session.unwrap_or_default();
+    // ALTER MATERIALIZED TABLE plans the stored script again, without the session.
+    let database = weir_sql::use_statement(&session.database).filter(|_| materialized::has_tables(&graph));
+    let declared = session.temporary.into_iter().map(|declared| declared.text).chain(database);
     let job = NewJob {
         request: Some(request_id),
         id,
         name: graph.name.clone(),
         // The stored script is for display, so its secrets are masked.
-        sql: stored::shown_script(declared.map(|declared| declared.text), request.sql),
+        sql: stored::shown_script(declared, request.sql),
         owner: request.owner,
         namespace: request.namespace,
         graph,

@@ -37,6 +37,7 @@ pub mod pb {
     package!(data, "weir.data.v1");
     package!(diagnostics, "weir.diagnostics.v1");
     package!(results, "weir.results.v1");
+    package!(serving, "weir.serving.v1");
 }
 
 pub use convert::error::{from_status, to_status};

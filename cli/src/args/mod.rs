@@ -333,6 +333,9 @@ pub(crate) struct StartArgs {
     /// Port of the JobManager's API; the store and the HTTP endpoints use the next ports. 0 selects free ports
     #[arg(long, default_value_t = 6123, value_parser = clap::value_parser!(u16).range(..=65_532))]
     pub port: u16,
+    /// Port for PostgreSQL clients; default: 6132 with the default --port, else a free port
+    #[arg(long, value_name = "PORT")]
+    pub postgres_port: Option<u16>,
     /// Disable TLS and authentication, which gives every user of this machine full access
     #[arg(long)]
     pub unsecured: bool,

@@ -16,6 +16,9 @@ pub(crate) struct ClusterFile {
     pub jobmanager: String,
     /// HTTP address of the first JobManager.
     pub jobmanager_http: String,
+    /// The first JobManager's address for PostgreSQL clients. Clusters started by earlier releases have none.
+    #[serde(default)]
+    pub postgres: Option<String>,
     /// Address of the stream store.
     pub store: String,
     /// Whether the processes have certificates. Clusters started by earlier releases have none.

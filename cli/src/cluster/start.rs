@@ -30,6 +30,8 @@ const ASK_INTERVAL: Duration = Duration::from_millis(10);
 const JOBMANAGERS_MAX: u32 = 5;
 /// The file that records `--snapshots` for later starts.
 const SNAPSHOTS_FILE: &str = "snapshot-location";
+/// The default `--port`, and the port for PostgreSQL clients that goes with it.
+const DEFAULT_PORTS: (u16, u16) = (6123, 6132);
 
 /// Starts a cluster in `dir`, or restarts the exited processes of an existing one, and returns once it is ready.
 ///
@@ -62,7 +64,16 @@ pub(crate) async fn start(dir: &Path, args: &StartArgs) -> Result<ClusterFile> {
     let deadline = Instant::now() + START_TIMEOUT;
     // Restarted processes use the same security mode as those that are still running.
     let certificates = Certificates::open(&dir, left.as_ref().map_or(!args.unsecured, |left| left.secured))?;
-    let mut cluster = Starting { dir: &dir, args, certificates, jobmanagers, snapshots, deadline, started: Vec::new() };
+    let mut cluster = Starting {
+        dir: &dir,
+        args,
+        certificates,
+        jobmanagers,
+        snapshots,
+        deadline,
+        started: Vec::new(),
+        postgres: None,
+    };
     let is_new = left.is_none();
     let run = async {
         match left {
@@ -166,6 +177,8 @@ struct Starting<'a> {
     snapshots: Location,
     deadline: Instant,
     started: Vec<(Process, Started)>,
+    /// The first JobManager's address for PostgreSQL clients, once it is known.
+    postgres: Option<String>,
 }
 
 impl Starting<'_> {
@@ -188,8 +201,14 @@ impl Starting<'_> {
             process.http = started.addresses(self.deadline).await?.get("http")?.to_string();
         }
         let processes = self.started.iter().map(|(process, _)| process.clone()).collect();
-        let file =
-            ClusterFile { jobmanager, jobmanager_http: http, store, secured: self.certificates.is_some(), processes };
+        let file = ClusterFile {
+            jobmanager,
+            jobmanager_http: http,
+            postgres: self.postgres.clone(),
+            store,
+            secured: self.certificates.is_some(),
+            processes,
+        };
         file.write(self.dir)?;
         self.await_registrations(&file).await?;
         Ok(file)
@@ -197,6 +216,7 @@ impl Starting<'_> {
 
     /// Restarts the exited processes of a cluster at the addresses that the running ones know.
     async fn revive(&mut self, mut file: ClusterFile) -> Result<ClusterFile> {
+        self.postgres.clone_from(&file.postgres);
         let jobmanagers: Vec<String> = file.jobmanager.split(',').map(str::to_owned).collect();
         for index in 0..file.processes.len() {
             let Process { name, id, http } = file.processes[index].clone();
@@ -219,6 +239,7 @@ impl Starting<'_> {
                 self.launch(&name, &NodeName::Store, arguments, port_of(&file.store), port_of(&http)).await?;
             }
             file.processes[index] = self.started[launched].0.clone();
+            file.postgres.clone_from(&self.postgres);
             // Record this process now, in case a later one fails to start.
             file.write(self.dir)?;
         }
@@ -264,6 +285,7 @@ impl Starting<'_> {
             ("--checkpoint-root", self.snapshots.join("checkpoints").to_string()),
             ("--savepoint-root", self.snapshots.join("savepoints").to_string()),
             ("--store", store.to_owned()),
+            ("--postgres-listen", format!("127.0.0.1:{}", if number == 1 { self.postgres_port() } else { 0 })),
             // The servers run as the user, with the user's environment.
             ("--set", "access.admins_use_server_identity=true".to_owned()),
         ];
@@ -289,6 +311,12 @@ impl Starting<'_> {
         if self.args.port == 0 { 0 } else { self.args.port.saturating_add(n) }
     }
 
+    /// Returns the first JobManager's port for PostgreSQL clients, which a restart keeps.
+    fn postgres_port(&self) -> u16 {
+        let default = if self.args.port == DEFAULT_PORTS.0 { DEFAULT_PORTS.1 } else { 0 };
+        self.postgres.as_deref().map(port_of).or(self.args.postgres_port).unwrap_or(default)
+    }
+
     /// Starts a server, waits until it listens, and returns its API and HTTP addresses.
     async fn launch(
         &mut self,
@@ -308,6 +336,9 @@ impl Starting<'_> {
             _ => error.with_hint("If a port is in use, choose other ports with --port; --port 0 picks free ports."),
         })?;
         process.http = addresses.get("http")?.to_string();
+        if *node == NodeName::JobManager(1) {
+            self.postgres = Some(addresses.get("postgres")?.to_string());
+        }
         Ok((addresses.get("rpc")?.to_string(), process.http.clone()))
     }
 
@@ -396,6 +427,7 @@ mod tests {
         let file = ClusterFile { jobmanager, jobmanager_http, store, secured: true, processes: Vec::new() };
         file.write(dir.path()).unwrap();
         let args = StartArgs {
+            postgres_port: None,
             jobmanagers: None,
             taskmanagers: 1,
             slots: 1,

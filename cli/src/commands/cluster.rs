@@ -5,7 +5,7 @@ use weir_proto::pb::client::v1::{
     AddMemberRequest, ClusterStatusReply, ClusterStatusRequest, ListMembersRequest, RemoveMemberRequest,
 };
 use weir_types::{Error, Result};
-use weir_views::cluster::{Cluster, Member};
+use weir_views::cluster::{Cluster, Member, postgres_url};
 
 use crate::args::{ClusterCommand, Global, MembersCommand};
 use crate::cluster::file::{ClusterFile, Process};
@@ -22,15 +22,18 @@ pub(crate) async fn run(global: &Global, command: ClusterCommand) -> Result<()> 
             if global.json {
                 return output::print_json(&json!(file));
             }
+            let psql =
+                file.postgres.iter().map(|address| format!("Materialized tables: psql {}\n", postgres_url(address)));
             output::print(&format!(
                 "Cluster ready in {:.0?}: JobManager {}, {} TaskManagers, store {}.\nDashboard and API at \
-                 http://{}, logs in {}.\n",
+                 http://{}, logs in {}.\n{}",
                 begun.elapsed(),
                 file.jobmanager,
                 args.taskmanagers,
                 file.store,
                 file.jobmanager_http,
                 global.dir.join("log").display(),
+                psql.collect::<String>(),
             ))
         }
         ClusterCommand::Stop => {

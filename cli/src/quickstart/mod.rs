@@ -35,6 +35,7 @@ pub(crate) async fn run(global: &Global, args: QuickstartArgs) -> Result<()> {
     let input = Input::open(&args)?;
     let (dir, temporary) = directory(args.keep.as_ref())?;
     let start_args = StartArgs {
+        postgres_port: None,
         jobmanagers: Some(1),
         taskmanagers: TASK_MANAGERS,
         slots: SLOTS,

@@ -146,7 +146,9 @@ impl Session {
             match reply.and_then(|reply| reply.event) {
                 Some(Event::Job(job)) if job.is_query => {
                     self.separate()?;
-                    stall = Some(StallWatch::new(job.job_id.clone(), std::io::stderr().is_terminal()));
+                    // A query over materialized tables has no job.
+                    stall = (!job.job_id.is_empty())
+                        .then(|| StallWatch::new(job.job_id.clone(), std::io::stderr().is_terminal()));
                     let view = self.view(&job);
                     // For an unbounded query, the JobManager issues the ORDER BY warning.
                     if matches!(view, View::Changes) && !job.is_endless && !job.order.is_empty() {

@@ -38,6 +38,7 @@ impl TemporaryCluster {
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u32);
         let slots = cores.max(parallelism).max(SLOTS_MIN);
         let args = StartArgs {
+            postgres_port: None,
             jobmanagers: Some(1),
             taskmanagers: 1,
             slots,

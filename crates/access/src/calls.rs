@@ -90,6 +90,7 @@ pub const CALLS: &[Call] = &[
     call(CLIENT, "VerifySnapshot", OPERATOR).audited(),
     call(CLIENT, "AnnotateSnapshot", OPERATOR).audited(),
     call(CLIENT, "PlanRestore", DEVELOPER),
+    call(CLIENT, "OpenTables", DEVELOPER),
     call(CLIENT, "Submit", DEVELOPER).audited(),
     call(CLIENT, "ResumeJob", DEVELOPER).audited(),
     call(CLIENT, "UpdateJob", DEVELOPER).audited(),
@@ -221,8 +222,9 @@ mod tests {
     #[test]
     fn every_call_of_every_service_is_in_the_table_once_and_no_other() {
         let files = std::fs::read_dir(root().join("proto/proto")).unwrap();
-        let mut declared: Vec<_> =
-            files.flat_map(|file| declared(&std::fs::read_to_string(file.unwrap().path()).unwrap())).collect();
+        // The query server's service is on no listener, and only its parent process can call it.
+        let files = files.map(|file| file.unwrap().path()).filter(|path| !path.ends_with("serving.proto"));
+        let mut declared: Vec<_> = files.flat_map(|path| declared(&std::fs::read_to_string(path).unwrap())).collect();
         let mut listed: Vec<_> = CALLS.iter().map(|call| (call.service.to_owned(), call.name.to_owned())).collect();
         let missing: Vec<_> = declared.iter().filter(|call| !listed.contains(call)).collect();
         assert!(missing.is_empty(), "say in crates/access/src/calls.rs who may make {missing:?}");

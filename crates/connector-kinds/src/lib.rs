@@ -22,6 +22,7 @@ pub mod faker;
 pub mod filesystem;
 pub mod jdbc;
 pub mod kafka;
+pub mod materialized;
 pub mod mysql_cdc;
 pub mod nexmark;
 pub mod postgres_cdc;
@@ -60,6 +61,7 @@ pub const ALL: &[ConnectorKind] = &[
     blackhole::KIND,
     single_row::KIND,
     client::KIND,
+    materialized::KIND,
 ];
 
 /// Looks up a connector by name.
@@ -86,6 +88,11 @@ pub fn single_row() -> ConnectorSpec {
 pub fn results(name: Option<&str>) -> ConnectorSpec {
     let options = name.map(|name| (print::IDENTIFIER.to_owned(), name.to_owned()));
     ConnectorSpec { kind: print::KIND, options: options.into_iter().collect() }
+}
+
+/// Returns the sink that stands for a materialized table.
+pub fn materialized_table() -> ConnectorSpec {
+    ConnectorSpec { kind: materialized::KIND, options: BTreeMap::new() }
 }
 
 /// Returns the sink that delivers rows to the client that is waiting for `query`.

@@ -73,6 +73,7 @@ const CONNECTORS: &[(ConnectorKind, &dyn Runtime)] = &[
     (kinds::blackhole::KIND, &blackhole::Blackhole),
     (kinds::single_row::KIND, &single_row::SingleRow),
     (kinds::client::KIND, &client::Client),
+    (kinds::materialized::KIND, &blackhole::Blackhole),
 ];
 
 /// The part of a connector that runs on TaskManagers. Unsupported uses are rejected during planning, and again by the

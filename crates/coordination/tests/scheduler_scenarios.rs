@@ -161,6 +161,7 @@ fn plan(words: &[&str]) -> JobPlan {
         restart: strategy(value(words, "restart").unwrap_or("fixed")),
         recovered: recovered(words),
         predecessor: None,
+        outlives_input: false,
     }
 }
 

@@ -7,6 +7,7 @@ use weir_types::changelog::Changelog;
 use weir_types::dead_letters::ErrorMode;
 use weir_types::graph::{CalcSpec, JobGraph, OperatorSpec, SinkSpec};
 use weir_types::ids::OperatorId;
+use weir_types::materialized;
 use weir_types::update::ShadowRole;
 
 /// A sink does not wait for a barrier if checkpoints are further apart than this.
@@ -116,7 +117,8 @@ impl OutputNeeds {
     /// Analyses the sinks of a job for one source. `is_resumed` is set if an earlier attempt or job may have written rows.
     pub fn of(graph: &JobGraph, source: OperatorId, is_resumed: bool) -> Self {
         let mut specs = graph.operators.iter().map(|operator| &operator.spec);
-        let commits = specs.any(|spec| matches!(spec, OperatorSpec::Sink(sink) if is_exactly_once(sink)));
+        let commits = materialized::has_tables(graph)
+            || specs.any(|spec| matches!(spec, OperatorSpec::Sink(sink) if is_exactly_once(sink)));
         let uids = graph.operators.iter().filter_map(|operator| operator.uid.as_deref());
         let shadowed: BTreeSet<&str> = uids.filter_map(ShadowRole::parse).map(|(_, original)| original).collect();
         let is_rebuilding = !shadowed.is_empty();

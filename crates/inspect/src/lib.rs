@@ -5,6 +5,7 @@
 //! error that names the file and the offset.
 
 pub mod diff;
+pub mod engine;
 pub mod export;
 mod groups;
 pub mod names;

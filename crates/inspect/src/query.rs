@@ -10,14 +10,13 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
-use datafusion::catalog::memory::{MemoryCatalogProvider, MemorySchemaProvider};
-use datafusion::catalog::{CatalogProvider, SchemaProvider, Session, TableProvider};
+use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{DataFusionError, TableReference};
 use datafusion::datasource::MemTable;
 use datafusion::execution::SendableRecordBatchStream;
+use datafusion::execution::TaskContext;
 use datafusion::execution::context::{SQLOptions, SessionContext};
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
-use datafusion::execution::{SessionStateBuilder, TaskContext};
 use datafusion::logical_expr::{Expr, TableType};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
@@ -30,14 +29,10 @@ use weir_types::{Code, Error, Result};
 
 use crate::names::{self, Named, Target};
 use crate::table::{Columns, Table};
-use crate::{Snapshot, simplify, system};
+use crate::{Snapshot, engine, system};
 
 /// The default memory budget for a query's sorts, joins and aggregations.
 pub const MEMORY_BYTES_DEFAULT: usize = 256 << 20;
-
-/// The internal catalog and schema of unqualified tables, which user-supplied names do not resolve to.
-const CATALOG: &str = "$snapshots";
-const SCHEMA: &str = "$tables";
 
 /// A set of snapshots that can be queried.
 #[derive(Debug)]
@@ -100,32 +95,11 @@ impl Queries {
     }
 
     fn context(&self) -> Result<SessionContext> {
-        let mut config = SessionConfig::new()
-            .with_target_partitions(1)
-            .with_create_default_catalog_and_schema(false)
-            .with_default_catalog_and_schema(CATALOG, SCHEMA);
-        config.options_mut().sql_parser.enable_ident_normalization = false;
         let mut runtime = RuntimeEnvBuilder::new().with_memory_limit(self.memory_bytes, 1.0);
         if let Some(bytes) = self.spill_bytes {
             runtime = runtime.with_max_temp_directory_size(bytes);
         }
-        let state = SessionStateBuilder::new()
-            .with_config(config)
-            .with_runtime_env(runtime.build_arc().map_err(query_error)?)
-            .with_default_features()
-            .with_optimizer_rules(simplify::rules())
-            .build();
-        let context = SessionContext::new_with_state(state);
-        // Register Weir's implementations of the functions that this DataFusion build lacks.
-        let known = context.state().scalar_functions().clone();
-        for name in weir_functions::registry().names() {
-            if !known.contains_key(name) {
-                let function = weir_functions::registry().lookup(name).map(|definition| definition.name);
-                let function = weir_functions::registry().function(function.unwrap_or(name)).map_err(query_error)?;
-                context.register_udf(function.as_ref().clone());
-            }
-        }
-        Ok(context)
+        engine::context(SessionConfig::new(), runtime).map_err(query_error)
     }
 
     fn register(&self, context: &SessionContext, reference: TableReference) -> Result<()> {
@@ -139,25 +113,7 @@ impl Queries {
                 Arc::new(MemTable::try_new(batch.schema(), vec![vec![batch]]).map_err(query_error)?)
             }
         };
-        let catalog = reference.catalog().unwrap_or(CATALOG);
-        if context.catalog(catalog).is_none() {
-            context.register_catalog(catalog, Arc::new(MemoryCatalogProvider::new()));
-        }
-        let catalog: Arc<dyn CatalogProvider> =
-            context.catalog(catalog).ok_or_else(|| Error::internal("a catalog is missing"))?;
-        let name = reference.schema().unwrap_or(SCHEMA);
-        let schema: Arc<dyn SchemaProvider> = match catalog.schema(name) {
-            Some(schema) => schema,
-            None => {
-                let schema = Arc::new(MemorySchemaProvider::new());
-                catalog.register_schema(name, Arc::clone(&schema) as Arc<dyn SchemaProvider>).map_err(query_error)?;
-                schema
-            }
-        };
-        if !schema.table_exist(reference.table()) {
-            schema.register_table(reference.table().to_owned(), provider).map_err(query_error)?;
-        }
-        Ok(())
+        engine::register(context.state().catalog_list().as_ref(), &reference, provider).map_err(query_error)
     }
 
     /// Quotes the uids in `sql` that start with a digit, which would otherwise be parsed as numbers.
@@ -313,7 +269,8 @@ fn query_error(error: DataFusionError) -> Error {
     }
 }
 
-fn own_error(error: &(dyn std::error::Error + 'static)) -> Option<Error> {
+/// Returns the error of Weir that has caused `error`, if any.
+pub fn own_error(error: &(dyn std::error::Error + 'static)) -> Option<Error> {
     let mut cause = Some(error);
     while let Some(error) = cause {
         if let Some(own) = error.downcast_ref::<Error>() {

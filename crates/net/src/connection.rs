@@ -33,6 +33,11 @@ impl Connection {
         Self { stream, peer, preface: None, _place: place }
     }
 
+    /// Returns the other end of the connection.
+    pub fn peer(&self) -> &Peer {
+        &self.peer
+    }
+
     /// Makes the connection fail unless the client sends the HTTP/2 preface by `deadline`.
     pub(crate) fn with_preface_until(self, deadline: Instant) -> Self {
         Self { preface: Some((PREFACE_BYTES, Box::pin(tokio::time::sleep_until(deadline)))), ..self }

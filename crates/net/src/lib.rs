@@ -8,9 +8,11 @@
 //! Without certificates ([`Security`]), connections use plaintext and every peer is trusted.
 
 pub mod authority;
+pub mod child;
 pub mod grpc;
 pub mod http;
 pub mod outbound;
+pub mod postgres;
 
 mod budget;
 mod connection;

@@ -46,9 +46,9 @@ const HANDSHAKE: u8 = 22;
 /// A listening socket with optional TLS.
 #[derive(Debug)]
 pub struct Listener {
-    marker: Option<PortMarker>,
-    socket: TcpListener,
-    secured: Option<Secured>,
+    pub(crate) marker: Option<PortMarker>,
+    pub(crate) socket: TcpListener,
+    pub(crate) secured: Option<Secured>,
     greeting_timeout: Duration,
 }
 
@@ -170,7 +170,7 @@ impl Handshaker {
         None
     }
 
-    async fn greet(&self, stream: TcpStream, address: SocketAddr) -> io::Result<Connection> {
+    async fn greet(&self, mut stream: TcpStream, address: SocketAddr) -> io::Result<Connection> {
         // Ignore a failure, which only delays small messages.
         let _late = stream.set_nodelay(true);
         let mut peer = Peer {
@@ -189,6 +189,9 @@ impl Handshaker {
             false if !self.rates.admit(&peer, Instant::now().into_std()) => return Err(ErrorKind::QuotaExceeded.into()),
             false => Some(self.places.take(&peer, 1).ok_or(ErrorKind::QuotaExceeded)?),
         };
+        if self.protocol == Protocol::Postgres {
+            crate::postgres::negotiate_encryption(&mut stream, self.secured.is_some()).await?;
+        }
         let mut first = [0];
         let config = match &self.secured {
             Some(secured) if stream.peek(&mut first).await? == 1 && first == [HANDSHAKE] => {

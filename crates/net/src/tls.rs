@@ -22,6 +22,7 @@ use crate::name::NodeName;
 
 const HTTP_2: &[u8] = b"h2";
 const HTTP_1: &[u8] = b"http/1.1";
+const POSTGRES: &[u8] = b"postgresql";
 
 const SUPPORTED_ALGORITHMS: &str = "Weir supports RSA keys of 2048 to 4096 bits with SHA-256, SHA-384 or SHA-512, ECDSA keys on \
      P-256 or P-384 with SHA-256 or SHA-384, and Ed25519 keys, but not P-521 or ECDSA with SHA-512";
@@ -57,7 +58,7 @@ struct State {
 pub(crate) struct Loaded {
     pub(crate) name: Option<NodeName>,
     pub(crate) client: Arc<ClientConfig>,
-    servers: Option<[Arc<ServerConfig>; 2]>,
+    servers: Option<[Arc<ServerConfig>; 3]>,
 }
 
 /// The application protocol of a listener.
@@ -65,6 +66,7 @@ pub(crate) struct Loaded {
 pub(crate) enum Protocol {
     Grpc,
     Http,
+    Postgres,
 }
 
 impl Tls {
@@ -104,8 +106,12 @@ impl Tls {
 
 impl Loaded {
     pub(crate) fn server(&self, protocol: Protocol) -> Option<Arc<ServerConfig>> {
-        let [grpc, http] = self.servers.as_ref()?;
-        Some(if protocol == Protocol::Grpc { grpc } else { http }.clone())
+        let [grpc, http, postgres] = self.servers.as_ref()?;
+        Some(Arc::clone(match protocol {
+            Protocol::Grpc => grpc,
+            Protocol::Http => http,
+            Protocol::Postgres => postgres,
+        }))
     }
 }
 
@@ -169,7 +175,7 @@ impl Files {
             .with_single_cert(chain.clone(), private.clone_key())
             .map_err(other_key)?;
         server.send_tls13_tickets = 0;
-        let servers = [HTTP_2, HTTP_1].map(|protocol| {
+        let servers = [HTTP_2, HTTP_1, POSTGRES].map(|protocol| {
             let mut server = server.clone();
             server.alpn_protocols = vec![protocol.to_vec()];
             Arc::new(server)

@@ -113,6 +113,8 @@ pub struct Member<M> {
     pub(crate) election_ticks: usize,
     /// The index of the last applied entry.
     pub(crate) applied: u64,
+    /// Publishes `applied` before any read barrier that covers it is answered.
+    pub(crate) progress: watch::Sender<u64>,
     /// The term of the last entry applied.
     pub(crate) applied_term: u64,
     /// The number of messages dropped before reaching Raft.
@@ -166,6 +168,7 @@ impl<M: StateMachine> Member<M> {
             stopping: None,
             election_ticks: config.election_ticks,
             applied,
+            progress: watch::Sender::new(applied),
             applied_term: 0,
             dropped: 0,
         };

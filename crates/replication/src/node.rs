@@ -173,11 +173,17 @@ pub struct Node<M> {
     machine: Arc<RwLock<M>>,
     requests: mpsc::Sender<Request>,
     status: watch::Receiver<Status>,
+    applied: watch::Receiver<u64>,
 }
 
 impl<M> Clone for Node<M> {
     fn clone(&self) -> Self {
-        Self { machine: self.machine.clone(), requests: self.requests.clone(), status: self.status.clone() }
+        Self {
+            machine: self.machine.clone(),
+            requests: self.requests.clone(),
+            status: self.status.clone(),
+            applied: self.applied.clone(),
+        }
     }
 }
 
@@ -199,13 +205,14 @@ impl<M: StateMachine> Node<M> {
         let (transport, pulse) = Pulse::new(&config, Box::new(transport));
         let (member, shared) = Member::open(&config, files, machine, Box::new(transport))?;
         pulse.start(shared.status.clone())?;
+        let applied = member.progress.subscribe();
         let (requests, queue) = mpsc::channel(QUEUE_MAX);
         std::thread::Builder::new()
             .name("raft".to_owned())
             .spawn(move || driver::run(member, queue, config.tick))
             .map_err(|error| UserError::io("could not start the raft thread", &error))?;
         let Shared { machine, status } = shared;
-        Ok(Self { machine, requests, status })
+        Ok(Self { machine, requests, status, applied })
     }
 
     /// Proposes a command and returns its result once it is durable and applied.
@@ -306,6 +313,11 @@ impl<M: StateMachine> Node<M> {
     /// Returns a watch channel for this node's status.
     pub fn status(&self) -> watch::Receiver<Status> {
         self.status.clone()
+    }
+
+    /// Returns a watch channel for the index of the last applied entry. The state always includes that entry.
+    pub fn applied(&self) -> watch::Receiver<u64> {
+        self.applied.clone()
     }
 
     /// Waits until this node is the leader and is serving, and returns its term.

@@ -60,6 +60,7 @@ impl<M: StateMachine> Member<M> {
         self.apply(light.take_committed_entries())?;
         self.raft.advance_apply_to(self.applied);
 
+        self.progress.send_if_modified(|published| std::mem::replace(published, self.applied) != self.applied);
         self.finish_barriers();
         self.abandon_pending_unless_leading();
         Ok(())

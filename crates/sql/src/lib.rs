@@ -52,6 +52,7 @@ pub use explain::with_current_parallelism;
 pub use optimize::Joins;
 pub use planner::jobs::UID_ALIAS;
 pub use planner::limits::run as run_within_limits;
+pub use planner::materialized::{alter_script, materialized_definition, use_statement};
 pub use planner::replication::replication_statement;
 pub use planner::{PlanContext, PlanStep, Planned, Presentation, TableUse, plan, plan_step};
 pub use relations::text::text as expression_text;
@@ -63,6 +64,7 @@ pub use settings::{
 pub use syntax::assignments::{assigned_settings, check_tokens};
 pub use syntax::jobs::JobStatement;
 pub use syntax::masking::without_secrets;
+pub use syntax::materialized::{DefinitionText, TableAction, TableStatement};
 pub use syntax::normal_form::significant_tokens;
 pub use syntax::parameters::bind_parameters;
 pub use tables::inferred::FileSchemas;

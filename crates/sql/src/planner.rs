@@ -9,6 +9,7 @@ mod inherited;
 mod job_control;
 pub(crate) mod jobs;
 pub(crate) mod limits;
+pub(crate) mod materialized;
 mod presentation;
 pub(crate) mod replication;
 mod staging;
@@ -29,6 +30,7 @@ use weir_types::declared::{Declaration, DeclarationChange, Session};
 use weir_types::function::FunctionResolver;
 use weir_types::graph::{ConnectorSpec, JobGraph, SinkSpec, TableRows};
 use weir_types::ids::OperatorUid;
+use weir_types::materialized::MaterializedTable;
 use weir_types::restore::ClaimMode;
 use weir_types::{Code, Error, Result};
 
@@ -63,6 +65,8 @@ pub struct PlanContext {
     pub job_name: Option<String>,
     /// The persistent declarations, which are visible to all scripts.
     pub catalogue: Vec<Declaration>,
+    /// The materialized tables of the namespace.
+    pub materialized_tables: Vec<MaterializedTable>,
     /// The state of the SQL shell session, if the script is a statement from the shell.
     pub session: Option<Session>,
     /// The name under which a client fetches a query's rows. If `None`, the TaskManagers print the rows.
@@ -110,7 +114,7 @@ pub struct Planned {
     pub claim_mode: ClaimMode,
     /// The snapshot that the options name for the job.
     pub restore: RestoreOptions,
-    /// The statement that the JobManager must execute, if the script is `SHOW JOBS` or `STOP JOB`.
+    /// The statement that the JobManager must execute, if the script controls an existing job or its tables.
     pub job_statement: Option<JobStatement>,
     /// Whether a restored job keeps the join order of its snapshot.
     pub keeps_joins: bool,
@@ -209,7 +213,8 @@ fn plan_after(
 ) -> Result<Planned> {
     let places = inherited.places();
     let database = places.current().to_owned();
-    let own = script::parse(script, places)?;
+    let mut own = script::parse(script, places)?;
+    materialized::resolve_replacement(&mut own, context);
     let count = own.len();
     let job_statement = job_control::statement(&own, context)?;
     let mut statements = inherited.statements();
@@ -227,6 +232,7 @@ fn plan_after(
     planner.catalog.inference.schemas.clone_from(&context.file_schemas);
     planner.catalog.inference.request = Rc::clone(request);
     planner.catalog.functions.resolver.clone_from(&context.functions);
+    planner.inherit_materialized()?;
     planner.inherit(&inherited, statements);
     inherited.remarks.into_iter().for_each(|remark| planner.catalog.remark(remark));
     for Statement { location, mut kind, hints } in own {
@@ -238,6 +244,7 @@ fn plan_after(
         all_taken(&planner.catalog.hints)?;
     }
     planner.check_replication_is_alone()?;
+    planner.share_materialized_rows();
     planner.copy_expected_rows()?;
     Ok(Planned { job_statement, ..planner.finish(count, script::is_temporary(script))? })
 }
@@ -264,6 +271,8 @@ struct Planner<'a> {
     weighed: RefCell<BTreeMap<String, ConnectorSpec>>,
     /// The definition from which the first `writes` were derived.
     replication: Option<Replication>,
+    /// The materialized tables that the script creates, each with its `FRESHNESS` in milliseconds.
+    freshness: BTreeMap<String, Option<u64>>,
 }
 
 impl<'a> Planner<'a> {
@@ -285,6 +294,7 @@ impl<'a> Planner<'a> {
             presentation: Presentation::default(),
             weighed: RefCell::default(),
             replication: None,
+            freshness: BTreeMap::new(),
         })
     }
 
@@ -320,6 +330,7 @@ impl<'a> Planner<'a> {
             StatementKind::Places(places) => self.catalog.places = places.clone(),
             StatementKind::DropDatabase { name, cascade, places } => self.drop_database(name, *cascade, places)?,
             StatementKind::CreateView(view) => self.create_view(view, at)?,
+            StatementKind::CreateMaterialized(table) => self.create_materialized(table, at)?,
             StatementKind::Drop { what, name, if_exists } => self.drop(what, name, *if_exists)?,
             StatementKind::Set { key, value } => {
                 self.set.insert(key.clone(), value.clone());
@@ -365,6 +376,7 @@ impl<'a> Planner<'a> {
     /// Looks up the target table of an INSERT and checks that it is writable.
     fn written_table(&self, name: &Ident) -> Result<Arc<Table>> {
         let at = name.span.start;
+        self.check_not_materialized(name, "written")?;
         let table = match self.catalog.find(name)? {
             Some(Entry::Table(table, _)) => table,
             Some(Entry::View(_)) => {

@@ -66,6 +66,8 @@ pub(crate) struct Settings {
     pub(crate) restore: RestoreOptions,
     /// The options of user-defined functions.
     pub(crate) functions: FunctionSettings,
+    /// The checkpoint interval, unless it is the default.
+    pub(crate) explicit_interval_ms: Option<u64>,
     is_unaligned: bool,
     /// The time for which an unaligned checkpoint tries to stay aligned.
     aligned_timeout_ms: u64,
@@ -263,6 +265,7 @@ const TEXTS: &[TextKey] = &[
 const SPANS: &[SpanKey] = &[
     ("execution.checkpointing.interval", "a duration such as '10 s', or '0' for none", |settings, ms| {
         settings.options.checkpoint_interval_ms = positive(ms);
+        settings.explicit_interval_ms = positive(ms);
         Some(())
     }),
     ("execution.checkpointing.timeout", "a duration such as '10 min'", |settings, ms| {

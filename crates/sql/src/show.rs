@@ -55,7 +55,9 @@ pub(crate) fn tables(
     };
     let broken = catalog.broken.iter().filter(|(_, broken)| with_tables || broken.kind == ObjectKind::View);
     let shown: BTreeSet<&String> = shown.map(|(name, _)| name).chain(broken.map(|(name, _)| name)).collect();
-    let shown = shown.into_iter().filter(|name| own(name));
+    let materialized = catalog.materialized.keys().filter(|_| with_tables);
+    let shown: BTreeSet<&String> = shown.into_iter().chain(materialized).filter(|name| own(name)).collect();
+    let shown = shown.into_iter();
     let column = if with_tables { "table name" } else { "view name" };
     names(
         column,

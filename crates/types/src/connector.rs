@@ -288,6 +288,8 @@ pub struct Descriptor {
     pub in_store: bool,
     /// Whether the connector is reserved for the planner and cannot be named in a table definition.
     pub is_internal: bool,
+    /// Whether the sink stands for a [materialized table](crate::materialized), whose rows are in the job's state.
+    pub is_materialized: bool,
 }
 
 /// The meaning of `PARTITIONED BY` for a connector.
@@ -327,6 +329,7 @@ impl Descriptor {
             partitions: Partitions::None,
             in_store: false,
             is_internal: false,
+            is_materialized: false,
         }
     }
 

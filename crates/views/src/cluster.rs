@@ -14,6 +14,8 @@ views! {
         term: u64 = status.term,
         store: String = status.store_address.clone(),
         checkpoint_root: String = status.checkpoint_root.clone(),
+        /// The URL at which PostgreSQL clients reach the leader, if it serves them.
+        postgres_url: Option<String> = non_empty(&status.postgres_address).map(|address| postgres_url(&address)),
         task_managers: Vec<TaskManager> = list(&status.task_managers),
         security_warning: Option<String> = non_empty(&status.security_warning),
     }
@@ -55,6 +57,11 @@ views! {
         jobs_unhealthy: usize = jobs.iter().filter(|job| crate::jobs::is_healthy(job) == Some(false)).count(),
         security_warning: Option<String> = non_empty(&status.security_warning),
     }
+}
+
+/// Returns the URL of the default namespace at a listener for PostgreSQL clients. The user name has no effect.
+pub fn postgres_url(address: &str) -> String {
+    format!("postgresql://weir@{address}/default")
 }
 
 fn count_by_state(jobs: &[pb::JobSummary]) -> BTreeMap<String, u64> {

@@ -8,6 +8,7 @@ mod failures;
 mod jdbc;
 mod jobmanagers;
 mod manual;
+mod materialized;
 mod python;
 mod query_changes;
 mod released;

@@ -1,7 +1,7 @@
 //! Runs the `console` blocks of the README and the tutorial in a shell, and compares their output with the pages.
 //!
-//! The commands run as written, except that the cluster uses free ports, and the snapshot ids on the page are replaced
-//! with the actual ones. Ids, ports, wall-clock times, durations and sizes are masked before the comparison.
+//! The commands run as written, except that the cluster uses free ports, and the snapshot ids and URLs on the page are
+//! replaced with the actual ones. Ids, ports, wall-clock times, durations and sizes are masked before the comparison.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,6 +11,9 @@ use std::process::{Command, Output};
 use regex::Regex;
 use tempfile::TempDir;
 use weir_integration_tests::cluster::{DEADLINE, binary_path};
+use weir_testkit::programs::{find_installed, installed};
+
+use crate::support::capture::becomes;
 
 /// The working directory that the pages show.
 const DOCUMENTED_DIRECTORY: &str = "/tmp/weir-tutorial";
@@ -60,7 +63,9 @@ struct Shell {
 
 impl Shell {
     fn run(&self, command: &str) -> Output {
-        let path = format!("{}:{}", binary_path("").display(), std::env::var("PATH").expect("a PATH"));
+        let clients = find_installed("postgres").unwrap_or_default().join("bin");
+        let path =
+            format!("{}:{}:{}", binary_path("").display(), std::env::var("PATH").expect("a PATH"), clients.display());
         let mut shell = Command::new("timeout");
         shell.arg(DEADLINE.as_secs().to_string()).args(["sh", "-c", &format!("exec 2>&1\n{command}")]);
         shell.env_clear().env("PATH", path).env("HOME", self.directory.path()).current_dir(self.directory.path());
@@ -92,17 +97,21 @@ fn follow(page: &str) {
         let output = output.trim_end().replace(directory.to_str().expect("UTF-8"), DOCUMENTED_DIRECTORY);
         masks.iter().fold(output, |output, (pattern, mask)| pattern.replace_all(&output, *mask).into_owned())
     };
-    let savepoint_id = regex("sp-[0-9a-f]{8}-[0-9]+");
+    let variable = regex("sp-[0-9a-f]{8}-[0-9]+|postgresql://\\S+");
     let mut replacements = BTreeMap::from([("cluster start".to_owned(), "cluster start --port 0".to_owned())]);
     let steps = steps(&page);
     assert!(!steps.is_empty(), "the page has no commands");
     for step in steps {
         let command = replacements.iter().fold(step.command, |command, (from, to)| command.replace(from, to));
+        if command.starts_with("psql") {
+            // A materialized table shows a prefix of its input until its job has caught up.
+            becomes(masked(&step.output), || masked(&String::from_utf8_lossy(&shell.run(&command).stdout)));
+        }
         let result = shell.run(&command);
         let output = String::from_utf8(result.stdout).expect("UTF-8");
         assert!(result.status.success(), "{command} failed with {}:\n{output}", result.status);
         assert_eq!(masked(&output), masked(&step.output), "{command} printed:\n{output}");
-        for (documented, actual) in savepoint_id.find_iter(&step.output).zip(savepoint_id.find_iter(&output)) {
+        for (documented, actual) in variable.find_iter(&step.output).zip(variable.find_iter(&output)) {
             replacements.insert(documented.as_str().to_owned(), actual.as_str().to_owned());
         }
     }
@@ -110,7 +119,9 @@ fn follow(page: &str) {
 
 #[test]
 fn the_commands_of_the_readme_print_their_documented_output() {
-    follow("README.md");
+    if installed("postgres").is_some() {
+        follow("README.md");
+    }
 }
 
 #[test]

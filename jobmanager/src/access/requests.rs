@@ -286,6 +286,7 @@ requests! {
         once as "submit" ignoring [owner];
     pb::ExecuteRequest: |r| new("statement".to_owned(), &mut r.namespace, None).id(&mut r.request_id).owner(&mut r.owner),
         once as "execute" ignoring [owner, session];
+    pb::OpenTablesRequest: |r| new("materialized tables".to_owned(), &mut r.namespace, None);
     pb::UploadArtifactRequest: |r| new(format!("artifact {:.64}", r.hash), &mut r.namespace, None).owner(&mut r.owner);
     pb::ImportSnapshotRequest: |r| new(format!("directory {}", r.directory), &mut r.namespace, None)
         .id(&mut r.request_id).owner(&mut r.owner).directory(Some(&mut r.directory)),

@@ -148,3 +148,11 @@ fn cancellation(job: &JobRecord) -> Option<Result<()>> {
         _ => None,
     }
 }
+
+pub(super) fn on_tables_dropped(cx: &mut Context, job: JobId, reply: Reply, to: Answer<()>) {
+    let outcome = reply.clone().map(drop);
+    if outcome.is_ok() {
+        cx.dispatch(CoreEvent::Committed(leader::Then::Changed(job), reply));
+    }
+    answer(to, outcome);
+}

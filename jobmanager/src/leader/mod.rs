@@ -93,6 +93,8 @@ enum Then {
     QuotaSet(RequestId, QuotaLevel, Answer<pb::SetQuotaReply>),
     /// The job no longer waits for its sinks, and is cancelled next.
     Detached(JobId, Answer<pb::JobDetail>),
+    /// Removes the checkpoints of a job whose tables were dropped, and responds.
+    TablesDropped(JobId, Answer<()>),
     /// Cancels the subtasks of a job that is now suspended, and responds.
     Suspended(JobId, Answer<pb::JobDetail>),
     /// Responds with the update that has been started or cancelled, and with the planner's warnings.
@@ -261,6 +263,7 @@ impl Leader {
             Then::QuotaSet(_, level, to) => quotas::on_quota_set(&self.cx, level, reply, to),
             Then::Suspended(job, to) => suspension::on_suspended(&mut self.cx, &self.samples, &job, reply, to),
             Then::Detached(job, to) => self.job_requests.on_detached(&mut self.cx, &self.samples, job, reply, to),
+            Then::TablesDropped(job, to) => jobs::on_tables_dropped(&mut self.cx, job, reply, to),
             Then::Update(job, warnings, to) => updates::on_update_committed(&mut self.cx, &job, warnings, reply, to),
             Then::Resync(job) => self.resyncs.on_resync_begun(&mut self.cx, &job, reply.map(drop)),
             Then::Done(to) => answer(to, reply.map(drop)),

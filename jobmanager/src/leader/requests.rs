@@ -75,6 +75,9 @@ impl Leader {
                 answer(to, Ok(super::input_views::list_slots(&self.cx, &request)))
             }
             Request::Declare(declare, to) => self.cx.commit(Command::Declare(declare), Then::Done(to)),
+            Request::DropTables(job, to) => {
+                self.cx.commit(Command::DropTables { job: job.clone() }, Then::TablesDropped(job, to))
+            }
             Request::Access(change, to) => self.cx.commit(Command::Access(change), Then::Done(to)),
         }
     }

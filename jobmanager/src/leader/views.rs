@@ -31,6 +31,7 @@ pub(super) fn status_view(cx: &Context, sessions: &Sessions) -> pb::ClusterStatu
         store_address: cx.services().config.store_address.clone(),
         checkpoint_root: cx.services().checkpoint_root.clone(),
         task_managers: sessions.task_managers_view(cx),
+        postgres_address: cx.services().config.postgres.address.clone().unwrap_or_default(),
         security_warning: cx.services().config.security.warning(crate::daemon::UNSECURED).unwrap_or_default(),
     }
 }

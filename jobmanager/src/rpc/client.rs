@@ -126,6 +126,24 @@ impl Client for Service {
         Ok(Response::new(Box::pin(replies)))
     }
 
+    type OpenTablesStream = Pin<Box<dyn Stream<Item = Result<pb::OpenTablesReply, Status>> + Send>>;
+
+    async fn open_tables(
+        &self,
+        request: Request<pb::OpenTablesRequest>,
+    ) -> Result<Response<Self::OpenTablesStream>, Status> {
+        let (call_context, mut request) = visited(request)?;
+        self.authorizer.admit(&call_context, &mut request).await.map_err(status)?;
+        // Only the leader is certain to have applied every entry that any reader has seen.
+        self.leader.events().await.map_err(status)?;
+        let log_index = *self.planner.node().applied().borrow();
+        let reply =
+            futures::stream::iter([Ok(pb::OpenTablesReply { log_index, user: call_context.caller.user.clone() })]);
+        let replies = futures::StreamExt::chain(reply, futures::stream::pending());
+        let shutdown = self.shutdown.clone();
+        Ok(Response::new(Box::pin(futures::StreamExt::take_until(replies, async move { shutdown.requested().await }))))
+    }
+
     async fn plan_restore(
         &self,
         request: Request<pb::SubmitRequest>,

@@ -6,6 +6,7 @@ use serde_json::json;
 use weir_access::{CallContext, calls};
 use weir_proto::pb::client::v1 as pb;
 use weir_sql::{JobStatement, Planned, RESTORE_PATHS};
+use weir_types::quota::or_default;
 use weir_types::{Error, Result};
 
 use super::statements::Statements;
@@ -19,13 +20,17 @@ impl Statements {
         statement: JobStatement,
         submission: pb::SubmitRequest,
     ) -> Result<pb::StatementDone> {
-        let pb::SubmitRequest { request_id, owner, namespace, session, .. } = submission;
+        let pb::SubmitRequest { request_id, owner, namespace, session, .. } = submission.clone();
         let namespace = (!namespace.is_empty()).then_some(namespace);
         let mut done = pb::StatementDone { session, ..Default::default() };
         match statement {
             JobStatement::Show => {
                 let request = pb::ListJobsRequest { namespace, ..Default::default() };
                 list(&self.authorizer.jobs(&as_call(context, "ListJobs")?, request).await?.jobs, &mut done);
+            }
+            JobStatement::ShowTables => self.list_tables(&or_default(submission.namespace), &mut done),
+            JobStatement::Table(statement) => {
+                Box::pin(self.control_table(context, statement, &submission, &mut done)).await?
             }
             JobStatement::Cancel(job) => {
                 let request = pb::JobRequest { request_id, job, namespace, ..Default::default() };
@@ -97,7 +102,7 @@ fn apply_restore_options(planned: &Planned, request: &mut pb::SubmitRequest) -> 
 }
 
 /// Returns the context that the caller would have in the call `name`.
-fn as_call(context: &CallContext, name: &str) -> Result<CallContext> {
+pub(super) fn as_call(context: &CallContext, name: &str) -> Result<CallContext> {
     let call = calls::find(calls::CLIENT, name).ok_or_else(|| Error::internal(format!("there is no call {name}")))?;
     Ok(CallContext { call, ..context.clone() })
 }

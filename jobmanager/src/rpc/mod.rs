@@ -7,6 +7,7 @@ mod coordinator;
 mod job_statements;
 mod results;
 mod statements;
+mod table_statements;
 mod tokens;
 mod verification;
 
@@ -30,6 +31,7 @@ use crate::cluster::members;
 use crate::event::{Answer, Event};
 use crate::handle::{LeaderHandle, gone};
 use crate::planning::Planner;
+use crate::query_server::QueryServer;
 pub(crate) use client::Service;
 use results::Results;
 use statements::Statements;
@@ -55,7 +57,7 @@ pub(crate) async fn serve(
     listener: Listener,
     authorizer: Authorizer,
     handle: LeaderHandle,
-    planner: Planner,
+    (planner, query_server): (Planner, QueryServer),
     members: members::Service,
     service_slot: ServiceSlot,
     shutdown: Shutdown,
@@ -67,6 +69,7 @@ pub(crate) async fn serve(
         planner: planner.clone(),
         results: results.clone(),
         node: planner.node(),
+        query_server,
     };
     let clients = Service {
         authorizer: authorizer.clone(),

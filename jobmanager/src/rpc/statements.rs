@@ -36,6 +36,7 @@ use crate::disconnect;
 use crate::event::{Event, Request as Asked};
 use crate::handle::LeaderHandle;
 use crate::planning::{Ahead, Planner};
+use crate::query_server::QueryServer;
 
 /// The intervals for polling a query's job state: while no rows arrive, and after the last row has arrived.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -59,6 +60,7 @@ pub(super) struct Statements {
     pub(super) planner: Planner,
     pub(super) results: Results,
     pub(super) node: Node<Machine>,
+    pub(super) query_server: QueryServer,
 }
 
 impl Statements {
@@ -86,6 +88,9 @@ impl Statements {
             reply?;
             let done = pb::StatementDone { session: submission.session, ..pb::StatementDone::default() };
             return Ok(replies(vec![Said::Done(done)]));
+        }
+        if let Some(replies) = Box::pin(self.query_tables(&call_context, &submission)).await? {
+            return Ok(replies);
         }
         let reach = self.authorizer.reach(&call_context, &submission.namespace);
         let planned = self.planner.plan(&submission, &reach).await.and_then(|planned| {

@@ -82,6 +82,7 @@ pub fn encode_command(now: Millis, command: &Command) -> Vec<u8> {
             Wire::OutputSettled(pb::OutputSettled { job: job.to_string(), pending: Some(settlement.clone().into()) })
         }
         Command::BeginOutput { job } => Wire::BeginOutput(pb::JobOutput { job: job.to_string() }),
+        Command::DropTables { job } => Wire::DropTables(pb::DropTables { job: job.to_string() }),
         Command::DetachOutput { job } => Wire::DetachOutput(pb::JobOutput { job: job.to_string() }),
         Command::Finish { job, transactions, row_counts } => Wire::Finish(pb::Finish {
             job: job.to_string(),
@@ -195,6 +196,7 @@ pub fn decode_command(bytes: &[u8]) -> Result<(Millis, Command)> {
             Command::OutputSettled { job: JobId::new(job)?, settlement: required("pending", pending)?.into() }
         }
         Wire::BeginOutput(pb::JobOutput { job }) => Command::BeginOutput { job: JobId::new(job)? },
+        Wire::DropTables(pb::DropTables { job }) => Command::DropTables { job: JobId::new(job)? },
         Wire::DetachOutput(pb::JobOutput { job }) => Command::DetachOutput { job: JobId::new(job)? },
         Wire::Finish(pb::Finish { job, transactions, row_counts }) => Command::Finish {
             job: JobId::new(job)?,

@@ -157,6 +157,7 @@ impl From<&JobRecord> for pb::Job {
             allow_duplicates,
             versions,
             import,
+            has_released_tables,
         } = job;
         Self {
             new_job: Some(pb::NewJob {
@@ -196,6 +197,7 @@ impl From<&JobRecord> for pb::Job {
             version_history: history_to_json(&versions.history),
             previous_plan: versions.previous.as_deref().map(Into::into),
             imported: import.as_ref().map(Into::into),
+            has_released_tables: *has_released_tables,
         }
     }
 }
@@ -230,6 +232,7 @@ impl TryFrom<pb::Job> for JobRecord {
             version_history,
             previous_plan,
             imported,
+            has_released_tables,
         } = job;
         let NewJob {
             request: _,
@@ -282,6 +285,7 @@ impl TryFrom<pb::Job> for JobRecord {
             allow_duplicates,
             versions: versions_from_pb(version_history.as_deref(), previous_plan)?,
             import: imported.map(TryInto::try_into).transpose()?,
+            has_released_tables,
         })
     }
 }

@@ -343,6 +343,7 @@ fn decisions_about_output_survive_the_log_and_its_snapshots() {
         Command::OutputSettled { job: job(1), settlement: pending.clone() },
         Command::BeginOutput { job: job(1) },
         Command::DetachOutput { job: job(1) },
+        Command::DropTables { job: job(1) },
         Command::Finish { job: job(1), transactions: transactions(), row_counts: Vec::new() },
         Command::OutputLost { job: job(1), settlement: Some(pending.clone()), failure },
     ] {

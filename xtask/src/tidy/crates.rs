@@ -12,7 +12,7 @@ use super::has_word;
 use crate::run;
 
 /// Which of the workspace's own crates each one may link. Lower layers first; binaries never link each other.
-const MAY_LINK: [(&str, &[&str]); 38] = [
+const MAY_LINK: [(&str, &[&str]); 39] = [
     ("weir-time-zones", &[]),
     ("weir-types", &["weir-time-zones"]),
     ("weir-durable", &["weir-types"]),
@@ -34,6 +34,10 @@ const MAY_LINK: [(&str, &[&str]); 38] = [
     ("weir-state", &["weir-types", "weir-storage", "weir-durable", "weir-functions"]),
     ("weir-migration", &["weir-types", "weir-functions", "weir-sql", "weir-state"]),
     ("weir-inspect", &["weir-types", "weir-functions", "weir-state"]),
+    (
+        "weir-serving",
+        &["weir-types", "weir-inspect", "weir-net", "weir-proto", "weir-service", "weir-state", "weir-storage"],
+    ),
     ("weir-views", &["weir-types", "weir-proto", "weir-state"]),
     ("weir-dataflow", &["weir-types", "weir-functions", "weir-state"]),
     ("weir-formats", &["weir-types", "weir-connector-kinds", "weir-functions", "weir-storage"]),
@@ -97,6 +101,7 @@ const MAY_LINK: [(&str, &[&str]); 38] = [
             "weir-state",
             "weir-store-client",
             "weir-inspect",
+            "weir-serving",
             "weir-views",
             "weir-workers",
         ],
@@ -179,7 +184,7 @@ const PURE: [&str; 3] = ["weir-types", "weir-connector-kinds", "weir-coordinatio
 
 /// The paths that may use wire types (`pb` of weir-proto): the process boundaries, where messages are sent and
 /// received. All other code uses domain types. Tests are exempt, because they act as the peer.
-const EDGES: [&str; 21] = [
+const EDGES: [&str; 24] = [
     // Clients of a cluster.
     "benches/src/",
     "cli/src/",
@@ -204,6 +209,10 @@ const EDGES: [&str; 21] = [
     "jobmanager/src/leader/",
     "jobmanager/src/planning.rs",
     "jobmanager/src/planning/updates.rs",
+    // A JobManager and its query server.
+    "jobmanager/src/query_server.rs",
+    "crates/serving/src/leader.rs",
+    "crates/serving/src/server.rs",
     // The simulated JobManager encodes its messages to measure their cost.
     "crates/simulation/src/cluster/cost.rs",
 ];

@@ -149,6 +149,11 @@ pub enum Command {
         /// The job.
         job: JobId,
     },
+    /// Drops the materialized tables of a job that has ended, and deletes its checkpoints.
+    DropTables {
+        /// The job.
+        job: JobId,
+    },
     /// Sets the limits of a level.
     SetQuota {
         /// The request id that the client chose.

@@ -157,6 +157,7 @@ impl State {
                 check_length(&format!("{kind} name"), name, NAME_BYTES_MAX)?;
             }
         }
+        self.check_declared_names(&namespace, &changes)?;
         let grows = changes.iter().any(|change| !matches!(change, DeclarationChange::Drop { .. }));
         let mut declared = self.declared.clone();
         changes.into_iter().try_for_each(|change| declared.change(now, &namespace, &owner, change))?;

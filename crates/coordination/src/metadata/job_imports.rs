@@ -87,7 +87,7 @@ impl State {
     }
 
     pub(super) fn import_job(&mut self, imported: ImportedJob) -> Reply {
-        let ImportedJob { record, snapshots } = imported;
+        let ImportedJob { mut record, snapshots } = imported;
         self.check_job_import(&record.id)?;
         super::access::check_owner_under(self.rules, &record.owner)?;
         check_namespace(&record.namespace)?;
@@ -98,6 +98,7 @@ impl State {
         }
         let job = record.id.clone();
         if self.jobs.get(&job).is_none_or(|known| known.last_barrier < record.last_barrier) {
+            self.resolve_imported_tables(&mut record);
             self.jobs.insert(job.clone(), record);
         }
         Ok(Applied { job: Some(job), ..Applied::default() })

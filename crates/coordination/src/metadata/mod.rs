@@ -30,6 +30,7 @@ mod imports;
 mod job_imports;
 mod job_keys;
 mod job_quotas;
+mod materialized;
 mod output;
 mod policy;
 mod queue;
@@ -200,7 +201,7 @@ impl State {
             }
             Command::CreateJob(job) => {
                 let request = job.request.clone();
-                self.once(request, |state| state.create_job(now, *job))
+                self.once(request, |state| state.create_job(now, *job, None))
             }
             Command::ResumeJob { predecessor, job } => {
                 self.once(job.request.clone(), |state| state.resume(now, predecessor, *job))
@@ -215,6 +216,7 @@ impl State {
                 self.output_lost(now, &job, settlement.as_ref(), *failure)
             }
             Command::DetachOutput { job } => self.detach_output(now, &job),
+            Command::DropTables { job } => self.drop_tables(now, job),
             Command::Rescale { request, job, parallelism } => {
                 self.once(request, |state| state.rescale(job, parallelism))
             }
@@ -281,7 +283,7 @@ impl State {
         reply
     }
 
-    fn create_job(&mut self, now: Millis, new: NewJob) -> Reply {
+    fn create_job(&mut self, now: Millis, new: NewJob, predecessor: Option<&JobId>) -> Reply {
         let short = crate::checkpoint::short(&new.id);
         if self.known_jobs().any(|id| crate::checkpoint::short(id) == short) {
             return Err(Error::new(Code::AlreadyExists, format!("a job whose id begins with {short} already exists")));
@@ -289,6 +291,7 @@ impl State {
         self.check_repeats(&new)?;
         self.check_lost_output(&new)?;
         let mut record = JobRecord::new(now, new);
+        let replaced = self.table_holders_replaced_by(&record, predecessor)?;
         let JobRecord { id, name, owner, namespace, graph, restore, .. } = &record;
         access::check_owner_under(self.rules, owner)?;
         check_namespace(namespace)?;
@@ -304,6 +307,7 @@ impl State {
             }
         }
         let applied = Applied { job: Some(id.clone()), ..Applied::default() };
+        self.release_tables(&replaced);
         self.forget_ended_jobs();
         record.output.is_untouched = self.confirms_commits() && !record.committed_sinks().is_empty();
         self.jobs.insert(record.id.clone(), record);
@@ -335,7 +339,7 @@ impl State {
     fn is_forgettable(&self, job: &JobId) -> bool {
         self.snapshots_of(job).iter().all(|entry| entry.is_over())
             && self.shared.of_job(job).next().is_none()
-            && self.jobs.get(job).is_none_or(|job| job.output.pending.is_none())
+            && self.jobs.get(job).is_none_or(|job| job.output.pending.is_none() && !job.defines_tables())
     }
 
     fn start_attempt(&mut self, now: Millis, start: StartAttempt) -> Reply {

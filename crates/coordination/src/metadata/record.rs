@@ -84,6 +84,8 @@ pub struct JobRecord {
     pub versions: Versions,
     /// The origin of a job that was imported from a lost cluster.
     pub import: Option<JobImport>,
+    /// Whether the materialized tables of this ended job were dropped, or now belong to another job.
+    pub has_released_tables: bool,
 }
 
 impl JobRecord {
@@ -121,6 +123,7 @@ impl JobRecord {
             allow_duplicates: job.allow_duplicates,
             versions: Versions::default(),
             import: None,
+            has_released_tables: false,
         }
     }
 

@@ -144,7 +144,7 @@ impl State {
     pub(super) fn resume(&mut self, now: Millis, predecessor: JobId, new: NewJob) -> Reply {
         self.check_resumable(self.job(&predecessor)?)?;
         let id = new.id.clone();
-        let applied = self.create_job(now, new)?;
+        let applied = self.create_job(now, new, Some(&predecessor))?;
         self.inherit_undo(&predecessor, &id);
         let versions =
             self.jobs.get(&predecessor).zip(self.jobs.get(&id)).map(|(old, new)| old.versions_after_resume(new));

@@ -442,6 +442,7 @@ impl State {
     pub(super) fn begin_update(&mut self, new: NewUpdate) -> Reply {
         let NewUpdate { request: _, job, number, plan, steps } = new;
         self.check_update_quota(self.job(&job)?, &plan.new.graph)?;
+        self.check_table_names(self.job(&job)?, &plan.new.graph)?;
         for artifact in plan.new.graph.artifacts() {
             self.check_artifact(&self.job(&job)?.namespace, &artifact.hash)?;
         }

@@ -338,7 +338,8 @@ impl Execution {
         }
         let sources = &self.plan.sources;
         let drained = self.subtasks.iter().all(|((chain, _), at)| !sources.contains(chain) || *at >= Progress::Drained);
-        if drained && !self.finish_sent && !self.stopped && least >= Progress::Running && least < Progress::Finished {
+        let finishes = drained && !self.plan.outlives_input;
+        if finishes && !self.finish_sent && !self.stopped && least >= Progress::Running && least < Progress::Finished {
             self.finish_sent = true;
             out.push(Action::FinishAttempt(self.id(), self.attempt));
         }

@@ -68,6 +68,8 @@ pub struct JobPlan {
     pub recovered: Option<Recovered>,
     /// A job whose subtasks must end before this job is deployed, because both write to the same tables.
     pub predecessor: Option<JobId>,
+    /// Whether the job keeps running after its input has ended, because its checkpoints have rows that users read.
+    pub outlives_input: bool,
 }
 
 /// A job as an earlier JobManager left it.
@@ -110,6 +112,7 @@ impl JobPlan {
             restart: graph.options.restart.clone(),
             recovered,
             predecessor: None,
+            outlives_input: weir_types::materialized::has_tables(graph),
         }
     }
 }

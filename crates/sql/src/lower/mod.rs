@@ -10,6 +10,7 @@ mod group;
 mod join;
 mod late;
 mod lowering;
+mod materialized;
 mod newest;
 mod node;
 mod pattern;
@@ -40,6 +41,7 @@ use lowering::Piece;
 pub(crate) use calls::{Round, source_column, source_rounds, watermark_columns};
 pub(crate) use dead_letters::DeadLetterSink;
 pub(crate) use lowering::Lowering;
+pub(crate) use materialized::materialized_state_uids;
 pub(crate) use node::{EachKind, EachNode, GroupNode, Input, JoinNode, Node, NodeKind, SinkNode, WindowNode};
 pub(crate) use pattern::{ConditionNode, PatternNode, VariableNode};
 pub(crate) use uid::uid_prefix;
@@ -94,6 +96,7 @@ impl<'a> Lowering<'a> {
         if !as_they_come {
             newest::put_in_order(&mut nodes, &mut self.uids, self.catalog.as_written)?;
         }
+        materialized::store_rows(&mut nodes, &mut self.uids)?;
         let client = nodes.iter().position(|node| matches!(&node.kind, NodeKind::Sink(sink) if sink.is_client()));
         if let Some(client) = client {
             let hidden = changelog::add_identity_columns(&mut nodes, client)?;

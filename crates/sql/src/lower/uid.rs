@@ -91,6 +91,11 @@ impl Uids {
         self.of_table("newest", table)
     }
 
+    /// Assigns the uid of the operator that counts the rows of a materialized table without a key.
+    pub(crate) fn of_counted_rows(&mut self, table: &Table) -> OperatorUid {
+        self.of_table("counted", table)
+    }
+
     /// Assigns the uid of the buffer that holds the rows of the operator `owner` in batch mode.
     pub(crate) fn of_buffer(&mut self, owner: &str) -> OperatorUid {
         self.numbered(format!("final rows|{owner}"))

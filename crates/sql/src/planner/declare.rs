@@ -143,6 +143,7 @@ impl Planner<'_> {
     /// Plans `ALTER TABLE`. Statements that have already been planned keep the old definition.
     pub(super) fn alter_table(&mut self, alter: &Alter, at: Location) -> Result<()> {
         let old = &alter.table;
+        self.check_not_materialized(old, "altered with ALTER TABLE")?;
         let table = match self.catalog.definitions.remove(&old.value) {
             Some(definition) => alter_table::changed(&definition, alter)?,
             None if alter.if_exists => return Ok(()),
@@ -201,8 +202,9 @@ impl Planner<'_> {
     }
 
     /// Returns whether `name` already exists. That is an error unless `if_not_exists` is set.
-    fn declared(&mut self, name: &Ident, if_not_exists: bool) -> Result<bool> {
-        match self.catalog.entries.contains_key(&name.value) || self.catalog.templates.contains_key(&name.value) {
+    pub(super) fn declared(&mut self, name: &Ident, if_not_exists: bool) -> Result<bool> {
+        let known = [self.catalog.entries.contains_key(&name.value), self.catalog.templates.contains_key(&name.value)];
+        match known.contains(&true) || self.freshness.contains_key(&name.value) {
             true if if_not_exists => {
                 // The statement is skipped, so its hints must not be reported as unused.
                 self.catalog.hints.clear();
@@ -294,6 +296,10 @@ impl Planner<'_> {
 
     pub(super) fn drop(&mut self, what: &str, name: &Ident, if_exists: bool) -> Result<()> {
         let at = name.span.start;
+        // A script's DROP affects only that script, so another job's table is no reason to reject it.
+        if self.context.session.is_some() || self.freshness.contains_key(&name.value) {
+            self.check_not_materialized(name, "dropped with DROP TABLE or DROP VIEW")?;
+        }
         if what == "table" {
             self.catalog.definitions.remove(&name.value);
         }

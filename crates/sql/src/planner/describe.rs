@@ -55,6 +55,7 @@ impl Planner<'_> {
                 show::columns(&name.value, &found, like)
             }
             Shown::Definition(name) => {
+                self.check_not_materialized(name, "shown with SHOW CREATE TABLE")?;
                 // `written` also holds the definitions of dropped tables and views.
                 let written = self.catalog.written.get(&name.value);
                 let written = written.filter(|_| self.catalog.entries.contains_key(&name.value));

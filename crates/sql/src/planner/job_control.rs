@@ -13,8 +13,14 @@ pub(super) fn statement(script: &[Statement], context: &PlanContext) -> Result<O
     for Statement { kind, location, .. } in script {
         let StatementKind::Job(statement) = kind else { continue };
         if script.len() > 1 || context.client.is_none() {
-            return Err(invalid(*location, "SHOW JOBS and STOP JOB cannot be part of a script")
-                .with_hint("Run the statement by itself in `weir sql`, or use `weir list` and `weir stop`."));
+            return Err(match statement {
+                JobStatement::ShowTables | JobStatement::Table(_) => {
+                    invalid(*location, "a statement about an existing materialized table cannot be part of a script")
+                        .with_hint("Run the statement by itself in `weir sql`.")
+                }
+                _ => invalid(*location, "SHOW JOBS and STOP JOB cannot be part of a script")
+                    .with_hint("Run the statement by itself in `weir sql`, or use `weir list` and `weir stop`."),
+            });
         }
         return Ok(Some(statement.clone()));
     }

@@ -87,7 +87,9 @@ impl Planner<'_> {
         let mut first = 0;
         let replacements = &self.catalog.replacements;
         let is_bounded = |write: &Write| {
-            write.rel.is_bounded() && write.rel.scans_only(|table| !replacements.is_unbounded(&table.name))
+            let has_bounded_input =
+                write.rel.is_bounded() && write.rel.scans_only(|table| !replacements.is_unbounded(&table.name));
+            has_bounded_input && !write.table.is_materialized()
         };
         for boundary in self.boundaries.iter().filter(|boundary| boundary.writes < self.writes.len()) {
             let writes = &self.writes[first..boundary.writes];
@@ -142,6 +144,7 @@ impl Planner<'_> {
         let name = settings.name.clone().or_else(|| self.context.job_name.clone());
         let derived = match &self.replication {
             Some(replication) => format!("replicate {}", replication.database),
+            None if writes.iter().all(|write| write.table.is_materialized()) => tables.join(", "),
             None => format!("insert-into {}", tables.join(", ")),
         };
         let name = name.unwrap_or_else(|| truncated(&derived, NAME_BYTES_MAX).to_owned());
@@ -152,6 +155,7 @@ impl Planner<'_> {
         self.replication.iter().for_each(|replication| replication.store_in(&mut options));
         options.set_table_rows(&self.context.sizes);
         let (mut nodes, by_order) = lowering.finish(settings.as_they_come, &settings.functions)?;
+        self.adjust_for_materialized(&mut options, settings, writes, &nodes);
         options.functions = self.catalog.functions.of_job(nodes.iter().flat_map(functions::called_by));
         functions::configure_workers(&mut options, settings);
         let read =

@@ -69,6 +69,11 @@ impl Table {
         self.unusable.clone().map_or(Ok(()), Err)
     }
 
+    /// Returns whether this is a materialized table.
+    pub(crate) fn is_materialized(&self) -> bool {
+        self.kind().descriptor().is_materialized
+    }
+
     /// Returns whether this is the internal single-row table of VALUES. Other one-row tables may have more after a
     /// restore.
     pub(crate) fn is_single_row(&self) -> bool {

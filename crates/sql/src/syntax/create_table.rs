@@ -17,20 +17,8 @@ impl Reader<'_> {
         // The column list is optional, because the columns may come from LIKE or from a query.
         let has_items =
             ["WITH", "LIKE", "AS", "COMMENT", "DISTRIBUTED", "PARTITIONED"].iter().all(|word| !self.peek_word(word));
-        if has_items && self.names_alone() {
-            table.order = self.identifiers()?;
-        } else if has_items {
-            self.expect(&Token::LParen)?;
-            loop {
-                self.table_item(&mut table)?;
-                if !self.parser.consume_token(&Token::Comma) {
-                    break;
-                }
-            }
-            table.end = self.here();
-            if !self.parser.consume_token(&Token::RParen) {
-                return self.expected(", or )");
-            }
+        if has_items {
+            self.table_items(&mut table)?;
         }
         if self.word("COMMENT") {
             table.comment = Some(self.text("the comment's text")?);
@@ -59,6 +47,23 @@ impl Reader<'_> {
             }
             _ => Ok(table),
         }
+    }
+
+    /// Parses the parenthesised list of columns and constraints, or of column names alone.
+    pub(super) fn table_items(&mut self, table: &mut CreateTable) -> Result<()> {
+        if self.names_alone() {
+            table.order = self.identifiers()?;
+            return Ok(());
+        }
+        self.expect(&Token::LParen)?;
+        loop {
+            self.table_item(table)?;
+            if !self.parser.consume_token(&Token::Comma) {
+                break;
+            }
+        }
+        table.end = self.here();
+        if self.parser.consume_token(&Token::RParen) { Ok(()) } else { self.expected(", or )") }
     }
 
     /// Parses and discards `[BY [HASH | RANGE] (columns)] [INTO n BUCKETS]`.

@@ -1,7 +1,8 @@
-//! The statements that list and stop jobs. The planner only parses them, and the JobManager executes them.
+//! The statements that control jobs. The planner only parses them, and the JobManager executes them.
 
 use weir_types::Result;
 
+use super::materialized::TableStatement;
 use super::reader::Reader;
 use crate::error::invalid;
 
@@ -19,6 +20,10 @@ pub enum JobStatement {
         /// Whether all windows are closed before the savepoint.
         drain: bool,
     },
+    /// `SHOW MATERIALIZED TABLES`
+    ShowTables,
+    /// A statement about one materialized table.
+    Table(TableStatement),
 }
 
 impl Reader<'_> {

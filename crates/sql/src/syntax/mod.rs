@@ -15,6 +15,7 @@ pub(crate) mod jobs;
 pub(crate) mod legacy;
 pub(crate) mod masking;
 pub(crate) mod match_recognize;
+pub(crate) mod materialized;
 pub(crate) mod normal_form;
 pub(crate) mod parameters;
 pub(crate) mod places;

@@ -166,14 +166,16 @@ pub(crate) fn is_word(token: &TokenWithSpan, word: &str) -> bool {
 /// Returns the script's text between two locations.
 pub(super) fn slice(script: &str, from: Location, to: Location) -> &str {
     budget::check();
-    let offset = |location: Location| {
-        let line_start = match location.line {
-            0 | 1 => 0,
-            line => script.match_indices('\n').nth(line as usize - 2).map_or(script.len(), |(at, _)| at + 1),
-        };
-        let rest = &script[line_start..];
-        let column = usize::try_from(location.column.saturating_sub(1)).unwrap_or(usize::MAX);
-        line_start + rest.char_indices().nth(column).map_or(rest.len(), |(at, _)| at)
+    script.get(offset(script, from)..offset(script, to)).unwrap_or_default()
+}
+
+/// Returns the byte offset of a location in the script.
+pub(super) fn offset(script: &str, location: Location) -> usize {
+    let line_start = match location.line {
+        0 | 1 => 0,
+        line => script.match_indices('\n').nth(line as usize - 2).map_or(script.len(), |(at, _)| at + 1),
     };
-    script.get(offset(from)..offset(to)).unwrap_or_default()
+    let rest = &script[line_start..];
+    let column = usize::try_from(location.column.saturating_sub(1)).unwrap_or(usize::MAX);
+    line_start + rest.char_indices().nth(column).map_or(rest.len(), |(at, _)| at)
 }

@@ -1,6 +1,6 @@
 //! Parses a script into statements. Tokens keep their original locations, so errors point into the user's text.
 
-use sqlparser::ast::{Expr, Ident};
+use sqlparser::ast::{Expr, Ident, Query};
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Location, Token, Whitespace};
 use weir_types::Result;
@@ -70,8 +70,12 @@ fn parse_statements(script: &str, places: Places) -> Result<Vec<Statement>> {
             let mut kind = reader.statement(location)?;
             match &mut kind {
                 StatementKind::Insert(insert) => insert.statement_set = in_set,
+                StatementKind::CreateMaterialized(table) => table.statement_set = in_set,
                 _ if in_set.is_some() => {
-                    return Err(invalid(location, "a statement set can contain only INSERT INTO statements"));
+                    return Err(invalid(
+                        location,
+                        "a statement set can contain only INSERT INTO and CREATE MATERIALIZED TABLE",
+                    ));
                 }
                 _ => {}
             }
@@ -183,6 +187,9 @@ impl Reader<'_> {
     fn create(&mut self, location: Location) -> Result<StatementKind> {
         let here = self.here();
         let replace = self.words(&["OR", "REPLACE"]) || self.words(&["OR", "ALTER"]);
+        if self.materialized() {
+            return self.create_materialized(location, replace);
+        }
         let is_temporary = self.word("TEMPORARY");
         if replace && !self.peek_word("VIEW") && !self.peek_word("TABLE") {
             return Err(unsupported(
@@ -230,20 +237,26 @@ impl Reader<'_> {
 
     /// Parses the query of a view, after `AS`.
     fn view(&mut self, name: Ident, (replace, if_not_exists): (bool, bool), columns: Vec<Ident>) -> Result<CreateView> {
+        let (query, written, _) = self.query_with_text()?;
+        Ok(CreateView { name, is_temporary: false, replace, altered: false, written, if_not_exists, columns, query })
+    }
+
+    /// Parses a query, and returns it with its source text and the location of its end.
+    pub(super) fn query_with_text(&mut self) -> Result<(Box<Query>, String, Location)> {
         let from = self.here();
         let query = self.query()?;
         // A hint after the last table name is a comment to the parser, but belongs to the query.
         let following = (self.parser.index()..).map(|index| self.parser.token_at(index));
         let hints = following.take_while(|token| matches!(token.token, Token::Whitespace(_))).filter(|token| matches!(&token.token, Token::Whitespace(Whitespace::MultiLineComment(text)) if text.starts_with('+')));
-        let written = match hints.last() {
-            Some(hint) => slice(self.script, from, hint.span.end).to_owned(),
-            None => self.written_since(from),
-        };
-        Ok(CreateView { name, is_temporary: false, replace, altered: false, written, if_not_exists, columns, query })
+        let end = hints.last().unwrap_or(self.parser.get_current_token()).span.end;
+        Ok((query, slice(self.script, from, end).trim().to_owned(), end))
     }
 
     /// Parses the rest of the statement after `ALTER`.
     fn alter(&mut self, location: Location) -> Result<StatementKind> {
+        if self.materialized() {
+            return self.alter_materialized();
+        }
         if self.word("TABLE") {
             return Ok(StatementKind::AlterTable(self.alter_table()?));
         }
@@ -264,6 +277,9 @@ impl Reader<'_> {
     }
 
     fn drop(&mut self) -> Result<StatementKind> {
+        if self.materialized() {
+            return self.drop_materialized();
+        }
         self.word("TEMPORARY");
         if self.word("CATALOG") {
             return self.drop_catalog();

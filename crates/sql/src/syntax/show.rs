@@ -18,6 +18,9 @@ impl Reader<'_> {
         if self.word("JOBS") {
             return Ok(StatementKind::Job(JobStatement::Show));
         }
+        if let Some(statement) = self.show_materialized()? {
+            return Ok(statement);
+        }
         let what = if self.word("TABLES") {
             self.tables(true)?
         } else if self.word("VIEWS") {

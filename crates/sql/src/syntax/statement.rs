@@ -10,6 +10,7 @@ use weir_types::function::Language;
 
 use super::data_type::SqlType;
 use super::jobs::JobStatement;
+use super::materialized::CreateMaterialized;
 use super::places::Places;
 use super::replicate::Replicate;
 
@@ -27,6 +28,7 @@ pub(crate) struct Statement {
 pub(crate) enum StatementKind {
     CreateTable(Box<CreateTable>),
     CreateView(CreateView),
+    CreateMaterialized(Box<CreateMaterialized>),
     CreateFunction(CreateFunction),
     Drop {
         what: &'static str,
@@ -81,6 +83,7 @@ impl StatementKind {
             Self::CreateTable(table) => table.each_expression(visit),
             Self::AlterTable(Alter { change: Change::Items { items, .. }, .. }) => items.each_expression(visit),
             Self::CreateView(view) => each_expression(&mut view.query, visit),
+            Self::CreateMaterialized(table) => each_expression(&mut table.query, visit),
             Self::Insert(insert) => each_expression(&mut insert.query, visit),
             Self::Explain(inserts) => inserts.iter_mut().for_each(|insert| each_expression(&mut insert.query, visit)),
             Self::Query(query) | Self::ExplainQuery(query) => each_expression(query, visit),

@@ -1,7 +1,7 @@
 //! Tables and views that a script has declared so far.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use sqlparser::ast::Ident;
@@ -63,6 +63,10 @@ impl Entry {
 pub(crate) struct Catalog {
     pub(crate) entries: BTreeMap<String, Entry>,
     pub(crate) broken: BTreeMap<String, Broken>,
+    /// The materialized tables, which `entries` shadows. One that the script creates is a view of its query.
+    pub(crate) materialized: BTreeMap<String, Entry>,
+    /// The materialized tables that statements have read.
+    pub(crate) materialized_read: RefCell<BTreeSet<String>>,
     /// The tables without a connector that serve as LIKE templates, each with the error to report if it is read or
     /// written.
     pub(crate) templates: BTreeMap<String, Error>,
@@ -153,6 +157,11 @@ impl Catalog {
         if let Some(error) = self.templates.get(&name.value).filter(|_| found.is_none()) {
             return Err(error.clone());
         }
+        let found = found.or_else(|| {
+            let entry = self.materialized.get(&name.value)?;
+            self.materialized_read.borrow_mut().insert(name.value.clone());
+            Some(entry.clone())
+        });
         let found = if found.is_some() { found } else { self.database_table(name)? };
         let Some(Entry::Table(declared, _)) = &found else { return Ok(found) };
         let Some(hint) = self.hints.iter().find(|hint| hint.taken_by(name)) else { return Ok(found) };

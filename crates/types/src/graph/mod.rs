@@ -191,7 +191,10 @@ impl JobGraph {
     /// Returns whether the job sends its results to a client instead of writing to a declared table.
     pub fn is_query(&self) -> bool {
         let is_client = |operator: &Operator| match &operator.spec {
-            OperatorSpec::Sink(sink) => sink.connector.kind.descriptor().is_internal,
+            OperatorSpec::Sink(sink) => {
+                let descriptor = sink.connector.kind.descriptor();
+                descriptor.is_internal && !descriptor.is_materialized
+            }
             _ => false,
         };
         self.operators.iter().any(is_client)

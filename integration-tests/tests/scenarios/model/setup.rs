@@ -86,6 +86,8 @@ choices! {
     BadInput { None: 1, DeadLetters: 1, }
     /// With `Rejected`, the database's table has a check that some results violate, and these become dead letters.
     BadOutput { None: 1, Rejected: 1, }
+    /// With `Yes`, the job also keeps its results in a materialized table, which must have the rows of its sinks.
+    Materialized { No: 2, Yes: 1, }
 }
 
 macro_rules! setup {
@@ -147,6 +149,7 @@ setup! {
     watermarks: Watermarks,
     bad_input: BadInput,
     bad_output: BadOutput,
+    materialized: Materialized,
 }
 
 impl Setup {
@@ -186,7 +189,10 @@ impl Setup {
             && (self.sink_mode, self.delivery, self.settings)
                 == (SinkMode::Append, Delivery::ExactlyOnce, Settings::Custom);
         let errors_fit = bad_input_fits && (self.bad_output == BadOutput::None || can_reject);
-        layout_fits && input_fits && sink_fits && delivery_fits && settings_fit && time_fits && errors_fit
+        // An append-only sink keeps the results of earlier versions, and a table needs aligned checkpoints.
+        let table_fits = self.materialized == Materialized::No
+            || (self.sink_mode != SinkMode::Append && self.barriers == Barriers::Aligned);
+        table_fits && layout_fits && input_fits && sink_fits && delivery_fits && settings_fit && time_fits && errors_fit
     }
 
     /// Returns whether the results wait for the watermark. Their first column is then a time.

@@ -18,7 +18,7 @@ use super::{Failure, Result, Symptom};
 use crate::model::Scenario;
 use crate::model::data::{Change, Dataset};
 use crate::model::job::Job;
-use crate::model::setup::{BadInput, Delivery, Ending, Memory, Setup, Watermarks};
+use crate::model::setup::{BadInput, Delivery, Ending, Materialized, Memory, Setup, Watermarks};
 use crate::model::step::{Lag, Process, Step, Volume};
 use crate::oracle::{Expectation, FormerVersion};
 
@@ -290,6 +290,12 @@ impl<'a> Run<'a> {
         for (name, expectation) in self.job.destinations.iter().zip(expectations) {
             if let Some(difference) = expectation.difference(&self.destinations[name].read(&self.deployment.cluster)) {
                 return Err(Symptom::WrongRows.with(format!("{name}: {difference}")));
+            }
+        }
+        if self.job.setup.materialized == Materialized::Yes {
+            let rows = sinks::read_materialized(&self.deployment.cluster);
+            if let Some(difference) = rows.map_or_else(Some, |rows| expectations[0].difference(&rows)) {
+                return Err(Symptom::WrongRows.with(format!("materialized table: {difference}")));
             }
         }
         // A paused partition has unread records until the last rows arrive.

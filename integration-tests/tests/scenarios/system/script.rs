@@ -6,11 +6,14 @@ use crate::model::data::WATERMARK_DELAY;
 use crate::model::job::Job;
 use crate::model::query::{Dialect, views};
 use crate::model::setup::{
-    Aggregates, BadInput, Barriers, Checkpoints, Function, Interval, Restarts, Setup, SinkMode, Ttl, Watermarks,
+    Aggregates, BadInput, Barriers, Checkpoints, Function, Interval, Materialized, Restarts, Setup, SinkMode, Ttl,
+    Watermarks,
 };
 
 /// The stream that receives dead letters.
 pub(super) const DEAD_LETTERS: &str = "test/errors";
+
+pub(super) const MATERIALIZED_TABLE: &str = "live";
 
 const FUNCTION: &str = "CREATE TEMPORARY FUNCTION scaled AS $$
 class scaled:
@@ -91,6 +94,10 @@ pub(super) fn script(job: &Job, origin: &dyn Origin, destinations: &[&dyn Destin
         statements.extend(destination.dead_letter_table(job));
         statements.push(format!("CREATE TABLE {prefix}sink{number} ({RESULT_COLUMNS}{key}) WITH ({options});"));
         statements.push(format!("INSERT INTO {prefix}sink{number} SELECT * FROM answer;"));
+    }
+    if setup.materialized == Materialized::Yes {
+        statements
+            .push(format!("CREATE MATERIALIZED TABLE {MATERIALIZED_TABLE} (c0, c1, c2, c3) AS SELECT * FROM answer;"));
     }
     statements.join("\n")
 }

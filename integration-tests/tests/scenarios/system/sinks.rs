@@ -68,6 +68,12 @@ pub(super) fn create<'a>(
     }
 }
 
+/// Reads the job's materialized table, or returns the error.
+pub(super) fn read_materialized(cluster: &Cluster) -> Result<Table, String> {
+    let ran = cluster.weir(&["--json", "sql", "-e", &format!("SELECT * FROM {}", super::script::MATERIALIZED_TABLE)]);
+    if ran.code == 0 { Ok(materialize(&parse_lines(&ran.stdout), SinkMode::Append)) } else { Err(ran.stderr) }
+}
+
 fn delivery_option(job: &Job) -> &'static str {
     match job.setup.delivery {
         Delivery::ExactlyOnce => "'sink.delivery-guarantee' = 'exactly-once'",

@@ -70,6 +70,7 @@ fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
         "ImportSnapshot" => {
             (Developer, message!(client::ImportSnapshotRequest, namespace: "shop", directory: site.file("shop/none")))
         }
+        "OpenTables" => (Developer, message!(client::OpenTablesRequest, namespace: "shop")),
         "UploadArtifact" => (Developer, message!(client::UploadArtifactRequest, namespace: "shop")),
         "OpenSnapshot" => (Developer, message!(client::SnapshotRequest, snapshot: snapshot)),
         "DeleteSnapshot" => (Developer, message!(client::DeleteSnapshotRequest, snapshot: snapshot)),

@@ -3,9 +3,6 @@
 //!
 //! Each kind of process is killed once during the initial snapshot and once afterwards. `WEIR_CHAOS_SECONDS` adds random
 //! kills for that long, and `WEIR_CHAOS_SEED` selects their order and the transactions.
-//!
-//! The sink must be exactly once. Otherwise a group that existed only between a checkpoint and a kill can stay in the
-//! target, because the replay interleaves the two tables differently and never produces or deletes that group.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};

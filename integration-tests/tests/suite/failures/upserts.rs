@@ -37,12 +37,8 @@ impl Books {
         let ran = self.cluster.weir(&["--json", "stream", "read", &format!("test/{name}")]);
         let mut table = BTreeMap::new();
         for record in ran.stdout.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON lines")) {
-            let field = |part: &str, name: &str| {
-                let parsed: Value = serde_json::from_str(record[part].as_str()?).ok()?;
-                parsed[name].as_i64()
-            };
-            let account = field("key", "account").expect("a key");
-            match field("value", "amount") {
+            let account: i64 = record["key"].as_str().expect("a key").parse().expect("an account");
+            match record["value"]["amount"].as_i64() {
                 Some(amount) => table.insert(account, amount),
                 None => table.remove(&account),
             };
@@ -77,6 +73,12 @@ impl Books {
     }
 }
 
+fn undo_files(cluster: &Cluster) -> usize {
+    let jobs = on_storage(cluster, "checkpoints");
+    let files = jobs.iter().flat_map(|job| cluster.storage.list(&job.join("shared").to_string_lossy()));
+    files.filter(|name| name.starts_with("undo-")).count()
+}
+
 #[test]
 fn rows_that_only_a_failed_attempt_has_written_are_undone() {
     let mut books = Books { cluster: Cluster::start(1, 3), bookings: Vec::new() };
@@ -98,15 +100,16 @@ fn rows_that_only_a_failed_attempt_has_written_are_undone() {
 
     // The keys move to other subtasks.
     books.interrupt(300..320, suspend);
-    asked(&books.cluster, &["resume", "books", "-p", "3"]);
+    let script = books.cluster.write("books.sql", SCRIPT);
+    asked(&books.cluster, &["resume", "books", &script, "-D", "parallelism.default=3"]);
     books.await_results(true);
 
     books.book(0..20, 1);
     books.await_results(false);
+    assert_ne!(undo_files(&books.cluster), 0);
     asked(&books.cluster, &["cancel", "books"]);
     becomes(0, || {
         asked(&books.cluster, &["snapshots", "gc"]);
-        let files = on_storage(&books.cluster, "checkpoints");
-        files.iter().filter(|file| file.to_string_lossy().contains("undo-")).count()
+        undo_files(&books.cluster)
     });
 }

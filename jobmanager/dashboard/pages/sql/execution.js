@@ -77,7 +77,7 @@ export class Execution {
 /** @param {Execution} execution */
 export function resultCard({ state, job, result, completion, error, isTruncated }) {
   const isLive = state === "RUNNING" && job?.is_query === true;
-  const finding = isLive && !result?.size && api.job(job.id).data?.diagnosis?.findings[0];
+  const finding = isLive && job.id !== "" && !result?.size && api.job(job.id).data?.diagnosis?.findings[0];
   const messages = [
     error && errorNotice(error),
     finding && findingNotice(finding),

@@ -1,0 +1,24 @@
+//! The query server, which answers queries over materialized tables.
+//!
+//! Each JobManager starts one as a child process, and tells it the newest completed snapshot of every table. The server
+//! copies the tables' state files into indexed local files, and reads them for PostgreSQL clients and for the
+//! JobManager's own clients.
+//!
+//! Invariants:
+//!
+//! - A statement reads each job's tables from one snapshot.
+//! - No read is older than one that ended before its session began, on any server.
+//! - Jobs and JobManagers never wait for this process, and a query can exhaust only this process's memory.
+
+mod error;
+mod leader;
+mod postgres;
+mod replica;
+mod server;
+mod settings;
+mod sql;
+mod types;
+
+pub use server::run;
+pub use settings::{PostgresConfig, SETTINGS_VARIABLE, ServerSettings, TablesConfig};
+pub use sql::syntax::may_read_tables;

@@ -1,0 +1,197 @@
+//! The process of the query server: its limits, its threads, and the service for its JobManager.
+//!
+//! Standard input is the connection to the JobManager, and the process exits when that connection ends.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
+use arrow::ipc::writer::StreamWriter;
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::watch;
+use tonic::{Request, Response, Status, Streaming};
+use weir_net::{NodeName, Secured, child, grpc};
+use weir_proto::pb::client::v1 as client;
+use weir_proto::pb::client::v1::execute_reply::Event;
+use weir_proto::pb::serving::v1 as pb;
+use weir_proto::pb::serving::v1::query_server_server::{QueryServer, QueryServerServer};
+use weir_proto::to_status;
+use weir_service::Program;
+use weir_types::ids::JobId;
+use weir_types::{Error, Result};
+
+use crate::error::StatementResult;
+use crate::leader::{LeaderClient, Login};
+use crate::postgres;
+use crate::replica::{Replica, RunStore};
+use crate::settings::{SETTINGS_VARIABLE, ServerSettings};
+use crate::sql::{Engine, Read, Rows, Scope, syntax};
+
+const PROGRAM: Program = Program { name: "weir-query-server", env_prefix: "WEIR_JOBMANAGER_", snapshot_events_max: 1 };
+/// The stack of every thread. It fits the deepest expression that a statement may have.
+const STACK_BYTES: usize = 16 << 20;
+const WORKERS_MAX: usize = 8;
+const BLOCKING_THREADS_MAX: usize = 8;
+/// The priority of the threads that run general queries, which must not slow the JobManager or lookups.
+const QUERY_NICENESS: i32 = 10;
+/// How long the process waits for the JobManager's first call.
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(60);
+const MESSAGE_BYTES_MAX: usize = 64 << 20;
+
+/// Runs the query server until its JobManager has exited.
+///
+/// # Errors
+/// Any error at startup.
+pub fn run() -> Result<()> {
+    let settings = std::env::var(SETTINGS_VARIABLE).ok().and_then(|json| serde_json::from_str(&json).ok());
+    let settings: ServerSettings =
+        settings.ok_or_else(|| Error::invalid("only a JobManager can start a query server"))?;
+    weir_service::log::init(PROGRAM, &settings.log)?;
+    let workers = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
+    let stack_bytes = 2 * (workers + BLOCKING_THREADS_MAX) * STACK_BYTES;
+    limit_memory(settings.tables.memory_bytes_max.0.saturating_add(stack_bytes as u64)).map_err(startup_error)?;
+    let secured = settings.security.open(&NodeName::JobManager(settings.member).into())?;
+    secured.iter().for_each(|secured| secured.credentials().install());
+    weir_storage::configure(&settings.storage);
+    let replica = Replica::new(RunStore::open(&settings.directory)?);
+    let queries = runtime("query", workers, QUERY_NICENESS)?;
+    let sessions = runtime("session", workers, 0)?;
+    let served = sessions.block_on(async {
+        let leader = LeaderClient::new(settings.jobmanager_address.clone())?;
+        let engine = Engine::new(replica, leader, queries.handle().clone(), &settings.tables)?;
+        Box::pin(serve(Arc::new(engine), settings, secured)).await
+    });
+    queries.shutdown_background();
+    sessions.shutdown_background();
+    served
+}
+
+fn limit_memory(bytes: u64) -> io::Result<()> {
+    for (resource, wanted) in [(Resource::Data, bytes), (Resource::Core, 0)] {
+        let limit = Some(getrlimit(resource).current.map_or(wanted, |current| current.min(wanted)));
+        setrlimit(resource, Rlimit { current: limit, maximum: limit })?;
+    }
+    // If the machine runs out of memory first, the kernel should kill this process and not the JobManager.
+    let _best_effort = std::fs::write("/proc/self/oom_score_adj", "1000");
+    Ok(())
+}
+
+fn runtime(name: &str, workers: usize, niceness: i32) -> Result<Runtime> {
+    let mut builder = Builder::new_multi_thread();
+    builder.worker_threads(workers).max_blocking_threads(BLOCKING_THREADS_MAX).thread_stack_size(STACK_BYTES);
+    builder.thread_name(name).on_thread_start(move || weir_service::runtime::yield_cores(niceness));
+    builder.enable_all().build().map_err(startup_error)
+}
+
+async fn serve(engine: Arc<Engine>, settings: ServerSettings, secured: Option<Secured>) -> Result<()> {
+    tokio::spawn(Arc::clone(&engine.replica).collect_garbage(settings.tables));
+    if settings.postgres.address.is_some() {
+        let socket = io::stdout().as_fd().try_clone_to_owned().map_err(startup_error)?;
+        let listener = child::inherited_listener(socket, secured).map_err(startup_error)?;
+        tokio::spawn(postgres::serve(listener, Arc::clone(&engine), settings.postgres.connections_max));
+    }
+    let connection =
+        io::stdin().as_fd().try_clone_to_owned().and_then(child::parent_connection).map_err(startup_error)?;
+    let (is_followed, mut following) = watch::channel(false);
+    let service = QueryServerServer::new(Service { engine, is_followed }).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let parent_exit = async {
+        if tokio::time::timeout(FOLLOW_TIMEOUT, following.changed()).await.is_ok() {
+            let _ended = following.wait_for(|is_followed| !is_followed).await;
+        }
+    };
+    tokio::select! {
+        served = grpc::server().add_service(service).serve_with_incoming(connection) => {
+            served.map_err(|error| Error::internal("the gRPC server failed").with_detail(error.to_string()))
+        }
+        () = parent_exit => Ok(()),
+    }
+}
+
+fn startup_error(error: io::Error) -> Error {
+    Error::io("could not start the query server", &error)
+}
+
+struct Service {
+    engine: Arc<Engine>,
+    is_followed: watch::Sender<bool>,
+}
+
+type Replies = BoxStream<'static, Result<client::ExecuteReply, Status>>;
+
+#[tonic::async_trait]
+impl QueryServer for Service {
+    async fn follow(&self, request: Request<Streaming<pb::TableChanges>>) -> Result<Response<pb::Followed>, Status> {
+        let replica = Arc::clone(&self.engine.replica);
+        let is_followed = self.is_followed.clone();
+        let mut changes = request.into_inner();
+        // A task of its own, because the server drops this call without notice when its connection breaks.
+        let following = tokio::spawn(async move {
+            is_followed.send_replace(true);
+            while let Ok(Some(changes)) = changes.message().await {
+                if let Err(error) = announce(&replica, changes) {
+                    tracing::error!(%error, "could not decode the JobManager's tables");
+                    break;
+                }
+            }
+            is_followed.send_replace(false);
+        });
+        let _ended = following.await;
+        Ok(Response::new(pb::Followed {}))
+    }
+
+    type QueryStream = Replies;
+
+    async fn query(&self, request: Request<pb::QueryRequest>) -> Result<Response<Replies>, Status> {
+        let rows = Box::pin(self.start(request.into_inner())).await.map_err(|failure| to_status(&failure.error))?;
+        let Some(rows) = rows else { return Ok(Response::new(stream::empty().boxed())) };
+        let job = client::StatementJob { is_query: true, is_endless: rows.is_endless(), ..Default::default() };
+        // An empty batch gives the client the columns even if there are no rows.
+        let header = RecordBatch::new_empty(Arc::clone(rows.schema()));
+        let batches =
+            stream::try_unfold(rows, |mut rows| async move { Ok(rows.next().await?.map(|batch| (batch, rows))) });
+        let events = stream::iter([Ok(header)]).chain(batches).and_then(|batch| std::future::ready(encode(&batch)));
+        let events = stream::iter([Ok(Event::Job(job))])
+            .chain(events)
+            .chain(stream::iter([Ok(Event::Done(Default::default()))]));
+        let replies = events.map_ok(|event| client::ExecuteReply { event: Some(event) });
+        Ok(Response::new(replies.map_err(|failure| to_status(&failure.error)).boxed()))
+    }
+}
+
+impl Service {
+    /// Starts the query in `request`, unless the statement is for the planner of jobs.
+    async fn start(&self, request: pb::QueryRequest) -> StatementResult<Option<Rows>> {
+        let pb::QueryRequest { statement, namespace, database, time_zone, user, log_index, shadowed_tables } = request;
+        let mut scope = Scope::new(namespace, user, Login::Trusted, log_index, self.engine.statement_timeout);
+        scope.set_database(&database);
+        scope.time_zone = Some(time_zone).filter(|zone| !zone.is_empty()).map(Into::into);
+        let tables = self.engine.tables(&scope, &[]).await?;
+        let Ok(Ok([statement])) = syntax::split(&statement, &tables.cased_names).map(<[_; 1]>::try_from) else {
+            return Ok(None);
+        };
+        let Ok(read) = Read::parse(statement.tokens) else { return Ok(None) };
+        let is_materialized = |name: &String| tables.tables.contains_key(name) && !shadowed_tables.contains(name);
+        if !self.engine.reads_only(&scope, &read, is_materialized) {
+            return Ok(None);
+        }
+        Ok(Some(self.engine.plan(&scope, &Arc::new(read), &[]).await?.start(&self.engine, &scope)))
+    }
+}
+
+fn announce(replica: &Arc<Replica>, changes: pb::TableChanges) -> Result<()> {
+    let changed = changes.changed_jobs.iter().map(|json| serde_json::from_slice(json)).collect::<Result<_, _>>();
+    let changed = changed.map_err(|error| Error::internal(error.to_string()))?;
+    let removed = changes.removed_jobs.into_iter().map(JobId::new).collect::<Result<Vec<_>>>()?;
+    replica.announce(changes.log_index, changed, &removed);
+    Ok(())
+}
+
+fn encode(batch: &RecordBatch) -> StatementResult<Event> {
+    let mut writer = StreamWriter::try_new(Vec::new(), batch.schema_ref())?;
+    writer.write(batch)?;
+    Ok(Event::Rows(client::ResultRows { arrow: writer.into_inner()?.into(), ..Default::default() }))
+}

@@ -1,0 +1,368 @@
+//! Runs the statements that read tables.
+//!
+//! A lookup by key is answered on its session's thread. Every other query is planned and run by DataFusion on threads
+//! of lower priority, within one pool of memory.
+
+mod catalog_queries;
+mod functions;
+mod lookup;
+mod parameters;
+mod provider;
+mod rewrite;
+mod rows;
+mod scope;
+mod subscribe;
+pub(crate) mod syntax;
+mod system;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use datafusion::catalog::TableProvider;
+use datafusion::catalog::memory::MemoryCatalogProviderList;
+use datafusion::common::TableReference;
+use datafusion::execution::context::SQLOptions;
+use datafusion::execution::runtime_env::RuntimeEnvBuilder;
+use datafusion::execution::{FunctionRegistry, SessionState};
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::physical_plan::execute_stream;
+use datafusion::prelude::SessionConfig;
+use datafusion::sql::parser::Statement;
+use futures::TryStreamExt;
+use tokio::runtime::Handle;
+use tokio_util::task::AbortOnDropHandle;
+use weir_inspect::engine;
+use weir_types::{Code, Error, Result};
+
+use lookup::BoundLookup;
+pub(crate) use parameters::{Parameter, ParameterValue};
+use provider::VersionProvider;
+pub(crate) use rows::Rows;
+pub(crate) use scope::{DEFAULT_SCHEMA, Scope};
+use subscribe::Subscription;
+use syntax::ParsedQuery;
+pub(crate) use syntax::Read;
+use system::SystemCatalog;
+
+use crate::error::{StatementError, StatementResult, state};
+use crate::leader::LeaderClient;
+use crate::replica::{Namespace, Published, Replica, TableVersion};
+use crate::settings::TablesConfig;
+use crate::types::PgType;
+
+/// Plans and runs statements for all sessions.
+#[derive(Debug)]
+pub(crate) struct Engine {
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) leader: LeaderClient,
+    /// The longest timeout that a session can choose.
+    pub(crate) statement_timeout: Duration,
+    /// The functions, the settings and the memory pool that all queries share.
+    template: SessionState,
+    runtime: Handle,
+}
+
+/// A statement that is ready to run.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(crate) schema: SchemaRef,
+    kind: PlanKind,
+}
+
+#[derive(Debug)]
+enum PlanKind {
+    Lookup(BoundLookup),
+    Query(Box<(SessionState, LogicalPlan)>),
+    Subscription(Box<Subscription>),
+}
+
+/// The object that a table name in a query refers to.
+enum Relation {
+    System(&'static system::SystemTable),
+    Current(String),
+    AtSavepoint { savepoint: String, table: String },
+}
+
+impl Engine {
+    pub(crate) fn new(
+        replica: Arc<Replica>,
+        leader: LeaderClient,
+        runtime: Handle,
+        limits: &TablesConfig,
+    ) -> Result<Self> {
+        let mut config = SessionConfig::new();
+        config.options_mut().sql_parser.parse_float_as_decimal = true;
+        config.options_mut().sql_parser.map_string_types_to_utf8view = false;
+        let resources = RuntimeEnvBuilder::new()
+            .with_memory_limit(limits.memory_bytes_max.as_usize(), 0.5)
+            .with_temp_file_path(replica.store.temporary_directory())
+            .with_max_temp_directory_size(limits.spill_bytes_max.0);
+        let template = engine::context(config, resources).map_err(|error| StatementError::from(error).error)?.state();
+        Ok(Self { replica, leader, statement_timeout: limits.statement_timeout.0, template, runtime })
+    }
+
+    /// Returns the tables of a session, once those in `names` that exist have versions that the session may read.
+    pub(crate) async fn tables(&self, scope: &Scope, names: &[String]) -> StatementResult<Arc<Namespace>> {
+        if let Some(pinned) = scope.pinned.as_ref().and_then(|pinned| pinned.get()) {
+            return Ok(Arc::clone(pinned));
+        }
+        let ready = |published: &Published| {
+            let tables = published.namespace(&scope.namespace);
+            let named = names.iter().filter_map(|name| tables.tables.get(name));
+            // A transaction cannot wait later, so it waits now for every table that is being brought up to date.
+            let others = scope.pinned.iter().flat_map(|_| tables.tables.values()).filter(|table| table.has_version());
+            let is_ready = named.chain(others).all(|table| table.version(scope.log_index).is_some());
+            (is_ready && published.log_index >= scope.log_index).then_some(tables)
+        };
+        let mut published = self.replica.watch();
+        let waiting = async {
+            loop {
+                if let Some(tables) = ready(&published.borrow_and_update()) {
+                    return Some(tables);
+                }
+                published.changed().await.ok()?;
+            }
+        };
+        let tables =
+            tokio::time::timeout(scope.timeout, waiting).await.ok().flatten().ok_or_else(|| not_ready(names))?;
+        Ok(scope
+            .pinned
+            .as_ref()
+            .map_or_else(|| Arc::clone(&tables), |pinned| Arc::clone(pinned.get_or_init(|| Arc::clone(&tables)))))
+    }
+
+    /// Returns whether a statement names at least one table, and only tables for which `is_materialized` holds.
+    pub(crate) fn reads_only(&self, scope: &Scope, read: &Read, is_materialized: impl Fn(&String) -> bool) -> bool {
+        let Read::Query(query) = read else { return true };
+        let statement =
+            rewrite::rewrite(&query.statement, &[]).map(|statement| Statement::Statement(Box::new(statement)));
+        let relations =
+            statement.and_then(|statement| relations(&self.template, scope, &statement)).unwrap_or_default();
+        let is_served = |(_, relation): &(_, Relation)| match relation {
+            Relation::Current(name) => is_materialized(name),
+            Relation::System(_) | Relation::AtSavepoint { .. } => true,
+        };
+        !relations.is_empty() && relations.iter().all(is_served)
+    }
+
+    /// Plans a statement on the versions that the session sees now.
+    pub(crate) async fn plan(
+        self: &Arc<Self>,
+        scope: &Scope,
+        read: &Arc<Read>,
+        parameters: &[Parameter],
+    ) -> StatementResult<Plan> {
+        match &**read {
+            Read::Subscribe { table, after } => {
+                let names = [scope.table_name(table)];
+                let tables = self.tables(&scope.unpinned(), &names).await?;
+                let current = Arc::clone(version(scope, &tables, &names[0])?);
+                let subscription = Subscription::new(&self.replica, &scope.namespace, current, after.as_deref())?;
+                return Ok(Plan {
+                    schema: Arc::clone(&subscription.schema),
+                    kind: PlanKind::Subscription(Box::new(subscription)),
+                });
+            }
+            Read::Query(ParsedQuery { lookup: Some(lookup), .. }) if system::table(&lookup.table).is_none() => {
+                let names = [scope.table_name(&lookup.table)];
+                let tables = self.tables(scope, &names).await?;
+                if let Some(bound) = lookup.bind(version(scope, &tables, &names[0])?, parameters) {
+                    return Ok(Plan { schema: Arc::clone(&bound.schema), kind: PlanKind::Lookup(bound) });
+                }
+            }
+            Read::Query(_) => {}
+        }
+        let planned = self.plan_query(scope, read, parameters).await?;
+        let field =
+            |field: &Arc<Field>| Field::new(rewrite::display_name(field.name()), field.data_type().clone(), true);
+        let schema = Arc::new(Schema::new(planned.1.schema().fields().iter().map(field).collect::<Vec<_>>()));
+        Ok(Plan { schema, kind: PlanKind::Query(planned) })
+    }
+
+    /// Returns the types of a statement's parameters. Those that the client has not `declared` follow from their use.
+    pub(crate) async fn parameter_types(
+        self: &Arc<Self>,
+        scope: &Scope,
+        read: &Arc<Read>,
+        declared: &[Option<PgType>],
+    ) -> Vec<PgType> {
+        let mut types = declared.to_vec();
+        types.resize(types.len().max(read.parameter_count()), None);
+        if let Read::Query(ParsedQuery { statement, lookup, .. }) = &**read
+            && types.contains(&None)
+        {
+            let tables = self.replica.namespace(&scope.namespace);
+            let of_lookup = |index| {
+                let lookup = lookup.as_ref()?;
+                lookup.parameter_type(index, &tables.tables.get(&scope.table_name(&lookup.table))?.definition().schema)
+            };
+            for (index, kind) in types.iter_mut().enumerate().filter(|(_, kind)| kind.is_none()) {
+                let row_count = || rewrite::is_row_count(statement, index).then(|| PgType::of(&DataType::Int64));
+                *kind = of_lookup(index).or_else(|| rewrite::cast_type(statement, index)).or_else(row_count);
+            }
+            // A statement that cannot be planned without values reports its errors when it is described or bound.
+            if types.contains(&None)
+                && let Ok(planned) = self.plan_query(scope, read, &[]).await
+            {
+                let inferred = planned.1.get_parameter_types().unwrap_or_default();
+                for (index, kind) in types.iter_mut().enumerate().filter(|(_, kind)| kind.is_none()) {
+                    *kind = inferred.get(&format!("${}", index + 1)).and_then(Option::as_ref).map(PgType::of);
+                    if rewrite::is_list_of_values(statement, index) {
+                        *kind = Some(PgType { is_array: true, ..kind.unwrap_or(PgType::TEXT) });
+                    }
+                }
+            }
+        }
+        types.into_iter().map(|kind| kind.unwrap_or(PgType::TEXT)).collect()
+    }
+
+    async fn plan_query(
+        self: &Arc<Self>,
+        scope: &Scope,
+        read: &Arc<Read>,
+        parameters: &[Parameter],
+    ) -> StatementResult<Box<(SessionState, LogicalPlan)>> {
+        let engine = Arc::clone(self);
+        let read = Arc::clone(read);
+        let own_scope = scope.clone();
+        let parameters = parameters.to_vec();
+        let planning = AbortOnDropHandle::new(self.runtime.spawn(async move {
+            let Read::Query(query) = &*read else { return Err(Error::internal("a subscription has no plan").into()) };
+            let statement = Statement::Statement(Box::new(rewrite::rewrite(&query.statement, &parameters)?));
+            let state = engine.state_with_tables(&own_scope, &statement).await?;
+            let plan = Box::pin(state.statement_to_plan(statement)).await?;
+            let options = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
+            options.verify_plan(&plan).map_err(|_| Error::new(Code::Unsupported, "a query cannot change tables"))?;
+            Ok(Box::new((state, plan)))
+        }));
+        // The margin lets a wait for a table end with its own error.
+        let planned = tokio::time::timeout(scope.timeout + Duration::from_secs(1), planning).await;
+        planned.map_err(|_| rows::timed_out(scope.timeout))?.map_err(rows::crashed)?
+    }
+
+    /// Returns a state of DataFusion that has the session's functions and the tables that `statement` names.
+    async fn state_with_tables(&self, scope: &Scope, statement: &Statement) -> StatementResult<SessionState> {
+        let relations = relations(&self.template, scope, statement)?;
+        let current = relations
+            .iter()
+            .filter_map(|(_, relation)| if let Relation::Current(name) = relation { Some(name.clone()) } else { None });
+        let tables = self.tables(scope, &current.collect::<Vec<_>>()).await?;
+        let catalog = Arc::new(SystemCatalog::new(scope.clone(), Arc::clone(&tables)));
+        let time_zone = scope.time_zone();
+        let mut state = self.template.clone();
+        state.register_catalog_list(Arc::new(MemoryCatalogProviderList::new()));
+        state.config_mut().options_mut().execution.time_zone = Some(time_zone.to_string());
+        state.mark_start_execution();
+        // Functions such as `now` have captured the template's time zone.
+        let in_zone = self
+            .template
+            .scalar_functions()
+            .values()
+            .filter_map(|function| function.inner().with_updated_config(state.config_options()));
+        for function in in_zone.collect::<Vec<_>>().into_iter().chain(functions::all(&catalog)) {
+            state.register_udf(Arc::new(function))?;
+        }
+        for (reference, relation) in relations {
+            let provider: Arc<dyn TableProvider> = match relation {
+                Relation::System(table) => catalog.provider(table)?,
+                Relation::Current(name) => {
+                    Arc::new(VersionProvider::new(Arc::clone(version(scope, &tables, &name)?), &time_zone))
+                }
+                Relation::AtSavepoint { savepoint, table } => Arc::new(VersionProvider::new(
+                    Box::pin(self.version_at(scope, &savepoint, table)).await?,
+                    &time_zone,
+                )),
+            };
+            engine::register(state.catalog_list().as_ref(), &reference, provider)?;
+        }
+        Ok(state)
+    }
+
+    async fn version_at(&self, scope: &Scope, savepoint: &str, table: String) -> StatementResult<Arc<TableVersion>> {
+        let snapshot = self.leader.snapshot(&scope.login, &scope.namespace, savepoint).await?;
+        let mut versions = self.replica.load(&scope.namespace, snapshot, Some(table.clone())).await?;
+        versions.remove(&table).ok_or_else(|| {
+            let error = Error::not_found(format!("snapshot {savepoint} does not contain materialized table {table}"));
+            StatementError::new(
+                state::UNDEFINED_TABLE,
+                error.with_hint("`weir snapshots list` shows the job of each snapshot."),
+            )
+        })
+    }
+}
+
+impl Plan {
+    /// Begins to compute the rows.
+    pub(crate) fn start(self, engine: &Engine, scope: &Scope) -> Rows {
+        match self.kind {
+            PlanKind::Lookup(lookup) => Rows::ready(self.schema, lookup.run().transpose()),
+            PlanKind::Subscription(subscription) => {
+                Rows::spawn(self.schema, &engine.runtime, None, |output| async move { subscription.run(&output).await })
+            }
+            PlanKind::Query(planned) => {
+                Rows::spawn(self.schema, &engine.runtime, Some(scope.timeout), |output| async move {
+                    let (state, plan) = &*planned;
+                    let mut batches =
+                        execute_stream(Box::pin(state.create_physical_plan(plan)).await?, state.task_ctx())?;
+                    while let Some(batch) = batches.try_next().await? {
+                        output.send(batch).await;
+                    }
+                    Ok(())
+                })
+            }
+        }
+    }
+}
+
+/// Returns the tables that a statement names, without its common table expressions and table functions.
+fn relations(
+    state: &SessionState,
+    scope: &Scope,
+    statement: &Statement,
+) -> StatementResult<Vec<(TableReference, Relation)>> {
+    let mut relations = Vec::new();
+    for reference in state.resolve_table_references(statement)? {
+        let parts = reference.to_vec();
+        let relation = match (&parts[..], parts.first().and_then(|first| first.strip_prefix(rewrite::SAVEPOINT_PREFIX)))
+        {
+            ([name], _) if state.table_functions().contains_key(name) => continue,
+            ([_, table @ ..], Some(savepoint)) => {
+                Relation::AtSavepoint { savepoint: savepoint.to_owned(), table: scope.table_name(table) }
+            }
+            (parts, _) => {
+                system::table(parts).map_or_else(|| Relation::Current(scope.table_name(parts)), Relation::System)
+            }
+        };
+        relations.push((reference, relation));
+    }
+    Ok(relations)
+}
+
+fn version<'a>(scope: &Scope, tables: &'a Namespace, name: &str) -> StatementResult<&'a Arc<TableVersion>> {
+    let Some(table) = tables.tables.get(name) else {
+        let hint = format!(
+            "Only materialized tables can be read without a job. SHOW MATERIALIZED TABLES lists those of namespace {}.",
+            scope.namespace
+        );
+        let error = Error::not_found(format!("relation \"{name}\" does not exist")).with_hint(hint);
+        return Err(StatementError::new(state::UNDEFINED_TABLE, error));
+    };
+    let began_earlier = || {
+        Error::new(
+            Code::FailedPrecondition,
+            format!("materialized table {name} had no snapshot when the transaction began"),
+        )
+        .with_hint("End the transaction, and read the table again.")
+    };
+    Ok(table.version(scope.log_index).ok_or_else(began_earlier)??)
+}
+
+fn not_ready(names: &[String]) -> Error {
+    Error::new(Code::Timeout, "the materialized tables are not ready to be read")
+        .with_detail(format!("the statement reads {}", names.join(", ")))
+        .with_hint(
+            "A new table is readable after its job's first checkpoint, and after the first copy of its database tables. \
+             SHOW MATERIALIZED TABLES names the job, and `weir job show` tells why it waits.",
+        )
+}

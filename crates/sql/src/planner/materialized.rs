@@ -1,0 +1,242 @@
+//! Plans materialized tables, and edits their definitions in the stored script of a job.
+//!
+//! `CREATE MATERIALIZED TABLE` is an INSERT into a table that keeps its rows in the job's state. Later statements of the
+//! same script read the table as a view of its query, which shares the query's operators.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use arrow::datatypes::FieldRef;
+use sqlparser::ast::Ident;
+use sqlparser::tokenizer::Location;
+use weir_types::declared::Declaration;
+use weir_types::graph::JobOptions;
+use weir_types::materialized::FRESHNESS_DEFAULT_MS;
+use weir_types::{Code, Error, Result};
+
+use super::inherited::Inherited;
+use super::{PlanContext, Planner, Write};
+use crate::bind::cast::Assignment;
+use crate::bind::literal::interval_ms;
+use crate::bind::{Context, Scope};
+use crate::error::{invalid, unsupported};
+use crate::explain::result_table;
+use crate::lower::{Node, materialized_state_uids};
+use crate::query::with_names;
+use crate::relations::{Column, Rel, Table};
+use crate::settings::Settings;
+use crate::show::quoted;
+use crate::syntax::materialized::{CreateMaterialized, DefinitionText, TableAction, table_statement};
+use crate::syntax::places::DATABASE;
+use crate::syntax::{ColumnKind, CreateTable, Statement, StatementKind, script};
+use crate::tables::Entry;
+use crate::tables::fixtures::stored_rows;
+
+const FRESHNESS_MIN_MS: u64 = 100;
+const START: Location = Location { line: 1, column: 1 };
+
+/// Turns an interactive `CREATE OR ALTER` of an existing table into an `ALTER`.
+pub(super) fn resolve_replacement(script: &mut [Statement], context: &PlanContext) {
+    let [Statement { kind, hints, .. }] = script else { return };
+    let StatementKind::CreateMaterialized(table) = &*kind else { return };
+    let CreateTable { name, replaces, .. } = &table.definition;
+    if *replaces && context.client.is_some() && context.materialized_tables.iter().any(|known| known.name == name.value)
+    {
+        *kind = table_statement(name.clone(), false, TableAction::Alter(table.text.clone()));
+    } else {
+        return;
+    }
+    hints.clear();
+}
+
+impl Planner<'_> {
+    /// Makes the namespace's materialized tables known, so that they can be listed and described.
+    pub(super) fn inherit_materialized(&mut self) -> Result<()> {
+        for table in &self.context.materialized_tables {
+            let column =
+                |field: &FieldRef| Column::plain(field.name().clone(), field.data_type().clone(), field.is_nullable());
+            let columns: Vec<Column> = table.schema.fields().iter().map(column).collect();
+            let unusable =
+                Error::new(Code::Unsupported, format!("a job cannot read materialized table {}", table.name))
+                    .with_hint(
+                        "A query that reads only materialized tables needs no job; send it by itself. To build on the \
+                     table, create both in one script or statement set.",
+                    );
+            let known = sink_table(&table.name, &columns, table.primary_key().to_vec(), START);
+            let entry = Entry::table(Table { unusable: Some(unusable), ..known })?;
+            self.catalog.materialized.insert(table.name.clone(), entry);
+        }
+        Ok(())
+    }
+
+    /// Rejects a statement that applies only to declared tables. `participle` describes its effect.
+    pub(super) fn check_not_materialized(&self, name: &Ident, participle: &str) -> Result<()> {
+        if self.catalog.entries.contains_key(&name.value) || !self.catalog.materialized.contains_key(&name.value) {
+            return Ok(());
+        }
+        Err(invalid(name.span.start, format!("{} is a materialized table: it cannot be {participle}", name.value))
+            .with_hint("Its query defines its rows. Use ALTER, DROP or SHOW CREATE with MATERIALIZED TABLE."))
+    }
+
+    /// Plans `CREATE MATERIALIZED TABLE`. The JobManager checks that no other job has a table of this name.
+    pub(super) fn create_materialized(&mut self, statement: &CreateMaterialized, at: Location) -> Result<()> {
+        let CreateTable { name, if_not_exists, .. } = &statement.definition;
+        let exists = self.context.session.is_some() && self.catalog.materialized.contains_key(&name.value);
+        if exists && *if_not_exists {
+            self.catalog.hints.clear();
+            return Ok(());
+        }
+        if self.declared(name, *if_not_exists)? {
+            return Ok(());
+        }
+        if self.settings.is_batch {
+            return Err(unsupported(
+                at,
+                "a materialized table in batch mode",
+                "SET 'execution.runtime-mode' = 'streaming'.",
+            ));
+        }
+        let freshness = statement.freshness.as_ref().map(|interval| interval_ms(interval, at)).transpose()?;
+        let freshness = freshness.map(|ms| u64::try_from(ms).unwrap_or(0));
+        if freshness.is_some_and(|ms| ms < FRESHNESS_MIN_MS) {
+            return Err(invalid(at, format!("FRESHNESS must be at least {FRESHNESS_MIN_MS} milliseconds")));
+        }
+        let rel = self.as_shown(self.written_query(&statement.query, at)?, at)?;
+        let rel = self.with_declared_columns(rel, &statement.definition, at)?;
+        let key = statement.definition.primary_key.iter().map(|column| position(&rel, column));
+        let table = sink_table(&name.value, &rel.columns, key.collect::<Result<_>>()?, at);
+        let rows = if table.primary_key.is_empty() { Arc::clone(&rel) } else { stored_rows(&table, Arc::clone(&rel))? };
+        self.catalog.materialized.insert(name.value.clone(), Entry::View(rows));
+        self.freshness.insert(name.value.clone(), freshness);
+        let restore = self.settings.restore.clone();
+        let write = Write { table: Arc::new(table), rel, at: name.span.start, is_batch: false, restore };
+        self.add_write(write, statement.statement_set);
+        Ok(())
+    }
+
+    /// Fills each table that later statements read from the relation that they read. If rows share a declared key, the
+    /// table and its readers then keep the same one.
+    pub(super) fn share_materialized_rows(&mut self) {
+        let read = self.catalog.materialized_read.take();
+        for write in
+            self.writes.iter_mut().filter(|write| write.table.is_materialized() && read.contains(&write.table.name))
+        {
+            if let Some(Entry::View(rows)) = self.catalog.materialized.get(&write.table.name) {
+                write.rel = Arc::clone(rows);
+            }
+        }
+    }
+
+    /// Renames the query's columns if the definition lists names, and converts those that it lists with types.
+    fn with_declared_columns(&self, rel: Arc<Rel>, definition: &CreateTable, at: Location) -> Result<Arc<Rel>> {
+        let names: Vec<&Ident> = definition.order.iter().collect();
+        let rel = if names.is_empty() { rel } else { with_names(rel, &names)? };
+        let mut seen = BTreeSet::new();
+        if let Some(column) = rel.columns.iter().find(|column| !seen.insert(&column.name)) {
+            let message = format!("materialized table {} has two columns named {}", definition.name.value, column.name);
+            return Err(invalid(at, message).with_hint("Give them distinct aliases with AS."));
+        }
+        if definition.columns.is_empty() {
+            return Ok(rel);
+        }
+        let cx = Context::new(Scope::nameless(&rel.columns), at, self.time_zone());
+        let selected = rel.columns.iter().enumerate().map(|(index, column)| (cx.column(index).expr, column.clone()));
+        let mut columns: Vec<_> = selected.collect();
+        for declared in &definition.columns {
+            let ColumnKind::Physical(sql_type) = &declared.kind else {
+                let what = "a computed or metadata column in a materialized table";
+                return Err(unsupported(declared.name.span.start, what, "Select the value in the query."));
+            };
+            let index = position(&rel, &declared.name)?;
+            let name = &declared.name.value;
+            let plain = Column::plain(name.clone(), sql_type.data_type.clone(), sql_type.nullable);
+            let target = Column { length: sql_type.length, ..plain };
+            let value = cx.assign(Assignment { value: cx.column(index), name, target: &target })?;
+            columns[index] = (value.expr, target);
+        }
+        Ok(rel.project(columns))
+    }
+
+    /// Sets the options that the materialized tables among `writes` need.
+    pub(super) fn adjust_for_materialized(
+        &self,
+        options: &mut JobOptions,
+        settings: &Settings,
+        writes: &[Write],
+        nodes: &[Node],
+    ) {
+        let tables = writes.iter().filter(|write| write.table.is_materialized());
+        let unspecified_ms = settings.explicit_interval_ms.unwrap_or(FRESHNESS_DEFAULT_MS);
+        let freshness = tables.map(|write| self.freshness.get(&write.table.name).copied().flatten());
+        let Some(least_ms) = freshness.map(|ms| ms.unwrap_or(unspecified_ms)).min() else { return };
+        options.checkpoint_interval_ms = Some(least_ms.min(settings.explicit_interval_ms.unwrap_or(least_ms)));
+        // The state in an unaligned checkpoint lacks the rows in flight, so it corresponds to no prefix of the input.
+        if options.unaligned_after_ms().is_some() {
+            self.catalog.remark("a job with materialized tables always takes aligned checkpoints".to_owned());
+            options.set_aligned();
+        }
+        options.state_ttls.extend(materialized_state_uids(nodes).map(|uid| (uid.clone(), 0)));
+    }
+}
+
+fn sink_table(name: &str, columns: &[Column], primary_key: Vec<usize>, at: Location) -> Table {
+    let connector = weir_connector_kinds::materialized_table();
+    Table { name: name.to_owned(), primary_key, connector, ..result_table(columns, at) }
+}
+
+fn position(rel: &Rel, name: &Ident) -> Result<usize> {
+    let found = rel.columns.iter().position(|column| column.name == name.value);
+    found.ok_or_else(|| invalid(name.span.start, format!("the query has no column {}", name.value)))
+}
+
+/// Returns the statement that makes `database` current at the start of a script, unless it is the default database.
+pub fn use_statement(database: &str) -> Option<String> {
+    let parts: Vec<String> = database.split('.').map(quoted).collect();
+    (!["", DATABASE].contains(&database)).then(|| format!("USE {};", parts.join(".")))
+}
+
+/// Returns the statement of `script` that creates a materialized table.
+///
+/// # Errors
+/// `INVALID_SQL` if the script cannot be parsed, and `NOT_FOUND` if it does not create the table.
+pub fn materialized_definition(script: &str, catalogue: Vec<Declaration>, table: &str) -> Result<String> {
+    let statement = creation(script, catalogue, table)?;
+    Ok(format!("{};\n", script.get(statement.range).unwrap_or_default()))
+}
+
+/// Returns `script` with the given parts of a table's definition replaced, or without the table if there is no `change`.
+/// The names in a new query belong to `database`.
+///
+/// # Errors
+/// Those of [`materialized_definition`], and `INVALID_ARGUMENT` if the table was created in another current database.
+pub fn alter_script(
+    script: &str,
+    catalogue: Vec<Declaration>,
+    table: &str,
+    change: Option<(DefinitionText, &str)>,
+) -> Result<String> {
+    let CreateMaterialized { range, text: old, database: old_database, .. } = creation(script, catalogue, table)?;
+    let before = script.get(..range.start).unwrap_or_default();
+    let after = script.get(range.end..).unwrap_or_default();
+    let Some((new, database)) = change else { return Ok(format!("{before}{after}")) };
+    if new.query.is_some() && use_statement(database) != use_statement(&old_database) {
+        return Err(Error::invalid(format!("materialized table {table} was created in database {old_database}"))
+            .with_hint(format!("Run USE {old_database} first.")));
+    }
+    // A whole new definition without FRESHNESS returns to the default.
+    let freshness = if new.head.is_some() { new.freshness } else { new.freshness.or(old.freshness) };
+    let freshness = freshness.map(|interval| format!(" FRESHNESS = {interval}")).unwrap_or_default();
+    let head = new.head.or(old.head).unwrap_or_default();
+    let query = new.query.or(old.query).unwrap_or_default();
+    Ok(format!("{before}CREATE MATERIALIZED TABLE {head}{freshness} AS {query}{after}"))
+}
+
+fn creation(script: &str, catalogue: Vec<Declaration>, table: &str) -> Result<CreateMaterialized> {
+    let context = PlanContext { catalogue, ..PlanContext::default() };
+    let statements = script::parse(script, Inherited::all(script, &context).places())?;
+    let found = statements.into_iter().find_map(|statement| match statement.kind {
+        StatementKind::CreateMaterialized(created) if created.definition.name.value == table => Some(*created),
+        _ => None,
+    });
+    found.ok_or_else(|| Error::not_found(format!("the script of the job does not create materialized table {table}")))
+}

@@ -1,0 +1,116 @@
+//! Materialized tables, whose rows are the state of one operator in the completed snapshots of a job.
+//!
+//! A table has no declaration of its own. The graph of its job defines it, so it is created, altered and restored in
+//! the same log entry as that graph.
+
+use arrow_schema::SchemaRef;
+use serde::{Deserialize, Serialize};
+
+use crate::graph::{JobGraph, Operator, OperatorSpec, SinkSpec};
+use crate::ids::{JobId, OperatorUid, SnapshotId};
+use crate::update::ShadowRole;
+
+/// The checkpoint interval of a job whose tables specify no freshness.
+pub const FRESHNESS_DEFAULT_MS: u64 = 1_000;
+
+/// The definition of a materialized table.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct MaterializedTable {
+    /// The name, prefixed with its database unless that is the default one.
+    pub name: String,
+    /// The columns.
+    pub schema: SchemaRef,
+    /// The operator whose state has the rows.
+    pub state_uid: OperatorUid,
+    /// The way in which that operator stores them.
+    pub layout: RowLayout,
+}
+
+/// The way in which state holds the rows of a table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RowLayout {
+    /// A rank stores rows under these key columns. The newest row of a key is the table's row.
+    Keyed(Vec<usize>),
+    /// An aggregate counts the copies of each distinct row.
+    Counted,
+}
+
+impl MaterializedTable {
+    /// Returns the tables of a job.
+    pub fn all(graph: &JobGraph) -> Vec<Self> {
+        sinks(graph).filter_map(|(operator, sink)| Self::of_sink(graph, operator, sink)).collect()
+    }
+
+    /// Returns the names of a job's tables.
+    pub fn names(graph: &JobGraph) -> impl Iterator<Item = &str> {
+        sinks(graph).map(|(_, sink)| sink.table.as_str())
+    }
+
+    fn of_sink(graph: &JobGraph, operator: &Operator, sink: &SinkSpec) -> Option<Self> {
+        let upstream = |of: &&Operator| graph.operator(graph.inputs(of.id).next()?.from);
+        let mut path = std::iter::successors(Some(operator), upstream);
+        let (holder, layout) = path.find_map(|holder| match &holder.spec {
+            OperatorSpec::Rank(rank) => Some((holder, RowLayout::Keyed(rank.keys.clone()))),
+            OperatorSpec::GroupAggregate(_) => Some((holder, RowLayout::Counted)),
+            _ => None,
+        })?;
+        Some(Self { name: sink.table.clone(), schema: operator.schema.clone(), state_uid: holder.uid.clone()?, layout })
+    }
+
+    /// Returns the columns that identify a row, or none if the table has no key.
+    pub fn primary_key(&self) -> &[usize] {
+        match &self.layout {
+            RowLayout::Keyed(key) => key,
+            RowLayout::Counted => &[],
+        }
+    }
+
+    /// Returns the columns from which the key hash of a row is computed.
+    pub fn hashed_columns(&self) -> Vec<usize> {
+        match &self.layout {
+            RowLayout::Keyed(key) => key.clone(),
+            RowLayout::Counted => (0..self.schema.fields().len()).collect(),
+        }
+    }
+}
+
+/// Returns whether a job has a materialized table.
+pub fn has_tables(graph: &JobGraph) -> bool {
+    sinks(graph).next().is_some()
+}
+
+fn sinks(graph: &JobGraph) -> impl Iterator<Item = (&Operator, &SinkSpec)> {
+    let is_shadow = |operator: &Operator| operator.uid.as_deref().and_then(ShadowRole::parse).is_some();
+    graph.operators.iter().filter_map(move |operator| match &operator.spec {
+        OperatorSpec::Sink(sink) if sink.connector.kind.descriptor().is_materialized && !is_shadow(operator) => {
+            Some((operator, sink))
+        }
+        _ => None,
+    })
+}
+
+/// A job with materialized tables, as their readers need to know it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct TableJob {
+    /// The job.
+    pub id: JobId,
+    /// The namespace in which the tables are visible.
+    pub namespace: String,
+    /// The user who owns the job.
+    pub owner: String,
+    /// The tables of the job's current graph.
+    pub tables: Vec<MaterializedTable>,
+    /// The snapshot from which the tables are read, if there is one yet.
+    pub snapshot: Option<TableSnapshot>,
+    /// The final state of a job that has ended, and therefore takes no further snapshots.
+    pub ended_as: Option<String>,
+}
+
+/// A completed snapshot that has the rows of materialized tables.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableSnapshot {
+    /// The directory of the snapshot's files.
+    pub directory: String,
+    /// The id that the manifest must have, if the snapshot is in the catalogue.
+    pub id: Option<SnapshotId>,
+}

@@ -1,0 +1,55 @@
+//! Tests the logins of PostgreSQL clients, and the roles that materialized tables require.
+
+use std::io::{BufRead, BufReader, Read};
+use std::process::Stdio;
+
+use weir_integration_tests::cluster::Cluster;
+
+use super::{ORDERS, Psql, TOTALS, order};
+use crate::support::capture::becomes;
+
+#[test]
+fn a_token_is_the_password_and_its_revocation_ends_the_session() {
+    let mut cluster = Cluster::start_secured_with(1, 1, 1, &[]);
+    let listener = ("WEIR_JOBMANAGER_POSTGRES__ADDRESS", "127.0.0.1:0".to_owned());
+    cluster.kill("jobmanager");
+    cluster.restart_with("jobmanager", std::slice::from_ref(&listener));
+    let Some(admin) = Psql::of(&cluster, "jobmanager") else { return };
+    order(&cluster, [(1, 10)]);
+    admin.run(&[ORDERS, TOTALS]).unwrap();
+    let token = |user: &str, role: &str| cluster.weir_json(&["token", "create", user, "--role", role]);
+    let [reader, viewer, stranger] = [("ana", "developer@default"), ("bo", "viewer@default"), ("cy", "developer@shop")]
+        .map(|(user, role)| token(user, role));
+
+    // Without this setting, the test's own user is an admin.
+    cluster.kill("jobmanager");
+    cluster
+        .restart_with("jobmanager", &[listener, ("WEIR_JOBMANAGER_SECURITY__TRUST_LOCAL_USERS", "false".to_owned())]);
+    let with_password = |password: &str| {
+        let ca = cluster.certificates().ca();
+        let url = format!(
+            "{}?sslmode=verify-ca&sslrootcert={}&password={password}",
+            cluster.postgres_url("jobmanager"),
+            ca.display()
+        );
+        Psql { url, program: admin.program.clone() }
+    };
+    let login = |token: &serde_json::Value| with_password(token["token"].as_str().expect("a token"));
+    becomes(["ana|10"], || login(&reader).rows("SELECT current_user, total FROM totals"));
+    with_password("%20").fails("SELECT 1", "authentication required");
+    with_password("sesame").fails("SELECT 1", "FATAL");
+    login(&viewer).fails("SELECT 1", "developer");
+    login(&stranger).fails("SELECT 1", "developer");
+    login(&reader).fails("DROP MATERIALIZED TABLE totals", "42501");
+
+    let mut subscriber = login(&reader).command(&["\\warn connected", "COPY (SUBSCRIBE totals) TO STDOUT"]);
+    let mut subscriber = subscriber.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut output = BufReader::new(subscriber.stderr.take().unwrap());
+    assert_eq!(output.by_ref().lines().next().unwrap().unwrap(), "connected");
+    let admin_token = std::fs::read_to_string(cluster.certificates().admin_token()).unwrap();
+    let mut revoke = cluster.weir_command(&["token", "revoke", reader["id"].as_str().expect("an id")]);
+    assert!(revoke.env("WEIR_TOKEN", admin_token.trim()).status().unwrap().success());
+    let mut text = String::new();
+    output.read_to_string(&mut text).unwrap();
+    assert!(!subscriber.wait().unwrap().success() && text.contains("revoked"), "{text}");
+}

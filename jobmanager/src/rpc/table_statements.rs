@@ -1,0 +1,322 @@
+//! Executes the statements about materialized tables, and passes the queries over them to the query server.
+//!
+//! Invariant: each statement is authorised and audited as the call that does the same to the table's job.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use serde_json::json;
+use weir_access::{CallContext, Subject};
+use weir_coordination::metadata::{JobRecord, State};
+use weir_proto::pb::client::v1 as pb;
+use weir_proto::pb::client::v1::execute_reply::Event as Said;
+use weir_proto::pb::serving::v1::QueryRequest;
+use weir_sql::{DefinitionText, TableAction, TableStatement};
+use weir_types::access::Role;
+use weir_types::declared::Declaration;
+use weir_types::graph::{OperatorSpec, Output};
+use weir_types::ids::JobId;
+use weir_types::job::JobState;
+use weir_types::materialized::MaterializedTable;
+use weir_types::quota::or_default;
+use weir_types::{Code, Error, Result};
+
+use super::job_statements::as_call;
+use super::statements::{Replies, Statements};
+use super::{ask, status};
+use crate::cluster::metadata::Machine;
+use crate::disconnect;
+use crate::event::{Event, Request, UpdateCaller};
+use crate::query_server::query_error;
+
+/// The interval at which `ALTER` checks whether its update has ended.
+const UPDATE_INTERVAL: Duration = Duration::from_millis(50);
+const TIME_ZONE: &str = "table.local-time-zone";
+
+/// The facts about a table's job that its statements need.
+struct Holder {
+    job: JobId,
+    state: JobState,
+    owner: String,
+    script: String,
+    settings: BTreeMap<String, String>,
+    catalogue: Vec<Declaration>,
+    /// The other tables that the job writes, apart from those for rejected and late rows.
+    other_outputs: Vec<String>,
+}
+
+impl Holder {
+    fn of(state: &State, job: &JobRecord, table: &str) -> Self {
+        let graph = &job.graph;
+        let outputs =
+            graph.operators.iter().filter(|operator| graph.inputs(operator.id).any(|edge| edge.output == Output::Main));
+        let sinks =
+            outputs.filter_map(
+                |operator| if let OperatorSpec::Sink(sink) = &operator.spec { Some(&sink.table) } else { None },
+            );
+        Self {
+            job: job.id.clone(),
+            state: job.state,
+            owner: job.owner.clone(),
+            script: job.sql.clone(),
+            settings: graph.options.overrides.clone(),
+            catalogue: state.declared.of(&job.namespace),
+            other_outputs: sinks.filter(|name| *name != table).cloned().collect(),
+        }
+    }
+
+    /// Returns the script with a table altered, or without it. Parsing needs the stack of a planning thread.
+    fn altered_script(
+        &self,
+        table: &str,
+        change: Option<(DefinitionText, String)>,
+    ) -> impl FnOnce() -> Result<String> + use<> {
+        let script = self.script.clone();
+        let catalogue = self.catalogue.clone();
+        let table = table.to_owned();
+        move || {
+            weir_sql::alter_script(
+                &script,
+                catalogue,
+                &table,
+                change.as_ref().map(|(text, database)| (text.clone(), database.as_str())),
+            )
+        }
+    }
+}
+
+impl Statements {
+    /// Runs a statement on the query server if it reads only materialized tables.
+    pub(super) async fn query_tables(
+        &self,
+        context: &CallContext,
+        submission: &pb::SubmitRequest,
+    ) -> Result<Option<Replies>> {
+        let namespace = or_default(submission.namespace.clone());
+        let log_index = *self.node.applied().borrow();
+        let names: Vec<String> = self.node.read(|Machine(state)| {
+            let jobs = state.table_jobs().filter(|job| job.namespace == namespace);
+            jobs.flat_map(|job| MaterializedTable::names(&job.graph)).map(str::to_owned).collect()
+        });
+        if !weir_serving::may_read_tables(&submission.sql, names.iter().map(String::as_str)) {
+            return Ok(None);
+        }
+        if let Err(error) = context.caller.check_role(Role::Developer, &namespace) {
+            return Err(self
+                .authorizer
+                .refuse(context, &Subject { namespace, target: "query".to_owned() }, error)
+                .await);
+        }
+        let session = submission.session.clone().unwrap_or_default();
+        let request = QueryRequest {
+            statement: submission.sql.clone(),
+            namespace,
+            database: session.database.clone(),
+            time_zone: submission
+                .options
+                .get(TIME_ZONE)
+                .or(session.settings.get(TIME_ZONE))
+                .cloned()
+                .unwrap_or_default(),
+            user: context.caller.user.clone(),
+            log_index,
+            shadowed_tables: session.temporary.iter().map(|declared| declared.name.clone()).collect(),
+        };
+        let mut replies = self.query_server.query(request).await?;
+        let Some(first) = replies.message().await.map_err(|status| query_error(&status))? else { return Ok(None) };
+        let replies = replies.map_err(|failure| status(query_error(&failure))).map_ok(move |mut reply| {
+            if let Some(Said::Done(done)) = &mut reply.event {
+                done.session = Some(session.clone());
+            }
+            reply
+        });
+        Ok(Some(Box::pin(stream::iter([Ok(first)]).chain(replies))))
+    }
+
+    /// Writes the result of `SHOW MATERIALIZED TABLES`.
+    pub(super) fn list_tables(&self, namespace: &str, done: &mut pb::StatementDone) {
+        let mut rows = BTreeMap::new();
+        self.node.read(|Machine(state)| {
+            for job in state.table_jobs().filter(|job| job.namespace == namespace) {
+                let refreshed =
+                    state.newest_readable_snapshot(job).and_then(|entry| i64::try_from(entry.triggered_at.0).ok());
+                let refreshed = refreshed.and_then(chrono::DateTime::from_timestamp_millis);
+                let refreshed = refreshed.map(|time| time.format("%Y-%m-%dT%H:%M:%SZ").to_string());
+                let freshness = job.graph.options.checkpoint_interval_ms.unwrap_or_default();
+                let freshness = weir_service::units::TimeSpan::ms(freshness).to_string();
+                for name in MaterializedTable::names(&job.graph) {
+                    rows.insert(
+                        name.to_owned(),
+                        (job.state.to_string(), freshness.clone(), refreshed.clone(), job.id.to_string()),
+                    );
+                }
+            }
+        });
+        let line = |name: &str, status: &str, freshness: &str, time: &str, job: &str| {
+            format!("{job:32}  {status:10}  {freshness:9}  {time:20}  {}\n", weir_service::escape::one_line(name))
+        };
+        done.text = line("table name", "status", "freshness", "refresh time", "job id");
+        for (name, (status, freshness, refreshed, job)) in rows {
+            done.text += &line(&name, &status, &freshness, refreshed.as_deref().unwrap_or("-"), &job);
+            let row = json!({ "table name": name, "status": status, "freshness": freshness, "refresh time": refreshed, "job id": job });
+            done.rows.push(row.to_string());
+        }
+    }
+
+    /// Executes a statement about one table on behalf of the session in `submission`.
+    pub(super) async fn control_table(
+        &self,
+        context: &CallContext,
+        statement: TableStatement,
+        submission: &pb::SubmitRequest,
+        done: &mut pb::StatementDone,
+    ) -> Result<()> {
+        let TableStatement { table, if_exists, action } = statement;
+        let namespace = or_default(submission.namespace.clone());
+        let holder =
+            self.node.read(|Machine(state)| Some(Holder::of(state, state.job_of_table(&namespace, &table)?, &table)));
+        let Some(holder) = holder else {
+            let missing = Error::not_found(format!("materialized table {table} does not exist"));
+            return if if_exists {
+                Ok(())
+            } else {
+                Err(missing.with_hint("SHOW MATERIALIZED TABLES lists the tables."))
+            };
+        };
+        let job = holder.job.to_string();
+        let request =
+            pb::JobRequest { request_id: submission.request_id.clone(), job: job.clone(), ..Default::default() };
+        if matches!(action, TableAction::Suspend | TableAction::Resume) && !holder.other_outputs.is_empty() {
+            done.warnings.push(format!("job {job} also writes {}", holder.other_outputs.join(", ")));
+        }
+        match action {
+            TableAction::ShowDefinition => {
+                let definition = move || weir_sql::materialized_definition(&holder.script, holder.catalogue, &table);
+                done.text = self.planner.run(&submission.owner, definition).await?;
+                done.rows.push(json!({ "result": done.text }).to_string());
+            }
+            TableAction::Suspend => {
+                drop(self.authorizer.ask(&as_call(context, "SuspendJob")?, request, Request::Suspend).await?)
+            }
+            TableAction::Resume if holder.state.is_terminal() => {
+                self.resume(context, &holder, None, submission, done).await?
+            }
+            TableAction::Resume => {}
+            TableAction::Alter(text) => {
+                let database = submission.session.as_ref().map(|session| session.database.clone()).unwrap_or_default();
+                let script =
+                    self.planner.run(&submission.owner, holder.altered_script(&table, Some((text, database)))).await?;
+                self.replace_script(context, &holder, script, submission, done).await?;
+            }
+            TableAction::Drop => {
+                let subject = Subject { namespace: namespace.clone(), target: format!("materialized table {table}") };
+                let checked = context.caller.check_role(Role::Developer, &namespace);
+                let checked = checked.and_then(|()| context.caller.check_own(&subject.target, Some(&holder.owner)));
+                self.authorizer.audit_denial(context, &subject, checked).await?;
+                if holder.other_outputs.is_empty() {
+                    self.drop_job(context, subject, &holder, request).await?;
+                } else {
+                    let script = self.planner.run(&submission.owner, holder.altered_script(&table, None)).await?;
+                    self.replace_script(context, &holder, script, submission, done).await.map_err(
+                        |error| match error.code {
+                            Code::InvalidSql => error.with_hint(format!(
+                                "Drop the tables that read {table} first, or edit the script of job {job}."
+                            )),
+                            _ => error,
+                        },
+                    )?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn drop_job(
+        &self,
+        context: &CallContext,
+        subject: Subject,
+        holder: &Holder,
+        request: pb::JobRequest,
+    ) -> Result<()> {
+        let context = as_call(context, "CancelJob")?;
+        if !holder.state.is_terminal() {
+            self.authorizer.ask(&context, request, Request::Cancel).await?;
+        }
+        let job = holder.job.clone();
+        if self.node.read(|Machine(state)| state.jobs.get(&job).is_some_and(JobRecord::defines_tables)) {
+            let leader = self.leader.clone();
+            let dropped = async move { ask(&leader, |answer| Event::Request(Request::DropTables(job, answer))).await };
+            self.authorizer.audited(&context, subject, dropped).await?;
+        }
+        Ok(())
+    }
+
+    /// Updates the job and waits for the outcome. A failed job is resumed with the script, which may be its repair.
+    async fn replace_script(
+        &self,
+        context: &CallContext,
+        holder: &Holder,
+        sql: String,
+        submission: &pb::SubmitRequest,
+        done: &mut pb::StatementDone,
+    ) -> Result<()> {
+        if holder.state == JobState::Failed {
+            return self.resume(context, holder, Some(sql), submission, done).await;
+        }
+        if holder.state.is_terminal() {
+            return Err(Error::new(Code::FailedPrecondition, format!("job {} is {}", holder.job, holder.state))
+                .with_hint("Run ALTER MATERIALIZED TABLE … RESUME first."));
+        }
+        let request = pb::UpdateJobRequest {
+            request_id: submission.request_id.clone(),
+            job: holder.job.to_string(),
+            sql,
+            options: holder.settings.clone(),
+            owner: submission.owner.clone(),
+            ..Default::default()
+        };
+        let (_connected, disconnect) = disconnect::signal();
+        let caller = UpdateCaller { caller: context.caller.clone(), disconnect };
+        let update = move |request, answer| Request::Update(Box::new(request), caller, answer);
+        let mut update = self.authorizer.ask(&as_call(context, "UpdateJob")?, request, update).await?;
+        done.warnings.append(&mut update.warnings);
+        let number = update.number;
+        while update.number == number && !["COMPLETED", "FAILED", "CANCELLED"].contains(&update.state.as_str()) {
+            tokio::time::sleep(UPDATE_INTERVAL).await;
+            let request = pb::JobRequest { job: holder.job.to_string(), ..Default::default() };
+            update =
+                self.authorizer.ask(&as_call(context, "DescribeUpdate")?, request, Request::DescribeUpdate).await?;
+        }
+        match (update.number == number && update.state != "COMPLETED", update.failure) {
+            (false, _) => Ok(()),
+            (true, Some(failure)) => Err(failure.into()),
+            (true, None) => Err(Error::new(Code::Cancelled, format!("the update of job {} was cancelled", holder.job))),
+        }
+    }
+
+    async fn resume(
+        &self,
+        context: &CallContext,
+        holder: &Holder,
+        sql: Option<String>,
+        submission: &pb::SubmitRequest,
+        done: &mut pb::StatementDone,
+    ) -> Result<()> {
+        let request = pb::ResumeJobRequest {
+            request_id: submission.request_id.clone(),
+            job: holder.job.to_string(),
+            options: if sql.is_some() { holder.settings.clone() } else { BTreeMap::new() },
+            sql,
+            owner: submission.owner.clone(),
+            ..Default::default()
+        };
+        let (_connected, disconnect) = disconnect::signal();
+        let caller = UpdateCaller { caller: context.caller.clone(), disconnect };
+        let resume = move |request, answer| Request::Resume(Box::new(request), caller, answer);
+        let resumed: pb::SubmitReply = self.authorizer.ask(&as_call(context, "ResumeJob")?, request, resume).await?;
+        done.text = format!("Job {} continues job {}\n", resumed.job_id, holder.job);
+        done.warnings.extend(resumed.warnings);
+        Ok(())
+    }
+}
