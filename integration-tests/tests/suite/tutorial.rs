@@ -19,7 +19,7 @@ use crate::support::capture::becomes;
 const DOCUMENTED_DIRECTORY: &str = "/tmp/weir-tutorial";
 
 /// The patterns of output that varies between runs, with their replacements.
-const MASKS: [(&str, &str); 7] = [
+const MASKS: [(&str, &str); 8] = [
     ("[0-9a-f]{32}", "ID"),
     // Periodic checkpoints affect the number of a savepoint.
     ("(sp|savepoint)-[0-9a-f]{8}-[0-9]+", "${1}-ID"),
@@ -28,6 +28,7 @@ const MASKS: [(&str, &str); 7] = [
     (r" (?:[0-9]+ min )?[0-9.]+ ?(?:µs|ms|s)\b", " DURATION"),
     ("[0-9.]+ KiB", "SIZE"),
     (" +", " "),
+    ("(?m) $", ""),
 ];
 
 /// A shell command and its documented output.

@@ -52,6 +52,7 @@ fn reads_are_consistent_and_monotonic_under_kills_rescales_and_updates() {
     let first_leader = leader(&cluster);
     let followers = (1..=3).map(|number| format!("jobmanager-{number}")).filter(|name| *name != first_leader);
     let Some(readers) = followers.map(|name| Psql::of(&cluster, &name)).collect::<Option<Vec<_>>>() else { return };
+    becomes(100, || prefix_of(&readers[0].rows(READ)));
     let is_over = AtomicBool::new(false);
     std::thread::scope(|threads| {
         let _finally = Finally(&is_over);

@@ -18,7 +18,7 @@ fn a_token_is_the_password_and_its_revocation_ends_the_session() {
     order(&cluster, [(1, 10)]);
     admin.run(&[ORDERS, TOTALS]).unwrap();
     let token = |user: &str, role: &str| cluster.weir_json(&["token", "create", user, "--role", role]);
-    let [reader, viewer, stranger] = [("ana", "developer@default"), ("bo", "viewer@default"), ("cy", "developer@shop")]
+    let [reader, viewer, stranger] = [("ana", "developer:default"), ("bo", "viewer:default"), ("cy", "developer:shop")]
         .map(|(user, role)| token(user, role));
 
     // Without this setting, the test's own user is an admin.
