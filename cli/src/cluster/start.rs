@@ -424,7 +424,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let _other = ClusterFile::lock(dir.path()).unwrap();
         let [jobmanager, jobmanager_http, store] = ["a:1", "a:2", "a:3"].map(str::to_owned);
-        let file = ClusterFile { jobmanager, jobmanager_http, store, secured: true, processes: Vec::new() };
+        let file =
+            ClusterFile { jobmanager, jobmanager_http, postgres: None, store, secured: true, processes: Vec::new() };
         file.write(dir.path()).unwrap();
         let args = StartArgs {
             postgres_port: None,

@@ -20,6 +20,7 @@ pub(crate) mod state {
     pub(crate) const UNDEFINED_CURSOR: &str = "34000";
     pub(crate) const UNDEFINED_FUNCTION: &str = "42883";
     pub(crate) const UNDEFINED_STATEMENT: &str = "26000";
+    pub(crate) const READ_ONLY_TRANSACTION: &str = "25006";
     pub(crate) const UNDEFINED_TABLE: &str = "42P01";
 }
 

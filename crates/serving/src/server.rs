@@ -173,7 +173,8 @@ impl Service {
         let Ok(Ok([statement])) = syntax::split(&statement, &tables.cased_names).map(<[_; 1]>::try_from) else {
             return Ok(None);
         };
-        let Ok(read) = Read::parse(statement.tokens) else { return Ok(None) };
+        let is_read = syntax::is_read(&statement.tokens);
+        let Some(Ok(read)) = is_read.then(|| Read::parse(statement.tokens)) else { return Ok(None) };
         let is_materialized = |name: &String| tables.tables.contains_key(name) && !shadowed_tables.contains(name);
         if !self.engine.reads_only(&scope, &read, is_materialized) {
             return Ok(None);

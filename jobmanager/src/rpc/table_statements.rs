@@ -32,6 +32,13 @@ use crate::query_server::query_error;
 
 /// The interval at which `ALTER` checks whether its update has ended.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The script that replaces that of a job.
+struct ScriptEdit {
+    sql: String,
+    /// Whether the edit only removes a table, whose state may then be discarded.
+    drops_table: bool,
+}
 const TIME_ZONE: &str = "table.local-time-zone";
 
 /// The facts about a table's job that its statements need.
@@ -99,14 +106,10 @@ impl Statements {
             let jobs = state.table_jobs().filter(|job| job.namespace == namespace);
             jobs.flat_map(|job| MaterializedTable::names(&job.graph)).map(str::to_owned).collect()
         });
-        if !weir_serving::may_read_tables(&submission.sql, names.iter().map(String::as_str)) {
+        // The planner rejects and audits the queries of a caller without the role.
+        let may_query = context.caller.check_role(Role::Developer, &namespace).is_ok();
+        if !may_query || !weir_serving::may_read_tables(&submission.sql, names.iter().map(String::as_str)) {
             return Ok(None);
-        }
-        if let Err(error) = context.caller.check_role(Role::Developer, &namespace) {
-            return Err(self
-                .authorizer
-                .refuse(context, &Subject { namespace, target: "query".to_owned() }, error)
-                .await);
         }
         let session = submission.session.clone().unwrap_or_default();
         let request = QueryRequest {
@@ -207,7 +210,15 @@ impl Statements {
                 let database = submission.session.as_ref().map(|session| session.database.clone()).unwrap_or_default();
                 let script =
                     self.planner.run(&submission.owner, holder.altered_script(&table, Some((text, database)))).await?;
-                self.replace_script(context, &holder, script, submission, done).await?;
+                let edit = ScriptEdit { sql: script, drops_table: false };
+                self.replace_script(context, &holder, edit, submission, done).await.map_err(|error| {
+                    match error.code {
+                        Code::FailedPrecondition if holder.state == JobState::Failed => {
+                            error.with_hint("Drop the table and create it again, which recomputes it from its input.")
+                        }
+                        _ => error,
+                    }
+                })?;
             }
             TableAction::Drop => {
                 let subject = Subject { namespace: namespace.clone(), target: format!("materialized table {table}") };
@@ -218,14 +229,14 @@ impl Statements {
                     self.drop_job(context, subject, &holder, request).await?;
                 } else {
                     let script = self.planner.run(&submission.owner, holder.altered_script(&table, None)).await?;
-                    self.replace_script(context, &holder, script, submission, done).await.map_err(
-                        |error| match error.code {
-                            Code::InvalidSql => error.with_hint(format!(
-                                "Drop the tables that read {table} first, or edit the script of job {job}."
-                            )),
-                            _ => error,
-                        },
-                    )?;
+                    let edit = ScriptEdit { sql: script, drops_table: true };
+                    let replaced = self.replace_script(context, &holder, edit, submission, done).await;
+                    replaced.map_err(|error| match error.code {
+                        Code::InvalidSql => error.with_hint(format!(
+                            "Drop the tables that read {table} first, or edit the script of job {job}."
+                        )),
+                        _ => error,
+                    })?;
                 }
             }
         }
@@ -244,6 +255,10 @@ impl Statements {
             self.authorizer.ask(&context, request, Request::Cancel).await?;
         }
         let job = holder.job.clone();
+        let is_cancelling = |state: &State| state.jobs.get(&job).is_some_and(|job| job.state == JobState::Cancelling);
+        while self.node.read(|Machine(state)| is_cancelling(state)) {
+            tokio::time::sleep(UPDATE_INTERVAL).await;
+        }
         if self.node.read(|Machine(state)| state.jobs.get(&job).is_some_and(JobRecord::defines_tables)) {
             let leader = self.leader.clone();
             let dropped = async move { ask(&leader, |answer| Event::Request(Request::DropTables(job, answer))).await };
@@ -257,12 +272,12 @@ impl Statements {
         &self,
         context: &CallContext,
         holder: &Holder,
-        sql: String,
+        edit: ScriptEdit,
         submission: &pb::SubmitRequest,
         done: &mut pb::StatementDone,
     ) -> Result<()> {
         if holder.state == JobState::Failed {
-            return self.resume(context, holder, Some(sql), submission, done).await;
+            return self.resume(context, holder, Some(edit), submission, done).await;
         }
         if holder.state.is_terminal() {
             return Err(Error::new(Code::FailedPrecondition, format!("job {} is {}", holder.job, holder.state))
@@ -271,7 +286,7 @@ impl Statements {
         let request = pb::UpdateJobRequest {
             request_id: submission.request_id.clone(),
             job: holder.job.to_string(),
-            sql,
+            sql: edit.sql,
             options: holder.settings.clone(),
             owner: submission.owner.clone(),
             ..Default::default()
@@ -299,15 +314,16 @@ impl Statements {
         &self,
         context: &CallContext,
         holder: &Holder,
-        sql: Option<String>,
+        edit: Option<ScriptEdit>,
         submission: &pb::SubmitRequest,
         done: &mut pb::StatementDone,
     ) -> Result<()> {
         let request = pb::ResumeJobRequest {
             request_id: submission.request_id.clone(),
             job: holder.job.to_string(),
-            options: if sql.is_some() { holder.settings.clone() } else { BTreeMap::new() },
-            sql,
+            options: if edit.is_some() { holder.settings.clone() } else { BTreeMap::new() },
+            allow_non_restored_state: edit.as_ref().is_some_and(|edit| edit.drops_table),
+            sql: edit.map(|edit| edit.sql),
             owner: submission.owner.clone(),
             ..Default::default()
         };

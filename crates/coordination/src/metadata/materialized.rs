@@ -67,11 +67,11 @@ impl State {
         };
         let snapshot = match (self.newest_readable_snapshot(job), &job.restore) {
             (Some(entry), _) => job.has_copied(&entry.sources).then(|| location(entry)),
-            (None, Some(restore)) => match &restore.snapshot {
+            (None, Some(restore)) if !job.took_snapshot => match &restore.snapshot {
                 Some(id) => self.snapshots.get(id).filter(|entry| job.has_copied(&entry.sources)).map(location),
                 None => Some(TableSnapshot { directory: restore.directory.clone(), id: None }),
             },
-            (None, None) => None,
+            (None, _) => None,
         };
         TableJob {
             id: job.id.clone(),

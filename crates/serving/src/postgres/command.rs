@@ -45,7 +45,10 @@ pub(super) enum Command {
     /// Closes one cursor, or all.
     Close(Option<String>),
     /// Begins a transaction, optionally with an isolation level.
-    Begin(Option<String>),
+    Begin {
+        isolation: Option<String>,
+        is_read_only: bool,
+    },
     Commit,
     Rollback,
     /// `ROLLBACK TO SAVEPOINT`, which only clears an error, because a transaction changes nothing.
@@ -98,7 +101,7 @@ impl Command {
         }
         let verb = words.name().unwrap_or_default().to_lowercase();
         Ok(match verb.as_str() {
-            "begin" | "start" => Self::Begin(words.isolation()),
+            "begin" | "start" => Self::Begin { isolation: words.isolation(), is_read_only: words.contains("only") },
             "commit" => Self::Commit,
             "end" => Self::End,
             "rollback" if words.contains("to") => Self::Recover,

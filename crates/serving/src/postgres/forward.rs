@@ -10,7 +10,7 @@ use weir_types::{Code, Error};
 use super::output;
 use super::session::Session;
 use super::settings::SEARCH_PATH;
-use crate::error::StatementResult;
+use crate::error::{StatementError, StatementResult, state};
 use crate::leader::Executed;
 use crate::sql::Rows;
 
@@ -30,6 +30,10 @@ impl LeaderSession {
         self.statement_set.is_some()
     }
 
+    pub(super) fn discard_set(&mut self) {
+        self.statement_set = None;
+    }
+
     /// Begins a statement set, and returns the command tag.
     pub(super) fn begin_set(&mut self, text: &str) -> StatementResult<&'static str> {
         if self.statement_set.replace(format!("{text}\n;")).is_some() {
@@ -43,6 +47,11 @@ impl LeaderSession {
 impl Session<'_> {
     /// Executes a statement, or adds it to the current statement set.
     pub(super) async fn forward(&mut self, text: &str) -> StatementResult<()> {
+        if self.is_read_only() {
+            let error =
+                Error::new(Code::FailedPrecondition, "cannot execute this statement in a read-only transaction");
+            return Err(StatementError::new(state::READ_ONLY_TRANSACTION, error));
+        }
         if let Some(set) = &mut self.leader_session.statement_set {
             // A set that is too long keeps its mark, so that its END fails and none of its statements runs alone.
             if set.len() <= SET_BYTES_MAX {
@@ -69,6 +78,7 @@ impl Session<'_> {
 
     /// Returns the result of a SHOW, DESCRIBE or EXPLAIN. All of its columns are strings.
     pub(super) async fn describe_at_leader(&mut self, text: &str) -> StatementResult<Rows> {
+        let is_list = text.trim_start().get(..4).is_some_and(|word| word.eq_ignore_ascii_case("show"));
         let Executed { text, rows, .. } = self.execute_at_leader(text).await?;
         let objects: Vec<Map<String, Value>> = rows.iter().filter_map(|row| serde_json::from_str(row).ok()).collect();
         let cell =
@@ -83,10 +93,11 @@ impl Session<'_> {
                 names.sort_by_key(|name| (!name.ends_with("name"), !["type", "status"].contains(&name.as_str())));
                 RecordBatch::try_from_iter(names.into_iter().map(|name| (name, column(name))))?
             }
-            None => RecordBatch::try_from_iter([(
-                "result",
-                Arc::new(StringArray::from_iter_values(text.lines())) as ArrayRef,
-            )])?,
+            None => {
+                // The text of an empty list is its header.
+                let lines: StringArray = text.lines().filter(|_| !is_list).map(Some).collect();
+                RecordBatch::try_from_iter([("result", Arc::new(lines) as ArrayRef)])?
+            }
         };
         Ok(Rows::ready(batch.schema(), Some(Ok(batch))))
     }
@@ -101,7 +112,8 @@ impl Session<'_> {
         if let Some(session) = executed.session.take() {
             self.scope.set_database(&session.database);
             if self.scope.database() != database {
-                self.set(SEARCH_PATH, Some(&self.scope.schema().to_owned()), false)?;
+                let schema = self.scope.schema().to_owned();
+                self.set(SEARCH_PATH, Some(&schema), false)?;
             }
             self.leader_session.session = session;
         }

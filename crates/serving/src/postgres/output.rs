@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
+use futures::future::OptionFuture;
 use pgwire::messages::copy::{CopyDone, CopyOutResponse};
 use tokio::sync::Notify;
 use weir_types::{Code, Error};
@@ -105,7 +106,7 @@ impl Session<'_> {
                 () = &mut cancellation => return Err(cancelled()),
                 next = rows.next() => next?,
                 () = self.wire.disconnected() => return Err(disconnected(io::ErrorKind::UnexpectedEof.into())),
-                Some(()) = async { Some(tokio::time::sleep(timeout?).await) } => break,
+                Some(()) = OptionFuture::from(timeout.map(tokio::time::sleep)) => break,
             };
             let Some(mut batch) = next else {
                 sent.is_complete = true;

@@ -46,6 +46,7 @@ pub(super) struct Session<'a> {
 
 #[derive(Debug, Default)]
 struct Transaction {
+    is_read_only: bool,
     has_failed: bool,
     /// The earlier values of the parameters that were set for this transaction only.
     replaced_settings: BTreeMap<String, String>,
@@ -247,9 +248,9 @@ impl<'a> Session<'a> {
     /// Executes a statement that changes only the session, and returns its command tag.
     fn control(&mut self, command: &Command) -> StatementResult<&'static str> {
         Ok(match command {
-            Command::Begin(isolation) => {
+            Command::Begin { isolation, is_read_only } => {
                 if self.transaction.is_none() {
-                    self.transaction = Some(Transaction::default());
+                    self.transaction = Some(Transaction { is_read_only: *is_read_only, ..Transaction::default() });
                     let default = self.scope.settings.get(DEFAULT_ISOLATION).cloned();
                     self.set(ISOLATION, isolation.clone().or(default).as_deref(), true)?;
                 }
@@ -257,6 +258,7 @@ impl<'a> Session<'a> {
             }
             Command::Commit | Command::End | Command::Rollback => {
                 let has_failed = self.end_transaction()?;
+                self.leader_session.discard_set();
                 if has_failed || matches!(command, Command::Rollback) { "ROLLBACK" } else { "COMMIT" }
             }
             Command::Recover => {
@@ -313,6 +315,10 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
+    pub(super) fn is_read_only(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|transaction| transaction.is_read_only)
+    }
+
     fn reset_all(&mut self) -> StatementResult<()> {
         let names: Vec<String> = self.scope.settings.keys().cloned().collect();
         names.iter().try_for_each(|name| self.set(name, None, false))
@@ -320,7 +326,7 @@ impl<'a> Session<'a> {
 
     /// Ends the transaction, and returns whether it had failed.
     fn end_transaction(&mut self) -> StatementResult<bool> {
-        let Transaction { has_failed, replaced_settings } = self.transaction.take().unwrap_or_default();
+        let Transaction { has_failed, replaced_settings, .. } = self.transaction.take().unwrap_or_default();
         self.scope.pinned = None;
         self.portals.retain(|_, portal| portal.outlives_transaction);
         replaced_settings.iter().try_for_each(|(name, value)| self.set(name, Some(value), false))?;

@@ -36,6 +36,7 @@ const FUNCTIONS: &[(&[&str], Body)] = &[
         &["current_setting"],
         Body::String(|catalog, arguments| catalog.scope.settings.get(&string(arguments)?.to_lowercase()).cloned()),
     ),
+    // asyncpg switches the JIT compiler off and on, which Weir does not have. Other parameters are rejected earlier.
     (&["set_config"], Body::String(|_, arguments| Some(string(arguments.get(1..)?)?.to_owned()))),
     (&["format_type"], Body::String(format_type)),
     (&["quote_ident"], Body::String(|_, arguments| string(arguments).map(quoted))),

@@ -4,13 +4,16 @@
 //! of lower priority, within one pool of memory.
 
 mod catalog_queries;
+mod date_pattern;
 mod functions;
 mod lookup;
 mod parameters;
 mod provider;
+mod restrictions;
 mod rewrite;
 mod rows;
 mod scope;
+mod semantics;
 mod subscribe;
 pub(crate) mod syntax;
 mod system;
@@ -234,7 +237,8 @@ impl Engine {
             let plan = Box::pin(state.statement_to_plan(statement)).await?;
             let options = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
             options.verify_plan(&plan).map_err(|_| Error::new(Code::Unsupported, "a query cannot change tables"))?;
-            Ok(Box::new((state, plan)))
+            restrictions::check_subqueries(&plan)?;
+            Ok(Box::new((state, semantics::apply(plan)?)))
         }));
         // The margin lets a wait for a table end with its own error.
         let planned = tokio::time::timeout(scope.timeout + Duration::from_secs(1), planning).await;

@@ -60,9 +60,18 @@ fn scalar_literal(scalar: Scalar, text: &str) -> StatementResult<Expr> {
             let precision = text.bytes().filter(u8::is_ascii_digit).count().clamp(1, DECIMAL_DIGITS_MAX);
             cast(string(text), &format!("DECIMAL({precision}, {scale})"))
         }
+        Scalar::Date | Scalar::Time | Scalar::Timestamp => {
+            cast(string(without_offset(text)), scalar.entry().engine_name)
+        }
         Scalar::Interval => cast(string(&with_units(text)), scalar.entry().engine_name),
         _ => cast(string(text), scalar.entry().engine_name),
     }
+}
+
+/// Removes the offset from UTC that drivers append. PostgreSQL ignores it in a type without a time zone.
+fn without_offset(text: &str) -> &str {
+    let Some(after_date) = text.find([' ', 'T', ':']) else { return text };
+    text[after_date..].find(['+', '-', 'Z']).map_or(text, |offset| text[..after_date + offset].trim_end())
 }
 
 /// Spells out the time of an interval such as `1 day -02:03:04`, because Arrow requires a unit after each number.
@@ -145,6 +154,19 @@ pub(super) fn array_elements(text: &str) -> StatementResult<Vec<Option<String>>>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_offset_is_removed_from_a_local_value() {
+        let cases = [
+            ("2024-03-10 +01", "2024-03-10"),
+            ("2024-03-10T23:30:00.5-05:00", "2024-03-10T23:30:00.5"),
+            ("23:30:00Z", "23:30:00"),
+            ("2024-03-10", "2024-03-10"),
+        ];
+        for (text, local) in cases {
+            assert_eq!(without_offset(text), local);
+        }
+    }
 
     #[test]
     fn array_literals_follow_the_rules_of_postgresql() {

@@ -10,11 +10,13 @@ use sqlparser::ast::{
 };
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::parser::{Parser, ParserError};
+use weir_types::{Code, Error};
 
 use super::catalog_queries::{aggregate_lookup, is_short_circuited, short_circuit};
 use super::parameters::{Parameter, array_elements, data_type, engine_name, string};
+use super::restrictions::{check_joins, check_set_operations, unsupported};
 use super::syntax::{is_savepoint, name_parts, parameter_index, syntax_error};
-use super::system;
+use super::{date_pattern, system};
 use crate::error::{StatementError, StatementResult};
 use crate::types::{PgType, Scalar};
 
@@ -101,7 +103,7 @@ impl VisitorMut for Rewriter<'_> {
 
     fn pre_visit_select(&mut self, select: &mut Select) -> Flow {
         name_columns(select);
-        flow(short_circuit(select))
+        flow(select.from.iter().try_for_each(check_joins).and_then(|()| short_circuit(select)))
     }
 
     fn post_visit_query(&mut self, query: &mut Query) -> Flow {
@@ -109,11 +111,23 @@ impl VisitorMut for Rewriter<'_> {
         if is_short_circuited(&query.body) {
             query.order_by = None;
         }
-        ControlFlow::Continue(())
+        if query.limit_clause.is_none()
+            && let Some(fetch) = query.fetch.take_if(|fetch| !fetch.with_ties && !fetch.percent)
+        {
+            let limit = Some(fetch.quantity.unwrap_or_else(|| Expr::value(Value::Number("1".to_owned(), false))));
+            query.limit_clause = Some(ast::LimitClause::LimitOffset { limit, offset: None, limit_by: Vec::new() });
+        }
+        flow(check_set_operations(&query.body))
     }
 
     fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> Flow {
-        if let TableFactor::Table { name, args, .. } = factor {
+        if let TableFactor::NestedJoin { table_with_joins, .. } = factor {
+            return flow(check_joins(table_with_joins));
+        }
+        if let TableFactor::Table { name, args, sample, .. } = factor {
+            if sample.is_some() {
+                return flow(Err(unsupported("TABLESAMPLE", "Filter by random().")));
+            }
             if args.is_some() {
                 remove_system_schema(name);
             } else if let Some(ObjectNamePart::Identifier(last)) =
@@ -138,6 +152,10 @@ impl Rewriter<'_> {
         }
         Ok(match expr {
             Expr::Collate { expr, .. } => Some(Expr::clone(expr)),
+            Expr::SimilarTo { .. } => {
+                return Err(unsupported("SIMILAR TO", "Use LIKE, or ~ with a regular expression."));
+            }
+            Expr::AtTimeZone { .. } => Some(template("to_local_time($1)", &[expr])?),
             Expr::Identifier(name) if name.quote_style.is_none() && name.value == "current_schema" => {
                 Some(template("current_schema()", &[])?)
             }
@@ -226,15 +244,32 @@ fn rewrite_call(function: &mut ast::Function) -> StatementResult<Option<Expr>> {
     {
         return template("CAST(ARRAY[] AS text[])", &[]).map(Some);
     }
+    translate_date_pattern(function)?;
     let FunctionArguments::List(arguments) = &function.args else { return Ok(None) };
     let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(first))) = arguments.args.first() else { return Ok(None) };
     let sql = match function.name.to_string().as_str() {
         "generate_subscripts" => "unnest(generate_series(1, CAST(cardinality($1) AS bigint)))",
         "_pg_expandarray" => "unnest(weir_numbered_elements($1))",
+        "set_config" if string_value(first).is_none_or(|name| name != "jit") => {
+            return Err(Error::new(Code::Unsupported, "set_config is not supported").with_hint("Use SET.").into());
+        }
         "array_upper" => "nullif(CAST(cardinality($1) AS int), 0)",
         _ => return Ok(None),
     };
     template(sql, &[first]).map(Some)
+}
+
+fn translate_date_pattern(function: &mut ast::Function) -> StatementResult<()> {
+    let name = function.name.to_string();
+    let FunctionArguments::List(arguments) = &mut function.args else { return Ok(()) };
+    let [_, FunctionArg::Unnamed(FunctionArgExpr::Expr(pattern))] = &mut arguments.args[..] else { return Ok(()) };
+    match (name.as_str(), string_value(pattern)) {
+        ("to_char" | "to_date" | "to_timestamp", Some(text)) => *pattern = string(&date_pattern::translate(text)?),
+        ("to_char", None) => return Err(unsupported("a computed date pattern", "Write the pattern as a literal.")),
+        ("date_format", _) => return Err(unsupported("date_format", "Use to_char, as in to_char(ts, 'YYYY-MM-DD').")),
+        _ => {}
+    }
+    Ok(())
 }
 
 fn remove_system_schema(name: &mut ObjectName) {
@@ -281,6 +316,7 @@ pub(super) fn column_name(expr: &Expr) -> Option<String> {
             _ => column_name(root),
         },
         Expr::Case { .. } => fixed("case"),
+        Expr::AtTimeZone { .. } => fixed("timezone"),
         Expr::Array(_) => fixed("array"),
         Expr::Exists { .. } => fixed("exists"),
         Expr::Extract { .. } => fixed("extract"),

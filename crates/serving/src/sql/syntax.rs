@@ -20,6 +20,8 @@ use super::lookup::Lookup;
 const OPERATORS_MAX: usize = 10_000;
 /// The maximum depth of expressions and set operations, because the query engine handles them recursively.
 const DEPTH_MAX: usize = 200;
+/// The maximum length of a text, whose tokens need about a hundred times as much memory.
+const TEXT_BYTES_MAX: usize = 1 << 20;
 /// The most parameters that the protocol can bind.
 const PARAMETERS_MAX: usize = u16::MAX as usize;
 
@@ -68,6 +70,10 @@ pub(crate) struct Statement<'a> {
 
 /// Returns the statements of `text` that are not empty.
 pub(crate) fn split<'a>(text: &'a str, cased_names: &HashSet<String>) -> Result<Vec<Statement<'a>>> {
+    if text.len() > TEXT_BYTES_MAX {
+        return Err(Error::invalid(format!("the statement is longer than {TEXT_BYTES_MAX} bytes"))
+            .with_hint("Pass long lists of values as an array parameter."));
+    }
     let tokens = Tokenizer::new(&Lexicon, text).tokenize_with_location().map_err(|error| syntax_error(error.into()))?;
     let mut offsets = Offsets { text, offset: 0, location: Location::new(1, 1) };
     let mut statements = Vec::new();
@@ -142,17 +148,24 @@ pub(crate) fn is_read(tokens: &[TokenWithSpan]) -> bool {
     first.is_some_and(|token| *token == Token::LParen || starts(token))
 }
 
-/// Returns whether `text` is a single query that may read one of the `tables`. It does not parse the query, so it needs
-/// little stack for any input.
+/// Returns whether `text` may be a query over one of the `tables`. It only looks for words, so it needs little memory
+/// for any input.
 pub fn may_read_tables<'a>(text: &str, tables: impl Iterator<Item = &'a str>) -> bool {
-    let names: HashSet<String> = tables.filter_map(|name| name.rsplit('.').next()).map(str::to_lowercase).collect();
-    if names.is_empty() {
-        return false;
-    }
-    let Ok(Ok([Statement { tokens, .. }])) = split(text, &HashSet::new()).map(<[_; 1]>::try_from) else { return false };
-    let is_table =
-        |token: &TokenWithSpan| matches!(&token.token, Token::Word(word) if names.contains(&word.value.to_lowercase()));
-    is_read(&tokens) && tokens.iter().any(is_table)
+    let words = |text| str::split(text, |character: char| !character.is_alphanumeric() && character != '_');
+    let names: HashSet<String> =
+        tables.filter_map(|name| words(name).rfind(|word| !word.is_empty())).map(str::to_lowercase).collect();
+    let is_verb = |word: &str| ["select", "subscribe", "table"].iter().any(|verb| word.eq_ignore_ascii_case(verb));
+    !names.is_empty()
+        && !is_change(text)
+        && words(text).any(is_verb)
+        && words(text).any(|word| names.contains(&word.to_lowercase()))
+}
+
+/// Returns whether a text begins like a statement that must work even if the query server does not.
+fn is_change(text: &str) -> bool {
+    let first = text.lines().filter(|line| !line.trim_start().starts_with("--")).flat_map(str::split_whitespace).next();
+    let verbs = ["alter", "begin", "create", "drop", "execute", "insert", "set", "show"];
+    first.is_some_and(|first| verbs.iter().any(|verb| first.eq_ignore_ascii_case(verb)))
 }
 
 /// A statement that returns rows of tables.

@@ -33,6 +33,8 @@ use crate::tables::Entry;
 use crate::tables::fixtures::stored_rows;
 
 const FRESHNESS_MIN_MS: u64 = 100;
+/// A new table is unreadable until a checkpoint completes, so a long freshness alone does not delay checkpoints further.
+const INTERVAL_MAX_MS: u64 = 30_000;
 const START: Location = Location { line: 1, column: 1 };
 
 /// Turns an interactive `CREATE OR ALTER` of an existing table into an `ALTER`.
@@ -108,6 +110,11 @@ impl Planner<'_> {
         let rows = if table.primary_key.is_empty() { Arc::clone(&rel) } else { stored_rows(&table, Arc::clone(&rel))? };
         self.catalog.materialized.insert(name.value.clone(), Entry::View(rows));
         self.freshness.insert(name.value.clone(), freshness);
+        // A test compares the files of sinks, and must end with its input.
+        if self.settings.fixtures.is_some() {
+            self.catalog.remark(format!("in a test, materialized table {} is only a view", name.value));
+            return Ok(());
+        }
         let restore = self.settings.restore.clone();
         let write = Write { table: Arc::new(table), rel, at: name.span.start, is_batch: false, restore };
         self.add_write(write, statement.statement_set);
@@ -169,7 +176,7 @@ impl Planner<'_> {
         let unspecified_ms = settings.explicit_interval_ms.unwrap_or(FRESHNESS_DEFAULT_MS);
         let freshness = tables.map(|write| self.freshness.get(&write.table.name).copied().flatten());
         let Some(least_ms) = freshness.map(|ms| ms.unwrap_or(unspecified_ms)).min() else { return };
-        options.checkpoint_interval_ms = Some(least_ms.min(settings.explicit_interval_ms.unwrap_or(least_ms)));
+        options.checkpoint_interval_ms = Some(least_ms.min(settings.explicit_interval_ms.unwrap_or(INTERVAL_MAX_MS)));
         // The state in an unaligned checkpoint lacks the rows in flight, so it corresponds to no prefix of the input.
         if options.unaligned_after_ms().is_some() {
             self.catalog.remark("a job with materialized tables always takes aligned checkpoints".to_owned());

@@ -13,6 +13,8 @@ mod joins;
 #[cfg(test)]
 mod limits;
 #[cfg(test)]
+mod materialized;
+#[cfg(test)]
 #[cfg(test)]
 mod pinned_uids;
 #[cfg(test)]

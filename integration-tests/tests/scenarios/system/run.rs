@@ -274,10 +274,14 @@ impl<'a> Run<'a> {
             if self.job.setup.delivery == Delivery::ExactlyOnce || self.job.setup.bad_input == BadInput::DeadLetters {
                 self.deployment.weir(&["checkpoint", &self.deployment.job_id])?;
             }
-            self.compare(expectations).map_err(|Failure { symptom, detail }| {
-                symptom
-                    .with(format!("{detail}; late rows: {}; waiting for {}", shown["late_rows"], shown["waiting_for"]))
-            })?;
+            self.compare(expectations).and_then(|()| self.compare_materialized(&expectations[0])).map_err(
+                |Failure { symptom, detail }| {
+                    symptom.with(format!(
+                        "{detail}; late rows: {}; waiting for {}",
+                        shown["late_rows"], shown["waiting_for"]
+                    ))
+                },
+            )?;
             Ok(shown)
         })?;
         let mut subtasks = items(&shown["chains"]).flat_map(|chain| items(&chain["subtasks"]));
@@ -292,14 +296,19 @@ impl<'a> Run<'a> {
                 return Err(Symptom::WrongRows.with(format!("{name}: {difference}")));
             }
         }
-        if self.job.setup.materialized == Materialized::Yes {
-            let rows = sinks::read_materialized(&self.deployment.cluster);
-            if let Some(difference) = rows.map_or_else(Some, |rows| expectations[0].difference(&rows)) {
-                return Err(Symptom::WrongRows.with(format!("materialized table: {difference}")));
-            }
-        }
         // A paused partition has unread records until the last rows arrive.
         if self.job.setup.watermarks == Watermarks::MaxDrift { Ok(()) } else { self.compare_dead_letters() }
+    }
+
+    /// Checks the materialized table of a running job. A cancellation drops the table.
+    fn compare_materialized(&self, expectation: &Expectation) -> Result {
+        if self.job.setup.materialized == Materialized::No {
+            return Ok(());
+        }
+        let rows = sinks::read_materialized(&self.deployment.cluster);
+        let difference = rows.map_or_else(Some, |rows| expectation.difference(&rows));
+        difference
+            .map_or(Ok(()), |difference| Err(Symptom::WrongRows.with(format!("materialized table: {difference}"))))
     }
 
     /// Checks that each bad record has one dead letter. An update may repeat it only after a warning.

@@ -27,7 +27,7 @@ fn nth_order(number: i64) -> (i64, i64) {
 /// Checks the result of [`READ`], and returns the number of orders that it reflects.
 fn prefix_of(rows: &[String]) -> i64 {
     let Some(first) = rows.first() else { return 0 };
-    let length: i64 = first.split('|').next().unwrap().parse().unwrap();
+    let length: i64 = first.split('|').next().and_then(|count| count.parse().ok()).expect("a count");
     let total =
         |customer| (0..length).map(nth_order).filter(|order| order.0 == customer).map(|order| order.1).sum::<i64>();
     let totals = (0..CUSTOMERS).map(|customer| (customer, total(customer))).filter(|(_, total)| *total > 0);

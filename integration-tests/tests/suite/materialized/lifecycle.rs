@@ -96,3 +96,20 @@ fn tables_with_and_without_keys_have_the_rows_of_their_queries() {
     psql.fails("SELECT * FROM sums", "42P01");
     assert_eq!(psql.rows("SELECT n FROM whole"), ["6"]);
 }
+
+#[test]
+fn the_tables_of_a_failed_statement_set_can_be_dropped() {
+    let cluster = Cluster::start_with(1, 2, &[LISTENER]);
+    let Some(psql) = Psql::of(&cluster, "jobmanager") else { return };
+    order(&cluster, [(1, 10)]);
+    let numbers = "CREATE MATERIALIZED TABLE numbers AS SELECT CAST(REPEAT('9', customer) AS INT) AS n FROM orders";
+    psql.run(&[ORDERS, "SET 'restart-strategy.type' = 'none'", "BEGIN STATEMENT SET", TOTALS, numbers, "END"]).unwrap();
+    becomes(["9"], || psql.rows("SELECT * FROM numbers"));
+    order(&cluster, [(0, 5)]);
+    becomes(true, || psql.rows("SHOW MATERIALIZED TABLES").concat().contains("FAILED"));
+
+    psql.rows("DROP MATERIALIZED TABLE numbers");
+    becomes(["0|5", "1|10"], || psql.rows("SELECT * FROM totals ORDER BY 1"));
+    psql.rows("DROP MATERIALIZED TABLE totals");
+    assert_eq!(psql.rows("SHOW MATERIALIZED TABLES"), [""; 0]);
+}

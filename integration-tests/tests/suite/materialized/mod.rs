@@ -1,5 +1,6 @@
 //! Tests materialized tables through PostgreSQL's protocol and through the shell.
 
+mod dialect;
 mod drivers;
 mod failures;
 mod lifecycle;

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use weir_state::open_store;
 use weir_state::store::{SHARED_DIRECTORY, SnapshotStore};
 use weir_types::backoff::Backoff;
-use weir_types::graph::{JobGraph, Operator, SinkSpec};
+use weir_types::graph::{JobGraph, Operator, OperatorSpec, SinkSpec};
 use weir_types::ids::{BarrierId, JobId};
 use weir_types::location::Location;
 use weir_types::snapshot::UNDO_FILE;
@@ -237,9 +237,13 @@ fn sink_hash(operator: &Operator, spec: &SinkSpec) -> u64 {
     xxh3_64(described.as_bytes())
 }
 
+/// Any edit of the query can send a key to another subtask, even if it leaves the operators and their edges in place.
 fn routing_hash(graph: &JobGraph) -> u64 {
-    let uids: Vec<_> = graph.operators.iter().map(|operator| &operator.uid).collect();
-    xxh3_64(format!("{uids:?} {:?} {:?}", graph.edges, graph.chain_of_each()).as_bytes())
+    // A source's description grows with its splits, and a sink's follows its credentials.
+    let computes = |spec: &&OperatorSpec| !matches!(spec, OperatorSpec::Source(_) | OperatorSpec::Sink(_));
+    let operators: Vec<_> =
+        graph.operators.iter().map(|operator| (&operator.uid, Some(&operator.spec).filter(computes))).collect();
+    xxh3_64(format!("{operators:?} {:?} {:?}", graph.edges, graph.chain_of_each()).as_bytes())
 }
 
 fn encode(reversals: Vec<Batch>, schema: &SchemaRef) -> Result<Vec<u8>> {
