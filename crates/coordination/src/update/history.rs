@@ -86,16 +86,14 @@ pub(super) fn extend(
 /// Returns whether all later results of an old statement include every key that its table has now.
 fn is_refillable(input: &UpdateInput<'_>, old: Sink<'_>) -> bool {
     let table = &old.spec.connector;
-    let changes = input.job.graph.changelog(old.operator.id);
     let writers = Sink::all(&input.job.graph)
         .filter(|other| input.identities.relation(&other.spec.connector, table) != TableRelation::Different);
     let feeders = upstream(&input.job.graph, old.operator.id, |_| false);
     let is_upsert = table.takes() == Takes::AllButUpdateBefore && !old.spec.primary_key.is_empty();
-    let deletes_keys = changes.delete || changes.update_before;
     let has_other_rows = writers.count() > 1
         || input.is_former_sink(table)
         || feeders.into_iter().chain([old.operator]).any(|operator| input.was_partial(uid(operator)));
-    is_upsert && !deletes_keys && !has_other_rows
+    is_upsert && !old.deletes_keys(&input.job.graph) && !has_other_rows
 }
 
 fn partial_results(

@@ -113,11 +113,10 @@ fn is_upsert(sink: Sink<'_>) -> bool {
 pub(super) fn may_keep_abandoned_rows(input: &UpdateInput<'_>, sinks: &[Sink<'_>]) -> bool {
     sinks.iter().any(|sink| {
         let table = input.identities.of(&sink.spec.connector);
-        let changes = input.graph.changelog(sink.operator.id);
         let is_same_table = |old: &TableIdentity| old.relation(&table) != TableRelation::Different;
         let is_other_query =
             |(old, hash): &(TableIdentity, u64)| is_same_table(old) && *hash != query_hash(input, sinks);
-        ((changes.delete || changes.update_before) && input.output.abandoned_sinks.iter().any(is_same_table))
+        (sink.deletes_keys(input.graph) && input.output.abandoned_sinks.iter().any(is_same_table))
             || input.output.abandoned_queries.iter().any(is_other_query)
     })
 }

@@ -17,6 +17,12 @@ pub(super) struct Sink<'a> {
 }
 
 impl<'a> Sink<'a> {
+    /// Returns whether a key can leave the table. The `-U` rows that only an undo log reads remove none.
+    pub(super) fn deletes_keys(self, graph: &JobGraph) -> bool {
+        let changes = graph.changelog(self.operator.id);
+        changes.delete || (changes.update_before && !self.spec.ignores_update_before)
+    }
+
     /// Returns the sinks of results. Dead letters record what has happened, so they are neither filled nor corrected.
     pub(super) fn all(graph: &'a JobGraph) -> impl Iterator<Item = Self> {
         let of_dead_letters = graph.dead_letter_operators();

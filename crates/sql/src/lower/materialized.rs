@@ -24,15 +24,18 @@ pub(super) fn store_rows(nodes: &mut Vec<Node>, uids: &mut Uids) -> Result<()> {
         }
         let table = sink.table.clone();
         let identity = RowIdentity::of(nodes, index);
+        // A sink has no output, so its volatile columns are those of its inputs.
+        let inputs = nodes[index].inputs.iter();
+        let volatile: Vec<usize> = inputs.flat_map(|input| RowIdentity::of(nodes, input.from).volatile).collect();
         let declared = Some(table.primary_key.clone()).filter(|key| !key.is_empty());
         // The rows of an append-only table may repeat its key, which is not enforced.
-        let derived = identity.key.filter(|key| identity.is_updating && is_stable(key, &identity.volatile));
+        let derived = identity.key.filter(|key| identity.is_updating && is_stable(key, &volatile));
         if let Some(key) = declared.or(derived) {
             let hidden = changelog::add_identity_columns(nodes, index)?;
             insert_before_sink(nodes, index, NodeKind::Rank(newest_row(key)), uids.of_newest(&table), hidden);
             continue;
         }
-        if let Some(column) = identity.volatile.first() {
+        if let Some(column) = volatile.first() {
             let name = &table.columns[*column].name;
             let what = format!("a materialized table without a key whose column {name} is not deterministic");
             let hint = "Declare a key: CREATE MATERIALIZED TABLE t (PRIMARY KEY (…) NOT ENFORCED) AS ….";

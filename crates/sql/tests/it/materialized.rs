@@ -80,6 +80,6 @@ fn an_edit_replaces_only_its_part_of_one_statement() {
     );
     assert_eq!(
         alter_script(script, Vec::new(), "b", None).unwrap(),
-        script.replace("CREATE MATERIALIZED TABLE b AS SELECT 2", "")
+        script.replace("CREATE MATERIALIZED TABLE b AS SELECT 2 -- end", "")
     );
 }

@@ -161,7 +161,7 @@ async fn answer(server: &Dial, credentials: &Credentials, call: &Call, message: 
     let mut all = Vec::new();
     while let Some(reply) = replies.message().await.map_err(|status| from_status(&status))? {
         all.extend(reply);
-        if call.name.starts_with("Watch") || call.name == "Read" {
+        if call.name.starts_with("Watch") || ["Read", "OpenTables"].contains(&call.name) {
             break;
         }
     }
