@@ -9,6 +9,7 @@ pub mod commit;
 pub mod directory;
 mod identity;
 pub mod input;
+mod insert_notice;
 pub mod listing;
 mod looks;
 pub mod marker;
@@ -34,14 +35,15 @@ use weir_coordination::metadata::JobRecord;
 use weir_types::connector::SECRET;
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::{Attempt, SubtaskIndex};
-use weir_types::output::{CommittedSink, Settlement};
+use weir_types::output::{CommittedSink, END_OF_INPUT, Settlement};
 use weir_types::snapshot::SplitPosition;
 use weir_types::splits::SPLITS_MAX;
 use weir_types::transaction::{IGNORE_LOST_OUTPUT, PreparedTransaction};
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
 use self::commit::PreparedFiles;
 use self::directory::{Directory, output_error};
+use self::insert_notice::InsertNotices;
 use self::listing::TableFiles;
 use self::overwrite::Replacement;
 use self::parts::file_family;
@@ -188,6 +190,8 @@ impl OutputCommitter for Files {
         let mut replacement = Replacement::of(job, sink, settlement)?;
         let sink = sink.clone();
         let ends_job = settlement.below.as_ref().is_some_and(|writers| writers.attempt > job.attempt);
+        let ends_insert =
+            !sink.overwrites() && settlement.commit.as_ref().is_some_and(|commit| commit.barrier == END_OF_INPUT);
         let mut settlement = settlement.clone();
         // A TaskManager of an earlier release reports no transactions, so a skipped commit may have left files.
         settlement.commit = settlement.commit.or_else(|| job.output.committed.clone());
@@ -227,7 +231,17 @@ impl OutputCommitter for Files {
                 publish(Completion::Deferred)?;
                 replacement.delete_old_files().map_err(|error| unsettled(&path, error))?;
             }
-            publish(Completion::WhenDue)
+            if !ends_insert {
+                return publish(Completion::WhenDue);
+            }
+            let notices = InsertNotices::new(&path, &bounds);
+            notices.put(&family).map_err(|error| unsettled(&path, error))?;
+            let published = publish(Completion::WhenDue);
+            // A loss ends the retries, like a success.
+            if published.as_ref().err().is_none_or(|error| error.code == Code::OutputLost) {
+                notices.remove(&family).map_err(|error| unsettled(&path, error))?;
+            }
+            published
         })
         .await
     }
@@ -310,6 +324,10 @@ impl OutputCommitter for Files {
             let removed = marker::remove(&path, &family, before);
             if let Err(error) = removed.and_then(|()| path.storage.delete(&marker::published_path(&path, &family))) {
                 tracing::warn!(%job, %path, %error, "could not remove the job's marker file");
+            }
+            // A deposed leader may have repeated the announcement.
+            if !overwrites && let Err(error) = InsertNotices::new(&path, &bounds).remove(&family) {
+                tracing::warn!(%job, %path, %error, "could not remove the notice of the job's last commit");
             }
             if overwrites && let Err(error) = overwrite::clean_up(&path, &job, &family, &bounds) {
                 tracing::warn!(%job, %path, %error, "could not remove the job's overwrite lock");

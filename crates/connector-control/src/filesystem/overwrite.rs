@@ -21,8 +21,10 @@ use weir_types::output::{CommittedSink, END_OF_INPUT, Settlement};
 use weir_types::{Code, Error, Result, partition};
 
 use super::directory::Directory;
+use super::insert_notice::InsertNotices;
 use super::overwrite_lock::OverwriteLock;
 use super::partition_names::{DEFAULT_NAME, is_null_partition, push_directory, unescape};
+use super::parts::family_of;
 use super::staged::{self, STAGED};
 use super::{check_in_sight, unsettled};
 use crate::bounds::Bounds;
@@ -172,6 +174,21 @@ impl Replacement {
         table.storage.put(&start_file, b"[]")
     }
 
+    /// Lists the files to replace. They include all files of another job's last commit, or none.
+    ///
+    /// A family with a file in the first listing had announced its commit by then. If the notice is gone, the second
+    /// listing has all of its files. Any other family counts as written after the overwrite.
+    fn replaced_files(&self) -> Result<Vec<String>> {
+        let table = &self.table;
+        let first = table.storage.tree(&table.location)?;
+        let families: BTreeSet<&str> = first.values().flatten().filter_map(|file| family_of(&file.name)).collect();
+        InsertNotices::new(table, &self.bounds).check_none()?;
+        let mut replaced = self.partitioning.files_replaced_by(&self.prefix(), &table.storage.tree(&table.location)?);
+        replaced
+            .retain(|path| path.rsplit('/').next().and_then(family_of).is_none_or(|family| families.contains(family)));
+        Ok(replaced)
+    }
+
     /// Returns the common prefix of the job's files. Several of its sinks may write to the same table.
     fn prefix(&self) -> String {
         format!("part-{}-", self.job)
@@ -199,8 +216,7 @@ impl Overwrite for Replacement {
             if self.table.has_file(&name)? {
                 return Ok(());
             }
-            let tree = self.table.storage.tree(&self.table.location)?;
-            let replaced = serde_json::json!(self.partitioning.files_replaced_by(&self.prefix(), &tree)).to_string();
+            let replaced = serde_json::json!(self.replaced_files()?).to_string();
             let file = self.table.file(&name);
             // The list of a try that has overtaken this one must remain.
             match self.table.storage.put_if_absent(&file, replaced.as_bytes()) {
@@ -315,6 +331,21 @@ mod tests {
             assert_eq!(begin(&begun, "a").await, Ok(()));
             overwrites(&[&first, &second], "a").withdraw_unless_begun().await.unwrap();
             assert_eq!(replacement(&first, "a").has_begun(), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn an_overwrite_waits_for_an_insert_into_its_table_or_into_a_partition() {
+        for (inserted, overwritten) in [("t", "t"), ("t/d=1", "t"), ("t", "t/d=1")] {
+            let directory = tempfile::tempdir().unwrap();
+            let root = Directory::local(directory.path());
+            root.child("t/d=1").create().unwrap();
+            let notices = InsertNotices::new(&root.child(inserted), &Bounds::default());
+            notices.put("a-u").unwrap();
+            assert_eq!(begin(&[&root.child(overwritten)], "b").await, Err(Code::Unavailable));
+            notices.remove("a-u").unwrap();
+            assert_eq!(all_files(&root), [""; 0]);
+            assert_eq!(begin(&[&root.child(overwritten)], "b").await, Ok(()));
         }
     }
 

@@ -12,16 +12,15 @@ use crate::bounds::Bounds;
 const LOCK_FILE: &str = ".overwrite-lock";
 const HOLDER_BYTES_MAX: u64 = 256;
 
-/// One job's access to the lock of a table. All sinks of the job share it.
-pub(super) struct OverwriteLock {
+/// The directories in which the commits to a table announce themselves.
+pub(super) struct GuardedDirectories {
     table: Directory,
-    /// The table of which this one is a partition. It is locked too, unless the credentials are limited to the partition.
+    /// The table of which this one is a partition. It is skipped if the credentials are limited to the partition.
     parent: Option<Directory>,
-    job: JobId,
 }
 
-impl OverwriteLock {
-    pub(super) fn new(table: &Directory, job: &JobId, bounds: &Bounds) -> Self {
+impl GuardedDirectories {
+    pub(super) fn new(table: &Directory, bounds: &Bounds) -> Self {
         let mut root = table.clone();
         while root.location.name().is_some_and(|name| name.contains('='))
             && let Some(parent) = root.location.parent().filter(|parent| bounds.check_location(parent).is_ok())
@@ -29,7 +28,26 @@ impl OverwriteLock {
             root.location = parent;
         }
         let parent = (root.location != table.location).then_some(root);
-        Self { table: table.clone(), parent, job: job.clone() }
+        Self { table: table.clone(), parent }
+    }
+
+    pub(super) fn for_each(&self, mut step: impl FnMut(&Directory) -> Result<()>) -> Result<()> {
+        match self.parent.as_ref().map(&mut step) {
+            Some(Err(error)) if error.code != Code::PermissionDenied => Err(error),
+            _ => step(&self.table),
+        }
+    }
+}
+
+/// One job's access to the lock of a table. All sinks of the job share it.
+pub(super) struct OverwriteLock {
+    directories: GuardedDirectories,
+    job: JobId,
+}
+
+impl OverwriteLock {
+    pub(super) fn new(table: &Directory, job: &JobId, bounds: &Bounds) -> Self {
+        Self { directories: GuardedDirectories::new(table, bounds), job: job.clone() }
     }
 
     /// Takes the lock, unless the job already holds it.
@@ -37,7 +55,7 @@ impl OverwriteLock {
     /// # Errors
     /// `UNAVAILABLE` while another job holds it.
     pub(super) fn acquire(&self) -> Result<()> {
-        self.in_each_directory(|directory| {
+        self.directories.for_each(|directory| {
             let file = directory.file(LOCK_FILE);
             let holder = self.job.as_str().as_bytes();
             match directory.storage.put_if_absent(&file, holder) {
@@ -60,7 +78,7 @@ impl OverwriteLock {
     }
 
     pub(super) fn release(&self) -> Result<()> {
-        self.in_each_directory(|directory| {
+        self.directories.for_each(|directory| {
             if self.holds(directory)? {
                 directory.delete_file(LOCK_FILE)?;
                 directory.sync()?;
@@ -72,15 +90,8 @@ impl OverwriteLock {
     /// Returns whether the job holds the lock or a part of it.
     pub(super) fn is_held(&self) -> Result<bool> {
         let mut is_held = false;
-        self.in_each_directory(|directory| self.holds(directory).map(|holds| is_held |= holds))?;
+        self.directories.for_each(|directory| self.holds(directory).map(|holds| is_held |= holds))?;
         Ok(is_held)
-    }
-
-    fn in_each_directory(&self, mut step: impl FnMut(&Directory) -> Result<()>) -> Result<()> {
-        match self.parent.as_ref().map(&mut step) {
-            Some(Err(error)) if error.code != Code::PermissionDenied => Err(error),
-            _ => step(&self.table),
-        }
     }
 
     fn holds(&self, directory: &Directory) -> Result<bool> {

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::{Cluster, DEADLINE};
-use weir_integration_tests::jobs::job_until;
+use weir_integration_tests::jobs::{job_in_state, job_until};
+use weir_proto::pb::client::v1::JobState;
 use weir_testkit::object_store::{Fault, ObjectServer};
 
 use crate::support::{covering, drain, has_read, runs_after, submit};
@@ -284,4 +285,23 @@ async fn a_delayed_overwrite_keeps_later_rows_and_marks_its_partition_last() {
     let emptied =
         format!("{whole} INSERT INTO u VALUES (1); INSERT OVERWRITE u {nothing}; SELECT COUNT(*) AS n FROM u;");
     assert_eq!(query(&cluster, &emptied), [json!({"n": 0})]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_overwrite_waits_for_an_insert_whose_commit_is_incomplete() {
+    let Some(server) = minio() else { return };
+    let cluster = Cluster::start(1, 2);
+    let script = table(&server, "t (n INT, p INT) PARTITIONED BY (p)", "t", "'format' = 'csv'");
+    let script = format!("SET 'execution.runtime-mode' = 'batch'; {script}");
+    server.proxy().inject("PUT", "2/part-", Fault::Status(403), usize::MAX);
+    let insert = submit(&cluster, &format!("{script} INSERT INTO t VALUES (1, 1), (2, 2), (4, 3);"), &[]);
+    job_until(&cluster, &insert, "a failed commit", |detail| detail.waiting_for.concat().contains("403")).await;
+    let overwrite = submit(&cluster, &format!("{script} INSERT OVERWRITE t VALUES (10, 1), (20, 2);"), &[]);
+    let waits = "another job is committing an insert";
+    job_until(&cluster, &overwrite, "a wait", |detail| detail.waiting_for.concat().contains(waits)).await;
+    server.proxy().clear();
+    for job in [insert, overwrite] {
+        job_in_state(&cluster, &job, JobState::Finished).await;
+    }
+    assert_eq!(query(&cluster, &format!("{script} SELECT SUM(n) AS n FROM t;")), [json!({"n": 34})]);
 }
