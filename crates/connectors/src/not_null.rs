@@ -1,5 +1,5 @@
 //! Drops and counts rows that have a NULL in a NOT NULL column before they reach the sink, if the job's options request
-//! it.
+//! it. If the table has an error mode, they are rejected rows.
 //!
 //! For an upsert sink, an update that sets a NOT NULL column to NULL becomes a delete of its key; otherwise the old row
 //! would remain.
@@ -14,6 +14,7 @@ use arrow_schema::{ArrowError, Field, Schema, SchemaRef};
 use async_trait::async_trait;
 use metrics::counter;
 use tracing::warn;
+use weir_dataflow::dead_letters::{DeadLetter, Rejections};
 use weir_dataflow::element::{Batch, RowOp, Watermark};
 use weir_dataflow::sink::{PendingRows, Prepared, Sink, SinkContext};
 use weir_dataflow::warnings::SourceWarnings;
@@ -32,6 +33,9 @@ pub(crate) struct DropNullRows {
     schema: SchemaRef,
     dropped: u64,
     warnings: SourceWarnings,
+    rejections: Option<Rejections>,
+    /// The number of rows since the last rejected one.
+    accepted: usize,
     sink: Box<dyn Sink>,
 }
 
@@ -58,7 +62,29 @@ impl DropNullRows {
         let table = context.spec.table.clone();
         let schema = Arc::clone(&context.schema);
         let warnings = context.warnings.clone();
-        Ok(Box::new(Self { table, columns, upserted_by, schema, dropped: 0, warnings, sink: build(context)? }))
+        let rejections = context.rejections.clone();
+        let sink = build(context)?;
+        Ok(Box::new(Self { table, columns, upserted_by, schema, dropped: 0, warnings, rejections, accepted: 0, sink }))
+    }
+
+    /// Passes the rows that violate a constraint to the table's error mode. The destination counts its own rejections.
+    fn reject(&mut self, batch: &Batch) -> Result<()> {
+        let Some(rejections) = &self.rejections else { return Ok(()) };
+        if self.columns.iter().all(|column| batch.rows.column(*column).null_count() == 0) {
+            self.accepted += batch.len();
+            return Ok(());
+        }
+        for row in 0..batch.len() {
+            let Some(column) = self.columns.iter().find(|column| batch.rows.column(**column).is_null(row)) else {
+                self.accepted += 1;
+                continue;
+            };
+            let name = batch.rows.schema_ref().field(*column).name();
+            let message = format!("column {name} of table {} is NOT NULL, but a NULL is written to it", self.table);
+            let letter = DeadLetter::of_rejected_row(Error::invalid(message), batch, row);
+            rejections.record_late(Some(std::mem::take(&mut self.accepted)), letter)?;
+        }
+        Ok(())
     }
 
     /// Drops the rows that violate a constraint, or converts them to deletes. Returns `None` if no rows remain.
@@ -82,7 +108,7 @@ impl DropNullRows {
                 ops.push(if is_complete { op } else { RowOp::Delete as u8 });
             }
         }
-        if dropped > 0 {
+        if dropped > 0 && self.rejections.is_none() {
             self.dropped += dropped;
             let loss = format!("rows with NULL in a NOT NULL column of table {} were dropped", self.table);
             self.warnings.count(&loss, dropped, Error::new(Code::MalformedRecord, loss.clone()));
@@ -106,6 +132,7 @@ fn failed(error: ArrowError) -> Error {
 #[async_trait(?Send)]
 impl Sink for DropNullRows {
     fn write(&mut self, batch: &Batch) -> Result<()> {
+        self.reject(batch)?;
         match self.complete(batch)? {
             Some(complete) => self.sink.write(&complete),
             None => Ok(()),
@@ -202,6 +229,8 @@ mod tests {
             schema,
             dropped: 0,
             warnings: SourceWarnings::default(),
+            rejections: None,
+            accepted: 0,
             sink,
         };
         let Some(batch) = complete.complete(&Batch { rows, ops: Some(ops) }).unwrap() else { return Vec::new() };

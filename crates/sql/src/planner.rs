@@ -26,6 +26,7 @@ use sqlparser::ast::{self, Ident, Query, Spanned};
 use sqlparser::tokenizer::Location;
 use weir_connector_kinds::replication::Replication;
 use weir_functions::budget::{self, Cancellation};
+use weir_types::dead_letters::ErrorMode;
 use weir_types::declared::{Declaration, DeclarationChange, Session};
 use weir_types::function::FunctionResolver;
 use weir_types::graph::{ConnectorSpec, JobGraph, SinkSpec, TableRows};
@@ -437,6 +438,7 @@ impl<'a> Planner<'a> {
         let constants = Context::new(Scope::nameless(&[]), query_at, self.time_zone());
         let mut exprs = Vec::with_capacity(writable.len());
         let mut columns = Vec::with_capacity(writable.len());
+        let drops_nulls = self.settings.drops_nulls || table.connector.error_mode() != ErrorMode::Fail;
         let mut dropped_nulls = Vec::new();
         for ((index, target), source) in indices.iter().zip(&writable).zip(targets) {
             let (value, name, at) = match source {
@@ -459,7 +461,7 @@ impl<'a> Planner<'a> {
             let is_uncut = self.settings.has_legacy_types || table.primary_key.contains(index);
             let target = &Column { length: target.length.filter(|_| !is_uncut), ..Column::clone(target) };
             let value = Context { at, ..cx }.assign(Assignment { value, name, target })?;
-            let (value, is_checked) = if self.settings.drops_nulls { unchecked(value) } else { (value, true) };
+            let (value, is_checked) = if drops_nulls { unchecked(value) } else { (value, true) };
             // The file that replaces a table in a test has strings as the keys of its maps.
             let stored_type = &table.columns[*index].data_type;
             let value = if *stored_type == target.data_type { value } else { cx.cast(value, stored_type)? };

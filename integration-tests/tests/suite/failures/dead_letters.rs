@@ -247,6 +247,19 @@ async fn a_row_without_event_time_is_a_dead_letter() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_null_in_a_not_null_column_is_a_dead_letter_of_the_sink() {
+    let cluster = Cluster::start(1, 1);
+    append(&cluster, &[&reading("a", "1"), r#"{"v":"2"}"#, &reading("b", "3"), r#"{"k":"c"}"#]);
+    let script = script(", 'scan.bounded.mode' = 'latest'", "SELECT k, CAST(v AS INT) FROM readings")
+        .replace("total INT,", "total INT NOT NULL,")
+        .replace("'changelog.mode' = 'upsert'", &format!("'changelog.mode' = 'upsert'{LOG}"));
+    job_in_state(&cluster, &submit(&cluster, &script, &[]), JobState::Finished).await;
+    assert_eq!(totals(&cluster), "a,1 b,3");
+    let expected = [r#"SINK_REJECTED +I {"k":"c","total":null}"#, r#"SINK_REJECTED +I {"k":null,"total":2}"#];
+    assert_eq!(letters(&cluster), expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_pair_on_which_a_join_condition_fails_does_not_match() {
     let cluster = Cluster::start(1, 1);
     let query = "SELECT l.k, CAST(COUNT(r.k) AS INT) FROM (VALUES ('a', 1), ('b', 1)) AS l (k, least)
