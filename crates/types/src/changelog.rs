@@ -71,8 +71,13 @@ impl ConnectorSpec {
 
     /// Returns whether the table, as a sink, replaces and deletes rows by key without waiting for a snapshot.
     pub fn publishes_upserts(&self) -> bool {
+        self.publishes_changes() && self.kind.writes_upserts(self)
+    }
+
+    /// Returns whether the table, as a sink, receives upserts or a changelog without waiting for a snapshot.
+    pub fn publishes_changes(&self) -> bool {
         self.kind.descriptor().storage == SinkStorage::Stored
-            && self.kind.writes_upserts(self)
+            && (self.kind.writes_upserts(self) || self.has_change_format())
             && matches!(self.kind.output(self), Ok(None))
     }
 

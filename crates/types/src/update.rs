@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::connector::{TableIdentity, TableRelation};
-use crate::graph::{JobGraph, WindowSpec};
+use crate::graph::{JobGraph, UndoLogging, WindowSpec};
 use crate::ids::{Attempt, BarrierId, OperatorId, OperatorUid, SnapshotId};
 use crate::input::ReplicationSlotId;
 use crate::snapshot::{SourcePositions, SplitPosition};
@@ -213,6 +213,12 @@ pub struct UpdateRecipe {
     /// that this input would add to a table.
     #[serde(default)]
     pub holds_sources: bool,
+    /// The old sinks whose undo logs the new version reads, if it starts from a snapshot that did not pause the job.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub undo_logs: BTreeMap<OperatorUid, UndoLogging>,
+    /// Whether the update must fail rather than leave keys that the old version wrote after such a snapshot.
+    #[serde(default)]
+    pub rejects_stale_keys: bool,
 }
 
 /// The state that a rollback takes from the savepoint of the version to which it returns.

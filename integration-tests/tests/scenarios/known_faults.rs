@@ -5,8 +5,7 @@
 
 use crate::model::Scenario;
 use crate::model::job::Edit;
-use crate::model::setup::{Delivery, Sink, SinkMode};
-use crate::model::step::Step;
+use crate::model::setup::SinkMode;
 use crate::system::Symptom;
 
 pub(crate) struct KnownFault {
@@ -15,23 +14,11 @@ pub(crate) struct KnownFault {
     pub(crate) affects: fn(&Scenario) -> bool,
 }
 
-pub(crate) const KNOWN_FAULTS: &[KnownFault] = &[
-    KnownFault {
-        description: "An update of the window size is rejected if the windows read updating input and write an append-only table.",
-        symptoms: &[Symptom::CommandFailed],
-        affects: |scenario| {
-            let setup = &scenario.setup;
-            setup.source.has_updates() && setup.sink_mode == SinkMode::Append && scenario.has_edit(Edit::ResizeWindow)
-        },
+pub(crate) const KNOWN_FAULTS: &[KnownFault] = &[KnownFault {
+    description: "An update of the window size is rejected if the windows read updating input and write an append-only table.",
+    symptoms: &[Symptom::CommandFailed],
+    affects: |scenario| {
+        let setup = &scenario.setup;
+        setup.source.has_updates() && setup.sink_mode == SinkMode::Append && scenario.has_edit(Edit::ResizeWindow)
     },
-    KnownFault {
-        description: "An at-least-once changelog with a key keeps the rows of a version that is cancelled in SWITCHING. The job reports it as partial.",
-        symptoms: &[Symptom::WrongRows],
-        affects: |scenario| {
-            let setup = &scenario.setup;
-            let is_changelog = setup.sink_mode == SinkMode::Upsert && matches!(setup.sink, Sink::Stream | Sink::Kafka);
-            let cancels = scenario.steps.iter().any(|step| matches!(step, Step::CancelUpdate(..)));
-            is_changelog && setup.delivery == Delivery::AtLeastOnce && cancels
-        },
-    },
-];
+}];

@@ -214,7 +214,7 @@ impl Planner {
             new,
             recipe,
         };
-        warnings.extend(self.node.read(|machine| restart_loop_warning(&machine.0, job, &plan)));
+        warnings.extend(self.node.read(|machine| restart_loop_warning(&machine.0, job, &plan, *number)));
         Ok((
             NewUpdate { request: id.clone(), job: job.id.clone(), number: *number, plan: Arc::new(plan), steps },
             warnings,
@@ -428,8 +428,8 @@ pub(crate) fn commit_warning(cause: &Error) -> String {
 }
 
 /// Describes how a job that keeps failing is updated.
-fn restart_loop_warning(state: &State, job: &JobRecord, plan: &UpdatePlan) -> Option<String> {
-    state.fails_repeatedly(job).then(|| match state.forced_switch_barrier(job, plan) {
+fn restart_loop_warning(state: &State, job: &JobRecord, plan: &UpdatePlan, number: u32) -> Option<String> {
+    state.fails_repeatedly(job).then(|| match state.forced_switch_barrier(job, plan, number) {
         Ok(_) => {
             "the job fails repeatedly; if it fails again, the new version starts from its newest snapshot, and no \
                   savepoint is taken"

@@ -28,7 +28,7 @@ fn is_obsolete(state: &State, job: &JobRecord) -> bool {
         own.any(|entry| entry.kind == SnapshotKind::Checkpoint && entry.state == SnapshotState::Completed)
     };
     let has_upsert_sink = job.graph.operators.iter().any(|operator| match &operator.spec {
-        OperatorSpec::Sink(sink) => sink.connector.publishes_upserts(),
+        OperatorSpec::Sink(sink) => sink.connector.publishes_changes(),
         _ => false,
     });
     has_upsert_sink

@@ -98,7 +98,8 @@ impl UpdateDriver {
 
     /// Returns the transition for a job that keeps failing before its update has paused it.
     fn leave_restart_loop(&self, state: &State, job: &JobRecord) -> Option<UpdateChange> {
-        let plan = job.update.as_ref().filter(|update| update.state == UpdateState::Saving)?.plan.as_ref()?;
+        let update = job.update.as_ref().filter(|update| update.state == UpdateState::Saving)?;
+        let plan = update.plan.as_ref()?;
         if plan.recipe.is_resync {
             // The sinks may hold rows from after the snapshot, which the halted sources would never repeat.
             let error = Error::new(Code::FailedPrecondition, "the job restarted before its tables were halted")
@@ -109,7 +110,7 @@ impl UpdateDriver {
         if !(has_given_up || (job.state == JobState::Restarting && state.fails_repeatedly(job))) {
             return None;
         }
-        match state.forced_switch_barrier(job, plan) {
+        match state.forced_switch_barrier(job, plan, update.number) {
             Ok(_) => (!state.has_unfinished_snapshot(job)).then_some(UpdateChange::Force),
             Err(obstacle) => has_given_up.then(|| UpdateChange::Fail(restart_loop(&job.id, obstacle))),
         }

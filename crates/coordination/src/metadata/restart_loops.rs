@@ -3,15 +3,45 @@
 //! Such a job returns to its newest snapshot after each failure. The new version can start from there just as well,
 //! unless it needs the old version to run beside it.
 
+use weir_types::graph::UndoLogging;
 use weir_types::ids::BarrierId;
 use weir_types::snapshot::SnapshotState;
+use weir_types::update::PartialResult;
 
 use super::{JobRecord, Recovery, State, UpdatePlan};
 
 /// The number of failures without a snapshot between them that make a restart loop.
 const LOOP_FAILURES: usize = 3;
 
+impl UpdatePlan {
+    /// Returns the sinks that would keep keys which the old version wrote after its newest snapshot, and which the new
+    /// version neither writes nor deletes.
+    pub(super) fn sinks_with_stale_keys(
+        &self,
+        number: u32,
+        has_snapshot: bool,
+    ) -> impl Iterator<Item = &PartialResult> {
+        let graph = &self.old.graph;
+        let is_updating = move |uid: &str| {
+            graph
+                .operators
+                .iter()
+                .any(|sink| sink.uid.as_deref() == Some(uid) && !graph.changelog(sink.id).is_inserts())
+        };
+        let is_undone = move |uid: &str| {
+            self.recipe.undo_logs.get(uid).is_some_and(|logging| *logging == UndoLogging::Always || !has_snapshot)
+        };
+        let marks = self.exposed_sinks(number);
+        marks.filter(move |mark| !mark.has_known_keys && is_updating(&mark.uid) && !is_undone(&mark.uid))
+    }
+}
+
 impl State {
+    /// Returns whether a job has taken a snapshot, or has started from one.
+    pub(super) fn has_had_snapshot(&self, job: &JobRecord) -> bool {
+        !matches!(self.recovery(job), Recovery::Nothing)
+    }
+
     /// Returns whether a job has failed repeatedly since its newest snapshot.
     pub fn fails_repeatedly(&self, job: &JobRecord) -> bool {
         let progressed_at = self.recovery_point(&job.id).and_then(|entry| entry.ended_at);
@@ -28,7 +58,28 @@ impl State {
     ///
     /// # Errors
     /// The reason why it cannot.
-    pub fn forced_switch_barrier(&self, job: &JobRecord, plan: &UpdatePlan) -> Result<BarrierId, &'static str> {
+    pub fn forced_switch_barrier(
+        &self,
+        job: &JobRecord,
+        plan: &UpdatePlan,
+        number: u32,
+    ) -> Result<BarrierId, &'static str> {
+        let barrier = self.restart_barrier(job, plan)?;
+        // A table that the plan already reports as partial loses no guarantee.
+        let is_exact = |mark: &PartialResult| {
+            plan.recipe.output.partial.iter().all(|partial| partial.uid != mark.uid || partial.has_known_keys)
+        };
+        if plan.recipe.rejects_stale_keys
+            && plan.sinks_with_stale_keys(number, self.has_had_snapshot(job)).any(is_exact)
+        {
+            return Err("the edit changes the keys of an at-least-once table, which would keep the keys that the old \
+                 version wrote after that snapshot; repair the failure in an update of its own, or accept such keys \
+                 with --from-now");
+        }
+        Ok(barrier)
+    }
+
+    fn restart_barrier(&self, job: &JobRecord, plan: &UpdatePlan) -> Result<BarrierId, &'static str> {
         if job.output.pending.is_some() || job.output.ending.is_some() {
             return Err("its output is not committed");
         }

@@ -110,11 +110,6 @@ impl UpdatePlan {
         marks.filter(move |mark| mark.update == number && mark.since.is_none())
     }
 
-    fn is_updating_sink(&self, uid: &str) -> bool {
-        let graph = &self.old.graph;
-        graph.operators.iter().any(|sink| sink.uid.as_deref() == Some(uid) && !graph.changelog(sink.id).is_inserts())
-    }
-
     /// Adds the new splits of a table to its sources in the combined graph and in the new version.
     fn add_splits(&mut self, added: &SourcePositions) {
         let original = |uid: &str| ShadowRole::parse(uid).map_or(uid, |(_, original)| original).to_owned();
@@ -482,11 +477,11 @@ impl State {
 
     /// Returns the barrier at which [`UpdateChange::Force`] would switch now.
     fn forced_barrier(&self, job: &JobRecord) -> Option<BarrierId> {
-        let plan = job.update.as_ref().filter(|update| update.state == UpdateState::Saving)?.plan.as_ref()?;
+        let update = job.update.as_ref().filter(|update| update.state == UpdateState::Saving)?;
         if self.has_unfinished_snapshot(job) {
             return None;
         }
-        self.forced_switch_barrier(job, plan).ok()
+        self.forced_switch_barrier(job, update.plan.as_ref()?, update.number).ok()
     }
 
     pub(super) fn change_update(&mut self, now: Millis, job: JobId, number: u32, change: UpdateChange) -> Reply {
@@ -496,6 +491,7 @@ impl State {
         let forced_at = if change == UpdateChange::Force { self.forced_barrier(self.job(&job)?) } else { None };
         let positions = self.recovery_point(&job).map(|entry| entry.sources.clone()).unwrap_or_default();
         let newest = self.recovery_point(&job).map(|entry| (entry.id.clone(), entry.barrier));
+        let has_snapshot = self.has_had_snapshot(self.job(&job)?);
         let record = self.jobs.get_mut(&job).ok_or_else(|| no_job(job.as_str()))?;
         let goes_back = matches!(change, UpdateChange::Fail(_) | UpdateChange::Cancel) && record.reversal().is_some();
         let current =
@@ -541,11 +537,11 @@ impl State {
                 // The attempt may still be running, and must not complete a snapshot of the old graph.
                 update.history.abandoned_attempt = Some(record.attempt);
                 record.switch(&plan, &mut update, now, &cuts);
-                let marks = plan.exposed_sinks(number).filter(|mark| !mark.has_known_keys);
+                let marks = plan.sinks_with_stale_keys(number, has_snapshot);
                 let detail = "the table may hold keys that the old version wrote after its last snapshot";
                 let stale =
                     marks.map(|mark| PartialResult { detail: detail.to_owned(), since: Some(now), ..mark.clone() });
-                update.history.output.partial.extend(stale.filter(|mark| plan.is_updating_sink(&mark.uid)));
+                update.history.output.partial.extend(stale);
             }
             UpdateChange::Fail(error) => record.abandon_update(&plan, &mut update, switched_at, Some(error)),
             UpdateChange::Cancel => record.abandon_update(&plan, &mut update, switched_at, None),

@@ -1,7 +1,7 @@
 //! Plans the return to the old version after the switch, before the new version has completed a snapshot.
 //!
-//! A sink without transactions shows the new version's rows at once. The old version therefore corrects an upsert table
-//! back, by comparing the states of both versions in the checkpoint of the switch.
+//! A sink without transactions shows the new version's rows at once. The old version therefore corrects a table with a
+//! primary key back, by comparing the states of both versions in the checkpoint of the switch.
 //!
 //! Invariant: until its first snapshot, the new version writes only keys that are in one of these states, or that the old
 //! version writes too when it reads the same input again.
@@ -10,7 +10,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use weir_types::changelog::Takes;
 use weir_types::connector::{SinkStorage, TableIdentity, TableRelation};
-use weir_types::graph::OperatorSpec;
+use weir_types::graph::{OperatorSpec, UndoLogging};
+use weir_types::ids::OperatorUid;
 use weir_types::output::CommittedSink;
 use weir_types::update::{PartialResult, PathGraph, ResultPath, Reversal, SinkCorrection, Undo, UpdateRecipe};
 
@@ -23,7 +24,7 @@ use super::sinks::{SinkEffect, SinkPlan, correction};
 
 const ABANDONED_ROWS: &str = "the table may hold rows of the abandoned version";
 
-/// The way in which an upsert table loses the rows of an abandoned version.
+/// The way in which a table loses the rows of an abandoned version.
 enum Repair {
     /// The table receives nothing before the new version has read input.
     NotNeeded,
@@ -58,10 +59,12 @@ pub(super) fn plan(input: &UpdateInput<'_>, tables: &[SinkTable<'_>], sinks: &Si
             has_known_keys,
         });
         output.partial.extend(marks.clone());
+        recipe.undo_logs.extend(table.old.iter().filter_map(|old| inherited_undo_log(input, table, *old)));
         match repair(input, table, sinks) {
             Repair::NotNeeded => recipe.holds_sources = true,
             Repair::Correction(correction) => {
-                recipe.holds_sources |= !has_known_keys;
+                // A changelog receives only the rows that differ, so new input must not have changed the others.
+                recipe.holds_sources |= !has_known_keys || table.new[0].spec.connector.takes() == Takes::All;
                 undo.corrections.push(correction);
             }
             Repair::Impossible => undo.output.partial.extend(marks),
@@ -70,13 +73,14 @@ pub(super) fn plan(input: &UpdateInput<'_>, tables: &[SinkTable<'_>], sinks: &Si
     undo.output.abandoned_sinks.clone_from(&output.abandoned_sinks);
     undo.output.abandoned_queries.clone_from(&output.abandoned_queries);
     let undo = (undo.output != output).then_some(undo);
+    recipe.rejects_stale_keys = !input.is_from_now();
     recipe.reversal = Some(Reversal { sql: input.job.sql.clone(), explain: input.job.plan.clone(), output, undo });
 }
 
 fn repair(input: &UpdateInput<'_>, table: &SinkTable<'_>, sinks: &SinkPlan) -> Repair {
     // A resync that is abandoned is repeated, and the results of a table that may have moved are not the old version's.
     let is_repairable = input.resync.is_none() && !table.may_have_moved(input) && !table.has_other_writers(input);
-    let Some(old) = table.old.first().filter(|old| is_repairable && is_upsert(**old)) else {
+    let Some(old) = table.old.first().filter(|old| is_repairable && has_rows_by_key(**old)) else {
         return Repair::Impossible;
     };
     let is_own = |correction: &&SinkCorrection| table.new.iter().any(|sink| sink.operator.id == correction.sink);
@@ -105,8 +109,20 @@ fn repair(input: &UpdateInput<'_>, table: &SinkTable<'_>, sinks: &SinkPlan) -> R
     })
 }
 
-fn is_upsert(sink: Sink<'_>) -> bool {
-    sink.spec.connector.takes() == Takes::AllButUpdateBefore && !sink.spec.primary_key.is_empty()
+/// Returns whether a change leaves the same row for its key whichever earlier changes have been delivered.
+fn has_rows_by_key(sink: Sink<'_>) -> bool {
+    sink.spec.connector.takes() != Takes::Inserts && !sink.spec.primary_key.is_empty()
+}
+
+/// Returns the uid of an old sink and the period that its undo log covers, if the new version reads that log.
+fn inherited_undo_log(
+    input: &UpdateInput<'_>,
+    table: &SinkTable<'_>,
+    old: Sink<'_>,
+) -> Option<(OperatorUid, UndoLogging)> {
+    let new = table.new.iter().find(|new| new.operator.undo_log_name() == old.operator.undo_log_name())?;
+    let logging = input.graph.undo_logging(new.operator).and(input.job.graph.undo_logging(old.operator))?;
+    Some((old.uid().to_owned(), logging))
 }
 
 /// Returns whether an abandoned version may have left keys in the table of new statements that filling it does not replace.

@@ -23,6 +23,7 @@ mod phases;
 mod rank;
 mod sink;
 mod source;
+mod undo_logging;
 mod validate;
 mod window;
 
@@ -49,6 +50,7 @@ pub use phases::Phases;
 pub use rank::{RankFunction, RankSpec, RowChanges, SortColumn};
 pub use sink::SinkSpec;
 pub use source::{ConnectorSpec, PushedFilter, SourceSpec, WatermarkSpec};
+pub use undo_logging::UndoLogging;
 pub use window::{FormerWindow, WindowAggregateSpec, WindowColumn, WindowSpec};
 
 /// A planned job.

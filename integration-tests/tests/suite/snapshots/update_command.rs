@@ -1,5 +1,6 @@
 //! Tests `weir update`: the exact rows that sinks receive, rejections, cancellation, and crashes between its steps.
 
+mod obsolete_rows;
 mod partial;
 mod tables;
 mod versions;

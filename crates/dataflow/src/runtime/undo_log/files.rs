@@ -2,7 +2,7 @@
 //!
 //! An outage of the snapshot storage is waited out with a warning. It never fails the job.
 
-use std::fmt::{self, Write};
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use weir_types::snapshot::UNDO_FILE;
 use weir_types::{Code, Error, Result};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::reversals::failed;
+use super::reversals::{converted, failed};
 use crate::element::Batch;
 use crate::runtime::plan::SubtaskPlan;
 use crate::warnings::SourceWarnings;
@@ -34,7 +34,7 @@ pub(super) const MARKER: u64 = 0;
 /// The parts of a file's name. The derived order is the order of the writes to any one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FileName {
-    /// A hash of the sink's table, columns and key.
+    /// A hash of [`Operator::undo_log_name`].
     sink: u64,
     pub(super) attempt: u32,
     pub(super) subtask: u32,
@@ -165,7 +165,7 @@ impl UndoFiles {
         io: Handle,
         warnings: SourceWarnings,
     ) -> Result<Self> {
-        let sink = sink_hash(operator, spec);
+        let sink = xxh3_64(operator.undo_log_name().unwrap_or_default().as_bytes());
         let origin = plan.undo_origins.iter().find(|origin| origin.job == plan.id.job);
         let last = FileName {
             sink,
@@ -228,15 +228,6 @@ fn store_of(root: &str, job: &JobId) -> Result<Arc<dyn SnapshotStore>> {
     Ok(open_store(&Location::parse(root)?.join(job.as_str()).join(SHARED_DIRECTORY).to_string())?.into())
 }
 
-fn sink_hash(operator: &Operator, spec: &SinkSpec) -> u64 {
-    let identity = spec.connector.kind.identity(&spec.connector);
-    let mut described = format!("{:?} {identity:?} {:?}", operator.uid, spec.primary_key);
-    for field in operator.schema.fields() {
-        let _infallible = write!(described, " {} {}", field.name(), field.data_type());
-    }
-    xxh3_64(described.as_bytes())
-}
-
 /// Any edit of the query can send a key to another subtask, even if it leaves the operators and their edges in place.
 fn routing_hash(graph: &JobGraph) -> u64 {
     // A source's description grows with its splits, and a sink's follows its credentials.
@@ -270,10 +261,9 @@ fn decode(bytes: &[u8], schema: &SchemaRef) -> Option<Vec<Batch>> {
         return None;
     }
     let batches = StreamReader::try_new(stream, None).ok()?.map(|stored| {
-        let stored = stored.ok()?;
-        let (ops, columns) = stored.columns().split_last()?;
-        let rows = RecordBatch::try_new(Arc::clone(schema), columns.to_vec()).ok()?;
-        Some(Batch { rows, ops: Some(ops.as_primitive_opt::<UInt8Type>()?.values().clone()) })
+        let mut rows = stored.ok()?;
+        let ops = rows.remove_column(rows.num_columns().checked_sub(1)?);
+        converted(&Batch { rows, ops: Some(ops.as_primitive_opt::<UInt8Type>()?.values().clone()) }, schema).ok()
     });
     batches.collect()
 }

@@ -1,4 +1,4 @@
-//! Keeps an at-least-once upsert sink equal to its query's result across failures.
+//! Keeps an at-least-once sink with a primary key equal to its query's result across failures.
 //!
 //! A replay ends in the same result as the attempt that failed, but it can take another path, because its batches and the
 //! order of its inputs differ. It never corrects a row that only the failed attempt produced:
@@ -20,13 +20,13 @@ mod sink;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::runtime::Handle;
 use weir_types::Result;
 use weir_types::changelog::Takes;
-use weir_types::graph::{JobGraph, Operator, OperatorSpec, SinkSpec};
+use weir_types::graph::{Operator, OperatorSpec, UndoLogging};
+use weir_types::ids::BarrierId;
 
 use self::files::UndoFiles;
 use self::reversals::{FirstChanges, HeldReversals};
@@ -44,43 +44,19 @@ pub(crate) async fn around(
     mut sink: Box<dyn Sink>,
 ) -> Result<Box<dyn Sink>> {
     let OperatorSpec::Sink(spec) = &operator.spec else { return Ok(sink) };
-    if plan.undo_origins.is_empty() || !is_needed(&plan.graph, operator, spec) {
+    let Some(logging) = plan.graph.undo_logging(operator).filter(|_| !plan.undo_origins.is_empty()) else {
         return Ok(sink);
-    }
+    };
     // Such a sink stores a key in a place that depends on other columns, so every change must be reversed.
-    let key = (spec.connector.takes() != Takes::All).then_some(spec.primary_key.as_slice());
+    let moves_keys = spec.connector.takes() == Takes::All && !spec.connector.has_change_format();
+    let key = (!moves_keys).then_some(spec.primary_key.as_slice());
     let mut files = UndoFiles::new(plan, operator, spec, io.clone(), warnings.clone())?;
     let mut held = key.map(|key| HeldReversals::new(&operator.schema, key)).transpose()?;
-    recovery::recover(plan, &mut files, held.as_mut(), sink.as_mut()).await?;
+    recovery::recover(plan, logging, &mut files, held.as_mut(), sink.as_mut()).await?;
+    let has_snapshot = plan.undo_origins.iter().any(|origin| origin.barrier > BarrierId(0));
     let has_old_rows = plan.graph.changelog(operator.id).update_before;
-    let changes = FirstChanges::new(Arc::clone(&operator.schema), key, has_old_rows)?;
-    Ok(Box::new(UndoLoggingSink::new(sink, files, changes, held, spec.ignores_update_before)))
-}
-
-/// Returns whether a replay can miss keys that a failed attempt has written. The planner asks for `-U` rows whenever an
-/// update can be missed.
-fn is_needed(graph: &JobGraph, sink: &Operator, spec: &SinkSpec) -> bool {
-    let table = &spec.connector;
-    let changelog = graph.changelog(sink.id);
-    graph.options.checkpoint_interval_ms.is_some()
-        && (changelog.delete || changelog.update_before)
-        && !spec.primary_key.is_empty()
-        && table.publishes_upserts()
-        && follows_state(graph, sink)
-}
-
-/// A sink that only stateless operators precede receives the same changes in every attempt.
-fn follows_state(graph: &JobGraph, sink: &Operator) -> bool {
-    let inputs = graph.inputs_of_each();
-    let mut following = BTreeSet::new();
-    for operator in &graph.operators {
-        let is_stateful = matches!(
-            operator.spec,
-            OperatorSpec::GroupAggregate(_) | OperatorSpec::Rank(_) | OperatorSpec::Over(_) | OperatorSpec::Join(_)
-        );
-        if is_stateful || inputs.get(&operator.id).into_iter().flatten().any(|edge| following.contains(&edge.from)) {
-            following.insert(operator.id);
-        }
-    }
-    following.contains(&sink.id)
+    let changes = (logging == UndoLogging::Always || !has_snapshot)
+        .then(|| FirstChanges::new(Arc::clone(&operator.schema), key, has_old_rows))
+        .transpose()?;
+    Ok(Box::new(UndoLoggingSink::new(sink, files, logging, changes, held, spec.ignores_update_before)))
 }

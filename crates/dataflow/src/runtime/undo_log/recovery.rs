@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use tokio::time::sleep;
 use weir_types::Result;
 use weir_types::backoff::Backoff;
+use weir_types::graph::UndoLogging;
 use weir_types::ids::SnapshotId;
 use weir_types::snapshot::{Barrier, SnapshotKind, StopMode};
 
@@ -22,6 +23,7 @@ const HELD_BYTES_MAX: usize = 128 << 20;
 /// Passes this subtask's reversals to `held`, or to the sink.
 pub(super) async fn recover(
     plan: &SubtaskPlan,
+    logging: UndoLogging,
     files: &mut UndoFiles,
     held: Option<&mut HeldReversals>,
     sink: &mut dyn Sink,
@@ -53,7 +55,7 @@ pub(super) async fn recover(
         logs.retain(|(_, file)| if routings.len() > 1 { marker.subtask == 0 } else { is_own(file) });
         apply(&logs, None, sink).await?;
         make_durable(sink, marker).await?;
-    } else {
+    } else if logging == UndoLogging::Always {
         logs.retain(|(_, file)| is_own(file));
         // If replays keep failing, an obsolete row may be the cause, for example through a unique key.
         let attempts: BTreeSet<u32> = logs.iter().map(|(_, file)| file.attempt).collect();
@@ -77,7 +79,7 @@ async fn apply(
     sink: &mut dyn Sink,
 ) -> Result<()> {
     for (directory, file) in logs.iter().rev() {
-        for batch in directory.read(*file).await.iter().rev() {
+        for batch in directory.read(*file).await.iter().rev().filter(|batch| !batch.is_empty()) {
             let reversals = backwards(batch)?;
             let due = match &mut held {
                 Some(held) => {

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use arrow::array::{RecordBatch, UInt32Array};
-use arrow::compute::take_record_batch;
+use arrow::array::{RecordBatch, UInt32Array, new_null_array};
+use arrow::compute::{cast, take_record_batch};
 use arrow::row::{RowConverter, Rows, SortField};
-use arrow_schema::{ArrowError, SchemaRef};
+use arrow_schema::{ArrowError, Field, Schema, SchemaRef};
 use hashbrown::{HashMap, HashSet};
 use weir_types::{Error, Result};
 
@@ -150,6 +150,29 @@ impl HeldReversals {
         }
         Ok(released)
     }
+}
+
+/// Returns reversals in the columns of the sink, which an edit of the job may have changed.
+///
+/// A row that lacks a value cannot be restored, so only the deletes remain. The update that has changed the columns writes
+/// all rows of its snapshot anyway.
+pub(super) fn converted(reversals: &Batch, schema: &SchemaRef) -> Result<Batch> {
+    let mut is_complete = true;
+    let mut columns = Vec::new();
+    for field in schema.fields() {
+        let stored = reversals.rows.column_by_name(field.name());
+        is_complete &= stored.is_some_and(|stored| stored.data_type() == field.data_type());
+        let cast = stored.and_then(|stored| cast(stored, field.data_type()).ok());
+        columns.push(cast.unwrap_or_else(|| new_null_array(field.data_type(), reversals.len())));
+    }
+    let ops = reversals.ops.clone();
+    if is_complete && let Ok(rows) = RecordBatch::try_new(Arc::clone(schema), columns.clone()) {
+        return Ok(Batch { rows, ops });
+    }
+    let fields: Vec<Field> = schema.fields().iter().map(|field| Field::clone(field).with_nullable(true)).collect();
+    let rows = RecordBatch::try_new(Arc::new(Schema::new(fields)), columns).map_err(failed)?;
+    let deletes = (0..reversals.len() as u32).filter(|row| op_of(reversals, *row as usize) == RowOp::Delete);
+    select(&Batch { rows, ops }, deletes.collect())
 }
 
 /// Returns the rows of a batch from the last to the first.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, Sleep, sleep_until};
+use weir_types::graph::UndoLogging;
 use weir_types::ids::BarrierId;
 use weir_types::snapshot::{Barrier, SnapshotKind};
 use weir_types::{Error, Result};
@@ -27,7 +28,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 pub(super) struct UndoLoggingSink {
     sink: Box<dyn Sink>,
     files: UndoFiles,
-    changes: FirstChanges,
+    logging: UndoLogging,
+    /// `None` once the period of logging has ended.
+    changes: Option<FirstChanges>,
     /// The reversals of the failed attempt. They are applied before the first barrier.
     held: Option<HeldReversals>,
     ignores_update_before: bool,
@@ -94,7 +97,8 @@ impl UndoLoggingSink {
     pub(super) fn new(
         sink: Box<dyn Sink>,
         files: UndoFiles,
-        changes: FirstChanges,
+        logging: UndoLogging,
+        changes: Option<FirstChanges>,
         held: Option<HeldReversals>,
         ignores_update_before: bool,
     ) -> Self {
@@ -105,7 +109,7 @@ impl UndoLoggingSink {
             sink_wait: Duration::ZERO,
         };
         let queue = Queue::default();
-        Self { sink, files, changes, held, ignores_update_before, queue, write: None, pacer, checkpoint: None }
+        Self { sink, files, logging, changes, held, ignores_update_before, queue, write: None, pacer, checkpoint: None }
     }
 
     fn is_idle(&self) -> bool {
@@ -162,7 +166,7 @@ impl UndoLoggingSink {
 #[async_trait(?Send)]
 impl Sink for UndoLoggingSink {
     fn write(&mut self, batch: &Batch) -> Result<()> {
-        let reversals = self.changes.reversals(batch)?;
+        let reversals = self.changes.as_mut().map(|changes| changes.reversals(batch)).transpose()?.flatten();
         let batch = if self.ignores_update_before { without_update_before(batch)? } else { batch.clone() };
         self.enqueue(batch, reversals)
     }
@@ -221,7 +225,7 @@ impl Sink for UndoLoggingSink {
         if !self.is_idle() {
             return Err(Error::internal("a barrier has overtaken rows that wait for an undo log"));
         }
-        self.changes.clear();
+        self.changes.iter_mut().for_each(FirstChanges::clear);
         self.files.on_barrier(barrier.id);
         if barrier.kind == SnapshotKind::Checkpoint {
             self.checkpoint = Some(barrier.id);
@@ -232,6 +236,7 @@ impl Sink for UndoLoggingSink {
     fn committed(&mut self, barrier: BarrierId) {
         if self.checkpoint == Some(barrier) {
             self.files.delete_before(barrier);
+            self.changes.take_if(|_| self.logging == UndoLogging::UntilFirstSnapshot);
         }
         self.sink.committed(barrier);
     }
