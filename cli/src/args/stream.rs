@@ -22,6 +22,9 @@ pub(crate) enum StreamCommand {
         /// Delete records older than this, for example `7d`
         #[arg(long, value_name = "DURATION")]
         retention_time: Option<weir_service::units::TimeSpan>,
+        /// Keep the newest record of each key, and apply the limits only to the records that it replaces
+        #[arg(long)]
+        compact: bool,
         /// Acknowledge appends without waiting for fsync
         #[arg(long)]
         no_fsync: bool,
@@ -29,6 +32,12 @@ pub(crate) enum StreamCommand {
         #[arg(long)]
         if_not_exists: bool,
     },
+    /// Change a stream's retention; the settings that are not given stay as they are
+    #[command(after_help = examples(&[
+        "weir stream alter demo/clicks --retention-time 30d",
+        "weir stream alter demo/stock --compact",
+    ]))]
+    Alter(AlterArgs),
     /// List streams
     #[command(after_help = examples(&["weir stream list"]))]
     List,
@@ -185,4 +194,26 @@ pub(crate) enum GroupCommand {
         #[arg(long)]
         force: bool,
     },
+}
+
+#[derive(Debug, ClapArgs)]
+#[command(group = clap::ArgGroup::new("settings").required(true).multiple(true))]
+pub(crate) struct AlterArgs {
+    /// Stream name, as `NAMESPACE/NAME`
+    pub(crate) stream: String,
+    /// Delete old records when a partition exceeds this size, for example `1GiB`
+    #[arg(long, value_name = "SIZE", group = "settings")]
+    pub(crate) retention_bytes: Option<weir_service::units::ByteSize>,
+    /// Delete records older than this, for example `7d`
+    #[arg(long, value_name = "DURATION", group = "settings")]
+    pub(crate) retention_time: Option<weir_service::units::TimeSpan>,
+    /// Remove the limits on size and age that are not given
+    #[arg(long, group = "settings")]
+    pub(crate) no_limits: bool,
+    /// Keep the newest record of each key, and apply the limits only to the records that it replaces
+    #[arg(long, group = "settings")]
+    pub(crate) compact: bool,
+    /// Stop compacting, so that the limits delete all old records
+    #[arg(long, group = "settings", conflicts_with = "compact")]
+    pub(crate) no_compact: bool,
 }

@@ -129,6 +129,7 @@ pub const CALLS: &[Call] = &[
     call(STREAMS, "DecideTransactions", DEVELOPER).also(Also::Writers),
     call(STREAMS, "AcknowledgeTransactions", DEVELOPER).also(Also::Writers),
     call(STREAMS, "DecideFamily", DEVELOPER),
+    call(STREAMS, "SetRetention", DEVELOPER).audited(),
     call(STREAMS, "Truncate", DEVELOPER).audited(),
     call(STREAMS, "DeleteStream", DEVELOPER).audited(),
     call(STREAMS, "CreatePin", Who::Admin),

@@ -24,7 +24,7 @@ use weir_proto::{from_status, pb::common::v1 as common};
 use weir_types::ids::{ClusterId, Epoch, PartitionId, PinHolder, ProducerId, StoreId, Term};
 use weir_types::quota::{QuotaLevel, Quotas, StreamUsage};
 use weir_types::store::{
-    Appended, Pin, PinHold, ProducerStamp, StoreAddress, StreamInfo, StreamOptions, TruncateReport,
+    Appended, Pin, PinHold, ProducerStamp, Retention, StoreAddress, StreamInfo, StreamOptions, TruncateReport,
 };
 use weir_types::stream::{StreamCut, StreamName};
 use weir_types::{Error, Result};
@@ -261,6 +261,15 @@ impl StoreClient {
             Some(reply) => append_result(reply),
             None => Err(Error::unavailable("the store closed the connection before it answered")),
         }
+    }
+
+    /// Replaces the retention settings of a stream.
+    ///
+    /// # Errors
+    /// `NOT_FOUND`, or `INVALID_ARGUMENT` for the compaction of an Arrow stream.
+    pub async fn set_retention(&self, name: &StreamName, retention: Retention) -> Result<StreamInfo> {
+        let request = pb::SetRetentionRequest { stream: name.to_string(), retention: Some(retention.into()) };
+        call(self.streams().set_retention(request)).await?.try_into()
     }
 
     /// Makes all records before `cut` unreadable and frees whole segments. Partitions that are not in the cut are

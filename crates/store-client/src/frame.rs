@@ -32,6 +32,7 @@ const KIND_DATA: u8 = 0;
 const KIND_TRANSACTION: u8 = 1;
 const KIND_COMMIT: u8 = 2;
 const KIND_ABORT: u8 = 3;
+const KIND_COMPACTED: u8 = 4;
 
 /// The outcome of a transaction in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +68,8 @@ pub struct FrameHeader {
     /// The transaction outcome, if the frame is a marker. Apart from this, a marker has only a timestamp and a
     /// position.
     pub marker: Option<Marker>,
+    /// Whether the payload has only some of the records that `record_count` spans. Readers never receive such a frame.
+    pub is_compacted: bool,
 }
 
 /// The reason why bytes could not be parsed as a frame.
@@ -92,6 +95,7 @@ impl FrameHeader {
             unsynced_before: 0,
             producer,
             marker: None,
+            is_compacted: false,
         }
     }
 
@@ -108,6 +112,7 @@ impl FrameHeader {
             unsynced_before: 0,
             producer: None,
             marker: Some(marker),
+            is_compacted: false,
         }
     }
 
@@ -121,6 +126,7 @@ impl FrameHeader {
             (Some(Marker { transaction, committed: true }), _) => (KIND_COMMIT, Some(transaction)),
             (Some(Marker { transaction, committed: false }), _) => (KIND_ABORT, Some(transaction)),
             (None, Some(transaction)) => (KIND_TRANSACTION, Some(transaction)),
+            (None, None) if self.is_compacted => (KIND_COMPACTED, None),
             (None, None) => (KIND_DATA, None),
         }
     }
@@ -222,7 +228,7 @@ impl FrameHeader {
         };
         let rest = &header[FIXED_HEADER_LEN..];
         let (transaction, rest) = match fixed[10] {
-            KIND_DATA => (None, rest),
+            KIND_DATA | KIND_COMPACTED => (None, rest),
             KIND_TRANSACTION | KIND_COMMIT | KIND_ABORT => {
                 let (number, rest) = rest.split_first_chunk::<TRANSACTION_LEN>()?;
                 (Some(TransactionNumber(u64::from_le_bytes(*number))), rest)
@@ -270,6 +276,7 @@ impl FrameHeader {
             unsynced_before: u32_at(fixed, 36),
             producer,
             marker,
+            is_compacted: fixed[10] == KIND_COMPACTED,
         })
     }
 

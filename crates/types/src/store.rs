@@ -95,9 +95,19 @@ pub struct Retention {
     pub max_bytes: Option<u64>,
     /// The maximum time since a segment's last append, in milliseconds.
     pub max_age_ms: Option<u64>,
+    /// Whether the newest record of each key is kept beyond the limits. Without limits, only those records are kept.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub compact: bool,
 }
 
-/// The options of a stream, which are fixed at its creation.
+impl Retention {
+    /// Returns whether there is a limit on the size or the age.
+    pub fn is_limited(self) -> bool {
+        self.max_bytes.is_some() || self.max_age_ms.is_some()
+    }
+}
+
+/// The options of a stream. Only its retention can be changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamOptions {
     /// Number of partitions, at least one.
@@ -142,6 +152,9 @@ pub struct PartitionInfo {
     /// The limit for readers with committed isolation (Kafka's last stable offset): the first record of an undecided
     /// transaction, or else the end.
     pub stable_end: Offset,
+    /// The offset before which compaction may have removed records.
+    #[serde(default)]
+    pub compacted_before: Offset,
     /// Bytes on disk.
     pub bytes: u64,
     /// The number of segment files.
@@ -157,7 +170,7 @@ pub struct PartitionInfo {
 pub struct StreamInfo {
     /// The stream's full name.
     pub name: StreamName,
-    /// The options with which the stream was created.
+    /// The current options.
     pub options: StreamOptions,
     /// The creation time, in milliseconds since the Unix epoch.
     pub created_at_ms: u64,

@@ -31,6 +31,8 @@ views! {
         end: u64 = info.end.0,
         /// The offset of the first record of an undecided transaction, or else the end.
         stable_end: u64 = info.stable_end.0,
+        /// The offset before which compaction may have removed records.
+        compacted_before: u64 = info.compacted_before.0,
         bytes: u64 = info.bytes,
         segments: u32 = info.segments,
         max_event_time_ms: Option<i64> = info.max_event_time_ms,

@@ -69,10 +69,21 @@ pub fn isolation_from_pb(isolation: i32) -> Result<Isolation> {
     }
 }
 
+impl From<Retention> for pb::Retention {
+    fn from(Retention { max_bytes, max_age_ms, compact }: Retention) -> Self {
+        Self { max_bytes, max_age_ms, compact }
+    }
+}
+
+impl From<pb::Retention> for Retention {
+    fn from(pb::Retention { max_bytes, max_age_ms, compact }: pb::Retention) -> Self {
+        Self { max_bytes, max_age_ms, compact }
+    }
+}
+
 impl From<&StreamOptions> for pb::StreamOptions {
     fn from(options: &StreamOptions) -> Self {
         let StreamOptions { partitions, format, durability, retention, arrow_schema } = options;
-        let Retention { max_bytes, max_age_ms } = *retention;
         Self {
             partitions: *partitions,
             format: format_to_pb(*format).into(),
@@ -81,7 +92,7 @@ impl From<&StreamOptions> for pb::StreamOptions {
                 Durability::Os => pb::Durability::Os,
             }
             .into(),
-            retention: Some(pb::Retention { max_bytes, max_age_ms }),
+            retention: Some((*retention).into()),
             arrow_schema: arrow_schema.clone().map(Into::into),
         }
     }
@@ -92,7 +103,6 @@ impl TryFrom<pb::StreamOptions> for StreamOptions {
 
     fn try_from(options: pb::StreamOptions) -> Result<Self> {
         let pb::StreamOptions { partitions, format, durability, retention, arrow_schema } = options;
-        let pb::Retention { max_bytes, max_age_ms } = retention.unwrap_or_default();
         Ok(Self {
             partitions,
             format: format_from_pb(format)?,
@@ -101,7 +111,7 @@ impl TryFrom<pb::StreamOptions> for StreamOptions {
                 Ok(pb::Durability::Os) => Durability::Os,
                 Err(_) => return Err(Error::invalid(format!("durability {durability} is unknown to this build"))),
             },
-            retention: Retention { max_bytes, max_age_ms },
+            retention: retention.unwrap_or_default().into(),
             arrow_schema: arrow_schema.map(Into::into),
         })
     }
@@ -164,12 +174,23 @@ pub fn list_from_pb(reply: pb::ListStreamsReply) -> Result<BTreeMap<StreamName, 
 
 impl From<&PartitionInfo> for pb::PartitionInfo {
     fn from(info: &PartitionInfo) -> Self {
-        let PartitionInfo { partition, head, end, stable_end, bytes, segments, max_event_time_ms, fault } = info;
+        let PartitionInfo {
+            partition,
+            head,
+            end,
+            stable_end,
+            compacted_before,
+            bytes,
+            segments,
+            max_event_time_ms,
+            fault,
+        } = info;
         Self {
             partition: partition.0,
             head: head.0,
             end: end.0,
             stable_end: stable_end.0,
+            compacted_before: compacted_before.0,
             bytes: *bytes,
             segments: *segments,
             max_event_time_ms: *max_event_time_ms,
@@ -180,12 +201,23 @@ impl From<&PartitionInfo> for pb::PartitionInfo {
 
 impl From<pb::PartitionInfo> for PartitionInfo {
     fn from(info: pb::PartitionInfo) -> Self {
-        let pb::PartitionInfo { partition, head, end, bytes, segments, max_event_time_ms, fault, stable_end } = info;
+        let pb::PartitionInfo {
+            partition,
+            head,
+            end,
+            bytes,
+            segments,
+            max_event_time_ms,
+            fault,
+            stable_end,
+            compacted_before,
+        } = info;
         Self {
             partition: PartitionId(partition),
             head: Offset(head),
             end: Offset(end),
             stable_end: Offset(stable_end),
+            compacted_before: Offset(compacted_before),
             bytes,
             segments,
             max_event_time_ms,
@@ -289,11 +321,12 @@ mod tests {
         let options = StreamOptions {
             durability: Durability::Os,
             format: RecordFormat::Arrow,
-            retention: Retention { max_bytes: Some(7), max_age_ms: None },
+            retention: Retention { max_bytes: Some(7), max_age_ms: None, compact: true },
             arrow_schema: Some(vec![1, 2]),
             ..StreamOptions::new(3)
         };
         let partition = PartitionInfo {
+            compacted_before: Offset(2),
             partition: PartitionId(1),
             head: Offset(2),
             end: Offset(9),

@@ -339,11 +339,25 @@ class Client:
         return [stream["name"] for stream in self._list("streams", "name")]
 
     def create_stream(
-        self, stream: str, *, partitions: int = 1, retention_bytes: int | None = None, retention_ms: int | None = None
+        self,
+        stream: str,
+        *,
+        partitions: int = 1,
+        retention_bytes: int | None = None,
+        retention_ms: int | None = None,
+        compact: bool = False,
     ) -> None:
         """Creates the stream `NAMESPACE/NAME`, unless it exists with these options."""
         body = {"partitions": partitions, "retention_bytes": retention_bytes, "retention_ms": retention_ms}
-        self.request("PUT", _stream_path(stream), body)
+        # A server of an earlier release rejects a member that it does not know.
+        self.request("PUT", _stream_path(stream), {**body, "compact": True} if compact else body)
+
+    def set_retention(
+        self, stream: str, *, compact: bool, retention_bytes: int | None = None, retention_ms: int | None = None
+    ) -> None:
+        """Replaces all retention settings of a stream."""
+        body = {"retention_bytes": retention_bytes, "retention_ms": retention_ms, "compact": compact}
+        self.request("PUT", f"{_stream_path(stream)}/retention", body)
 
     def delete_stream(self, stream: str, *, force: bool = False) -> None:
         """Deletes a stream if it exists."""

@@ -58,7 +58,7 @@ impl Partition {
                 Some(fault) => Err(fault.clone()),
                 None => Ok(()),
             };
-            let full = writer.position >= self.setup.segment_bytes && writer.next > writer.base;
+            let full = writer.position >= self.segment_bytes() && writer.next > writer.base;
             let ready = ready.and_then(|()| match () {
                 () if full => self.roll(&mut writer),
                 () if writer.version < needs_version => self.modernise(&mut writer),
@@ -108,7 +108,7 @@ impl Partition {
                     placed.push(Placed { job, result, frame: Some((header, before)) });
                 }
             }
-            if position >= self.setup.segment_bytes {
+            if position >= self.segment_bytes() {
                 break;
             }
         }

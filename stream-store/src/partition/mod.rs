@@ -5,6 +5,8 @@
 //! is reopened.
 
 mod append;
+mod compacted_frames;
+mod compaction;
 mod decisions;
 mod open;
 mod producers;
@@ -16,6 +18,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use parking_lot::{Mutex, RwLock};
@@ -36,6 +39,7 @@ use crate::config::StoreConfig;
 use crate::disk::{Disk, io_error, remove, replace_file, sync_dir};
 use crate::quota::StreamAccount;
 use crate::stream::{Fences, Transactions};
+use compaction::CompactionProgress;
 use producers::Producers;
 use segment::{index_path, log_path};
 use segment_index::{SegmentIndex, SparseIndex};
@@ -50,8 +54,8 @@ pub(crate) struct PartitionSetup {
     pub(crate) dir: PathBuf,
     pub(crate) durability: Durability,
     pub(crate) config: Arc<StoreConfig>,
-    /// The size at which the active segment is rolled.
-    pub(crate) segment_bytes: u64,
+    /// The size at which the active segment is rolled. It follows the stream's retention.
+    pub(crate) segment_bytes: Arc<AtomicU64>,
     pub(crate) disk: Arc<dyn Disk>,
     /// Bumped whenever a partition of the stream grows.
     pub(crate) tail: watch::Sender<u64>,
@@ -72,6 +76,8 @@ pub(crate) struct Partition {
     syncing: Mutex<()>,
     /// Held while segments are deleted. It is a separate lock so that appends need not wait.
     truncating: Mutex<()>,
+    /// Shared by reads, and held exclusively while compaction replaces a file.
+    reading: RwLock<()>,
 }
 
 /// The writer's private state: the end of the log, including bytes that are not durable yet.
@@ -117,11 +123,18 @@ struct View {
     append_fault: Option<Error>,
     /// The first unreadable offset and the error to report from there on, if any.
     read_fault: Option<(Offset, Error)>,
+    compaction: CompactionProgress,
+    /// The number of files that compaction has replaced. A cursor is valid only in its own generation.
+    generation: u64,
 }
 
 impl Partition {
     pub(crate) fn id(&self) -> PartitionId {
         self.setup.id
+    }
+
+    pub(crate) fn segment_bytes(&self) -> u64 {
+        self.setup.segment_bytes.load(Ordering::Relaxed)
     }
 
     /// Waits for the in-flight appends to finish.
@@ -178,6 +191,7 @@ impl Partition {
             head: view.head,
             end: view.active.end,
             stable_end: view.decisions.stable_end(view.active.end),
+            compacted_before: view.compaction.begun_before,
             bytes: segments.clone().map(|segment| segment.len).sum(),
             segments: view.sealed.len() as u32 + 1,
             max_event_time_ms: segments.filter_map(|segment| segment.max_event_time_ms).max(),
@@ -268,6 +282,11 @@ impl Partition {
         self.roll_if(|_, since| since < before).map(drop)
     }
 
+    /// Rolls the active segment if it has at least `bytes`.
+    pub(crate) fn roll_if_larger(&self, bytes: u64) -> Result<()> {
+        self.roll_if(|active, _| active.len >= bytes).map(drop)
+    }
+
     /// Runs background maintenance: fsyncs the data that `os` durability left in the page cache, and occasionally
     /// updates the segment index.
     pub(crate) fn maintain(&self) -> Result<()> {
@@ -279,7 +298,7 @@ impl Partition {
         if writer.producers.count() > writer.kept_producers {
             self.evict_producers(&mut writer);
         }
-        if writer.position >= writer.covered + self.setup.segment_bytes / 8 {
+        if writer.position >= writer.covered + self.segment_bytes() / 8 {
             // The index may cover only durable bytes.
             self.sync(&mut writer)?;
             self.cover(&mut writer);

@@ -18,6 +18,7 @@ use weir_types::stream::Offset;
 use weir_types::time::Millis;
 use weir_types::{Error, Result};
 
+use super::compaction::CompactionProgress;
 use super::producers::Producers;
 use super::segment::{self, FILE_HEADER_LEN, WalkEnd, base_of, check_header, index_path, log_path};
 use super::segment_index::{SegmentIndex, SegmentSummary, SparseIndex};
@@ -82,10 +83,15 @@ impl PartitionSetup {
             return Err(corrupt(&self.dir, 0, "the partition has no segment"));
         };
         let mut told = Told::default();
-        let mut summaries = VecDeque::with_capacity(sealed.len());
+        let mut summaries = VecDeque::<SegmentSummary>::with_capacity(sealed.len());
         for (index, base) in sealed.iter().enumerate() {
-            let next = sealed.get(index + 1).unwrap_or(active);
-            summaries.push_back(self.open_sealed(*base, *next, &mut told)?);
+            if summaries.back().is_some_and(|previous| previous.end > *base) {
+                info!(stream = %self.stream, partition = %self.id, %base, "deleting a segment that compaction has merged");
+                remove(&index_path(&self.dir, *base))?;
+                remove(&log_path(&self.dir, *base))?;
+            } else {
+                summaries.push_back(self.open_sealed(*base, &bases[index + 1..], &mut told)?);
+            }
         }
         self.open_active(*active, head, summaries, told)
     }
@@ -136,7 +142,9 @@ impl PartitionSetup {
             .map_err(|error| io_error(format!("{} could not be opened", path.display()), &error))
     }
 
-    fn open_sealed(&self, base: Offset, next: Offset, told: &mut Told) -> Result<SegmentSummary> {
+    /// Opens a closed segment. It ends at the first of the `later` ones, unless a compaction was interrupted.
+    fn open_sealed(&self, base: Offset, later: &[Offset], told: &mut Told) -> Result<SegmentSummary> {
+        let next = later.first().copied().unwrap_or(base);
         let log = log_path(&self.dir, base);
         let index = index_path(&self.dir, base);
         let (file, len) = self.open_file(&log)?;
@@ -145,7 +153,7 @@ impl PartitionSetup {
             error!(stream = %self.stream, partition = %self.id, error = %damage, "segment header is damaged");
         }
         let known = SegmentIndex::read(&index, base)?;
-        if let Some(known) = known.filter(|known| known.summary.end == next && known.summary.len == len) {
+        if let Some(known) = known.filter(|known| later.contains(&known.summary.end) && known.summary.len == len) {
             *told = Told { producers: known.producers, decisions: known.decisions };
             return Ok(known.summary);
         }
@@ -154,7 +162,7 @@ impl PartitionSetup {
         let end = segment::walk(&file, &log, FILE_HEADER_LEN, base, len, |header, position| {
             gathered.add(header, position, told);
         })?;
-        if end.problem.is_some() || end.offset != next {
+        if end.problem.is_some() || !later.contains(&end.offset) {
             // A read of the damaged position reports the error. The records around it remain readable.
             error!(file = %log.display(), position = end.position, offset = %end.offset, "segment is damaged");
             told.decisions.has_gaps = true;
@@ -242,6 +250,8 @@ impl PartitionSetup {
             decisions,
             append_fault: fault.clone(),
             read_fault: fault.map(|fault| (summary.end, fault)),
+            compaction: CompactionProgress::read(&self.dir)?,
+            generation: 0,
         };
         Ok(Partition {
             setup: self,
@@ -249,6 +259,7 @@ impl PartitionSetup {
             view: RwLock::new(view),
             syncing: Mutex::default(),
             truncating: Mutex::default(),
+            reading: RwLock::default(),
         })
     }
 

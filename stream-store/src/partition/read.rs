@@ -1,7 +1,7 @@
 //! Reads complete, verified frames from a given offset, in their on-disk encoding.
 //!
 //! Read-committed readers stop at the first undecided record. They also receive the offset ranges that were skipped as
-//! aborted, so every gap is explicit.
+//! aborted or compacted, so every gap is explicit.
 
 use std::fs::File;
 use std::io;
@@ -17,8 +17,9 @@ use weir_types::stream::Offset;
 use weir_types::{Code, Error, Result};
 
 use super::Partition;
+use super::compacted_frames::Expansion;
 use super::segment::{self, FILE_HEADER_LEN, index_path, log_path};
-use super::segment_index::SegmentIndex;
+use super::segment_index::{SegmentIndex, SegmentSummary};
 use crate::disk::{corrupt, io_error};
 use weir_store_client::frame::{FrameHeader, FrameProblem};
 
@@ -28,6 +29,7 @@ pub(crate) struct Cursor {
     base: Offset,
     position: u64,
     offset: Offset,
+    generation: u64,
 }
 
 /// The result of a read.
@@ -35,7 +37,7 @@ pub(crate) struct Cursor {
 pub(crate) struct Slice {
     /// Complete frames. The first contains the requested offset, unless that was skipped. Empty at the end of the log.
     pub(crate) frames: Bytes,
-    /// The offset ranges that were skipped as aborted, in order.
+    /// The offset ranges that were skipped as aborted or compacted, in order.
     pub(crate) skipped: Vec<Range<Offset>>,
     /// The offset after the frames and the skipped ranges.
     pub(crate) next: Offset,
@@ -45,7 +47,7 @@ pub(crate) struct Slice {
 }
 
 /// The part of one segment that may be read.
-struct Readable {
+pub(super) struct Readable {
     base: Offset,
     /// The offset after the segment's last record.
     end: Offset,
@@ -53,8 +55,16 @@ struct Readable {
     /// The active segment's file; closed ones are opened for each read, so that few files are open at once.
     file: Option<Arc<File>>,
     /// The file position at which to start reading.
-    position: u64,
-    offset: Offset,
+    pub(super) position: u64,
+    pub(super) offset: Offset,
+}
+
+impl Readable {
+    /// Returns the whole of a closed segment.
+    pub(super) fn from_start(segment: &SegmentSummary) -> Self {
+        let SegmentSummary { base, end, len, .. } = *segment;
+        Self { base, end, limit: len, file: None, position: FILE_HEADER_LEN, offset: base }
+    }
 }
 
 impl Partition {
@@ -94,6 +104,9 @@ impl Partition {
         max_bytes: usize,
         isolation: Isolation,
     ) -> Result<Slice> {
+        let _reading = self.reading.read();
+        let generation = self.view.read().generation;
+        let cursor = cursor.filter(|cursor| cursor.generation == generation);
         // The stable end only advances, so all records before it are still decided when the frames are read.
         let stable = self.readable_end(isolation);
         let (readable, end) = self.locate(from, cursor)?;
@@ -125,15 +138,27 @@ impl Partition {
             frames.truncate(kept);
             next = end;
         }
+        let mut expansion = None;
+        // A segment has only compacted frames or none.
+        for (header, frame) in headers(&frames).take_while(|(header, _)| header.is_compacted) {
+            let expansion = expansion.get_or_insert_with(|| Expansion::new(from));
+            if expansion.next > from && expansion.frames.len() >= max_bytes {
+                position -= frame.len() as u64;
+            } else {
+                expansion.add(&header, &frame)?;
+                next = expansion.next;
+            }
+        }
         metrics::counter!("weir_store_read_bytes_total").increment(frames.len() as u64);
-        let mut cursor = Cursor { base: readable.base, position, offset: next };
+        let mut cursor = Cursor { base: readable.base, position, offset: next, generation };
         if next == readable.end && next < end {
             // The next segment begins after its header.
-            cursor = Cursor { base: next, position: FILE_HEADER_LEN, offset: next };
+            cursor = Cursor { base: next, position: FILE_HEADER_LEN, offset: next, generation };
         }
-        let (frames, skipped) = match isolation {
-            Isolation::Committed => self.without_aborted(frames, from, next)?,
-            Isolation::Uncommitted => (frames, Vec::new()),
+        let (frames, skipped) = match (expansion, isolation) {
+            (Some(expansion), _) => (expansion.frames.freeze(), expansion.skipped),
+            (None, Isolation::Committed) => self.without_aborted(frames, from, next)?,
+            (None, Isolation::Uncommitted) => (frames, Vec::new()),
         };
         Ok(Slice { frames, skipped, next, end, cursor: Some(cursor) })
     }
@@ -245,7 +270,7 @@ fn leave_out(frames: &Bytes, aborted: &[TransactionNumber]) -> (Bytes, Vec<Range
 
 /// Reads complete frames, starting with the one that contains `from`. Returns them with the file position and the
 /// offset after the last one.
-fn read_frames(
+pub(super) fn read_frames(
     file: &File,
     path: &std::path::Path,
     readable: &Readable,

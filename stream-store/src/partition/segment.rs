@@ -39,7 +39,7 @@ pub(crate) fn base_of(path: &Path) -> Option<Offset> {
     (digits.len() == 20).then(|| digits.parse().ok().map(Offset))?
 }
 
-fn header(version: u32, partition: PartitionId, base: Offset) -> [u8; FILE_HEADER_LEN as usize] {
+pub(super) fn header(version: u32, partition: PartitionId, base: Offset) -> [u8; FILE_HEADER_LEN as usize] {
     let mut bytes = [0; FILE_HEADER_LEN as usize];
     bytes[..8].copy_from_slice(FILE_MAGIC);
     bytes[8..12].copy_from_slice(&version.to_le_bytes());

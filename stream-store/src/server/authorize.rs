@@ -228,6 +228,7 @@ messages! {
     FamilyDecision: |r| stream(&r.stream).of(Some(&r.family), &[]);
     TransactionRef, PrepareTransactionRequest: |r| stream(&r.stream).of(None, std::slice::from_ref(&r.id));
     DecideTransactionsRequest, AcknowledgeTransactionsRequest: |r| stream(&r.stream).of(None, &r.ids);
+    SetRetentionRequest: |r| stream(&r.stream).own();
     DeleteStreamRequest, TruncateRequest: |r| stream(&r.stream).own().forced(r.force);
     GroupSpec: |r| Wants::about(About::NewGroup { name: &r.name, stream: &r.stream }).for_a_job(r.job.is_some());
     GroupRef, JoinRequest, MemberPositions, WatchMemberRequest, AssignRequest: |r| group(&r.group);

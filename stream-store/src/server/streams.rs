@@ -132,6 +132,16 @@ impl Streams for StreamsService {
         ))
     }
 
+    async fn set_retention(
+        &self,
+        request: Request<pb::SetRetentionRequest>,
+    ) -> Result<Response<pb::StreamInfo>, Status> {
+        let (pb::SetRetentionRequest { stream, retention }, pass) = self.0.pass(request).await?;
+        let name = stream_name(&stream)?;
+        let info = pass.end(self.0.store.set_retention(&name, retention.unwrap_or_default().into()).await)?;
+        Ok(Response::new((&info).into()))
+    }
+
     async fn truncate(&self, request: Request<pb::TruncateRequest>) -> Result<Response<pb::TruncateReport>, Status> {
         let (pb::TruncateRequest { stream, cut, force }, pass) = self.0.pass(request).await?;
         let name = stream_name(&stream)?;

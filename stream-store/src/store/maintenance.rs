@@ -1,4 +1,4 @@
-//! The store's periodic maintenance: retention, background syncs, lease expiry and storage metrics.
+//! The store's periodic maintenance: retention, compaction, background syncs, lease expiry and storage metrics.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -32,12 +32,22 @@ impl Inner {
         outcome
     }
 
+    /// Compacts the streams. It takes long, and so has a thread of its own.
+    pub(super) fn compact(&self) -> Result<()> {
+        let is_stopping = || *self.maintenance.stop.0.lock();
+        self.opened().iter().map(|stream| stream.compact(self.clock.now(), is_stopping)).fold(Ok(()), Result::and)
+    }
+
     pub(super) fn start_maintenance(self: &Arc<Self>) -> Result<()> {
         let interval = Duration::from_millis(self.config.maintenance_interval_ms);
         let clock = Arc::clone(&self.clock);
         let standstill = Arc::clone(&self.standstill);
         self.maintenance.start("standstill", interval, move || {
             standstill.total_ms(clock.now());
+        })?;
+        let weak = Arc::downgrade(self);
+        self.maintenance.start("compaction", interval, move || {
+            let _logged = weak.upgrade().map(|inner| inner.compact());
         })?;
         let weak = Arc::downgrade(self);
         self.maintenance.start("maintenance", interval, move || {

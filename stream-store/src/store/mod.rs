@@ -26,7 +26,9 @@ use tokio::sync::{oneshot, watch};
 use tracing::{error, info, warn};
 use weir_types::ids::{Epoch, PartitionId, PinHolder, ProducerId, StoreId};
 use weir_types::quota::{QuotaLevel, Quotas, StreamUsage};
-use weir_types::store::{Appended, Isolation, Pin, PinHold, ProducerStamp, StreamInfo, StreamOptions, TruncateReport};
+use weir_types::store::{
+    Appended, Isolation, Pin, PinHold, ProducerStamp, Retention, StreamInfo, StreamOptions, TruncateReport,
+};
 use weir_types::stream::{Offset, StreamCut, StreamName};
 use weir_types::{Error, Result};
 
@@ -325,6 +327,16 @@ impl Store {
         Ok(self.inner.stream(name)?.tail.subscribe())
     }
 
+    /// Replaces the retention settings of a stream.
+    ///
+    /// # Errors
+    /// `NOT_FOUND`, `INVALID_ARGUMENT` for the compaction of an Arrow stream, or an I/O error.
+    pub async fn set_retention(&self, name: &StreamName, retention: Retention) -> Result<StreamInfo> {
+        let stream = self.inner.stream(name)?;
+        let segment_bytes = self.inner.config.segment_bytes;
+        blocking(move || stream.set_retention(retention, segment_bytes).map(|()| stream.info())).await
+    }
+
     /// Makes all records before `cut` unreadable, and deletes the segments that are entirely before it.
     ///
     /// # Errors
@@ -398,13 +410,13 @@ impl Store {
         streams.iter().flat_map(broken).collect()
     }
 
-    /// Runs retention, background syncs and lease expiry now instead of at the next interval.
+    /// Runs retention, compaction, background syncs and lease expiry now instead of at the next interval.
     ///
     /// # Errors
     /// The first error. The remaining work is still done.
     pub async fn maintain(&self) -> Result<()> {
         let inner = Arc::clone(&self.inner);
-        blocking(move || inner.maintain()).await
+        blocking(move || inner.maintain().and(inner.compact())).await
     }
 
     /// Replaces the limits on partitions and stream bytes. They apply until the store is closed.

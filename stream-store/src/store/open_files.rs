@@ -17,7 +17,7 @@ impl Inner {
         let streams = self.opened();
         for (scope, limit) in [(Some(name.scope()), process_limit / 2), (None, process_limit / 4 * 3)] {
             let counted = streams.iter().filter(|stream| scope.is_none_or(|scope| stream.name.scope() == scope));
-            let used: u64 = counted.map(|stream| files_needed(stream.options.partitions)).sum();
+            let used: u64 = counted.map(|stream| files_needed(stream.options().partitions)).sum();
             if used + requested > limit {
                 let holder = scope.map_or_else(|| "the store".to_owned(), |scope| format!("namespace {scope}"));
                 let message = format!("{holder} has reached its limit of open files for streams");

@@ -77,12 +77,12 @@ impl Inner {
             found => Some(found?),
         };
         if let Some(existing) = existing {
-            if if_not_exists && existing.options == options {
+            if if_not_exists && *existing.options() == options {
                 return Ok(existing.info());
             }
-            let detail = match existing.options == options {
-                true => "it was created with the same options",
-                false => "it was created with different options",
+            let detail = match *existing.options() == options {
+                true => "it has the same options",
+                false => "it has different options",
             };
             return Err(Error::new(Code::AlreadyExists, format!("stream {name} already exists")).with_detail(detail));
         }

@@ -1,6 +1,6 @@
 //! A stream: its partitions, its pins and its metadata files.
 //!
-//! `stream.json` holds the creation options and never changes. `pins.json`, `fences.json` and `transactions.json` are
+//! `stream.json` holds the options. Like `pins.json`, `fences.json` and `transactions.json`, it is
 //! replaced as a whole, although most pin changes go to a journal instead. A stream exists exactly while its directory
 //! has its final name, which the directory gets only after all of its contents are durable.
 
@@ -12,10 +12,10 @@ mod transactions;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arrow::datatypes::SchemaRef;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tracing::{error, warn};
@@ -42,6 +42,8 @@ use weir_store_client::block::RecordBlock;
 
 /// The maximum number of partitions per stream.
 pub(crate) const MAX_PARTITIONS: u32 = 1024;
+/// The version of the file of a compacted stream. An earlier release would delete the newest records of its keys.
+const VERSION_COMPACTED: u32 = 2;
 const VERSION: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
@@ -52,9 +54,18 @@ struct StreamFile {
     options: StreamOptions,
 }
 
+impl StreamFile {
+    fn write(dir: &Path, name: &StreamName, created_at: Millis, options: &StreamOptions) -> Result<()> {
+        let version = if options.retention.compact { VERSION_COMPACTED } else { VERSION };
+        let file = Self { version, name: name.clone(), created_at_ms: created_at.0, options: options.clone() };
+        replace_file(&dir.join("stream.json"), &to_json(&file)?)
+    }
+}
+
 pub(crate) struct StreamState {
     pub(crate) name: StreamName,
-    pub(crate) options: StreamOptions,
+    options: RwLock<StreamOptions>,
+    segment_bytes: Arc<AtomicU64>,
     created_at: Millis,
     pub(crate) dir: PathBuf,
     schema: Option<SchemaRef>,
@@ -70,6 +81,8 @@ pub(crate) struct StreamState {
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) account: Arc<StreamAccount>,
     retention_is_held: AtomicBool,
+    /// Held during a round of compaction. It guards the throttle of its warnings.
+    compacting: Mutex<LogThrottle>,
     /// Limits the rate of warnings about failed maintenance.
     log_throttle: Mutex<LogThrottle>,
 }
@@ -78,11 +91,14 @@ fn partition_dir(dir: &Path, partition: u32) -> PathBuf {
     dir.join(format!("p-{partition:05}"))
 }
 
-/// Validates the options of a new stream.
+/// Validates the options of a stream.
 pub(crate) fn check_options(options: &StreamOptions) -> Result<()> {
     if !(1..=MAX_PARTITIONS).contains(&options.partitions) {
         return Err(Error::invalid(format!("a stream cannot have {} partitions", options.partitions))
             .with_hint(format!("Choose 1 to {MAX_PARTITIONS}.")));
+    }
+    if options.retention.compact && options.format == RecordFormat::Arrow {
+        return Err(Error::invalid("a stream of Arrow rows cannot be compacted, because it stores no keys"));
     }
     match (options.format, &options.arrow_schema) {
         (RecordFormat::Arrow, Some(schema)) => decode_schema(schema).map(drop),
@@ -115,12 +131,12 @@ impl StreamState {
             fences: &fences,
             transactions: &transactions,
             account: &Arc::default(),
+            segment_bytes: &Arc::default(),
         };
         for partition in 0..options.partitions {
             surroundings.of(partition).create()?;
         }
-        let file = StreamFile { version: VERSION, name: name.clone(), created_at_ms: now.0, options: options.clone() };
-        replace_file(&dir.join("stream.json"), &to_json(&file)?)
+        StreamFile::write(dir, name, now, options)
     }
 
     /// Opens a stream. A damaged partition does not affect the others. A transient error, such as too many open files,
@@ -129,13 +145,14 @@ impl StreamState {
         let path = dir.join("stream.json");
         let bytes = read_file(&path)?.ok_or_else(|| corrupt(&path, 0, "the file is missing"))?;
         let StreamFile { version, name, created_at_ms, options } = from_json(&path, &bytes)?;
-        if version != VERSION {
+        if ![VERSION, VERSION_COMPACTED].contains(&version) {
             return Err(corrupt(&path, 0, "the file has a version unknown to this build"));
         }
         let schema = options.arrow_schema.as_deref().map(decode_schema).transpose();
         let schema = schema.map_err(|error| corrupt(&path, 0, &error.to_string()))?;
         let pins = Pins::read(dir)?;
         let account = Arc::default();
+        let segment_bytes = Arc::new(retention::segment_bytes(config.segment_bytes, options.retention).into());
         let (tail, _) = watch::channel(0);
         let fences = Fences::open(dir, config.max_producers_per_partition)?;
         let transactions = Transactions::open(dir)?;
@@ -149,6 +166,7 @@ impl StreamState {
             fences: &fences,
             transactions: &transactions,
             account: &account,
+            segment_bytes: &segment_bytes,
         };
         let open = |partition| {
             let opened = surroundings.of(partition).open().map(Arc::new);
@@ -162,7 +180,8 @@ impl StreamState {
         Ok(Self {
             partitions,
             name,
-            options,
+            options: RwLock::new(options),
+            segment_bytes,
             created_at: Millis(created_at_ms),
             dir: dir.to_owned(),
             schema,
@@ -173,6 +192,7 @@ impl StreamState {
             transactions,
             account,
             retention_is_held: AtomicBool::new(false),
+            compacting: Mutex::default(),
             log_throttle: Mutex::default(),
         })
     }
@@ -180,7 +200,11 @@ impl StreamState {
     /// Starts to charge the stream at `levels`. Must be called before anything else can write to the stream.
     pub(crate) fn open_account(&self, ledger: &QuotaLedger, levels: Vec<QuotaLevel>) {
         let bytes = self.open_partitions().map(|partition| partition.bytes()).sum();
-        self.account.open(ledger, levels, StreamUsage { partitions: self.options.partitions.into(), bytes });
+        self.account.open(ledger, levels, StreamUsage { partitions: self.options().partitions.into(), bytes });
+    }
+
+    pub(crate) fn options(&self) -> RwLockReadGuard<'_, StreamOptions> {
+        self.options.read()
     }
 
     pub(crate) fn partition(&self, partition: PartitionId) -> Result<&Arc<Partition>> {
@@ -200,11 +224,11 @@ impl StreamState {
 
     /// Rejects a block that does not match the stream's format or schema.
     pub(crate) fn check_block(&self, block: &RecordBlock) -> Result<()> {
-        if block.format() != self.options.format {
+        let format = self.options().format;
+        if block.format() != format {
             return Err(Error::invalid(format!(
-                "stream {} holds {} records, but the block holds {} records",
+                "stream {} holds {format} records, but the block holds {} records",
                 self.name,
-                self.options.format,
                 block.format()
             )));
         }
@@ -242,15 +266,17 @@ impl StreamState {
                 head: Offset(0),
                 end: Offset(0),
                 stable_end: Offset(0),
+                compacted_before: Offset(0),
                 bytes: 0,
                 segments: 0,
                 max_event_time_ms: None,
                 fault: Some(error.to_string()),
             },
         };
+        let options = self.options().clone();
         StreamInfo {
             name: self.name.clone(),
-            options: self.options.clone(),
+            options,
             created_at_ms: self.created_at.0,
             partitions: self.partitions.iter().enumerate().map(describe).collect(),
         }
@@ -347,42 +373,6 @@ impl StreamState {
             Err(_) => {}
         }
     }
-
-    /// Deletes the segments that exceed the retention limits and that no pin retains.
-    pub(crate) fn retain(&self, now: Millis) -> Result<()> {
-        let limits = self.options.retention;
-        let mut pins = self.pins.lock();
-        if limits.max_bytes.is_none() && limits.max_age_ms.is_none() {
-            return self.catch_up(&mut pins);
-        }
-        let mut held_by = None;
-        let mut outcome = Ok(());
-        for partition in self.open_partitions() {
-            // Continue after an error: rolling fails on a full disk, and deleting other segments frees space.
-            outcome = outcome.and(retention::close_old(partition, limits, now));
-            let target = retention::target(partition, limits, now);
-            let holder = pins.holding().filter_map(|pin| Some((pin.cut.get(partition.id())?, &pin.holder))).min();
-            let allowed = match holder {
-                Some((offset, holder)) if offset < target => {
-                    held_by = Some(holder.clone());
-                    retention::segment_floor(partition, offset)
-                }
-                _ => target,
-            };
-            // Keep the records of undecided transactions. No warning is needed, because they will eventually be
-            // decided.
-            let allowed = match self.undecided_before(partition, allowed) {
-                Some((_, first)) => retention::segment_floor(partition, first),
-                None => allowed,
-            };
-            outcome = outcome.and(partition.truncate(allowed).map(drop));
-        }
-        let was_held = self.retention_is_held.swap(held_by.is_some(), Ordering::Relaxed);
-        if let Some(holder) = held_by.filter(|_| !was_held) {
-            warn!(stream = %self.name, %holder, snapshot = about(&holder), "retention is blocked by a pin");
-        }
-        outcome.and(self.catch_up(&mut pins))
-    }
 }
 
 /// The configuration and dependencies that the partitions of a stream share.
@@ -396,6 +386,7 @@ struct Surroundings<'a> {
     fences: &'a Arc<Fences>,
     transactions: &'a Arc<Transactions>,
     account: &'a Arc<StreamAccount>,
+    segment_bytes: &'a Arc<AtomicU64>,
 }
 
 impl Surroundings<'_> {
@@ -406,7 +397,7 @@ impl Surroundings<'_> {
             dir: partition_dir(self.dir, partition),
             durability: self.options.durability,
             config: Arc::clone(self.config),
-            segment_bytes: retention::segment_bytes(self.config.segment_bytes, self.options.retention),
+            segment_bytes: Arc::clone(self.segment_bytes),
             disk: Arc::clone(self.disk),
             tail: self.tail.clone(),
             fences: Arc::clone(self.fences),

@@ -1,6 +1,8 @@
 //! Tests of the log: torn writes, flipped bits, full disks, failed fsyncs, restarts and retention.
 
 #[cfg(test)]
+mod compaction;
+#[cfg(test)]
 mod damage;
 #[cfg(test)]
 mod descriptors;

@@ -27,7 +27,7 @@ fn retention_by_size_and_age_deletes_whole_segments_up_to_a_pin() {
         let clock = Arc::new(ManualClock::new(Millis(1_000_000)));
         let store =
             Store::open_with(config(dir.path()), Arc::clone(&clock) as Arc<dyn Clock>, Arc::new(RealDisk)).unwrap();
-        let retention = Retention { max_bytes: Some(9_000), max_age_ms: Some(10_000) };
+        let retention = Retention { max_bytes: Some(9_000), max_age_ms: Some(10_000), compact: false };
         let options = StreamOptions { retention, ..StreamOptions::new(1) };
         store.create_stream(&name(), options, false).await.unwrap();
         for i in 0..120 {
@@ -69,7 +69,7 @@ fn low_traffic_stream_expires_records_by_age_while_appends_continue() {
         let config = StoreConfig { segment_bytes: 1 << 20, ..config(dir.path()) };
         let open = || Store::open_with(config.clone(), clock.clone(), Arc::new(RealDisk)).unwrap();
         let mut store = open();
-        let retention = Retention { max_bytes: None, max_age_ms: Some(80_000) };
+        let retention = Retention { max_bytes: None, max_age_ms: Some(80_000), compact: false };
         store.create_stream(&name(), StreamOptions { retention, ..StreamOptions::new(1) }, false).await.unwrap();
         // One record per second. A segment is open for 10 s, holds 12 records, and is kept for 80 s after its last one.
         for i in 0..200 {
@@ -92,7 +92,7 @@ fn a_stream_keeps_no_more_bytes_than_it_should_however_large_segments_are() {
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         let store = Store::open(StoreConfig { segment_bytes: 128 << 20, ..config(dir.path()) }).unwrap();
-        let retention = Retention { max_bytes: Some(8 << 20), max_age_ms: None };
+        let retention = Retention { max_bytes: Some(8 << 20), max_age_ms: None, compact: false };
         store.create_stream(&name(), StreamOptions { retention, ..StreamOptions::new(1) }, false).await.unwrap();
         let large = block(&["x".repeat(1 << 20)]);
         for _ in 0..20 {
@@ -111,7 +111,7 @@ fn retention_frees_space_on_a_completely_full_disk() {
         let clock = Arc::new(ManualClock::new(Millis(1_000_000)));
         let disk = Arc::new(FaultyDisk::default());
         let store = Store::open_with(config(dir.path()), clock.clone(), disk.clone()).unwrap();
-        let retention = Retention { max_bytes: None, max_age_ms: Some(10_000) };
+        let retention = Retention { max_bytes: None, max_age_ms: Some(10_000), compact: false };
         store.create_stream(&name(), StreamOptions { retention, ..StreamOptions::new(1) }, false).await.unwrap();
         for i in 0..60 {
             append(&store, i * 3, 3).await.unwrap();

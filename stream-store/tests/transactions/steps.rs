@@ -287,7 +287,7 @@ fn records_of_undecided_transactions_are_neither_truncated_nor_deleted() {
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         let store = Store::open(config(dir.path())).unwrap();
-        let retention = Retention { max_bytes: Some(1), max_age_ms: None };
+        let retention = Retention { max_bytes: Some(1), max_age_ms: None, compact: false };
         store.create_stream(&name(), StreamOptions { retention, ..StreamOptions::new(2) }, false).await.unwrap();
         let mut stream = Stream { store, sequences: BTreeMap::new() };
         let fill = "f".repeat(3000);

@@ -32,15 +32,35 @@ pub(crate) async fn run(global: &Global, command: StreamCommand) -> Result<()> {
     }
     let store = connect::store(global).await?;
     match command {
-        StreamCommand::Create { stream, partitions, retention_bytes, retention_time, no_fsync, if_not_exists } => {
+        StreamCommand::Create {
+            stream,
+            partitions,
+            retention_bytes,
+            retention_time,
+            compact,
+            no_fsync,
+            if_not_exists,
+        } => {
             let mut options = StreamOptions::new(partitions);
             options.retention = Retention {
                 max_bytes: retention_bytes.map(|size| size.0),
                 max_age_ms: connect::timeout_ms(retention_time),
+                compact,
             };
             options.durability = if no_fsync { Durability::Os } else { Durability::Fsync };
             let info = store.create_stream(&stream.parse()?, &options, if_not_exists).await?;
             print_stream(global, &info)
+        }
+        StreamCommand::Alter(args) => {
+            let stream = args.stream.parse()?;
+            let old = store.describe_stream(&stream).await?.options.retention;
+            let kept = if args.no_limits { Retention::default() } else { old };
+            let retention = Retention {
+                max_bytes: args.retention_bytes.map(|size| size.0).or(kept.max_bytes),
+                max_age_ms: connect::timeout_ms(args.retention_time).or(kept.max_age_ms),
+                compact: (old.compact || args.compact) && !args.no_compact,
+            };
+            print_stream(global, &store.set_retention(&stream, retention).await?)
         }
         StreamCommand::List => list(global, &store.list_streams(None).await?),
         StreamCommand::Describe { stream } => print_stream(global, &store.describe_stream(&stream.parse()?).await?),
@@ -114,7 +134,12 @@ fn print_stream(global: &Global, info: &StreamInfo) -> Result<()> {
             partition.head.to_string(),
             partition.end.to_string(),
             undecided,
-            count(partition.end.0 - partition.head.0),
+            // Compaction leaves gaps between the offsets.
+            format!(
+                "{}{}",
+                if partition.compacted_before > partition.head { "≤ " } else { "" },
+                count(partition.end.0 - partition.head.0)
+            ),
             bytes(partition.bytes),
             partition.segments.to_string(),
             partition.fault.clone().unwrap_or_default(),
@@ -124,6 +149,9 @@ fn print_stream(global: &Global, info: &StreamInfo) -> Result<()> {
     let table = output::table(&header, &[0, 1, 2, 3, 4, 5, 6], info.partitions.iter().map(row));
     let StreamOptions { format, durability, retention, .. } = &info.options;
     let mut text = format!("{}: {format} records, durability {durability}", info.name);
+    if retention.compact {
+        text += ", compacted";
+    }
     if let Some(size) = retention.max_bytes {
         text += &format!(", at most {} per partition", bytes(size));
     }

@@ -76,7 +76,7 @@ impl RetentionInspector for Kafka {
         let mut unknown = None;
         for topic in topics {
             match client.is_compacted(topic).await? {
-                Some(true) => return Ok(Some(Compaction::Enabled(topic.to_owned()))),
+                Some(true) => return Ok(Some(Compaction::Enabled(format!("topic '{topic}'")))),
                 Some(false) => {}
                 None => unknown = Some(Compaction::Unknown(topic.to_owned())),
             }

@@ -14,6 +14,7 @@ use async_trait::async_trait;
 use weir_connector_kinds::stream_store::{KIND, stream};
 use weir_coordination::metadata::{JobRecord, ReaderGroup, SnapshotEntry, SourceRecord};
 use weir_coordination::restore::Extent;
+use weir_coordination::update::Compaction;
 use weir_store_client::StoreClient;
 use weir_types::connector::TableIdentity;
 use weir_types::graph::{ConnectorSpec, OperatorSpec};
@@ -84,6 +85,12 @@ impl TableIdentifier for Streams {
 impl RetentionInspector for Streams {
     async fn extents(&self, sources: &[Reads<'_>]) -> Result<BTreeMap<OperatorUid, BTreeMap<String, Extent>>> {
         extents::extents(&self.store, sources).await
+    }
+
+    async fn compaction(&self, source: &Reads<'_>) -> Result<Option<Compaction>> {
+        let info = self.store.describe_stream(&stream(source.table)?).await?;
+        let has_gaps = info.partitions.iter().any(|partition| partition.compacted_before > partition.head);
+        Ok((info.options.retention.compact || has_gaps).then(|| Compaction::Enabled(format!("stream {}", info.name))))
     }
 
     async fn lost(&self, sources: &[Reads<'_>], positions: &[SourcePositions]) -> Result<Option<Error>> {

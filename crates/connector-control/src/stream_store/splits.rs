@@ -1,6 +1,6 @@
 //! Determines the positions at which a new job starts reading a stream.
 
-use weir_connector_kinds::stream_store::stream;
+use weir_connector_kinds::stream_store::{check_compaction, stream};
 use weir_coordination::checkpoint::short;
 use weir_coordination::metadata::ReaderGroup;
 use weir_store_client::StoreClient;
@@ -22,6 +22,7 @@ pub(super) async fn find(store: &StoreClient, source: &NewSource<'_>) -> Result<
         Code::NotFound => error.with_hint(format!("Create it with `weir stream create {stream}`.")),
         _ => error,
     })?;
+    check_compaction(&spec.connector, &info)?;
     let wanted = option("group").map(GroupName::new).transpose()?;
     let mode = option("scan.startup.mode").unwrap_or("earliest");
     let isolation = option("scan.isolation").map_or(Ok(Isolation::default()), str::parse)?;

@@ -2,7 +2,6 @@
 
 pub mod producers;
 
-use weir_types::Result;
 use weir_types::changelog::Takes;
 use weir_types::connector::OptionEffect::{Key, Location, Operation, Range};
 use weir_types::connector::{
@@ -11,7 +10,9 @@ use weir_types::connector::{
 };
 use weir_types::graph::ConnectorSpec;
 use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE, OutputTarget};
+use weir_types::store::StreamInfo;
 use weir_types::stream::StreamName;
+use weir_types::{Code, Error, Result};
 
 use crate::formats::{
     AVRO, AVRO_CONFLUENT, CANAL, CSV, DEBEZIUM, DEBEZIUM_AVRO, JSON, MAXWELL, OGG, PROTOBUF, RAW, UPSERTS,
@@ -156,6 +157,29 @@ pub fn stream(table: &ConnectorSpec) -> Result<StreamName> {
 /// Returns whether a table's output is committed with snapshots.
 pub fn is_exactly_once(table: &ConnectorSpec) -> bool {
     table.text(DELIVERY_GUARANTEE) == Some(EXACTLY_ONCE)
+}
+
+/// Rejects a changelog in a compacted stream, where a change would outlast the row that it retracts.
+///
+/// # Errors
+/// `FAILED_PRECONDITION` in that case.
+pub fn check_compaction(table: &ConnectorSpec, stream: &StreamInfo) -> Result<()> {
+    if !stream.options.retention.compact || !table.has_change_format() || table.is_upsert() {
+        return Ok(());
+    }
+    let message = format!("stream {} is compacted, so it cannot hold a complete changelog", stream.name);
+    Err(Error::new(Code::FailedPrecondition, message)
+        .with_hint("Declare the table with a PRIMARY KEY and 'changelog.mode' = 'upsert', or use another stream."))
+}
+
+/// Returns a warning if retention deletes the rows of an upsert table whose keys have not changed.
+pub fn retention_warning(table: &ConnectorSpec, stream: &StreamInfo) -> Option<Error> {
+    let retention = stream.options.retention;
+    (table.is_upsert() && retention.is_limited() && !retention.compact).then(|| {
+        let name = &stream.name;
+        Error::new(Code::FailedPrecondition, format!("the retention of stream {name} deletes keys that do not change"))
+            .with_hint(format!("Keep them with `weir stream alter {name} --compact`."))
+    })
 }
 
 #[cfg(test)]

@@ -21,13 +21,16 @@ use arrow_schema::{DataType, SchemaRef, TimeUnit};
 use async_trait::async_trait;
 use tracing::info;
 use weir_connector_kinds::stream_store::producers::{producer, producer_family};
+use weir_connector_kinds::stream_store::{check_compaction, retention_warning};
 use weir_connector_kinds::stream_store::{is_exactly_once, stream};
 use weir_dataflow::dead_letters::{DeadLetter, Rejections};
 use weir_dataflow::element::Batch;
 use weir_dataflow::sink::{Prepared, Sink, SinkContext};
+use weir_dataflow::warnings::SourceWarnings;
 use weir_store_client::arrow_block::{encode_batch, encode_schema};
 use weir_store_client::{Producer, ProducerOptions, StoreClient, partition_of, patiently};
 use weir_types::debloat::DebloatTarget;
+use weir_types::graph::ConnectorSpec;
 use weir_types::ids::{BarrierId, Epoch, PartitionId, ProducerId};
 use weir_types::output::END_OF_INPUT;
 use weir_types::snapshot::Barrier;
@@ -122,6 +125,8 @@ impl StreamSink {
             open: None,
             turn: context.subtask,
             rejections: context.rejections.clone(),
+            table: spec.connector.clone(),
+            warnings: context.warnings.clone(),
         };
         Ok(Self {
             table: spec.table.clone(),
@@ -230,6 +235,8 @@ struct Appender {
     /// The round-robin counter that selects the partition for Arrow rows without a key.
     turn: u32,
     rejections: Option<Rejections>,
+    table: ConnectorSpec,
+    warnings: SourceWarnings,
 }
 
 /// The state of an `Appender` whose producer is open.
@@ -254,6 +261,10 @@ impl Appender {
             found => found?,
         };
         check_format(&info, self.format)?;
+        check_compaction(&self.table, &info)?;
+        if let Some(warning) = retention_warning(&self.table, &info) {
+            self.warnings.raise(&format!("{} retention", self.stream), warning);
+        }
         if self.format == RecordFormat::Arrow {
             let theirs = arrow_schema(&info)?;
             let places = places(&self.stream, &theirs, &self.schema)?;

@@ -265,23 +265,21 @@ impl StreamSource {
         Some(next)
     }
 
-    /// Decodes a batch of one partition's queued records. A batch has consecutive offsets, so it ends at a gap left by
-    /// aborted records.
+    /// Decodes a batch of one partition's queued records.
     async fn rows(&mut self, split: usize) -> Result<SourceEvent> {
         let partition = &mut self.partitions[split];
         let first = partition.queue.front().map_or(partition.position, Queued::next);
-        let (count, (rows, ops)) = match &mut self.decoder {
+        let (offsets, (rows, ops)) = match &mut self.decoder {
             Decoder::Records(decoder) => {
-                let records = gather(&partition.queue, self.batch_size.rows())?;
+                let (offsets, records) = gather(&partition.queue, self.batch_size.rows())?;
                 let deletes = self.deletes.as_ref().map(|deletes| deletes.rows(&records)).unwrap_or_default();
                 let values = records.iter().enumerate();
                 let values = values.map(|(index, record)| deletes.get(&index).map_or(record.value, Vec::as_slice));
                 let values: Vec<&[u8]> = values.collect();
                 let stream = &self.stream;
                 let id = partition.id;
-                let place = |index: usize| {
-                    format!("the record at offset {} of partition {id} of {stream}", first + index as u64)
-                };
+                let place =
+                    |index: usize| format!("the record at offset {} of partition {id} of {stream}", offsets[index]);
                 decoder.prepare(&values).await?;
                 let decoded = decoder.decode(&values, place)?;
                 decoded.count_losses(&self.table, &self.warnings);
@@ -296,7 +294,7 @@ impl StreamSource {
                     let log_record = LogRecord {
                         topic: stream.to_string(),
                         partition: i32::try_from(id.0).ok(),
-                        offset: (first + u64::from(index)).cast_signed(),
+                        offset: offsets[index as usize].cast_signed(),
                         timestamp_ms: event_time_ms,
                         key: key.map(<[u8]>::to_vec),
                         ..LogRecord::default()
@@ -305,8 +303,8 @@ impl StreamSource {
                 });
                 self.dead_letters = letters.collect();
                 let from = decoded.records.as_deref();
-                let rows = self.layout.assemble(&decoded.rows, |key, _| metadata(key, id, first, &records, from))?;
-                (values.len(), (rows, decoded.ops))
+                let rows = self.layout.assemble(&decoded.rows, |key, _| metadata(key, id, &offsets, &records, from))?;
+                (offsets, (rows, decoded.ops))
             }
             Decoder::Arrow(None) => return Err(Error::internal("rows arrived before their schema")),
             Decoder::Arrow(Some((schema, places))) => {
@@ -314,11 +312,13 @@ impl StreamSource {
                 let count = rows.num_rows();
                 let records = vec![Record { key: None, value: &[], event_time_ms: None }; count];
                 let id = partition.id;
-                (count, (self.layout.assemble(&rows, |key, _| metadata(key, id, first, &records, None))?, None))
+                let offsets = Vec::from_iter(first..first + count as u64);
+                let rows = self.layout.assemble(&rows, |key, _| metadata(key, id, &offsets, &records, None))?;
+                (offsets, (rows, None))
             }
         };
-        partition.position = first + count as u64;
-        self.queued_bytes -= take(&mut partition.queue, count);
+        partition.position = offsets.last().map_or(first, |last| last + 1);
+        self.queued_bytes -= take(&mut partition.queue, offsets.len());
         self.pauses.on_queue_changed(split, &partition.id, partition.queue.is_empty());
         partition.finished = partition.end.is_some_and(|end| partition.position >= end);
         partition.finish_if_empty();
@@ -384,19 +384,20 @@ impl Source for StreamSource {
     }
 }
 
-/// Returns up to `max` queued records with consecutive offsets.
-fn gather(queue: &VecDeque<Queued>, max: usize) -> Result<Vec<Record<'_>>> {
+/// Returns up to `max` queued records, and their offsets.
+fn gather(queue: &VecDeque<Queued>, max: usize) -> Result<(Vec<u64>, Vec<Record<'_>>)> {
+    let mut offsets = Vec::new();
     let mut records = Vec::new();
-    let first = queue.front().map_or(0, Queued::next);
     for queued in queue {
-        if records.len() == max || queued.next() != first + records.len() as u64 {
+        if records.len() == max {
             break;
         }
         let start = (queued.block.rows.start + queued.taken) as usize;
         let end = (queued.block.rows.end as usize).min(start + max - records.len());
         records.extend(queued.block.block.records()?.iter_range(start..end));
+        offsets.extend(queued.next()..queued.next() + (end - start) as u64);
     }
-    Ok(records)
+    Ok((offsets, records))
 }
 
 /// Returns up to `max` queued Arrow rows with consecutive offsets.
@@ -444,7 +445,7 @@ fn take(queue: &mut VecDeque<Queued>, mut count: usize) -> usize {
 fn metadata(
     key: &str,
     partition: PartitionId,
-    first: u64,
+    offsets: &[u64],
     records: &[Record<'_>],
     rows: Option<&[u32]>,
 ) -> Result<ArrayRef> {
@@ -454,7 +455,7 @@ fn metadata(
     };
     Ok(match key {
         "partition" => Arc::new(Int32Array::from(vec![partition.0 as i32; indices.len()])),
-        "offset" => Arc::new(Int64Array::from_iter_values(indices.iter().map(|index| (first + *index as u64) as i64))),
+        "offset" => Arc::new(Int64Array::from_iter_values(indices.iter().map(|index| offsets[*index] as i64))),
         "timestamp" => {
             let times = indices.iter().map(|index| records[*index].event_time_ms);
             Arc::new(times.collect::<TimestampMillisecondArray>().with_timezone("+00:00"))
@@ -462,7 +463,7 @@ fn metadata(
         "key" => {
             let text = |index: &usize| {
                 records[*index].key.map(std::str::from_utf8).transpose().map_err(|error| {
-                    let offset = first + *index as u64;
+                    let offset = offsets[*index];
                     Error::new(
                         Code::MalformedRecord,
                         format!("the key at offset {offset} of partition {partition} is not valid UTF-8"),

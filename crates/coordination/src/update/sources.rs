@@ -20,7 +20,7 @@ use crate::metadata::{JobRecord, JobVersion, SourceRecord, State};
 /// Whether a log deletes the records that a later one with the same key has replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Compaction {
-    /// The topic with this name does.
+    /// The log with this description does, such as `stream shop/stock`.
     Enabled(String),
     /// The settings of the topic with this name cannot be read.
     Unknown(String),
@@ -155,12 +155,12 @@ pub(super) fn combine(
 
 /// Rejects the replay of a compacted log, unless only the newest row of each key matters.
 fn check_compaction(input: &UpdateInput<'_>, graph: &JobGraph, shadow: &Operator, source: &SourceRecord) -> Result<()> {
-    let Some(Compaction::Enabled(topic)) = input.compactions.get(&source.uid) else { return Ok(()) };
+    let Some(Compaction::Enabled(log)) = input.compactions.get(&source.uid) else { return Ok(()) };
     let is_upsert = scan(shadow).is_some_and(|spec| spec.connector.is_upsert());
     if is_upsert && !downstream(graph, shadow.id).into_iter().any(|it| needs_versions(graph, it)) {
         return Ok(());
     }
-    Err(obstacle(format!("topic '{topic}' of table {} is compacted, so past records may be gone", source.table)))
+    Err(obstacle(format!("{log} of table {} is compacted, so past records may be gone", source.table)))
 }
 
 /// Moves each split to the position at which the job started, or to a later one that suffices for `windows`. Checks that

@@ -86,7 +86,7 @@ fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
         "CreateStream" | "DeleteStream" | "Truncate" | "FenceProducers" | "BeginTransaction" | "RenewTransaction" => {
             (Developer, message!(store::StreamRef, stream: stream))
         }
-        "PrepareTransaction" | "DecideTransactions" | "DecideFamily" | "AcknowledgeTransactions" => {
+        "SetRetention" | "PrepareTransaction" | "DecideTransactions" | "DecideFamily" | "AcknowledgeTransactions" => {
             (Developer, message!(store::StreamRef, stream: stream))
         }
         "Append" => (Developer, message!(store::AppendRequest, stream: stream)),

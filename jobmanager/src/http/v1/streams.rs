@@ -29,6 +29,7 @@ pub(super) fn register(routes: &mut Routes) {
         create_stream,
     );
     routes.add(Method::DELETE, STREAM, "DeleteStream", "Delete a stream", delete_stream);
+    routes.add(Method::PUT, &format!("{STREAM}/retention"), "SetRetention", "Replace the retention", set_retention);
     routes.add(Method::POST, &format!("{STREAM}/truncate"), "Truncate", "Delete old records", truncate_stream);
     routes.add(Method::GET, &format!("{STREAM}/pins"), "ListPins", "List a stream's pins", list_pins);
     routes.add(Method::DELETE, &format!("{STREAM}/pins/{{holder}}"), "DeletePin", "Remove a pin", delete_pin);
@@ -79,17 +80,37 @@ struct StreamRequest {
     retention_bytes: Option<u64>,
     /// The age above which records are deleted.
     retention_ms: Option<u64>,
+    /// Whether the newest record of each key is kept beyond the limits.
+    #[serde(default)]
+    compact: bool,
     /// Whether an append waits until its records are on disk. The default is true.
     fsync: Option<bool>,
 }
 
 async fn create_stream(call: ApiCall, _: Empty, body: StreamRequest) -> Result<Json<Stream>> {
     let options = StreamOptions {
-        retention: Retention { max_bytes: body.retention_bytes, max_age_ms: body.retention_ms },
+        retention: Retention { max_bytes: body.retention_bytes, max_age_ms: body.retention_ms, compact: body.compact },
         durability: if body.fsync == Some(false) { Durability::Os } else { Durability::Fsync },
         ..StreamOptions::new(body.partitions.unwrap_or(1))
     };
     Ok(Json(Stream::from(&call.store()?.create_stream(&stream_name(&call)?, &options, true).await?)))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RetentionRequest {
+    /// The size of a partition above which its oldest records are deleted. The default is no limit.
+    retention_bytes: Option<u64>,
+    /// The age above which records are deleted. The default is no limit.
+    retention_ms: Option<u64>,
+    /// Whether the newest record of each key is kept beyond the limits. It has no default, because omitting it could
+    /// delete those records.
+    compact: bool,
+}
+
+async fn set_retention(call: ApiCall, _: Empty, body: RetentionRequest) -> Result<Json<Stream>> {
+    let retention = Retention { max_bytes: body.retention_bytes, max_age_ms: body.retention_ms, compact: body.compact };
+    Ok(Json(Stream::from(&call.store()?.set_retention(&stream_name(&call)?, retention).await?)))
 }
 
 #[derive(Deserialize, IntoParams)]

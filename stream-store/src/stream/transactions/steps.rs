@@ -162,7 +162,7 @@ impl StreamState {
     /// Fails if a partition may still lack the marker of a decided transaction, whose outcome must then be kept.
     fn check_marked(&self, known: &Transaction) -> Result<()> {
         let is_marked = self.open_partitions().all(|p| !p.undecided().0.contains_key(&known.number))
-            && self.open_partitions().count() == self.options.partitions as usize;
+            && self.open_partitions().count() == self.options().partitions as usize;
         if is_marked || !known.state.is_decided() {
             return Ok(());
         }
