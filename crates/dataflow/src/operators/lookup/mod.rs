@@ -35,6 +35,9 @@ use crate::operator::{Collector, Frozen, Operator, Progress};
 use crate::operators::portion::Room;
 use crate::warnings::SourceWarnings;
 
+/// The interval at which a join without input applies the changes of its table, of which only a few can be queued.
+const IDLE_UPDATE_INTERVAL_MS: i64 = 50;
+
 /// An update from the reader of a lookup table.
 pub enum Change {
     /// The whole table was loaded or reloaded.
@@ -65,6 +68,7 @@ pub type Changes = mpsc::Receiver<Result<Change>>;
 pub struct LookupJoin {
     probe: Probe,
     changes: Changes,
+    next_update_ms: i64,
 }
 
 /// Joins one batch at a time with the rows of an index.
@@ -95,7 +99,7 @@ impl LookupJoin {
             },
             None => return Err(Error::internal("the reader of a lookup table has stopped")),
         };
-        Ok(Self { probe: Probe::new(Rc::new(spec), schema, index, batch_rows), changes })
+        Ok(Self { probe: Probe::new(Rc::new(spec), schema, index, batch_rows), changes, next_update_ms: 0 })
     }
 
     /// Applies the table changes that have arrived so far.
@@ -211,6 +215,19 @@ impl Operator for LookupJoin {
     }
 
     fn advance(&mut self, _watermark: Watermark, _out: &mut dyn Collector) -> Result<Progress> {
+        Ok(Progress::Done)
+    }
+
+    fn timer_ms(&self) -> Option<i64> {
+        (!self.changes.is_closed()).then_some(self.next_update_ms)
+    }
+
+    fn on_clock(&mut self, now_ms: i64, _out: &mut dyn Collector) -> Result<Progress> {
+        self.next_update_ms = now_ms + IDLE_UPDATE_INTERVAL_MS;
+        // The matches of a pending batch refer to the rows of the index.
+        if self.probe.pending.is_none() {
+            self.update()?;
+        }
         Ok(Progress::Done)
     }
 
