@@ -92,9 +92,12 @@ async fn write(connector: ConnectorSpec, directory: &Path, rows: RecordBatch) ->
         has_marker: false,
         rejections: None,
         peers: Vec::new(),
+        lease: Default::default(),
+        obsolete_rows: Default::default(),
         warnings: Default::default(),
         has_checkpoints: true,
         retractions: Default::default(),
+        is_append_only: false,
         debloat: DebloatTarget::OFF,
     };
     let mut sink = Connectors.sink(context).unwrap();

@@ -204,7 +204,7 @@ async fn serve(
             rpc,
             authorizer.clone(),
             leader,
-            (planner.clone(), query_server),
+            (planner.clone(), query_server.clone()),
             members,
             service_slot,
             shutdown.clone(),
@@ -212,7 +212,7 @@ async fn serve(
         let founders = book.founders.clone();
         tokio::spawn(founders.clone().follow(node.status()));
         let mut leadership =
-            LeadershipLoop { config, node: node.clone(), book, planner, authorizer, notice, readiness };
+            LeadershipLoop { config, node: node.clone(), book, planner, authorizer, query_server, notice, readiness };
         let ended = tokio::select! {
             ended = leadership.run(&shutdown) => ended,
             refused = founders.refused(|| node.status().borrow().is_new()) => Err(refused),
@@ -266,6 +266,7 @@ struct LeadershipLoop {
     book: AddressBook,
     planner: Planner,
     authorizer: Authorizer,
+    query_server: QueryServer,
     notice: LeaderNotice,
     readiness: Readiness,
 }
@@ -327,7 +328,7 @@ impl LeadershipLoop {
         let (events, inbox) = tokio::sync::mpsc::channel(crate::event::QUEUE_MAX);
         let store = StoreClient::connect(&self.config.store_address)?;
         let node = self.node.clone();
-        let shared = (self.planner.clone(), self.authorizer.clone());
+        let shared = (self.planner.clone(), self.authorizer.clone(), self.query_server.clone());
         let recovering =
             Leader::take_over(self.config.clone(), term, node, store, events.clone(), shared, leadership.clone());
         let leader = recovering.await?;

@@ -11,6 +11,7 @@ pub mod daemon;
 
 mod access;
 mod artifacts;
+mod changelogs;
 mod cluster;
 mod dashboard;
 mod disconnect;

@@ -36,13 +36,14 @@ use weir_workers::{Exposure, WorkerHost};
 
 use crate::access::{AccessScope, FunctionAccess};
 use crate::artifacts::ArtifactRegistry;
+use crate::changelogs::{self, Changelogs};
 use crate::cluster::metadata::{Machine, now};
 use crate::config::Config;
 use crate::inputs::slots::{SlotReservation, SlotReservations};
 use crate::planning_queue::PlanningQueue;
 use crate::snapshots::aliases::{self, UidAliases};
 use crate::snapshots::roots::Roots;
-use crate::snapshots::{fit, restore};
+use crate::snapshots::{fit, restore, undo_logs};
 use crate::tables::schemas::{FileSampler, INFERENCE_TIMEOUT};
 use crate::tables::{checks, identities, output, sources};
 
@@ -62,6 +63,8 @@ pub(crate) struct Planner {
     sampler: FileSampler,
     /// Keeps the replication slots of a job that is being submitted from being advanced or dropped.
     slots: SlotReservations,
+    /// The changelogs of materialized tables, which only a leader has.
+    changelogs: Option<Changelogs>,
     /// The Raft node, whose state has the persistent declarations.
     node: Node<Machine>,
     /// The store client, which provides the sizes of streams.
@@ -80,6 +83,7 @@ impl Planner {
             turns: PlanningQueue::new(),
             sampler: FileSampler::new(),
             slots: SlotReservations::default(),
+            changelogs: None,
             node,
             store,
             ahead: Arc::default(),
@@ -89,9 +93,17 @@ impl Planner {
         })
     }
 
-    /// Returns the planner of a leader, which can create replication slots.
-    pub(crate) fn with_slots(self, slots: SlotReservations) -> Self {
-        Self { slots, ..self }
+    /// Returns the planner of a leader, which can create replication slots and changelogs.
+    pub(crate) fn for_leader(self, slots: SlotReservations, changelogs: Changelogs) -> Self {
+        Self { slots, changelogs: Some(changelogs), ..self }
+    }
+
+    /// Checks and prepares the materialized tables that a job reads. `replaced` is the job that it updates or resumes.
+    async fn prepare_changelogs(&self, namespace: &str, graph: &JobGraph, replaced: Option<&JobId>) -> Result<()> {
+        let namespace = or_default(namespace.to_owned());
+        self.node.read(|Machine(state)| state.check_table_cycles(&namespace, graph, replaced))?;
+        let Some(changelogs) = &self.changelogs else { return Ok(()) };
+        Box::pin(changelogs.prepare(graph)).await
     }
 
     /// Returns a planner for one request, which resolves functions with the caller's rights.
@@ -271,6 +283,7 @@ impl Planner {
             job_name: request.name.clone().filter(|n| !n.is_empty()),
             catalogue,
             materialized_tables,
+            changelog_prefix: self.node.read(|Machine(state)| changelogs::prefix(state, &namespace)),
             functions,
             session: request.session.clone().map(TryInto::try_into).transpose()?,
             client: Some(request.client.clone()).filter(|client| !client.is_empty()),
@@ -404,6 +417,7 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
             predecessor.as_ref().and_then(|id| node.read(|Machine(state)| Some(state.jobs.get(id)?.graph.clone())));
         Box::pin(replications::prepare(&mut graph, old.as_ref())).await?;
     }
+    planner.prepare_changelogs(&request.namespace, &graph, predecessor.as_ref()).await?;
     Box::pin(identities::record(store, &mut graph)).await;
     match &mut restoring {
         Some((_, held)) => planned.warnings.extend(planner.migrate(&request.owner, held, &mut graph).await?),
@@ -454,6 +468,11 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
                 planned.warnings.extend(updates::partial_warnings(&graph, &exposed));
                 restoring.record.partial.extend(exposed.partial);
             }
+        }
+        if let Some(snapshot) = restoring.record.snapshot.as_ref().filter(|_| !is_resumed) {
+            planned
+                .warnings
+                .extend(node.read(|Machine(state)| undo_logs::later_rows_warnings(state, snapshot, &graph)));
         }
         planned.warnings.extend(restore::output_warnings(store, &restoring, &held, &graph, node).await);
         let unfilled_sinks = held.unfilled_sinks.clone();
@@ -620,6 +639,7 @@ async fn confined_plan(
     graph.validate()?;
     planner.node.read(|machine| reach.check_owners(&machine.0, &planned.tables))?;
     reach.confine(&mut graph).await?;
+    planner.prepare_changelogs(&request.namespace, &graph, None).await?;
     Ok((planned, graph))
 }
 

@@ -80,11 +80,22 @@ impl QueryServer {
 
     /// Starts a query.
     pub(crate) async fn query(&self, request: pb::QueryRequest) -> Result<Streaming<ExecuteReply>> {
+        Ok(self.client().await?.query(request).await.map_err(|status| query_error(&status))?.into_inner())
+    }
+
+    /// Starts to read the records that a table's changelog lacks.
+    pub(crate) async fn read_changelog(
+        &self,
+        request: pb::ChangelogRequest,
+    ) -> Result<Streaming<pb::ChangelogRecords>> {
+        Ok(self.client().await?.read_changelog(request).await.map_err(|status| query_error(&status))?.into_inner())
+    }
+
+    async fn client(&self) -> Result<Client> {
         let mut handle = self.0.clone();
         let started =
             tokio::time::timeout(START_TIMEOUT, async { handle.wait_for(Option::is_some).await.ok()?.clone() });
-        let mut client = started.await.ok().flatten().ok_or_else(unavailable)?;
-        Ok(client.query(request).await.map_err(|status| query_error(&status))?.into_inner())
+        started.await.ok().flatten().ok_or_else(unavailable)
     }
 }
 

@@ -312,6 +312,7 @@ impl Job {
             stop,
             directory: directory.clone(),
             base,
+            is_catching_up: false,
         };
         job.tell(Control::Trigger(barrier)).await;
         let mut operators = Vec::new();

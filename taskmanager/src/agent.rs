@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, sleep_until};
 use weir_dataflow::grants::SnapshotGrants;
 use weir_dataflow::subtask::SubtaskEvent;
+use weir_dataflow::write_lease::LeaseKeeper;
 use weir_service::Shutdown;
 use weir_service::http::Readiness;
 use weir_types::control::{FromTaskManager, Registration, ToTaskManager};
@@ -34,6 +35,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The bounds to which the JobManager's heartbeat interval is clamped.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(10);
 const HEARTBEAT_MAX: Duration = Duration::from_secs(60);
+/// The limit on the heartbeat timeout from which the lease of sinks is derived.
+const LEASE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// The initial timeout for asking JobManagers whether they are the leader. It doubles with each failure.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to wait at shutdown for the JobManager to receive the last messages and close the session. Without this
@@ -64,6 +67,7 @@ pub(crate) struct Agent {
     pub(crate) drain_timeout: Duration,
     pub(crate) stop_timeout: Duration,
     pub(crate) tasks: Tasks,
+    pub(crate) lease_keeper: LeaseKeeper,
     /// The grants that limit how many bytes snapshots may write from this TaskManager.
     pub(crate) grants: Arc<SnapshotGrants>,
     pub(crate) events: mpsc::Receiver<TaskEvent>,
@@ -165,14 +169,17 @@ impl Agent {
                 let address = session.address.clone();
                 let session = self.welcome(session).inspect_err(|_| self.refused = Some(address))?;
                 let registered = &session.registered;
-                *tick = interval(
-                    Duration::from_millis(registered.heartbeat_interval_ms).clamp(HEARTBEAT_MIN, HEARTBEAT_MAX),
-                );
+                let period =
+                    Duration::from_millis(registered.heartbeat_interval_ms).clamp(HEARTBEAT_MIN, HEARTBEAT_MAX);
+                *tick = interval(period);
                 let silence_max = Duration::from_millis(registered.heartbeat_timeout_ms).max(HEARTBEAT_MIN);
+                self.lease_keeper.on_session(period, silence_max.min(LEASE_MAX));
                 *link = Link::Open { session: Box::new(session), heard: Instant::now(), silence_max };
             }
             Wake::Command(command) => {
-                let messages = self.tasks.on_command(command?);
+                let command = command?;
+                self.lease_keeper.on_contact(Instant::now(), !self.tasks.is_idle());
+                let messages = self.tasks.on_command(command);
                 link.hear();
                 self.say(messages);
             }

@@ -10,6 +10,7 @@ use weir_dataflow::ConnectorFactory;
 use weir_dataflow::channel::DeferredWakes;
 use weir_dataflow::grants::SnapshotGrants;
 use weir_dataflow::memory::MemoryBudget;
+use weir_dataflow::write_lease::LeaseKeeper;
 use weir_net::{Listener, NodeName, Secured, Whom};
 use weir_service::Shutdown;
 use weir_service::http::Readiness;
@@ -159,7 +160,9 @@ pub async fn run(
     let grants = SnapshotGrants::new();
     let (leader, jobmanager) = watch::channel(String::new());
     let connectors = Arc::new(WithResults { others: connectors, jobmanager });
+    let lease_keeper = LeaseKeeper::new(tokio::time::Instant::now());
     let host = Host {
+        write_lease: lease_keeper.lease(),
         id,
         slots: Arc::new(Slots::new(config.slots)?),
         data_plane,
@@ -177,6 +180,7 @@ pub async fn run(
         reports: report_sender,
     };
     let agent = Agent {
+        lease_keeper,
         identity,
         cluster: config.cluster_id.map(ClusterId::new).transpose()?,
         config: config.jobmanager,

@@ -167,6 +167,7 @@ fn trigger(attempt: u32, barrier: u64) -> ToTaskManager {
         stop: StopMode::Continue,
         directory: "unused".to_owned(),
         base: None,
+        is_catching_up: false,
     };
     ToTaskManager::Trigger(TriggerBarrier {
         term: Term(1),

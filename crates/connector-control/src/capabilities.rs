@@ -98,6 +98,11 @@ pub trait SplitEnumerator: Send + Sync {
         false
     }
 
+    /// Returns whether two rows of a table can have the same primary key within a transaction. A problem counts as `false`.
+    async fn has_deferrable_key(&self, _scan: &SourceSpec) -> bool {
+        false
+    }
+
     /// Estimates the number of rows in a table, or returns `None` if it is unknown.
     async fn rows(&self, _table: &ConnectorSpec) -> Option<u64> {
         None

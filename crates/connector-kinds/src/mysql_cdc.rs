@@ -139,6 +139,10 @@ impl Connector for MySqlCdc {
         crate::cdc::copy_start(scan, split, has_initial_snapshot)
     }
 
+    fn copies_rows(&self, table: &ConnectorSpec) -> bool {
+        matches!(StartupMode::of(table), Ok(StartupMode::Initial | StartupMode::Snapshot))
+    }
+
     fn is_copied(&self, split: &SplitPosition) -> bool {
         crate::cdc::is_copied(split)
     }

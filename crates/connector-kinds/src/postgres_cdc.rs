@@ -141,9 +141,11 @@ impl Connector for PostgresCdc {
     }
 
     fn copy_start(&self, scan: &SourceSpec, split: &SplitPosition) -> Result<SplitPosition> {
-        let has_initial_snapshot =
-            matches!(StartupMode::of(&scan.connector), StartupMode::Initial | StartupMode::Snapshot);
-        crate::cdc::copy_start(scan, split, has_initial_snapshot)
+        crate::cdc::copy_start(scan, split, self.copies_rows(&scan.connector))
+    }
+
+    fn copies_rows(&self, table: &ConnectorSpec) -> bool {
+        matches!(StartupMode::of(table), StartupMode::Initial | StartupMode::Snapshot)
     }
 
     fn is_copied(&self, split: &SplitPosition) -> bool {

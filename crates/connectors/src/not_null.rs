@@ -2,7 +2,7 @@
 //! it. If the table has an error mode, they are rejected rows.
 //!
 //! For an upsert sink, an update that sets a NOT NULL column to NULL becomes a delete of its key; otherwise the old row
-//! would remain.
+//! would remain. A delete needs only its key.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -30,6 +30,7 @@ pub(crate) struct DropNullRows {
     columns: Vec<usize>,
     /// The primary key if the sink writes upserts, which replace a row without retracting it first.
     upserted_by: Option<Vec<usize>>,
+    is_append_only: bool,
     schema: SchemaRef,
     dropped: u64,
     warnings: SourceWarnings,
@@ -63,8 +64,25 @@ impl DropNullRows {
         let schema = Arc::clone(&context.schema);
         let warnings = context.warnings.clone();
         let rejections = context.rejections.clone();
+        let is_append_only = context.is_append_only;
         let sink = build(context)?;
-        Ok(Box::new(Self { table, columns, upserted_by, schema, dropped: 0, warnings, rejections, accepted: 0, sink }))
+        Ok(Box::new(Self {
+            table,
+            columns,
+            upserted_by,
+            is_append_only,
+            schema,
+            dropped: 0,
+            warnings,
+            rejections,
+            accepted: 0,
+            sink,
+        }))
+    }
+
+    /// Returns whether a row has the key by which the sink writes upserts.
+    fn has_key(&self, batch: &Batch, row: usize) -> bool {
+        self.upserted_by.as_ref().is_some_and(|key| has_values(batch, key, row))
     }
 
     /// Passes the rows that violate a constraint to the table's error mode. The destination counts its own rejections.
@@ -75,7 +93,8 @@ impl DropNullRows {
             return Ok(());
         }
         for row in 0..batch.len() {
-            let Some(column) = self.columns.iter().find(|column| batch.rows.column(**column).is_null(row)) else {
+            let column = self.columns.iter().find(|column| batch.rows.column(**column).is_null(row));
+            let Some(column) = column.filter(|_| is_addition(batch, row) || !self.has_key(batch, row)) else {
                 self.accepted += 1;
                 continue;
             };
@@ -89,7 +108,6 @@ impl DropNullRows {
 
     /// Drops the rows that violate a constraint, or converts them to deletes. Returns `None` if no rows remain.
     fn complete(&mut self, batch: &Batch) -> Result<Option<Batch>> {
-        let has = |columns: &[usize], row: usize| columns.iter().all(|column| batch.rows.column(*column).is_valid(row));
         let with = |rows: RecordBatch| RecordBatch::try_new(Arc::clone(&self.schema), rows.columns().to_vec());
         if self.columns.iter().all(|column| batch.rows.column(*column).null_count() == 0) {
             return Ok(Some(Batch { rows: with(batch.rows.clone()).map_err(failed)?, ops: batch.ops.clone() }));
@@ -99,13 +117,13 @@ impl DropNullRows {
         let mut dropped = 0;
         for row in 0..batch.len() {
             let op = batch.ops.as_ref().map_or(RowOp::Insert as u8, |ops| ops[row]);
-            let adds = op == RowOp::Insert as u8 || op == RowOp::UpdateAfter as u8;
-            let is_complete = has(&self.columns, row);
-            let replaces = adds && self.upserted_by.as_ref().is_some_and(|key| has(key, row));
+            let adds = is_addition(batch, row);
+            let is_complete = has_values(batch, &self.columns, row);
+            let is_kept = is_complete || (self.has_key(batch, row) && !(adds && self.is_append_only));
             dropped += u64::from(adds && !is_complete);
-            kept.push(is_complete || replaces);
-            if is_complete || replaces {
-                ops.push(if is_complete { op } else { RowOp::Delete as u8 });
+            kept.push(is_kept);
+            if is_kept {
+                ops.push(if adds && !is_complete { RowOp::Delete as u8 } else { op });
             }
         }
         if dropped > 0 && self.rejections.is_none() {
@@ -123,6 +141,14 @@ impl DropNullRows {
         let inserts = ops.iter().all(|op| *op == RowOp::Insert as u8);
         Ok(Some(Batch { rows, ops: (!inserts).then(|| ScalarBuffer::from(ops)) }))
     }
+}
+
+fn has_values(batch: &Batch, columns: &[usize], row: usize) -> bool {
+    columns.iter().all(|column| batch.rows.column(*column).is_valid(row))
+}
+
+fn is_addition(batch: &Batch, row: usize) -> bool {
+    batch.ops.as_ref().is_none_or(|ops| ops[row] == RowOp::Insert as u8 || ops[row] == RowOp::UpdateAfter as u8)
 }
 
 fn failed(error: ArrowError) -> Error {
@@ -226,6 +252,7 @@ mod tests {
             table,
             columns: vec![1],
             upserted_by,
+            is_append_only: changes.iter().all(|(op, ..)| *op == RowOp::Insert),
             schema,
             dropped: 0,
             warnings: SourceWarnings::default(),
@@ -240,7 +267,7 @@ mod tests {
 
     #[test]
     fn rows_that_violate_not_null_are_dropped() {
-        use RowOp::{Insert, UpdateAfter, UpdateBefore};
+        use RowOp::{Delete, Insert, UpdateAfter, UpdateBefore};
         let changes = [
             (Insert, Some(1), Some(5)),
             (Insert, Some(2), None),
@@ -253,5 +280,7 @@ mod tests {
         // An upsert has no preceding retraction, so it must become a delete of the older version.
         let upserts = [(UpdateAfter, Some(1), None), (UpdateAfter, Some(3), Some(8)), (Insert, None, None)];
         assert_eq!(left(Some(vec![0]), &upserts), [(3, 1), (2, 3)]);
+        assert_eq!(left(Some(vec![0]), &[(Delete, Some(1), None), (Delete, None, None)]), [(3, 1)]);
+        assert_eq!(left(Some(vec![0]), &[(Insert, Some(1), Some(5)), (Insert, Some(1), None)]), [(0, 1)]);
     }
 }

@@ -144,9 +144,12 @@ impl Table {
             has_marker: self.has_marker,
             rejections: None,
             peers: Vec::new(),
+            lease: Default::default(),
+            obsolete_rows: Default::default(),
             warnings: Default::default(),
             has_checkpoints: true,
             retractions: Default::default(),
+            is_append_only: false,
             debloat: DebloatTarget::OFF,
         }
     }
@@ -165,5 +168,6 @@ pub(crate) fn barrier(id: u64) -> Barrier {
         base: None,
         triggered_at_ms: 0,
         stop: StopMode::Continue,
+        is_catching_up: false,
     }
 }

@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
+use weir_dataflow::write_lease::WriteLease;
 use weir_types::debloat::{DebloatTarget, Debloater};
 use weir_types::ids::BarrierId;
 use weir_types::transaction::PreparedTransaction;
@@ -60,6 +61,46 @@ pub(crate) trait Output: Send + 'static {
     /// Called when the deadline returned by `due` has passed.
     async fn on_due(&mut self) -> Result<()> {
         Ok(())
+    }
+}
+
+/// An output that sends nothing while its lease has expired.
+pub(crate) struct Leased<O>(pub(crate) WriteLease, pub(crate) O);
+
+#[async_trait]
+impl<O: Output> Output for Leased<O> {
+    type Piece = O::Piece;
+
+    async fn start(&mut self) -> Result<()> {
+        self.1.start().await
+    }
+
+    async fn write(&mut self, piece: O::Piece) -> Result<()> {
+        self.0.acquire().await;
+        self.1.write(piece).await
+    }
+
+    async fn flush(&mut self) -> Result<()> {
+        self.0.acquire().await;
+        self.1.flush().await
+    }
+
+    async fn prepare(&mut self, at: BarrierId) -> Result<Option<String>> {
+        self.0.acquire().await;
+        self.1.prepare(at).await
+    }
+
+    fn committed(&mut self, at: BarrierId) {
+        self.1.committed(at);
+    }
+
+    fn due(&self) -> Option<Instant> {
+        self.1.due()
+    }
+
+    async fn on_due(&mut self) -> Result<()> {
+        self.0.acquire().await;
+        self.1.on_due().await
     }
 }
 

@@ -11,6 +11,11 @@ pub(crate) fn rejected(server: &str, number: &str, is_of_row: bool, message: imp
     Error::invalid(format!("{server} {subject} ({number})")).with_detail(message)
 }
 
+/// Returns whether PostgreSQL has found that a value is not one of its column's type. MySQL converts such values.
+pub fn is_invalid_value(error: &Error) -> bool {
+    error.code == Code::InvalidArgument && error.message.contains("(SQLSTATE 22")
+}
+
 /// Returns whether the values of the rows have caused the error of a write, so that other rows may succeed. A broken
 /// trigger or a damaged table fails for every row.
 pub fn is_caused_by_rows(error: &Error) -> bool {

@@ -89,7 +89,11 @@ impl Batch {
         let Some(first) = batches.first() else {
             return Err(Error::internal("no batches to concatenate"));
         };
-        let rows = concat_batches(first.rows.schema_ref(), batches.iter().map(|batch| &batch.rows))
+        // The delete of another version's row lacks the columns that are new, even if they are NOT NULL.
+        let nullable =
+            |batch: &&Self| batch.rows.schema_ref().fields().iter().filter(|field| field.is_nullable()).count();
+        let schema = batches.iter().rev().max_by_key(nullable).unwrap_or(first).rows.schema_ref();
+        let rows = concat_batches(schema, batches.iter().map(|batch| &batch.rows))
             .map_err(|error| Error::internal("could not concatenate batches").with_detail(error.to_string()))?;
         let ops = batches.iter().any(|batch| batch.ops.is_some()).then(|| {
             let mut ops = Vec::with_capacity(rows.num_rows());

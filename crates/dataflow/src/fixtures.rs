@@ -62,6 +62,7 @@ pub(crate) fn stop_barrier(id: u64, stop: StopMode) -> Barrier {
         stop,
         directory: "/nonexistent".to_owned(),
         base: None,
+        is_catching_up: false,
     }
 }
 

@@ -23,6 +23,7 @@ pub mod sink;
 pub mod source;
 pub mod testing;
 pub mod warnings;
+pub mod write_lease;
 
 pub use operators::{
     asynchronous, calc, group, join, local_aggregate, lookup, over, pattern, portion, rank, ttl, watermark, window,

@@ -20,7 +20,9 @@ use weir_types::{Error, Result};
 use crate::dead_letters::Rejections;
 use crate::delivery::Retractions;
 use crate::element::{Batch, Watermark};
+pub use crate::runtime::undo_log::ObsoleteRows;
 use crate::warnings::SourceWarnings;
+use crate::write_lease::WriteLease;
 
 /// The arguments from which a sink connector is built.
 #[derive(Clone, Debug)]
@@ -31,6 +33,8 @@ pub struct SinkContext {
     pub schema: SchemaRef,
     /// How the input retracts rows.
     pub retractions: Retractions,
+    /// Whether the input consists of inserts, so that no row is a new version of another.
+    pub is_append_only: bool,
     /// The runtime for network and file I/O.
     pub io: tokio::runtime::Handle,
     /// The address of the stream store.
@@ -61,6 +65,10 @@ pub struct SinkContext {
     pub rejections: Option<Rejections>,
     /// The job's other sinks that are committed with this one, if a sink of this connector has an error mode.
     pub peers: Vec<PeerSink>,
+    /// The permission to write, which a sink must hold if its destination cannot fence a replaced attempt.
+    pub lease: WriteLease,
+    /// The rows of a failed attempt that the table may still hold.
+    pub obsolete_rows: ObsoleteRows,
 }
 
 /// Another sink of the job, whose rows can decide whether a destination rejects those of this one.
@@ -195,6 +203,15 @@ pub trait Sink {
     /// # Errors
     /// Returns an error if the sink has failed.
     fn flush(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Called before [`Sink::before_commit`] once the sink has received the results of all input of a failed attempt, or
+    /// will not receive them in this job. The call can be repeated.
+    ///
+    /// # Errors
+    /// Returns an error if the sink has failed.
+    fn end_replay(&mut self) -> Result<()> {
         Ok(())
     }
 

@@ -532,7 +532,10 @@ impl<'a> Comparer<'a> {
                 Some(format!("column {name} changed from {} to {}", old.sql, new.sql))
             }
             Some((_, name)) => Some(format!("column {name} is computed from other values or types")),
-            None => changed_option(table, &before.connector, &spec.connector),
+            None => changed_option(table, &before.connector, &spec.connector).or_else(|| {
+                let column = before.changed_null_handling(&old.schema, spec)?;
+                Some(format!("table {table} treats NULL in column {column} differently"))
+            }),
         }
     }
 }

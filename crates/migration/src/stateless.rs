@@ -11,6 +11,7 @@ use weir_types::function::FunctionId;
 use weir_types::graph::{
     CalcSpec, CallSpec, JobGraph, LookupJoinSpec, Operator, OperatorSpec, Output, ScalarExpr, SourceSpec, UnnestSpec,
 };
+use weir_types::materialized::TableChangelog;
 
 use crate::conditions::Condition;
 use crate::rows::Branch;
@@ -140,7 +141,11 @@ fn lookup(terms: &mut Terms, rows: &mut Branch, spec: &LookupJoinSpec) -> Result
     let shown = connector.shown();
     let address: Vec<_> = connector.kind.descriptor().identity.iter().map(|key| shown.get(key)).collect();
     let definition = (address, significant_options(connector), required_columns(table), &table.pushed_filters);
-    let origin = terms.named(format!("lookup table {} {definition:?}", connector.kind), []);
+    let origin = match TableChangelog::table_of(connector) {
+        // Its stream changes with its columns.
+        Some(name) => terms.named(format!("materialized table {name}"), []),
+        None => terms.named(format!("lookup table {} {definition:?}", connector.kind), []),
+    };
     // No scan of the old version is compared with this one, so the types are part of the terms.
     let columns = scanned_columns(table).into_iter().map(|(label, field)| {
         Value::new(terms.named(format!("{label} {}", field.data_type()), [origin]), field.data_type(), field.name())

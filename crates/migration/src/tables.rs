@@ -7,7 +7,7 @@ use weir_functions::types;
 use weir_sql::UID_ALIAS;
 use weir_types::connector::{OptionEffect, RECORDED_IDENTITY, TableRelation};
 use weir_types::dead_letters::{ERROR_MODE, ErrorMode};
-use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SourceSpec};
+use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SinkSpec, SourceSpec};
 use weir_types::ids::OperatorUid;
 use weir_types::migration::JOB_PARAMETERS;
 use weir_types::output::DELIVERY_GUARANTEE;
@@ -230,9 +230,11 @@ pub fn without_secrets(graph: &JobGraph) -> JobGraph {
         let significant = significant_options(table);
         let identity = table.kind.descriptor().identity;
         // The guarantee tells a cluster that imports the job whether a restore could repeat committed output.
-        // The error mode tells whether the state can lack rows that have failed.
+        // The error mode and the dropped NULLs tell whether state and output can lack rows that have failed.
         let is_kept = |key: &&str| {
-            significant.contains_key(key) || identity.contains(key) || [DELIVERY_GUARANTEE, ERROR_MODE].contains(key)
+            significant.contains_key(key)
+                || identity.contains(key)
+                || [DELIVERY_GUARANTEE, ERROR_MODE, SinkSpec::DROPPED_NULLS].contains(key)
         };
         let kept = table.shown().into_iter().filter(|(key, _)| is_kept(key));
         table.options = kept.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();

@@ -10,6 +10,7 @@
 //! - No read is older than one that ended before its session began, on any server.
 //! - Jobs and JobManagers never wait for this process, and a query can exhaust only this process's memory.
 
+mod changelog;
 mod error;
 mod leader;
 mod postgres;

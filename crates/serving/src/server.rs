@@ -26,10 +26,10 @@ use weir_types::{Error, Result};
 
 use crate::error::StatementResult;
 use crate::leader::{LeaderClient, Login};
-use crate::postgres;
 use crate::replica::{Replica, RunStore};
 use crate::settings::{SETTINGS_VARIABLE, ServerSettings};
 use crate::sql::{Engine, Read, Rows, Scope, syntax};
+use crate::{changelog, postgres};
 
 const PROGRAM: Program = Program { name: "weir-query-server", env_prefix: "WEIR_JOBMANAGER_", snapshot_events_max: 1 };
 /// The stack of every thread. It fits the deepest expression that a statement may have.
@@ -159,6 +159,16 @@ impl QueryServer for Service {
             .chain(stream::iter([Ok(Event::Done(Default::default()))]));
         let replies = events.map_ok(|event| client::ExecuteReply { event: Some(event) });
         Ok(Response::new(replies.map_err(|failure| to_status(&failure.error)).boxed()))
+    }
+
+    type ReadChangelogStream = BoxStream<'static, Result<pb::ChangelogRecords, Status>>;
+
+    async fn read_changelog(
+        &self,
+        request: Request<pb::ChangelogRequest>,
+    ) -> Result<Response<Self::ReadChangelogStream>, Status> {
+        let replies = changelog::read(&self.engine, request.into_inner()).await.map_err(|error| to_status(&error))?;
+        Ok(Response::new(replies.map_err(|error| to_status(&error)).boxed()))
     }
 }
 

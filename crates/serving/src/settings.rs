@@ -34,7 +34,7 @@ impl Default for PostgresConfig {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TablesConfig {
-    /// The memory of the query server. Sorts, joins and aggregations share half of it.
+    /// The memory of the query server. Sorts, joins and aggregations share a quarter of it.
     pub memory_bytes_max: ByteSize,
     /// The total size of the temporary files of queries.
     pub spill_bytes_max: ByteSize,

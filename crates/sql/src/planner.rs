@@ -68,6 +68,8 @@ pub struct PlanContext {
     pub catalogue: Vec<Declaration>,
     /// The materialized tables of the namespace.
     pub materialized_tables: Vec<MaterializedTable>,
+    /// The beginning of the names of the streams through which jobs read them.
+    pub changelog_prefix: String,
     /// The state of the SQL shell session, if the script is a statement from the shell.
     pub session: Option<Session>,
     /// The name under which a client fetches a query's rows. If `None`, the TaskManagers print the rows.

@@ -25,6 +25,10 @@ pub(crate) use functions::{FunctionSettings, JARS};
 /// those whose database logs no old rows.
 pub const UPSERT_TABLES: &str = "table.exec.source.upsert-tables";
 
+/// The option that lists the CDC tables whose primary key is ignored. The JobManager adds those whose database checks the
+/// key only at the end of a statement, so that two rows can have it meanwhile.
+pub const KEYLESS_TABLES: &str = "table.exec.source.keyless-tables";
+
 /// The effective settings, and the warnings about them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Settings {
@@ -56,6 +60,8 @@ pub(crate) struct Settings {
     pub(crate) deduplicates_changes: bool,
     /// See [`UPSERT_TABLES`].
     pub(crate) upsert_tables: Vec<String>,
+    /// See [`KEYLESS_TABLES`].
+    pub(crate) keyless_tables: Vec<String>,
     /// Whether window aggregates emit their results while the windows are open.
     fires_early: bool,
     /// See [`WORKING_DIRECTORY`].
@@ -208,6 +214,10 @@ const TEXTS: &[TextKey] = &[
     }),
     (UPSERT_TABLES, "names of tables, separated by semicolons", |settings, value| {
         settings.upsert_tables = value.split(';').map(str::to_owned).collect();
+        Some(())
+    }),
+    (KEYLESS_TABLES, "names of tables, separated by semicolons", |settings, value| {
+        settings.keyless_tables = value.split(';').map(str::to_owned).collect();
         Some(())
     }),
     ("table.exec.emit.early-fire.enabled", "'true' or 'false'", |settings, value| {

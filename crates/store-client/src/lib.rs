@@ -42,6 +42,7 @@ mod json;
 mod producer;
 mod reader;
 mod resumable;
+pub mod table_records;
 mod transactions;
 pub mod wire;
 

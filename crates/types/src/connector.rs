@@ -92,6 +92,11 @@ pub trait Connector: Send + Sync {
         Ok(SplitPosition { context, ..SplitPosition::new(split.split.clone(), 0, split.end) })
     }
 
+    /// Returns whether a new job that captures the changes of a table first copies its rows.
+    fn copies_rows(&self, _table: &ConnectorSpec) -> bool {
+        false
+    }
+
     /// Returns whether a source with [`Replay::CurrentRows`] has copied all rows of a split.
     fn is_copied(&self, split: &SplitPosition) -> bool {
         split.finished

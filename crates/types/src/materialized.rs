@@ -3,11 +3,14 @@
 //! A table has no declaration of its own. The graph of its job defines it, so it is created, altered and restored in
 //! the same log entry as that graph.
 
-use arrow_schema::SchemaRef;
+use std::sync::Arc;
+
+use arrow_schema::{Schema, SchemaRef};
 use serde::{Deserialize, Serialize};
 
-use crate::graph::{JobGraph, Operator, OperatorSpec, SinkSpec};
+use crate::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SinkSpec, SourceSpec};
 use crate::ids::{JobId, OperatorUid, SnapshotId};
+use crate::stream::StreamName;
 use crate::update::ShadowRole;
 
 /// The checkpoint interval of a job whose tables specify no freshness.
@@ -113,4 +116,83 @@ pub struct TableSnapshot {
     pub directory: String,
     /// The id that the manifest must have, if the snapshot is in the catalogue.
     pub id: Option<SnapshotId>,
+}
+
+/// The hidden column of a [`TableChangelog`] that has the key of each record. It identifies a row even if its key has a
+/// NULL, or if the table has no key.
+pub const RECORD_KEY_COLUMN: &str = "$key";
+
+/// The compacted stream through which jobs read a materialized table. The leading JobManager keeps it equal to the table.
+///
+/// Its columns and its key are those that the table had when the readers were planned. It has no record of its own in
+/// the replicated log: it exists while the graph of a job reads it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct TableChangelog {
+    /// The stream. Its scope is the table's namespace.
+    pub stream: StreamName,
+    /// The table's name.
+    pub table: String,
+    /// The table's columns, all of them nullable.
+    pub schema: SchemaRef,
+    /// The table's key.
+    pub layout: RowLayout,
+}
+
+impl TableChangelog {
+    const TABLE: &str = "$materialized-table";
+    const KEY: &str = "$materialized-key";
+
+    /// Marks the definition of a stream as the changelog of `table`.
+    pub fn mark(stream: &mut ConnectorSpec, table: &MaterializedTable) {
+        stream.options.insert(Self::TABLE.to_owned(), table.name.clone());
+        if let RowLayout::Keyed(key) = &table.layout {
+            stream.options.insert(Self::KEY.to_owned(), key.iter().map(|column| format!("{column};")).collect());
+        }
+    }
+
+    /// Returns the materialized table whose changelog a stream is.
+    pub fn table_of(stream: &ConnectorSpec) -> Option<&str> {
+        stream.text(Self::TABLE)
+    }
+
+    /// Returns the changelog that a scan reads. Such a scan has the table's columns, [`RECORD_KEY_COLUMN`] and the mark of
+    /// deletes.
+    pub fn of(scan: &SourceSpec) -> Option<Self> {
+        let table = Self::table_of(&scan.connector)?.to_owned();
+        let fields = scan.scan_schema.fields();
+        let fields = fields.get(..fields.len().checked_sub(2)?)?;
+        let column = |text: &str| text.parse().ok().filter(|column| *column < fields.len());
+        let layout = match scan.connector.text(Self::KEY) {
+            Some(key) => RowLayout::Keyed(key.split_terminator(';').map(column).collect::<Option<_>>()?),
+            None => RowLayout::Counted,
+        };
+        let stream = scan.connector.text("stream")?.parse().ok()?;
+        Some(Self { stream, table, schema: Arc::new(Schema::new(fields.to_vec())), layout })
+    }
+
+    /// Returns the changelogs that a job reads, each with whether the job needs all rows before it starts.
+    pub fn all(graph: &JobGraph) -> impl Iterator<Item = (Self, bool)> {
+        graph.operators.iter().filter_map(|operator| match &operator.spec {
+            OperatorSpec::Source(scan) => Some((Self::of(scan)?, scan.connector.kind.is_bounded(&scan.connector))),
+            OperatorSpec::LookupJoin(join) => Some((Self::of(&join.table)?, true)),
+            _ => None,
+        })
+    }
+
+    /// Returns the place of each column in a later definition of the table, or `None` if its rows do not fit.
+    pub fn columns_in(&self, table: &MaterializedTable) -> Option<Vec<usize>> {
+        let place = |field: &arrow_schema::FieldRef| {
+            let (place, found) = table.schema.column_with_name(field.name())?;
+            (found.data_type() == field.data_type()).then_some(place)
+        };
+        let places: Vec<usize> = self.schema.fields().iter().map(place).collect::<Option<_>>()?;
+        let has_same_key = match (&self.layout, &table.layout) {
+            (RowLayout::Keyed(own), RowLayout::Keyed(key)) => {
+                own.len() == key.len() && own.iter().all(|column| key.contains(&places[*column]))
+            }
+            (RowLayout::Counted, RowLayout::Counted) => places.len() == table.schema.fields().len(),
+            _ => false,
+        };
+        has_same_key.then_some(places)
+    }
 }

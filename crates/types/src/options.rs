@@ -7,6 +7,7 @@ use crate::connector::{Format, OptionKind, OptionSpec};
 use crate::connector::{MASK, has_url_credentials};
 use crate::error::{Error, Result};
 use crate::graph::ConnectorSpec;
+use crate::materialized::TableChangelog;
 use crate::units;
 
 impl OptionSpec {
@@ -74,7 +75,9 @@ impl ConnectorSpec {
     pub fn prunes_columns(&self) -> bool {
         let descriptor = self.kind.descriptor();
         let of_keys = self.text("key.format").and_then(|name| descriptor.format(name));
-        descriptor.projection_push_down && !self.format().into_iter().chain(of_keys).any(|format| format.is_positional)
+        descriptor.projection_push_down
+            && TableChangelog::table_of(self).is_none()
+            && !self.format().into_iter().chain(of_keys).any(|format| format.is_positional)
     }
 
     /// Returns whether a JSON record must contain every column.

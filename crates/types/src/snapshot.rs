@@ -141,6 +141,9 @@ pub struct Barrier {
     /// This also notifies subtasks that the base has completed, and that the checkpoints between it and this barrier
     /// have not.
     pub base: Option<SnapshotId>,
+    /// Whether a source before this point has not yet caught up with the input that existed when its attempt began. The
+    /// subtasks set it.
+    pub is_catching_up: bool,
 }
 
 impl Barrier {

@@ -19,12 +19,14 @@ use super::Leader;
 use super::context::{Context, Services};
 use super::store_quotas::StoreQuotas;
 use crate::access::Authorizer;
+use crate::changelogs::Changelogs;
 use crate::cluster::metadata::{Machine, propose};
 use crate::config::Config;
 use crate::event::Event;
 use crate::inputs::InputMonitor;
 use crate::inputs::slots::SlotReservations;
 use crate::planning::Planner;
+use crate::query_server::QueryServer;
 use crate::schedule;
 use crate::snapshots::{moved, storage};
 
@@ -42,7 +44,7 @@ impl Leader {
         node: Node<Machine>,
         store: StoreClient,
         events: mpsc::Sender<Event>,
-        (planner, authorizer): (Planner, Authorizer),
+        (planner, authorizer, query_server): (Planner, Authorizer, QueryServer),
         leadership: Shutdown,
     ) -> Result<Self> {
         let (checkpoint_root, savepoint_root) = config.snapshot_roots()?;
@@ -75,6 +77,7 @@ impl Leader {
         let core = Core::new(core, cluster.clone(), term, uuid::Uuid::new_v4().as_u128());
         let inputs = InputMonitor::new(node.clone(), store.clone());
         let input_interval = std::time::Duration::from_millis(config.snapshots.input_check_interval_ms);
+        let changelogs = Changelogs::new(node.clone(), store.clone(), query_server);
         let services = Services {
             config,
             checkpoint_root,
@@ -85,7 +88,7 @@ impl Leader {
             store,
             store_quotas: store_quotas.clone(),
             inputs: inputs.clone(),
-            planner: planner.with_slots(SlotReservations::new(events.clone())),
+            planner: planner.for_leader(SlotReservations::new(events.clone()), changelogs.clone()),
             authorizer,
             events,
             leadership,
@@ -99,6 +102,10 @@ impl Leader {
         });
         leader.cx.work(async move {
             inputs.run(input_interval).await;
+            None::<Event>
+        });
+        leader.cx.work(async move {
+            changelogs.run().await;
             None::<Event>
         });
         leader.sessions.remember_hosts(&leader.cx);

@@ -157,6 +157,7 @@ impl Planner {
             scope.check_groups(&self.store, &script.graph).await?;
             home = home.or(self.store.identity().await?);
         }
+        self.prepare_changelogs(&job.namespace, &script.graph, Some(&job.id)).await?;
         let store = &self.store.only(home.as_ref())?;
         let addresses = Box::pin(self.adopt_addresses(store, &mut order.job, &script.graph)).await;
         let renews_logins = Box::pin(identities::renew_logins(store, &mut order.job.graph, &script.graph)).await;
@@ -203,6 +204,7 @@ impl Planner {
         recipe.savepoint_lifetime_ms = Some(lifetime_ms);
         warnings.extend(retention_warning(store, job, lifetime_ms));
         warnings.extend(partial_warnings(&new.graph, &recipe.output));
+        warnings.extend(self.node.read(|machine| machine.0.stalled_reader_warnings(job, &new.graph)));
         warnings.extend(combined.as_ref().and_then(|combined| dead_letter_warning(&combined.graph, job)));
         warnings.extend(self.sampler.missing_columns(&new.graph).await);
         let plan = UpdatePlan {

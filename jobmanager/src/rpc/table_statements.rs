@@ -225,6 +225,16 @@ impl Statements {
                 let checked = context.caller.check_role(Role::Developer, &namespace);
                 let checked = checked.and_then(|()| context.caller.check_own(&subject.target, Some(&holder.owner)));
                 self.authorizer.audit_denial(context, &subject, checked).await?;
+                let reader = |Machine(state): &Machine| {
+                    state.reader_of_table(&namespace, &table).map(|reader| format!("{} ({})", reader.id, reader.name))
+                };
+                if let Some(reader) = self.node.read(reader) {
+                    return Err(Error::new(
+                        Code::FailedPrecondition,
+                        format!("job {reader} reads materialized table {table}"),
+                    )
+                    .with_hint("Drop its tables or cancel it first."));
+                }
                 if holder.other_outputs.is_empty() {
                     self.drop_job(context, subject, &holder, request).await?;
                 } else {

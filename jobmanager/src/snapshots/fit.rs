@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use weir_functions::types;
-use weir_sql::{AGGREGATE_STATE, Joins, LEGACY_TYPES, Planned};
+use weir_sql::{AGGREGATE_STATE, Joins, KEYLESS_TABLES, LEGACY_TYPES, Planned};
 use weir_state::schema::kept_tables;
 use weir_types::Result;
 use weir_types::function::FunctionKind;
@@ -32,6 +32,8 @@ pub(crate) struct EarlierRule {
 }
 
 const NARROW_DECIMALS: EarlierRule = EarlierRule { key: LEGACY_TYPES, value: "true", kept: "the narrower decimals" };
+
+const DEFERRABLE_KEYS: EarlierRule = EarlierRule { key: KEYLESS_TABLES, value: "", kept: "the primary keys" };
 
 /// User-defined aggregates never merge accumulators, and store their arguments for `DISTINCT` and for all or most frames.
 pub(crate) const AGGREGATE_RULES: [EarlierRule; 2] = [
@@ -78,7 +80,9 @@ pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
     let joins = &joins[..if fresh.0.keeps_joins { joins.len() } else { 1 }];
     let mut rule_sets: Vec<Vec<EarlierRule>> = vec![Vec::new()];
     let rules = std::iter::once(NARROW_DECIMALS).chain(AGGREGATE_RULES);
-    for rule in rules.filter(|rule| rule.is_candidate(&fresh.1, &is_chosen)) {
+    // Unlike the other options, this one is set by the JobManager.
+    let keys = is_chosen(KEYLESS_TABLES).then_some(DEFERRABLE_KEYS);
+    for rule in rules.filter(|rule| rule.is_candidate(&fresh.1, &is_chosen)).chain(keys) {
         let compatible = rule_sets.iter().filter(|rules| rules.iter().all(|other| other.key != rule.key));
         let with_rule: Vec<_> = compatible.map(|rules| [rules.as_slice(), &[rule]].concat()).collect();
         rule_sets.extend(with_rule);

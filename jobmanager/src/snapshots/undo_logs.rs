@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use weir_coordination::metadata::{JobRecord, State};
 use weir_types::Result;
-use weir_types::graph::OperatorSpec;
-use weir_types::ids::JobId;
+use weir_types::graph::{JobGraph, Operator, OperatorSpec, UndoLogging};
+use weir_types::ids::{JobId, SnapshotId};
 use weir_types::job::JobState;
 use weir_types::location::Location;
 use weir_types::snapshot::{SnapshotKind, SnapshotState, UNDO_FILE};
@@ -50,6 +50,29 @@ fn is_superseded(state: &State, job: &JobId) -> bool {
             || matches!(successor.state, JobState::Finished | JobState::Cancelled)
             || is_superseded(state, &successor.id)
     })
+}
+
+/// Returns a warning for each sink of a new job that can keep rows which a job wrote after the restored snapshot. The
+/// undo log of that period no longer exists.
+pub(crate) fn later_rows_warnings(state: &State, snapshot: &SnapshotId, graph: &JobGraph) -> Vec<String> {
+    let Some(entry) = state.snapshots.get(snapshot) else { return Vec::new() };
+    let has_run_on = |job: &&JobRecord| match job.id == entry.job {
+        true => job.state != JobState::Stopped || job.last_barrier != entry.barrier,
+        false => job.restore.as_ref().is_some_and(|restore| restore.snapshot.as_ref() == Some(snapshot)),
+    };
+    let written: BTreeSet<String> = (state.jobs.values().filter(has_run_on))
+        .flat_map(|job| job.graph.operators.iter().filter_map(Operator::undo_log_name))
+        .collect();
+    let sinks = graph.operators.iter().filter(|sink| graph.undo_logging(sink) == Some(UndoLogging::Always));
+    let sinks = sinks.filter(|sink| sink.undo_log_name().is_some_and(|name| written.contains(&name)));
+    let warning = |sink: &Operator| {
+        format!(
+            "{} can keep obsolete rows that were written after the snapshot; for a CDC job, `weir resync JOB --prune` \
+             removes them, and `weir resume` continues from the newest snapshot instead",
+            sink.name
+        )
+    };
+    sinks.map(warning).collect()
 }
 
 /// Returns the deletion of a job's undo logs, if they are obsolete.

@@ -354,7 +354,7 @@ impl TryFrom<pb::FinishAttempt> for FinishAttempt {
 impl From<&Barrier> for pb::Barrier {
     fn from(barrier: &Barrier) -> Self {
         use pb::barrier::Stop;
-        let Barrier { id, snapshot, kind, triggered_at_ms, stop, directory, base } = barrier;
+        let Barrier { id, snapshot, kind, triggered_at_ms, stop, directory, base, is_catching_up } = barrier;
         let stop = match stop {
             StopMode::Continue => Stop::Continue,
             StopMode::Suspend => Stop::Suspend,
@@ -366,6 +366,7 @@ impl From<&Barrier> for pb::Barrier {
             savepoint: *kind == SnapshotKind::Savepoint,
             triggered_at_ms: *triggered_at_ms,
             stop: stop.into(),
+            catching_up: *is_catching_up,
             directory: directory.clone(),
             base: base.as_ref().map(ToString::to_string).unwrap_or_default(),
         }
@@ -377,7 +378,7 @@ impl TryFrom<pb::Barrier> for Barrier {
 
     fn try_from(barrier: pb::Barrier) -> Result<Self> {
         use pb::barrier::Stop;
-        let pb::Barrier { id, snapshot, savepoint, triggered_at_ms, stop, directory, base } = barrier;
+        let pb::Barrier { id, snapshot, savepoint, triggered_at_ms, stop, directory, base, catching_up } = barrier;
         let stop = match Stop::try_from(stop) {
             Ok(Stop::Continue) => StopMode::Continue,
             Ok(Stop::Suspend) => StopMode::Suspend,
@@ -386,6 +387,7 @@ impl TryFrom<pb::Barrier> for Barrier {
         };
         Ok(Self {
             id: BarrierId(id),
+            is_catching_up: catching_up,
             snapshot: SnapshotId::new(snapshot)?,
             kind: if savepoint { SnapshotKind::Savepoint } else { SnapshotKind::Checkpoint },
             triggered_at_ms,

@@ -16,6 +16,7 @@ use weir_dataflow::memory::MemoryBudget;
 use weir_dataflow::metrics::SubtaskMetrics;
 use weir_dataflow::plan::{Endpoint, Peer, SubtaskPlan, plan_subtasks};
 use weir_dataflow::subtask::{Control, Outcome, Subtask, SubtaskContext, SubtaskEvent};
+use weir_dataflow::write_lease::WriteLease;
 use weir_functions::user::FunctionRuntime;
 use weir_state::LocalCopies;
 use weir_types::debloat::DebloatTarget;
@@ -50,6 +51,8 @@ pub(crate) enum TaskEvent {
 
 /// The TaskManager's resources for running attempts.
 pub(crate) struct Host {
+    /// The lease under which the sinks write.
+    pub(crate) write_lease: WriteLease,
     /// The id of this TaskManager.
     pub(crate) id: TaskManagerId,
     /// The compute threads.
@@ -115,6 +118,7 @@ impl Host {
         running: &BTreeSet<SubtaskKey>,
     ) -> Result<BTreeMap<SubtaskId, Launched>> {
         let mut plans = plan_subtasks(deployment, &self.id)?;
+        plans.iter_mut().for_each(|plan| plan.write_lease = self.write_lease.clone());
         plans.retain(|plan| !running.contains(&(plan.id.chain, plan.id.index)));
         if let Some(plan) = plans.iter().find(|plan| plan.slot as usize >= self.slots.count()) {
             let count = self.slots.count();

@@ -36,7 +36,16 @@ const MAY_LINK: [(&str, &[&str]); 39] = [
     ("weir-inspect", &["weir-types", "weir-functions", "weir-state"]),
     (
         "weir-serving",
-        &["weir-types", "weir-inspect", "weir-net", "weir-proto", "weir-service", "weir-state", "weir-storage"],
+        &[
+            "weir-types",
+            "weir-inspect",
+            "weir-net",
+            "weir-proto",
+            "weir-service",
+            "weir-state",
+            "weir-storage",
+            "weir-store-client",
+        ],
     ),
     ("weir-views", &["weir-types", "weir-proto", "weir-state"]),
     ("weir-dataflow", &["weir-types", "weir-functions", "weir-state"]),
@@ -184,7 +193,7 @@ const PURE: [&str; 3] = ["weir-types", "weir-connector-kinds", "weir-coordinatio
 
 /// The paths that may use wire types (`pb` of weir-proto): the process boundaries, where messages are sent and
 /// received. All other code uses domain types. Tests are exempt, because they act as the peer.
-const EDGES: [&str; 24] = [
+const EDGES: [&str; 25] = [
     // Clients of a cluster.
     "benches/src/",
     "cli/src/",
@@ -211,6 +220,7 @@ const EDGES: [&str; 24] = [
     "jobmanager/src/planning/updates.rs",
     // A JobManager and its query server.
     "jobmanager/src/query_server.rs",
+    "crates/serving/src/changelog.rs",
     "crates/serving/src/leader.rs",
     "crates/serving/src/server.rs",
     // The simulated JobManager encodes its messages to measure their cost.

@@ -37,7 +37,8 @@ impl InsertNotices {
             let Some(name) = directory.names(PREFIX)?.pop() else { return Ok(()) };
             let file = directory.file(&name);
             Err(Error::unavailable(format!("another job is committing an insert into {directory}")).with_hint(format!(
-                "The name of {file} has the id of that job. If its cluster no longer exists, delete the file."
+                "The name of {file} has the id of that job, and `weir job show` shows why its commit fails. Its commit \
+                 is retried until it is repaired, even after a cancellation. If its cluster no longer exists, delete the file."
             )))
         })
     }

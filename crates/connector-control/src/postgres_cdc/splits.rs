@@ -45,6 +45,30 @@ impl SplitEnumerator for PostgresCdc {
     async fn needs_upserts(&self, scan: &SourceSpec) -> bool {
         tokio::time::timeout(IDENTITY_TIMEOUT, needs_upserts(scan)).await == Ok(Ok(true))
     }
+
+    async fn has_deferrable_key(&self, scan: &SourceSpec) -> bool {
+        tokio::time::timeout(IDENTITY_TIMEOUT, has_deferrable_key(scan)).await == Ok(Ok(true))
+    }
+}
+
+async fn has_deferrable_key(scan: &SourceSpec) -> Result<bool> {
+    let table = &scan.connector;
+    if table.is_upsert() || declared_key(table).is_empty() {
+        return Ok(false);
+    }
+    let client = connect(table).await?;
+    for relation in catalog::relations(&client, scan, &matching_tables(&client, table).await?).await? {
+        if is_key_deferrable(&client, &relation).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+async fn is_key_deferrable(client: &Connection, relation: &SourceRelation) -> Result<bool> {
+    let oid = relation.oid;
+    let sql = format!("SELECT conname FROM pg_constraint WHERE conrelid = {oid} AND contype = 'p' AND condeferrable");
+    Ok(!strings(client, &sql).await?.is_empty())
 }
 
 async fn needs_upserts(scan: &SourceSpec) -> Result<bool> {
@@ -220,8 +244,7 @@ async fn inheritance_warnings(client: &Connection, oids: &[u32]) -> Result<Vec<S
 }
 
 async fn relation_warnings(client: &Connection, spec: &SourceSpec, relation: &SourceRelation) -> Result<Vec<String>> {
-    let SourceRelation { oid, description, .. } = relation;
-    let name = &description.name;
+    let name = &relation.description.name;
     let mut warnings = Vec::new();
     if relation.is_partitioned {
         warnings.push(format!(
@@ -229,8 +252,7 @@ async fn relation_warnings(client: &Connection, spec: &SourceSpec, relation: &So
              so the table must then be copied again"
         ));
     }
-    let sql = format!("SELECT conname FROM pg_constraint WHERE conrelid = {oid} AND contype = 'p' AND condeferrable");
-    if !declared_key(&spec.connector).is_empty() && !strings(client, &sql).await?.is_empty() {
+    if !declared_key(&spec.connector).is_empty() && is_key_deferrable(client, relation).await? {
         warnings.push(format!(
             "the primary key of table {name} is deferrable; declare no PRIMARY KEY if transactions swap keys"
         ));

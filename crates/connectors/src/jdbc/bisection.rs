@@ -1,7 +1,7 @@
 //! Finds the rows of a batch that the database rejects, by writing ever smaller parts of it in their order.
 
 use weir_connector_control::jdbc::target::Target;
-use weir_database_client::is_caused_by_rows;
+use weir_database_client::{is_caused_by_rows, is_invalid_value};
 use weir_dataflow::dead_letters::{self, DeadLetter};
 use weir_dataflow::element::{Batch, RowOp};
 use weir_dataflow::sink::SinkContext;
@@ -47,6 +47,12 @@ impl Bisection {
             self.parts.push(part.clone());
             return Ok(());
         }
+        // The table cannot hold a row with such a key. An undo log has its delete if the failed attempt tried to write it.
+        let deletes = part.ops.as_ref().map_or(0, |ops| ops.iter().filter(|op| **op == RowOp::Delete as u8).count());
+        if context.rejections.is_none() && deletes > 0 && result.as_ref().is_err_and(is_invalid_value) {
+            self.divide(part);
+            return Ok(());
+        }
         let (error, rejections) = match (result, &context.rejections) {
             (Ok(()), None) => return Ok(()),
             (Ok(()), Some(rejections)) => return rejections.record(part.len(), Vec::new()),
@@ -59,13 +65,16 @@ impl Bisection {
             let description = link.run(&mut DescribeRequest(&context.spec.connector)).await?;
             Target::new(&description, &context.spec, &context.schema)?;
         }
-        match middle(part) {
-            Some(middle) => {
-                self.parts.extend([part.slice(middle, part.len() - middle), part.slice(0, middle)]);
-                Ok(())
-            }
-            None => rejections.record(0, vec![DeadLetter::of_rejected_row(error, part, part.len().saturating_sub(1))]),
+        if self.divide(part) {
+            return Ok(());
         }
+        rejections.record(0, vec![DeadLetter::of_rejected_row(error, part, part.len().saturating_sub(1))])
+    }
+
+    /// Queues the halves of a part. Returns `false` if it is one change.
+    fn divide(&mut self, part: &Batch) -> bool {
+        let halves = middle(part).map(|middle| [part.slice(middle, part.len() - middle), part.slice(0, middle)]);
+        halves.map(|halves| self.parts.extend(halves)).is_some()
     }
 }
 

@@ -11,7 +11,7 @@ use weir_types::{Code, Error, Result};
 use super::bisection::Bisection;
 use super::changes::Method;
 use super::column_types::ColumnTypes;
-use super::link::{Link, Transaction};
+use super::link::{LeasedTransaction, Link, Transaction};
 use crate::deferred_deletes::DeferredDeletes;
 
 pub(super) struct DirectWriter {
@@ -75,12 +75,11 @@ impl DirectWriter {
         if batch.is_empty() {
             return Ok(());
         }
-        let transaction =
-            |method: Method| method.statements(&self.target, batch, OtherSpelling::Reject).map(Transaction::new);
-        let first = link.run(&mut transaction(Method::Bulk)?).await;
+        let statements = |method: Method| method.statements(&self.target, batch, OtherSpelling::Reject);
+        let first = self.commit(link, &statements(Method::Bulk)?).await;
         if is_conflict(&first) {
             for method in Method::fallbacks(&self.target) {
-                let result = link.run(&mut transaction(method)?).await;
+                let result = self.commit(link, &statements(method)?).await;
                 if !is_conflict(&result) {
                     return result;
                 }
@@ -89,8 +88,24 @@ impl DirectWriter {
         first
     }
 
+    async fn commit(&self, link: &mut Link, statements: &[String]) -> Result<()> {
+        let lease = &self.context.lease;
+        loop {
+            lease.acquire().await;
+            if link.run(&mut LeasedTransaction { statements, lease }).await? {
+                return Ok(());
+            }
+        }
+    }
+
     /// Handles a conflict that no order of the changes avoids.
     async fn resolve(&self, link: &mut Link, batch: &Batch, conflict: Error) -> Result<()> {
+        if self.context.obsolete_rows.report_conflict().await {
+            let message = format!("a row conflicts with a unique key of database table {}", self.target.name);
+            return Err(Error::unavailable(message).with_detail(conflict.message).with_hint(
+                "A row of the failed attempt may hold the value. The next attempt removes such rows first.",
+            ));
+        }
         if !self.target.key_columns().into_iter().any(spelling::has_spellings) {
             return Err(self.explain(conflict));
         }
@@ -99,8 +114,10 @@ impl DirectWriter {
         let SinkContext { retractions, parallelism, attempt, spec, warnings, .. } = &self.context;
         let is_certain = *retractions == Retractions::None || (*parallelism == 1 && *attempt == 1);
         let statements = Method::Unreduced.statements(&self.target, batch, OtherSpelling::Replace)?;
-        let mut transaction = if is_certain { Transaction::trial(statements) } else { Transaction::new(statements) };
-        let result = link.run(&mut transaction).await;
+        let result = match is_certain {
+            true => link.run(&mut Transaction::trial(statements)).await,
+            false => self.commit(link, &statements).await,
+        };
         if is_conflict(&result) {
             return Err(self.explain(conflict));
         }
@@ -119,7 +136,8 @@ impl DirectWriter {
     fn explain(&self, conflict: Error) -> Error {
         let is_keyed = !self.target.key.is_empty();
         let hint = if is_keyed {
-            "Rows are replaced only by the declared PRIMARY KEY. Correct the data, or drop the other unique key."
+            "Rows are replaced only by the declared PRIMARY KEY. Correct the data, or drop the other unique key. If a CDC \
+             job has repeated old changes after a restart, run `weir resync JOB`."
         } else {
             "Declare a PRIMARY KEY to update existing rows, or remove the duplicates in the query."
         };

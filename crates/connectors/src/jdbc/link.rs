@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use weir_connector_kinds::jdbc::{RETRY_TIMEOUT, STATEMENT_TIMEOUT};
 use weir_database_client::{ConnectionSettings, Session, TableDescription};
 use weir_dataflow::warnings::SourceWarnings;
+use weir_dataflow::write_lease::WriteLease;
 use weir_net::outbound::jittered;
 use weir_types::backoff::Backoff;
 use weir_types::graph::ConnectorSpec;
@@ -76,6 +77,28 @@ impl Request for Transaction {
             session.execute(statement).await?;
         }
         session.execute(self.end).await
+    }
+}
+
+/// Runs statements in one transaction, which is committed only if the lease is still held afterwards. The statements
+/// have locked their rows by then, so the writes of a later attempt follow the commit.
+pub(super) struct LeasedTransaction<'a> {
+    pub(super) statements: &'a [String],
+    pub(super) lease: &'a WriteLease,
+}
+
+#[async_trait]
+impl Request for LeasedTransaction<'_> {
+    /// Whether the transaction was committed.
+    type Response = bool;
+
+    async fn send(&mut self, session: &mut Session) -> Result<bool> {
+        session.execute("BEGIN").await?;
+        for statement in self.statements {
+            session.execute(statement).await?;
+        }
+        let is_held = self.lease.is_held();
+        session.execute(if is_held { "COMMIT" } else { "ROLLBACK" }).await.map(|()| is_held)
     }
 }
 

@@ -38,7 +38,7 @@ use super::transactions::Transactions;
 use super::upsert_buffer::UpsertBuffer;
 use crate::changes::{ChangeEncoding, Upserts};
 use crate::format::{self, Encode, Records, json_lines};
-use crate::writer::{Output, Writer};
+use crate::writer::{Leased, Output, Writer};
 
 /// The number of records that are passed to the producer at once.
 pub(super) const RUN_RECORDS: usize = 256;
@@ -131,7 +131,7 @@ impl KafkaSink {
             topic: metadata("topic").filter(|_| output.to.topics.only().is_none()),
             time: metadata("timestamp"),
             headers: metadata("headers"),
-            writer: Writer::new(&context.io, context.debloat, output),
+            writer: Writer::new(&context.io, context.debloat, Leased(context.lease.clone(), output)),
         })
     }
 

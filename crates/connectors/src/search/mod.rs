@@ -25,7 +25,7 @@ use self::bulk::BulkOutput;
 use self::names::NameTemplate;
 use crate::Runtime;
 use crate::format::{self, Encode, Records};
-use crate::writer::Writer;
+use crate::writer::{Leased, Writer};
 
 /// The servers' limit for a document id. They reject a whole request that has a longer or an empty one.
 const ID_BYTES_MAX: usize = 512;
@@ -52,7 +52,11 @@ impl Runtime for Search {
             type_member,
             conflict_member,
             encoder: format::encoder(table, &context.schema, &context.io)?,
-            writer: Writer::new(&context.io, context.debloat, BulkOutput::new(context, pending.clone())?),
+            writer: Writer::new(
+                &context.io,
+                context.debloat,
+                Leased(context.lease.clone(), BulkOutput::new(context, pending.clone())?),
+            ),
             pending,
             rejections: context.rejections.clone(),
         }))

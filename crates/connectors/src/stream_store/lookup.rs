@@ -15,10 +15,18 @@ use crate::lookup::{Reader, Sender, load};
 pub(super) async fn follow(context: &LookupContext, sender: &Sender) -> Result<()> {
     let name = stream(&context.spec.table.connector)?;
     let client = StoreClient::of(&context.store_address)?;
-    let info = Retry::default().run(|| client.describe_stream(&name)).await?;
+    let describe = async || Retry::default().run(|| client.describe_stream(&name)).await;
     let split = |from: Offset, info: &PartitionInfo, end| splits::stream_partition(info.partition, from, end);
-    let until_now = info.partitions.iter().map(|info| split(info.head, info, Some(info.stable_end))).collect();
-    let index = load(context, until_now).await?;
+    let (info, index) = loop {
+        let info = describe().await?;
+        let until_now = info.partitions.iter().map(|info| split(info.head, info, Some(info.stable_end))).collect();
+        let index = load(context, until_now).await?;
+        // No pin protects this read, so compaction may have replaced a row by one that lies beyond its end.
+        let is_whole = |(old, new): (&PartitionInfo, &PartitionInfo)| new.compacted_before <= old.stable_end;
+        if !info.options.retention.compact || info.partitions.iter().zip(&describe().await?.partitions).all(is_whole) {
+            break (info, index);
+        }
+    };
     info!(table = %context.spec.table.table, rows = index.len(), bytes = index.bytes(), "lookup table read");
     if sender.send(Ok(Change::Read(Box::new(index)))).await.is_err() {
         return Ok(());

@@ -1,5 +1,6 @@
 //! Streams of the stream store: a source that reads partitions, and a sink that appends as an idempotent producer.
 
+mod changelog;
 mod deletes;
 mod lookup;
 mod probe;

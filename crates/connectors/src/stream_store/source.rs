@@ -23,11 +23,12 @@ use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_store_client::Record;
 use weir_store_client::{ReadBlock, Reader, ReaderOptions, Step, StoreClient, patiently};
-use weir_types::ids::PartitionId;
+use weir_types::ids::{BarrierId, PartitionId};
 use weir_types::store::{Isolation, RecordFormat, StoreAddress};
 use weir_types::stream::{Offset, StreamCut, StreamName};
 use weir_types::{Code, Error, Result, splits};
 
+use super::changelog::{Backlog, ChangelogDecoder};
 use super::deletes::Deletes;
 use super::probe::EndProbe;
 use super::{arrow_schema, check_format, isolation, places, stored};
@@ -65,6 +66,7 @@ pub(super) struct StreamSource {
 
 enum Decoder {
     Records(Box<rows::Decoder>),
+    Changelog(ChangelogDecoder),
     /// The stream's schema and the indexes of the table's columns in it, or `None` until the schema has arrived.
     Arrow(Option<(SchemaRef, Vec<usize>)>),
 }
@@ -123,6 +125,7 @@ impl Queued {
 
 enum Arrived {
     Schema(SchemaRef),
+    Backlog(Backlog),
     Steps(Vec<Step>),
     /// Every partition has been read to its end. Any offsets that were not delivered belong to aborted records.
     End,
@@ -130,17 +133,19 @@ enum Arrived {
 
 impl StreamSource {
     pub(super) fn new(context: SourceContext) -> Result<Self> {
+        let changelog = ChangelogDecoder::of(&context);
         let SourceContext { spec, splits, batch_size, schedule, io, store_address, .. } = context;
         let stream = stream(&spec.connector)?;
         let format = stored(&spec.connector);
         let isolation = isolation(&spec.connector)?;
         let layout = Layout::new(&spec.scan_schema, &spec.metadata);
-        let decoder = match format {
-            RecordFormat::Bytes => {
+        let decoder = match (changelog, format) {
+            (Some(changelog), _) => Decoder::Changelog(changelog),
+            (None, RecordFormat::Bytes) => {
                 let decoder = format::decoder(&spec.connector, Arc::clone(&layout.physical), &io)?;
                 Decoder::Records(Box::new(decoder))
             }
-            RecordFormat::Arrow => Decoder::Arrow(None),
+            (None, RecordFormat::Arrow) => Decoder::Arrow(None),
         };
         let partition = |split: &weir_types::snapshot::SplitPosition| {
             Ok(Partition {
@@ -165,7 +170,8 @@ impl StreamSource {
         let (sender, blocks) = mpsc::channel(GROUPS_AHEAD);
         let theirs = stream.clone();
         let (pauses, withheld) = PartitionPauses::new();
-        let range = ReadRange { from: StreamCut(from), until: StreamCut(until), withheld };
+        let scans_backlog = matches!(decoder, Decoder::Changelog(_));
+        let range = ReadRange { from: StreamCut(from), until: StreamCut(until), withheld, scans_backlog };
         let probe = EndProbe::start(&io, store_address.clone(), stream.clone());
         io.spawn(async move {
             if let Err(error) = read(&store_address, &theirs, (format, isolation), range, schedule, &sender).await {
@@ -199,6 +205,11 @@ impl StreamSource {
             Arrived::Schema(schema) => {
                 let places = places(&self.stream, &schema, &self.layout.physical)?;
                 self.decoder = Decoder::Arrow(Some((schema, places)));
+            }
+            Arrived::Backlog(backlog) => {
+                if let Decoder::Changelog(decoder) = &mut self.decoder {
+                    decoder.set_backlog(backlog);
+                }
             }
             Arrived::Steps(steps) => steps.into_iter().try_for_each(|step| self.accept_step(step))?,
             Arrived::End => self.partitions.iter_mut().for_each(|partition| {
@@ -306,6 +317,12 @@ impl StreamSource {
                 let rows = self.layout.assemble(&decoded.rows, |key, _| metadata(key, id, &offsets, &records, from))?;
                 (offsets, (rows, decoded.ops))
             }
+            Decoder::Changelog(decoder) => {
+                let (mut offsets, records) = gather(&partition.queue, self.batch_size.rows())?;
+                let (count, rows) = decoder.decode(&records, &offsets, &self.warnings)?;
+                offsets.truncate(count);
+                (offsets, (rows, None))
+            }
             Decoder::Arrow(None) => return Err(Error::internal("rows arrived before their schema")),
             Decoder::Arrow(Some((schema, places))) => {
                 let rows = gather_rows(&mut partition.queue, self.batch_size.rows(), schema, places)?;
@@ -349,6 +366,11 @@ impl Source for StreamSource {
     fn confirm_empty(&mut self, split: usize) -> Option<Instant> {
         let partition = self.partitions.get(split).filter(|partition| partition.queue.is_empty())?;
         self.probe.confirm(partition.id, partition.position.max(partition.skipped_to))
+    }
+
+    fn try_pass_barrier(&mut self, _barrier: BarrierId) -> bool {
+        let is_finished = self.partitions.iter().all(|partition| partition.finished);
+        is_finished || !matches!(&self.decoder, Decoder::Changelog(decoder) if decoder.delays_barrier())
     }
 
     fn set_paused(&mut self, split: usize, is_paused: bool) {
@@ -484,6 +506,8 @@ struct ReadRange {
     until: StreamCut,
     /// The partitions that must not be fetched for now.
     withheld: watch::Receiver<BTreeSet<PartitionId>>,
+    /// Whether the [`Backlog`] of the stream's only partition must precede its records.
+    scans_backlog: bool,
 }
 
 /// Reads blocks until the end offsets are reached or the receiver is dropped.
@@ -491,7 +515,7 @@ async fn read(
     address: &StoreAddress,
     stream: &StreamName,
     (format, isolation): (RecordFormat, Isolation),
-    ReadRange { from, until, withheld }: ReadRange,
+    ReadRange { from, until, withheld, scans_backlog }: ReadRange,
     schedule: ReadSchedule,
     blocks: &mpsc::Sender<Result<Arrived>>,
 ) -> Result<()> {
@@ -506,6 +530,17 @@ async fn read(
     check_format(&info, format)?;
     if format == RecordFormat::Arrow && blocks.send(Ok(Arrived::Schema(arrow_schema(&info)?))).await.is_err() {
         return Ok(());
+    }
+    if let Some(partition) = info.partitions.first().filter(|_| scans_backlog) {
+        let end = until.get(partition.partition).unwrap_or(partition.stable_end);
+        let options =
+            ReaderOptions { until: Some(StreamCut([(partition.partition, end)].into())), ..ReaderOptions::default() };
+        let backlog = tokio::select! {
+            () = blocks.closed() => return Ok(()),
+            backlog = Backlog::scan(end.0, || Reader::open(&client, stream, from.clone(), options.clone())) => backlog?,
+        };
+        // The loop below detects a closed channel.
+        let _ = blocks.send(Ok(Arrived::Backlog(backlog))).await;
     }
     let until = (!until.0.is_empty()).then_some(until);
     let mut reader =

@@ -390,6 +390,7 @@ impl Coordinator {
             directory: flight.reservation.directory.clone(),
             // The caller sets the base, because it knows which snapshots are complete and undamaged.
             base: None,
+            is_catching_up: false,
         }));
         self.publish_if_complete(out);
     }

@@ -5,12 +5,14 @@
 //! - A name belongs to at most one job of a namespace, and then to no declared table or view.
 //! - A table outlives the suspension, stop or failure of its job. It ends with a cancellation or a `DROP`.
 
+use std::collections::BTreeSet;
+
 use weir_types::connector::Replay;
 use weir_types::declared::{DeclarationChange, ObjectKind};
 use weir_types::graph::{JobGraph, OperatorSpec};
 use weir_types::ids::JobId;
 use weir_types::job::JobState;
-use weir_types::materialized::{self, MaterializedTable, TableJob, TableSnapshot};
+use weir_types::materialized::{self, MaterializedTable, TableChangelog, TableJob, TableSnapshot};
 use weir_types::snapshot::{SnapshotState, SourcePositions};
 use weir_types::time::Millis;
 use weir_types::update::ShadowRole;
@@ -57,6 +59,52 @@ impl State {
     pub fn job_of_table(&self, namespace: &str, name: &str) -> Option<&JobRecord> {
         let mut jobs = self.table_jobs().filter(|job| job.namespace == namespace);
         jobs.find(|job| MaterializedTable::names(&job.graph).any(|own| own == name))
+    }
+
+    /// Returns a job that reads a materialized table of another job, and that runs or can be resumed by SQL.
+    pub fn reader_of_table(&self, namespace: &str, name: &str) -> Option<&JobRecord> {
+        self.table_readers(namespace).find(|(_, changelog)| changelog.table == name).map(|(job, _)| job)
+    }
+
+    fn table_readers(&self, namespace: &str) -> impl Iterator<Item = (&JobRecord, TableChangelog)> {
+        let jobs = self.jobs.values().filter(move |job| job.namespace == namespace && !job.graph.is_query());
+        let jobs = jobs.filter(|job| !job.state.is_terminal() || job.defines_tables());
+        jobs.flat_map(|job| TableChangelog::all(&job.graph).map(move |(changelog, _)| (job, changelog)))
+    }
+
+    /// Returns a warning for each job that reads a table of `job`, and cannot read it in the new version `graph`.
+    pub fn stalled_reader_warnings(&self, job: &JobRecord, graph: &JobGraph) -> BTreeSet<String> {
+        let tables = MaterializedTable::all(graph);
+        let is_stalled = |changelog: &TableChangelog| {
+            MaterializedTable::names(&job.graph).any(|name| name == changelog.table)
+                && !tables.iter().any(|table| table.name == changelog.table && changelog.columns_in(table).is_some())
+        };
+        let describe = |(reader, changelog): (&JobRecord, TableChangelog)| {
+            let JobRecord { id, name, .. } = reader;
+            format!("job {id} ({name}) receives no changes of table {} until it is updated too", changelog.table)
+        };
+        self.table_readers(&job.namespace).filter(|(_, changelog)| is_stalled(changelog)).map(describe).collect()
+    }
+
+    /// Rejects a job that would read its own materialized tables through other jobs, or tables that it replaces.
+    ///
+    /// # Errors
+    /// `INVALID_SQL` in that case.
+    pub fn check_table_cycles(&self, namespace: &str, graph: &JobGraph, replaced: Option<&JobId>) -> Result<()> {
+        let read = |graph| TableChangelog::all(graph).map(|(changelog, _)| changelog.table);
+        let mut pending: Vec<String> = read(graph).collect();
+        let mut seen = BTreeSet::new();
+        while let Some(table) = pending.pop() {
+            let job = self.job_of_table(namespace, &table);
+            if MaterializedTable::names(graph).any(|own| own == table)
+                || job.is_some_and(|job| Some(&job.id) == replaced)
+            {
+                return Err(Error::new(Code::InvalidSql, format!("the job would depend on its own table {table}"))
+                    .with_hint("Create a materialized table before the statements that read it, and avoid cycles."));
+            }
+            pending.extend(job.filter(|job| seen.insert(&job.id)).into_iter().flat_map(|job| read(&job.graph)));
+        }
+        Ok(())
     }
 
     /// Describes a job for the readers of its tables.

@@ -150,6 +150,9 @@ impl<'a> SinkTable<'a> {
         if let Some(key) = old.changed_option(new, OptionEffect::Rows) {
             return Some(format!("its option '{}' has changed", key.trim_start_matches('$')));
         }
+        if let Some(column) = old.spec.changed_null_handling(&old.operator.schema, new.spec) {
+            return Some(format!("it treats NULL in column {column} differently"));
+        }
         // A retraction only has to match in the columns that remain, whereas a stored row keeps those that are gone.
         let is_changed = if new.spec.connector.takes() == Takes::All {
             let is_retyped = |(name, to): (&String, &DataType)| {

@@ -6,6 +6,7 @@ use weir_types::connector::Replay;
 use weir_types::graph::{JobGraph, Operator, OperatorSpec, SourceSpec};
 use weir_types::ids::{GroupName, OperatorUid};
 use weir_types::listing::Skipped;
+use weir_types::materialized::TableChangelog;
 use weir_types::snapshot::{OffsetContext, SplitPosition};
 use weir_types::update::{ShadowRole, UpdateRecipe};
 use weir_types::{Error, Result};
@@ -156,7 +157,7 @@ pub(super) fn combine(
 /// Rejects the replay of a compacted log, unless only the newest row of each key matters.
 fn check_compaction(input: &UpdateInput<'_>, graph: &JobGraph, shadow: &Operator, source: &SourceRecord) -> Result<()> {
     let Some(Compaction::Enabled(log)) = input.compactions.get(&source.uid) else { return Ok(()) };
-    let is_upsert = scan(shadow).is_some_and(|spec| spec.connector.is_upsert());
+    let is_upsert = scan(shadow).is_some_and(|spec| spec.connector.is_upsert() || TableChangelog::of(spec).is_some());
     if is_upsert && !downstream(graph, shadow.id).into_iter().any(|it| needs_versions(graph, it)) {
         return Ok(());
     }

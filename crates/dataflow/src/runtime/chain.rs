@@ -41,6 +41,7 @@ use crate::runtime::written_keys::WrittenKeys;
 use crate::sink::Sink;
 pub use counters::ChainTotals;
 use counters::{CallCounters, NodeCounters};
+pub(crate) use rejections::SinkBarrier;
 use rejections::{RejectionState, emit_letters};
 pub use snapshot::FrozenOperator;
 

@@ -45,6 +45,11 @@ impl AlignedBarrier {
         Self { barrier, alignment_us: 0 }
     }
 
+    /// Records that the barrier has overtaken rows, which may belong to the initial backlog.
+    pub(crate) fn mark_catching_up(&mut self) {
+        self.barrier.is_catching_up = true;
+    }
+
     /// Returns the barrier.
     pub fn barrier(&self) -> &Barrier {
         &self.barrier
@@ -172,8 +177,10 @@ impl GateState {
         if barrier.id <= self.settled {
             return;
         }
-        match &self.alignment {
-            Some(alignment) if alignment.barrier.id == barrier.id => {}
+        match &mut self.alignment {
+            Some(alignment) if alignment.barrier.id == barrier.id => {
+                alignment.barrier.is_catching_up |= barrier.is_catching_up;
+            }
             Some(alignment) if alignment.barrier.id > barrier.id => return,
             _ => {
                 self.give_up();

@@ -21,5 +21,5 @@ pub mod source_reader;
 pub mod spill;
 mod split_metrics;
 pub mod subtask;
-mod undo_log;
+pub(crate) mod undo_log;
 mod written_keys;

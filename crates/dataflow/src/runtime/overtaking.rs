@@ -115,6 +115,7 @@ impl OvertakingGate {
             return None;
         }
         self.finish(id);
+        self.barrier.iter_mut().filter(|_| !self.backlog.is_empty()).for_each(AlignedBarrier::mark_catching_up);
         self.barrier.take()
     }
 

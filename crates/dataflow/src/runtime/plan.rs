@@ -17,6 +17,7 @@ use weir_types::update::Handover;
 use weir_types::{Error, Result};
 
 use crate::runtime::source_reader::SourceMarks;
+use crate::write_lease::WriteLease;
 
 /// The location of the other end of a channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +63,8 @@ pub struct SubtaskPlan {
     pub source_splits: Arc<BTreeMap<OperatorUid, Vec<SplitPosition>>>,
     /// Whether a JobManager answers the reports of sources. Otherwise each subtask aligns only its own splits.
     pub has_job_manager: bool,
+    /// The lease under which the sinks write.
+    pub write_lease: WriteLease,
     /// State to start from.
     pub restore: Option<Arc<Restore>>,
     /// The root of the checkpoint directories.
@@ -179,6 +182,7 @@ impl<'a> Planner<'a> {
             splits: mine.map(|split| split.position.clone()).collect(),
             source_splits: Arc::clone(&self.source_splits),
             has_job_manager: true,
+            write_lease: WriteLease::default(),
             restore: self.restore.clone(),
             checkpoint_root: self.deployment.checkpoint_root.clone(),
             handover: self.handover.clone(),

@@ -14,6 +14,7 @@
 
 mod alignment;
 mod calls;
+mod catch_up;
 mod discovery_guard;
 mod event_time;
 mod files;
@@ -82,6 +83,7 @@ pub struct SourceReader {
     watermark_due: bool,
     idle: bool,
     ended: bool,
+    has_caught_up: bool,
     rows_read: u64,
     total_load: Duration,
     pairing: Pairing,
@@ -168,6 +170,7 @@ impl SourceReader {
             watermark_due: false,
             idle: false,
             ended: false,
+            has_caught_up: false,
             rows_read: 0,
             total_load: Duration::ZERO,
             pairing: Pairing::default(),
@@ -328,6 +331,7 @@ impl SourceReader {
     /// # Errors
     /// If a row cannot be computed, or the source refers to a split that it was not given.
     pub fn on_found(&mut self, found: ReaderEvent, now: Instant, work: &mut VecDeque<Work>) -> Result<()> {
+        self.check_caught_up();
         if let ReaderEvent::Event(event) = &found
             && (self.on_file_event(event, now, work)? || self.on_round_event(event, now, work))
         {
@@ -341,6 +345,9 @@ impl SourceReader {
                 self.rows_read += rows.num_rows() as u64;
                 let lag = self.source.readable_lag(split);
                 self.split(split)?.on_read_until(next_offset, lag, now);
+                if self.source.is_in_write_order(split) {
+                    self.split(split)?.count_backlog(rows.num_rows() as u64, lag);
+                }
                 if let Some(errors) = &mut self.rules.errors {
                     let mut letters = self.source.take_dead_letters();
                     if let Some(is_repeated) = &mut self.rules.is_repeated {

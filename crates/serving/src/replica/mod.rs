@@ -11,7 +11,7 @@ mod store;
 mod tests;
 mod version;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -37,9 +37,11 @@ const COLLECTION_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(crate) struct Namespace {
     pub(crate) tables: BTreeMap<String, Table>,
-    /// The names of tables and columns that have upper-case letters.
-    pub(crate) cased_names: HashSet<String>,
+    pub(crate) cased_names: CasedNames,
 }
+
+/// The names of tables and columns that have upper-case letters, each with the unqualified names of its tables.
+pub(crate) type CasedNames = HashMap<String, Vec<String>>;
 
 /// A table with its newest local version.
 #[derive(Debug)]
@@ -269,7 +271,10 @@ fn publish(published: &mut Published, jobs: &BTreeMap<JobId, FollowedJob>, name:
         for table in (0..followed.job.tables.len()).map(|index| followed.table(index)) {
             let MaterializedTable { name, schema, .. } = table.definition();
             let names = name.split('.').chain(schema.fields().iter().map(|field| field.name().as_str()));
-            namespace.cased_names.extend(names.filter(|name| name.chars().any(char::is_uppercase)).map(str::to_owned));
+            for cased in names.filter(|name| name.chars().any(char::is_uppercase)) {
+                let tables = namespace.cased_names.entry(cased.to_owned()).or_default();
+                tables.extend(name.rsplit('.').next().map(str::to_owned));
+            }
             namespace.tables.insert(name.clone(), table);
         }
     }

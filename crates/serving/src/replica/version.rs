@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::ops::Range;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -128,6 +129,8 @@ pub(crate) enum Change {
 #[derive(Debug)]
 pub(crate) struct ChangeBatch {
     pub(crate) changes: Vec<Change>,
+    /// For each row, its number among the equal rows of the table.
+    pub(crate) copy_numbers: Vec<u64>,
     pub(crate) rows: RecordBatch,
 }
 
@@ -149,7 +152,7 @@ enum Source {
 struct PendingRow {
     change: Change,
     bytes: Bytes,
-    copies: u64,
+    copy_numbers: Range<u64>,
 }
 
 /// An iterator over batches of bounded size, which may be empty.
@@ -165,22 +168,26 @@ impl RowReader {
     /// Adds the rows of the next hash to `pending`. Returns `false` at the end.
     fn advance(&mut self) -> Result<bool> {
         let Self { codec, source, group, pending } = self;
-        let mut add = |change, bytes: &Bytes, copies| {
-            pending.extend((copies > 0).then(|| PendingRow { change, bytes: bytes.clone(), copies }));
+        let mut add = |change, bytes: &Bytes, copy_numbers: Range<u64>| {
+            pending.extend((!copy_numbers.is_empty()).then(|| PendingRow {
+                change,
+                bytes: bytes.clone(),
+                copy_numbers,
+            }));
         };
         match source {
             Source::All(runs) => {
                 if runs.next_group(group)?.is_none() {
                     return Ok(false);
                 }
-                group.rows().for_each(|(row, copies)| add(Change::Insert, &row.bytes, copies));
+                group.rows().for_each(|(row, copies)| add(Change::Insert, &row.bytes, 0..copies));
             }
             Source::Keys(keys, cursors) => {
                 let Some(&(hash, _)) = keys.front() else { return Ok(false) };
                 group.seek(cursors, hash)?;
                 while let Some((_, key)) = keys.pop_front_if(|(other, _)| *other == hash) {
                     let found = group.rows().filter(|(row, _)| row.key() == key);
-                    found.for_each(|(row, copies)| add(Change::Insert, &row.bytes, copies));
+                    found.for_each(|(row, copies)| add(Change::Insert, &row.bytes, 0..copies));
                 }
             }
             Source::Changes { candidates, old, old_rows, new } => {
@@ -195,6 +202,7 @@ impl RowReader {
 
     fn next_batch(&mut self) -> Result<Option<ChangeBatch>> {
         let mut changes = Vec::new();
+        let mut copy_numbers = Vec::new();
         let mut rows: Vec<Bytes> = Vec::new();
         let mut bytes = 0;
         let mut hashes = 0;
@@ -203,8 +211,8 @@ impl RowReader {
                 changes.push(row.change);
                 rows.push(row.bytes.clone());
                 bytes += row.bytes.len();
-                row.copies -= 1;
-                self.pending.pop_front_if(|row| row.copies == 0);
+                copy_numbers.extend(row.copy_numbers.next());
+                self.pending.pop_front_if(|row| row.copy_numbers.is_empty());
             } else if self.advance()? {
                 hashes += 1;
             } else if rows.is_empty() {
@@ -213,7 +221,7 @@ impl RowReader {
                 break;
             }
         }
-        Ok(Some(ChangeBatch { changes, rows: self.codec.decode(rows.iter().map(|row| &row[..]))? }))
+        Ok(Some(ChangeBatch { changes, copy_numbers, rows: self.codec.decode(rows.iter().map(|row| &row[..]))? }))
     }
 }
 
@@ -226,22 +234,22 @@ impl Iterator for RowReader {
 }
 
 /// Passes the changes from the `old` to the `new` rows of one hash to `add`.
-fn compare(old: &HashGroup, new: &HashGroup, is_counted: bool, mut add: impl FnMut(Change, &Bytes, u64)) {
+fn compare(old: &HashGroup, new: &HashGroup, is_counted: bool, mut add: impl FnMut(Change, &Bytes, Range<u64>)) {
     for (before, old_copies) in old.rows() {
         match new.rows().find(|(after, _)| after.key() == before.key()) {
-            None => add(Change::Delete, &before.bytes, old_copies),
+            None => add(Change::Delete, &before.bytes, 0..old_copies),
             Some((after, copies)) if is_counted => {
-                add(Change::Delete, &before.bytes, old_copies.saturating_sub(copies));
-                add(Change::Insert, &after.bytes, copies.saturating_sub(old_copies));
+                add(Change::Delete, &before.bytes, copies..old_copies);
+                add(Change::Insert, &after.bytes, old_copies..copies);
             }
             Some((after, _)) if after.bytes != before.bytes => {
-                add(Change::UpdateBefore, &before.bytes, 1);
-                add(Change::UpdateAfter, &after.bytes, 1);
+                add(Change::UpdateBefore, &before.bytes, 0..1);
+                add(Change::UpdateAfter, &after.bytes, 0..1);
             }
             Some(_) => {}
         }
     }
     for (after, copies) in new.rows().filter(|(after, _)| old.rows().all(|(before, _)| before.key() != after.key())) {
-        add(Change::Insert, &after.bytes, copies);
+        add(Change::Insert, &after.bytes, 0..copies);
     }
 }

@@ -94,11 +94,14 @@ impl Engine {
         runtime: Handle,
         limits: &TablesConfig,
     ) -> Result<Self> {
-        let mut config = SessionConfig::new();
+        // The batches between operators are outside the memory pool, and their rows can be wide.
+        let batch_rows = (limits.memory_bytes_max.as_usize() >> 20).clamp(256, 8192);
+        let mut config = SessionConfig::new().with_batch_size(batch_rows);
         config.options_mut().sql_parser.parse_float_as_decimal = true;
         config.options_mut().sql_parser.map_string_types_to_utf8view = false;
         let resources = RuntimeEnvBuilder::new()
-            .with_memory_limit(limits.memory_bytes_max.as_usize(), 0.5)
+            // An operator doubles a buffer before it reports the size, and copies its rows when it spills them.
+            .with_memory_limit(limits.memory_bytes_max.as_usize(), 0.25)
             .with_temp_file_path(replica.store.temporary_directory())
             .with_max_temp_directory_size(limits.spill_bytes_max.0);
         let template = engine::context(config, resources).map_err(|error| StatementError::from(error).error)?.state();

@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    self, AccessExpr, BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName,
-    ObjectNamePart, Query, Select, SelectItem, TableFactor, Value, Visit, VisitMut, Visitor, VisitorMut,
+    self, AccessExpr, BinaryOperator, DateTimeField, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
+    ObjectName, ObjectNamePart, Query, Select, SelectItem, TableFactor, Value, Visit, VisitMut, Visitor, VisitorMut,
     visit_expressions, visit_expressions_mut,
 };
 use sqlparser::dialect::PostgreSqlDialect;
@@ -24,6 +24,9 @@ use crate::types::{PgType, Scalar};
 pub(super) const SAVEPOINT_PREFIX: &str = "$savepoint ";
 /// Separates a column's name from the number that makes it unique. PostgreSQL allows duplicates, but DataFusion does not.
 const DUPLICATE_MARK: char = '\u{1f}';
+
+/// The seconds of a time with their fraction, which DataFusion's `second` omits.
+const SECONDS: &str = "(CAST(date_part('microsecond', $1) AS double precision) / 1000000)";
 
 /// The answer to asyncpg's recursive query for the descriptions of types. Weir has no composite types or domains.
 const ASYNCPG_TYPES: &str = "SELECT t.oid, 'pg_catalog' AS ns, t.typname AS name, CAST('b' AS bytea) AS kind,
@@ -155,6 +158,9 @@ impl Rewriter<'_> {
             Expr::SimilarTo { .. } => {
                 return Err(unsupported("SIMILAR TO", "Use LIKE, or ~ with a regular expression."));
             }
+            Expr::Extract { field: DateTimeField::Second | DateTimeField::Seconds, expr, .. } => {
+                Some(template(&format!("CAST({SECONDS} AS numeric(8, 6))"), &[expr])?)
+            }
             Expr::AtTimeZone { .. } => Some(template("to_local_time($1)", &[expr])?),
             Expr::Identifier(name) if name.quote_style.is_none() && name.value == "current_schema" => {
                 Some(template("current_schema()", &[])?)
@@ -203,7 +209,7 @@ fn in_list(left: &Expr, array: &Expr, negated: bool) -> StatementResult<Option<E
 fn rewrite_cast(operand: &Expr, target: &mut ast::DataType) -> StatementResult<Option<Expr>> {
     let name = target.to_string().to_lowercase();
     let text = string_value(operand);
-    let call = |sql| template(sql, &[operand]).map(Some);
+    let call = |sql: &str| template(sql, &[operand]).map(Some);
     match (name.trim_start_matches("pg_catalog."), PgType::named(&name)) {
         ("regclass", _) => call(if text.is_some() { "to_regclass($1)" } else { "weir_relation_name($1)" }),
         ("regtype", _) => call(if text.is_some() { "to_regtype($1)" } else { "format_type($1, NULL)" }),
@@ -224,7 +230,20 @@ fn rewrite_cast(operand: &Expr, target: &mut ast::DataType) -> StatementResult<O
             _ if kind.scalar == Scalar::Numeric && name.contains('(') => Ok(None),
             _ => {
                 *target = data_type(&engine_name(kind))?;
-                Ok(None)
+                let modifier = name.split(['(', ')']).nth(1).and_then(|digits| digits.trim().parse::<u32>().ok());
+                let value = format!("CAST($1 AS {target})");
+                match modifier {
+                    Some(length) if kind.scalar.is_string() && !kind.is_array => {
+                        call(&format!("left({value}, {length})"))
+                    }
+                    Some(0) if name.starts_with("timestamp") && !kind.is_array => {
+                        call(&format!("date_trunc('second', {value} + INTERVAL '500 milliseconds')"))
+                    }
+                    Some(..6) if name.starts_with("time") => {
+                        Err(unsupported(&format!("a cast to {name}"), "Omit the precision, or use date_trunc."))
+                    }
+                    _ => Ok(None),
+                }
             }
         },
     }
@@ -247,6 +266,12 @@ fn rewrite_call(function: &mut ast::Function) -> StatementResult<Option<Expr>> {
     translate_date_pattern(function)?;
     let FunctionArguments::List(arguments) = &function.args else { return Ok(None) };
     let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(first))) = arguments.args.first() else { return Ok(None) };
+    if let [_, FunctionArg::Unnamed(FunctionArgExpr::Expr(time))] = &arguments.args[..]
+        && function.name.to_string() == "date_part"
+        && string_value(first).is_some_and(|unit| unit.trim_end_matches('s').eq_ignore_ascii_case("second"))
+    {
+        return template(SECONDS, &[time]).map(Some);
+    }
     let sql = match function.name.to_string().as_str() {
         "generate_subscripts" => "unnest(generate_series(1, CAST(cardinality($1) AS bigint)))",
         "_pg_expandarray" => "unnest(weir_numbered_elements($1))",

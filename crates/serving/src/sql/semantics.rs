@@ -6,11 +6,12 @@ use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result};
 use datafusion::functions::datetime::to_local_time;
+use datafusion::functions::string::replace;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
     Between, BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ScalarFunctionArgs, ScalarUDF,
-    ScalarUDFImpl, Signature, Volatility, binary_expr, cast,
+    ScalarUDFImpl, Signature, Volatility, binary_expr, cast, lit,
 };
 
 const LOCAL_TIMESTAMP: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
@@ -43,9 +44,23 @@ fn replacement(expr: &Expr, schema: &DFSchema) -> Option<Expr> {
     match expr {
         Expr::BinaryExpr(binary) => operation(binary, &type_of(expr)?, schema),
         Expr::Cast(conversion) => converted(&conversion.expr, &type_of(&conversion.expr)?, type_of(expr)?),
+        Expr::InList(test) if test.list.iter().any(|value| as_compared(value, &test.expr, schema).is_some()) => {
+            let value = |value: &Expr| as_compared(value, &test.expr, schema).unwrap_or_else(|| value.clone());
+            Some(Expr::clone(&test.expr).in_list(test.list.iter().map(value).collect(), test.negated))
+        }
+        Expr::AggregateFunction(call) if call.func.name() == "sum" => {
+            let mut call = call.clone();
+            call.params.args = widened_summand(&call.params.args, schema)?;
+            Some(Expr::AggregateFunction(call))
+        }
+        Expr::WindowFunction(call) if call.fun.name() == "sum" => {
+            let mut call = call.clone();
+            call.params.args = widened_summand(&call.params.args, schema)?;
+            Some(Expr::WindowFunction(call))
+        }
         Expr::Between(between) => {
-            let low = at_local_midnight(&between.low, &between.expr, schema);
-            let high = at_local_midnight(&between.high, &between.expr, schema);
+            let low = as_compared(&between.low, &between.expr, schema);
+            let high = as_compared(&between.high, &between.expr, schema);
             (low.is_some() || high.is_some()).then(|| {
                 let low = low.map_or_else(|| between.low.clone(), Box::new);
                 let high = high.map_or_else(|| between.high.clone(), Box::new);
@@ -85,8 +100,8 @@ fn operation(binary: &BinaryExpr, result: &DataType, schema: &DFSchema) -> Optio
     if is_sum && left_type == DataType::Date32 && matches!(right_type, DataType::Interval(_)) {
         return Some(binary_expr(cast(Expr::clone(left), LOCAL_TIMESTAMP), *op, Expr::clone(right)));
     }
-    let from_left = at_local_midnight(left, right, schema).map(|left| binary_expr(left, *op, Expr::clone(right)));
-    from_left.or_else(|| Some(binary_expr(Expr::clone(left), *op, at_local_midnight(right, left, schema)?)))
+    let from_left = as_compared(left, right, schema).map(|left| binary_expr(left, *op, Expr::clone(right)));
+    from_left.or_else(|| Some(binary_expr(Expr::clone(left), *op, as_compared(right, left, schema)?)))
 }
 
 fn converted(operand: &Expr, source: &DataType, target: DataType) -> Option<Expr> {
@@ -97,10 +112,33 @@ fn converted(operand: &Expr, source: &DataType, target: DataType) -> Option<Expr
             cast(operand, DataType::Decimal128(38, 0))
         }
         (_, DataType::Timestamp(_, None)) if is_instant(source) => to_local_time().call(vec![operand]),
+        (DataType::Timestamp(..), DataType::Utf8) => {
+            replace().call(vec![cast(operand, DataType::Utf8), lit("T"), lit(" ")])
+        }
         (DataType::Date32, _) if is_instant(&target) => cast(operand, LOCAL_TIMESTAMP),
         _ => return None,
     };
     Some(cast(intermediate, target))
+}
+
+/// Returns the argument of a sum of `bigint` values as `numeric`, because DataFusion's sum of integers wraps around.
+fn widened_summand(arguments: &[Expr], schema: &DFSchema) -> Option<Vec<Expr>> {
+    let [summand] = arguments else { return None };
+    (summand.get_type(schema).ok()? == DataType::Int64)
+        .then(|| vec![cast(summand.clone(), DataType::Decimal128(19, 0))])
+}
+
+/// Returns `value` in the form in which it is combined with `other`, if DataFusion would choose another one.
+fn as_compared(value: &Expr, other: &Expr, schema: &DFSchema) -> Option<Expr> {
+    at_local_midnight(value, other, schema).or_else(|| {
+        // DataFusion would round a string to the scale of the other operand.
+        let digits = value.as_literal()?.try_as_str().flatten()?.trim();
+        let scale = digits.split_once('.').map_or(0, |(_, fraction)| fraction.len());
+        let DataType::Decimal128(_, other_scale) = other.get_type(schema).ok()? else { return None };
+        let scale = i8::try_from(scale).ok().filter(|scale| *scale > other_scale)?;
+        let precision = u8::try_from(digits.bytes().filter(u8::is_ascii_digit).count()).ok()?;
+        Some(cast(value.clone(), DataType::Decimal128(precision, scale)))
+    })
 }
 
 /// Converts a date that is combined with an instant to the start of that day in the instant's time zone.

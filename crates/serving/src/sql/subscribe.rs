@@ -71,7 +71,7 @@ impl Subscription {
 
     async fn send(&self, reader: RowReader, output: &RowSender) -> StatementResult<()> {
         for batch in reader {
-            let ChangeBatch { changes, rows } = batch?;
+            let ChangeBatch { changes, rows, .. } = batch?;
             let operations = StringArray::from_iter_values(changes.into_iter().map(operation));
             let own: [ArrayRef; 2] = [Arc::new(operations), new_null_array(&DataType::Utf8, rows.num_rows())];
             output.send(RecordBatch::try_new(Arc::clone(&self.schema), [&own[..], rows.columns()].concat())?).await;

@@ -15,6 +15,7 @@ use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 use weir_types::{Code, Error, Result};
 
 use super::lookup::Lookup;
+use crate::replica::CasedNames;
 
 /// The maximum number of keywords and operators in a query, which bounds the depth of its syntax tree.
 const OPERATORS_MAX: usize = 10_000;
@@ -69,7 +70,7 @@ pub(crate) struct Statement<'a> {
 }
 
 /// Returns the statements of `text` that are not empty.
-pub(crate) fn split<'a>(text: &'a str, cased_names: &HashSet<String>) -> Result<Vec<Statement<'a>>> {
+pub(crate) fn split<'a>(text: &'a str, cased_names: &CasedNames) -> Result<Vec<Statement<'a>>> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(Error::invalid(format!("the statement is longer than {TEXT_BYTES_MAX} bytes"))
             .with_hint("Pass long lists of values as an array parameter."));
@@ -122,13 +123,20 @@ impl Offsets<'_> {
     }
 }
 
-fn fold_case(tokens: &mut [TokenWithSpan], cased_names: &HashSet<String>) {
+fn fold_case(tokens: &mut [TokenWithSpan], cased_names: &CasedNames) {
+    let words =
+        tokens.iter().filter_map(|token| if let Token::Word(word) = &token.token { Some(&word.value) } else { None });
+    let words: HashSet<String> = words.filter(|_| !cased_names.is_empty()).map(|word| word.to_lowercase()).collect();
+    // The spelling in a table that the statement does not name has no effect.
+    let is_cased = |name: &String| {
+        cased_names.get(name).is_some_and(|tables| tables.iter().any(|table| words.contains(&table.to_lowercase())))
+    };
     for index in 0..tokens.len() {
         let is_call = tokens.get(index + 1).is_some_and(|next| next.token == Token::LParen);
         let Token::Word(word) = &mut tokens[index].token else { continue };
         if word.quote_style.is_some() {
             word.quote_style = Some('"');
-        } else if is_call || !cased_names.contains(&word.value) {
+        } else if is_call || !is_cased(&word.value) {
             word.value.make_ascii_lowercase();
         }
     }
@@ -341,13 +349,15 @@ mod tests {
     #[test]
     fn statements_end_at_semicolons_outside_strings_and_comments() {
         let text = "SELECT 'ä;' ;\n; -- ;\nCREATE `a;` $$;$$ /*+ h */;SELECT 2";
-        let texts: Vec<&str> = split(text, &HashSet::new()).unwrap().iter().map(|statement| statement.text).collect();
+        let texts: Vec<&str> =
+            split(text, &CasedNames::new()).unwrap().iter().map(|statement| statement.text).collect();
         assert_eq!(texts, ["SELECT 'ä;'", "-- ;\nCREATE `a;` $$;$$ /*+ h */", "SELECT 2"]);
     }
 
     #[test]
     fn an_unquoted_name_keeps_its_case_only_if_a_table_has_it() {
-        let names = HashSet::from(["userId".to_owned(), "Count".to_owned()]);
+        let names = [("userId", "t"), ("Count", "t"), ("USERID", "elsewhere")];
+        let names = CasedNames::from(names.map(|(name, table)| (name.to_owned(), vec![table.to_owned()])));
         let mut statements = split("SELECT userId, USERID, `Other`, Count(Count) FROM T", &names).unwrap();
         let Read::Query(query) = Read::parse(statements.remove(0).tokens).unwrap() else { panic!("not a query") };
         assert_eq!(query.statement.to_string(), r#"SELECT userId, userid, "Other", count(Count) FROM t"#);

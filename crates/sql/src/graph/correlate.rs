@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
+use datafusion::logical_expr::Case;
 use datafusion::prelude::Expr;
 use weir_functions::shape::ExprType;
 use weir_types::graph::{LookupJoinSpec, OperatorSpec, UnnestSpec};
@@ -12,7 +13,9 @@ use super::schema::schema_of;
 use super::spec::{calc_spec, source_spec};
 use super::{database, scan};
 use crate::lower::{EachKind, EachNode, Input, Node, NodeKind};
-use crate::relations::{Column, Table, column, internal, numbered_schema};
+use crate::relations::simplify::conjunction;
+use crate::relations::{Column, Table, column, columns_of, internal, numbered_schema};
+use crate::tables::changelog;
 
 /// Builds the spec of a lookup or UNNEST node whose output schema is `output`.
 pub(super) fn spec(each: &EachNode, output: &SchemaRef) -> Result<OperatorSpec> {
@@ -27,11 +30,27 @@ pub(super) fn spec(each: &EachNode, output: &SchemaRef) -> Result<OperatorSpec> 
         })),
         EachKind::Lookup { table, keys, filter } => {
             let lookup_keys = database::lookup_keys(table, keys)?;
+            let records = changelog::lookup_records(table).map(Arc::new);
+            let is_live = records.as_ref().map(|records| column(records.columns.len() - 1).is_null());
+            let table = records.as_ref().unwrap_or(table);
+            let mut filter = conjunction(is_live.into_iter().chain(filter.clone()));
+            // A row that fails the filter must still replace the older row of its key, so it is kept with a NULL key.
+            let replaces_rows = lookup_keys.is_empty() && !table.primary_key.is_empty();
+            let guard = filter.take_if(|filter| {
+                let mut reads_values = false;
+                columns_of(filter, &mut |index| reads_values |= !table.primary_key.contains(&index));
+                replaces_rows && reads_values
+            });
+            let guarded = |key: &Expr| match &guard {
+                Some(guard) => Expr::Case(Case::new(None, vec![(guard.clone().into(), key.clone().into())], None)),
+                None => key.clone(),
+            };
             let mut memory = Memory::new(table)?;
             let table_columns = found_columns.iter().map(|found| memory.add(&column(*found))).collect::<Result<_>>()?;
-            let keys = keys.iter().map(|(column, found)| Ok((*column, memory.add(found)?))).collect::<Result<_>>()?;
+            let keys = keys.iter().map(|(column, found)| Ok((*column, memory.add(&guarded(found))?)));
+            let keys = keys.collect::<Result<_>>()?;
             let primary_key = table.primary_key.iter().map(|key| memory.add(&column(*key))).collect::<Result<_>>()?;
-            let scan = memory.scan(filter.clone(), lookup_keys)?;
+            let scan = memory.scan(filter, lookup_keys)?;
             Ok(OperatorSpec::LookupJoin(Box::new(LookupJoinSpec {
                 table: scan.table,
                 scanned: scan.scanned,

@@ -15,7 +15,7 @@ use super::inherited::TABLE_SECRET;
 use crate::bind::{Context, Scope, Value};
 use crate::error::invalid;
 use crate::query::{Binder, with_names};
-use crate::relations::{Column, Rel, Role};
+use crate::relations::{Column, Rel, Role, Table};
 use crate::show::{self, quoted};
 use crate::syntax::data_type::SqlType;
 use crate::syntax::masking::without_secrets;
@@ -136,8 +136,17 @@ impl Planner<'_> {
         if self.settings.upsert_tables.contains(&table.name) && !table.primary_key.is_empty() {
             cdc::prefer_upserts(&mut table.connector);
         }
+        self.ignore_deferrable_key(&mut table);
         self.catalog.entries.insert(table.name.clone(), Entry::table(table)?);
         Ok(())
+    }
+
+    /// Removes the primary key of a table that [`crate::KEYLESS_TABLES`] lists, unless its rows are read by that key.
+    pub(super) fn ignore_deferrable_key(&self, table: &mut Table) {
+        if self.settings.keyless_tables.contains(&table.name) && !table.connector.is_upsert() {
+            table.primary_key.clear();
+            table.connector.options.remove(cdc::PRIMARY_KEY);
+        }
     }
 
     /// Plans `ALTER TABLE`. Statements that have already been planned keep the old definition.

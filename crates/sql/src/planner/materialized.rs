@@ -6,13 +6,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use arrow::datatypes::FieldRef;
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Location;
 use weir_types::declared::Declaration;
 use weir_types::graph::JobOptions;
 use weir_types::materialized::FRESHNESS_DEFAULT_MS;
-use weir_types::{Code, Error, Result};
+use weir_types::{Error, Result};
 
 use super::inherited::Inherited;
 use super::{PlanContext, Planner, Write};
@@ -29,8 +28,8 @@ use crate::show::quoted;
 use crate::syntax::materialized::{CreateMaterialized, DefinitionText, TableAction, table_statement};
 use crate::syntax::places::DATABASE;
 use crate::syntax::{ColumnKind, CreateTable, Statement, StatementKind, script};
-use crate::tables::Entry;
 use crate::tables::fixtures::stored_rows;
+use crate::tables::{Entry, changelog};
 
 const FRESHNESS_MIN_MS: u64 = 100;
 /// A new table is unreadable until a checkpoint completes, so a long freshness alone does not delay checkpoints further.
@@ -52,20 +51,10 @@ pub(super) fn resolve_replacement(script: &mut [Statement], context: &PlanContex
 }
 
 impl Planner<'_> {
-    /// Makes the namespace's materialized tables known, so that they can be listed and described.
+    /// Makes the namespace's materialized tables known, so that they can be read, listed and described.
     pub(super) fn inherit_materialized(&mut self) -> Result<()> {
         for table in &self.context.materialized_tables {
-            let column =
-                |field: &FieldRef| Column::plain(field.name().clone(), field.data_type().clone(), field.is_nullable());
-            let columns: Vec<Column> = table.schema.fields().iter().map(column).collect();
-            let unusable =
-                Error::new(Code::Unsupported, format!("a job cannot read materialized table {}", table.name))
-                    .with_hint(
-                        "A query that reads only materialized tables needs no job; send it by itself. To build on the \
-                     table, create both in one script or statement set.",
-                    );
-            let known = sink_table(&table.name, &columns, table.primary_key().to_vec(), START);
-            let entry = Entry::table(Table { unusable: Some(unusable), ..known })?;
+            let entry = changelog::entry(&changelog::table(table, &self.context.changelog_prefix, START), false)?;
             self.catalog.materialized.insert(table.name.clone(), entry);
         }
         Ok(())

@@ -149,6 +149,9 @@ impl Planner<'_> {
         if keeps_rows || self.settings.upsert_tables.contains(&name) {
             cdc::prefer_upserts(&mut scan.connector);
         }
+        if !keeps_rows {
+            self.ignore_deferrable_key(&mut scan);
+        }
         let Entry::Table(scan, mut rows) = Entry::table(scan)? else {
             return Err(Error::internal("a table has no rows"));
         };

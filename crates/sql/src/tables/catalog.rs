@@ -10,7 +10,7 @@ use weir_types::declared::ObjectKind;
 use weir_types::{Code, Error, Result};
 
 use super::inferred::InferenceState;
-use super::{create, upsert};
+use super::{changelog, create, upsert};
 use crate::bind::function_catalog::FunctionCatalog;
 use crate::error::{invalid, relocated};
 use crate::relations::depth::RelDepths;
@@ -65,7 +65,7 @@ pub(crate) struct Catalog {
     pub(crate) broken: BTreeMap<String, Broken>,
     /// The materialized tables, which `entries` shadows. One that the script creates is a view of its query.
     pub(crate) materialized: BTreeMap<String, Entry>,
-    /// The materialized tables that statements have read.
+    /// The script's own materialized tables that statements have read.
     pub(crate) materialized_read: RefCell<BTreeSet<String>>,
     /// The tables without a connector that serve as LIKE templates, each with the error to report if it is read or
     /// written.
@@ -157,11 +157,13 @@ impl Catalog {
         if let Some(error) = self.templates.get(&name.value).filter(|_| found.is_none()) {
             return Err(error.clone());
         }
-        let found = found.or_else(|| {
-            let entry = self.materialized.get(&name.value)?;
-            self.materialized_read.borrow_mut().insert(name.value.clone());
-            Some(entry.clone())
-        });
+        if let Some(entry) = self.materialized.get(&name.value).filter(|_| found.is_none()) {
+            let Entry::Table(table, _) = entry else {
+                self.materialized_read.borrow_mut().insert(name.value.clone());
+                return Ok(Some(entry.clone()));
+            };
+            return if self.is_batch { changelog::entry(table, true) } else { Ok(entry.clone()) }.map(Some);
+        }
         let found = if found.is_some() { found } else { self.database_table(name)? };
         let Some(Entry::Table(declared, _)) = &found else { return Ok(found) };
         let Some(hint) = self.hints.iter().find(|hint| hint.taken_by(name)) else { return Ok(found) };

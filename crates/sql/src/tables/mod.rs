@@ -1,6 +1,7 @@
 //! The tables and views that a script declares, with their columns and options.
 
 mod catalog;
+pub(crate) mod changelog;
 pub(crate) mod create;
 mod declared;
 pub(crate) mod fixtures;

@@ -77,7 +77,9 @@ impl ConnectorSpec {
         match descriptor.option(key).map(|option| option.effect) {
             Some(OptionEffect::Rows) if is_of_key_format => OptionEffect::Key,
             Some(effect) => effect,
-            None if [HALTED, RETRACTS_BY_KEY].contains(&key) || INTERNAL_HINTS.contains(&key) => {
+            None if [HALTED, RETRACTS_BY_KEY, crate::graph::SinkSpec::DROPPED_NULLS].contains(&key)
+                || INTERNAL_HINTS.contains(&key) =>
+            {
                 OptionEffect::Operation
             }
             None => OptionEffect::Rows,

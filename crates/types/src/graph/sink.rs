@@ -34,12 +34,24 @@ impl SinkSpec {
     /// # Errors
     /// `INVALID_ARGUMENT` if a listed column is not in `schema`.
     pub fn dropped_nulls(&self, schema: &Schema) -> Result<Vec<usize>> {
-        let names = self.connector.options.get(Self::DROPPED_NULLS).map_or("", String::as_str);
         let column = |name| {
             let found = schema.fields().iter().position(|field| field.name() == name);
             found.ok_or_else(|| Error::invalid(format!("table {} has no column {name} to check for NULLs", self.table)))
         };
-        names.lines().map(column).collect()
+        self.dropped_null_names().map(column).collect()
+    }
+
+    fn dropped_null_names(&self) -> std::str::Lines<'_> {
+        self.connector.options.get(Self::DROPPED_NULLS).map_or("", String::as_str).lines()
+    }
+
+    /// Returns a column whose NULLs only one of two versions of a sink drops. `schema` is that of this, the older one, so
+    /// a column that has been checked does not count.
+    pub fn changed_null_handling<'a>(&'a self, schema: &Schema, new: &'a Self) -> Option<&'a str> {
+        let drops = |sink: &Self, name: &str| sink.dropped_null_names().any(|dropped| dropped == name);
+        let was_checked = |name: &str| schema.field_with_name(name).is_ok_and(|field| !field.is_nullable());
+        let mut names = self.dropped_null_names().chain(new.dropped_null_names());
+        names.find(|name| drops(self, name) != drops(new, name) && !was_checked(name))
     }
 
     pub(super) fn validate(&self, columns: &Columns) -> Result<()> {

@@ -12,7 +12,8 @@ use super::{JobGraph, Operator, OperatorSpec};
 pub enum UndoLogging {
     /// A replay can miss keys that a failed attempt has written.
     Always,
-    /// Only an edited query can miss keys. Without a snapshot, any edit is possible, including that of a filter.
+    /// Only a job that starts again without a snapshot can miss keys: its query may have been edited in any way, and its
+    /// database tables are copied again.
     UntilFirstSnapshot,
 }
 
@@ -24,23 +25,32 @@ impl JobGraph {
         let is_logged = self.options.checkpoint_interval_ms.is_some()
             && !changelog.is_inserts()
             && !spec.primary_key.is_empty()
-            && spec.connector.publishes_changes()
-            && self.follows_state(sink);
+            && spec.connector.publishes_changes();
+        if !is_logged {
+            return None;
+        }
+        // A sink that only stateless operators precede receives the same changes in every attempt.
+        let follows_state = self.follows(sink, |spec| {
+            matches!(
+                spec,
+                OperatorSpec::GroupAggregate(_) | OperatorSpec::Rank(_) | OperatorSpec::Over(_) | OperatorSpec::Join(_)
+            )
+        });
         // The planner asks for `-U` rows whenever a replay can miss an update.
-        let can_miss_keys = changelog.delete || changelog.update_before;
-        is_logged.then_some(if can_miss_keys { UndoLogging::Always } else { UndoLogging::UntilFirstSnapshot })
+        if follows_state && (changelog.delete || changelog.update_before) {
+            return Some(UndoLogging::Always);
+        }
+        let is_other_source = |spec: &OperatorSpec| matches!(spec, OperatorSpec::Source(scan) if !scan.connector.kind.copies_rows(&scan.connector));
+        (follows_state || !self.follows(sink, is_other_source)).then_some(UndoLogging::UntilFirstSnapshot)
     }
 
-    /// A sink that only stateless operators precede receives the same changes in every attempt.
-    fn follows_state(&self, sink: &Operator) -> bool {
+    /// Returns whether `test` holds for an operator before `sink`.
+    fn follows(&self, sink: &Operator, test: impl Fn(&OperatorSpec) -> bool) -> bool {
         let inputs = self.inputs_of_each();
         let mut following = BTreeSet::new();
         for operator in &self.operators {
-            let is_stateful = matches!(
-                operator.spec,
-                OperatorSpec::GroupAggregate(_) | OperatorSpec::Rank(_) | OperatorSpec::Over(_) | OperatorSpec::Join(_)
-            );
-            if is_stateful || inputs.get(&operator.id).into_iter().flatten().any(|edge| following.contains(&edge.from))
+            if test(&operator.spec)
+                || inputs.get(&operator.id).into_iter().flatten().any(|edge| following.contains(&edge.from))
             {
                 following.insert(operator.id);
             }
@@ -53,8 +63,10 @@ impl Operator {
     /// Returns the name of a sink's undo log. A later version of the job reads the log if it has the same name.
     pub fn undo_log_name(&self) -> Option<String> {
         let OperatorSpec::Sink(spec) = &self.spec else { return None };
-        let identity = spec.connector.kind.identity(&spec.connector);
+        // The address of a table can change while its rows stay.
+        let tables: Vec<_> =
+            spec.connector.kind.identity(&spec.connector).0.into_iter().map(|table| table.name).collect();
         let key: Vec<_> = spec.primary_key.iter().map(|column| self.schema.field(*column).name()).collect();
-        Some(format!("{:?} {identity:?} {key:?}", self.uid))
+        Some(format!("{:?} {tables:?} {key:?}", self.uid))
     }
 }

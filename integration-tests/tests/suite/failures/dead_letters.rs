@@ -260,6 +260,26 @@ async fn a_null_in_a_not_null_column_is_a_dead_letter_of_the_sink() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_a_null_has_failed_resumes_with_dead_letters_of_its_sink() {
+    let cluster = Cluster::start(1, 1);
+    append(&cluster, &[&reading("a", "1")]);
+    let strict = script("", SUM).replace("total INT,", "total INT NOT NULL,");
+    let first = submit(&cluster, &strict, &["--name", "sums"]);
+    covering(&cluster, &first, 1).await;
+    append(&cluster, &[r#"{"k":"b"}"#, &reading("a", "10")]);
+    job_in_state(&cluster, &first, JobState::Failed).await;
+
+    let lenient = strict.replace("'changelog.mode' = 'upsert'", &format!("'changelog.mode' = 'upsert'{LOG}"));
+    let resumed = cluster.weir_json(&["resume", "sums", &cluster.write("log.sql", &lenient)]);
+    covering(&cluster, text(&resumed["id"]), 3).await;
+    cluster.weir_json(&["stop", "sums"]);
+    assert_eq!(totals(&cluster), "a,11");
+    assert_eq!(letters(&cluster), [r#"SINK_REJECTED +I {"k":"b","total":null}"#]);
+    let unchanged = cluster.weir_json(&["resume", "sums"]).to_string();
+    assert!(!unchanged.contains("keeps its earlier rows"), "{unchanged}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_pair_on_which_a_join_condition_fails_does_not_match() {
     let cluster = Cluster::start(1, 1);
     let query = "SELECT l.k, CAST(COUNT(r.k) AS INT) FROM (VALUES ('a', 1), ('b', 1)) AS l (k, least)

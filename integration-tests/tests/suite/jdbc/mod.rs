@@ -8,6 +8,7 @@ mod pooling;
 mod reading;
 mod recovery;
 mod rejections;
+mod replays;
 mod replication;
 mod resyncs;
 mod updates;

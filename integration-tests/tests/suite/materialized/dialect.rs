@@ -26,6 +26,11 @@ fn a_query_returns_the_result_of_postgresql_or_is_rejected() {
         ("SELECT id * 2, sum(i - 1) FROM t GROUP BY id * 2 ORDER BY 1", "2|1999999999, 4|2"),
         ("SELECT id FROM t ORDER BY id DESC FETCH FIRST ROW ONLY", "2"),
         ("SELECT count(*) FROM t WHERE i NOT IN (SELECT v FROM u)", "0"),
+        ("SELECT sum(9223372036854775807 - id) FROM t", "18446744073709551611"),
+        ("SELECT d > '9.5' FROM t", "t, f"),
+        ("SELECT extract(second FROM TIMESTAMP '2024-03-10 01:02:03.5') = 3.5", "t"),
+        ("SELECT 'abcdef'::varchar(3), '2024-03-10 01:02:03.6'::timestamp(0)", "abc|2024-03-10 01:02:04"),
+        ("SELECT day::timestamp::text FROM t", "2024-03-10 00:00:00, 2024-03-11 00:00:00"),
     ];
     for (select, expected) in results {
         assert_eq!(psql.rows(&query(select)).join(", "), expected, "{select}");

@@ -4,6 +4,7 @@ mod dialect;
 mod drivers;
 mod failures;
 mod lifecycle;
+mod readers;
 mod security;
 
 use std::path::PathBuf;

@@ -118,6 +118,7 @@ fn barriers_and_outcomes_survive_the_wire() {
         stop: StopMode::Drain,
         directory: "d".into(),
         base: Some(SnapshotId::new("chk-1").unwrap()),
+        is_catching_up: true,
     };
     let trigger = TriggerBarrier { term: Term(1), job: JobId::new("j").unwrap(), attempt: Attempt(1), barrier };
     assert_eq!(TriggerBarrier::try_from(pb::TriggerBarrier::from(&trigger)).unwrap(), trigger);

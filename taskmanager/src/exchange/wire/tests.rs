@@ -45,6 +45,7 @@ fn control_elements_survive_in_one_chunk_each() {
         stop: StopMode::Suspend,
         directory: "file:///x".to_owned(),
         base: Some(SnapshotId::new("chk-1").unwrap()),
+        is_catching_up: true,
     };
     let schema = numbers(1).schema();
     for element in [

@@ -21,6 +21,16 @@ pub(super) struct RejectionState {
     pub(super) needs_flush: bool,
 }
 
+/// A barrier, or the end of the input, as it concerns the sinks of a chain.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SinkBarrier {
+    pub(crate) id: BarrierId,
+    /// Whether the subtask may end with it.
+    pub(crate) is_last: bool,
+    /// See [`Sink::end_replay`](crate::sink::Sink::end_replay).
+    pub(crate) ends_replay: bool,
+}
+
 /// Emits the dead letters that a node has collected.
 pub(super) fn emit_letters(state: Option<&RejectionState>, out: &mut dyn Collector) -> Result<()> {
     let letters = state.map(|state| state.rejections.take_letters()).transpose()?.flatten();
@@ -38,9 +48,13 @@ impl Node {
     }
 
     /// Returns whether this sink or a downstream one has been flushed, or has dead letters to emit.
-    fn drain_sinks(&mut self, barrier: BarrierId, is_last: bool) -> Result<bool> {
+    fn drain_sinks(&mut self, barrier: SinkBarrier) -> Result<bool> {
         let mut has_work = match &mut self.stage {
-            Stage::Sink(sink) => sink.before_commit(barrier, is_last).map_err(|error| named(&self.name, error))?,
+            Stage::Sink(sink) => {
+                let replayed = if barrier.ends_replay { sink.end_replay() } else { Ok(()) };
+                let has_work = replayed.and_then(|()| sink.before_commit(barrier.id, barrier.is_last));
+                has_work.map_err(|error| named(&self.name, error))?
+            }
             _ => false,
         };
         if let (Stage::Sink(sink), Some(rejecting)) = (&mut self.stage, &mut self.rejecting) {
@@ -51,7 +65,7 @@ impl Node {
             self.has_more |= rejecting.rejections.has_letters();
             has_work |= self.has_more;
         }
-        self.children().try_fold(has_work, |has_work, node| Ok(node.drain_sinks(barrier, is_last)? || has_work))
+        self.children().try_fold(has_work, |has_work, node| Ok(node.drain_sinks(barrier)? || has_work))
     }
 
     fn poll_sinks(&mut self, cx: &mut Context<'_>) -> Poll<Result<()>> {
@@ -69,13 +83,12 @@ impl Node {
 }
 
 impl OperatorChain {
-    /// Starts to wait for the dead letters of all rows that the sinks have received before a barrier, with which the
-    /// subtask may end if `is_last` is set.
+    /// Starts to wait for the dead letters of all rows that the sinks have received before a barrier.
     ///
     /// After [`Progress::More`], the caller must wait for [`OperatorChain::room`], complete [`OperatorChain::resume`],
     /// and call this method again.
-    pub(crate) fn drain_sinks(&mut self, barrier: BarrierId, is_last: bool) -> Result<Progress> {
-        Ok(if self.root.drain_sinks(barrier, is_last)? { Progress::More } else { Progress::Done })
+    pub(crate) fn drain_sinks(&mut self, barrier: SinkBarrier) -> Result<Progress> {
+        Ok(if self.root.drain_sinks(barrier)? { Progress::More } else { Progress::Done })
     }
 
     /// Waits until a sink has dead letters, after which the caller must call [`OperatorChain::resume`]. Cancel safe.

@@ -13,8 +13,8 @@ use weir_functions::codec::decode_logical;
 use weir_state::key_hash::hash_keys;
 use weir_types::changelog::Takes;
 use weir_types::dead_letters::ErrorMode;
-use weir_types::graph::{Operator, OperatorSpec};
-use weir_types::ids::Parallelism;
+use weir_types::graph::{JobGraph, Operator, OperatorSpec};
+use weir_types::ids::{OperatorId, Parallelism};
 use weir_types::key_range::KeyRange;
 use weir_types::update::{PathGraph, ResultPath, SinkCorrection};
 use weir_types::{Error, Result};
@@ -74,25 +74,42 @@ fn passes_through(expr: &Expr, column: &str) -> bool {
     }
 }
 
-/// Returns the columns of a path's results that are the key of its origin, with their types.
-fn state_key(plan: &SubtaskPlan, path: &ResultPath) -> Option<Vec<(usize, DataType)>> {
-    let graph = graph_of(plan, path);
-    let origin = graph.operator(path.origin)?;
-    let keys = match &origin.spec {
-        OperatorSpec::GroupAggregate(group) => (0..group.keys.len()).collect(),
-        OperatorSpec::Rank(rank) => rank.keys.clone(),
-        OperatorSpec::Over(over) => over.keys.clone(),
-        _ => return None,
-    };
+/// Returns the columns of an operator's results that are the key of its state.
+pub(crate) fn state_keys(operator: &Operator) -> Option<Vec<usize>> {
+    match &operator.spec {
+        OperatorSpec::GroupAggregate(group) => Some((0..group.keys.len()).collect()),
+        OperatorSpec::Rank(rank) => Some(rank.keys.clone()),
+        OperatorSpec::Over(over) => Some(over.keys.clone()),
+        _ => None,
+    }
+}
+
+/// Returns the places of columns after the calcs `steps`, if all of them pass through unchanged.
+pub(crate) fn keys_after(graph: &JobGraph, keys: &[usize], steps: &[OperatorId]) -> Option<Vec<usize>> {
     let follow = |column: usize, step| {
         let OperatorSpec::Calc(calc) = &graph.operator(step)?.spec else { return None };
         let name = graph.input_schema(step, 0)?.fields().get(column)?.name();
         calc.projection.iter().position(|expr| decode_logical(expr).is_ok_and(|expr| passes_through(&expr, name)))
     };
-    let locate = |key: usize| {
-        Some((path.steps.iter().copied().try_fold(key, follow)?, origin.schema.fields().get(key)?.data_type().clone()))
-    };
-    keys.into_iter().map(locate).collect()
+    keys.iter().map(|key| steps.iter().copied().try_fold(*key, follow)).collect()
+}
+
+/// Returns the columns of a path's results that are the key of its origin, with their types.
+fn state_key(plan: &SubtaskPlan, path: &ResultPath) -> Option<Vec<(usize, DataType)>> {
+    let graph = graph_of(plan, path);
+    let origin = graph.operator(path.origin)?;
+    let keys = state_keys(origin)?;
+    let typed = |(place, key): (usize, &usize)| Some((place, origin.schema.fields().get(*key)?.data_type().clone()));
+    keys_after(graph, &keys, &path.steps)?.into_iter().zip(&keys).map(typed).collect()
+}
+
+/// Returns whether each subtask corrects exactly the keys whose later changes it writes.
+pub(crate) fn is_corrected_locally(plan: &SubtaskPlan, correction: &SinkCorrection) -> bool {
+    let Some(chain) = plan.graph.chain_of(correction.sink) else { return false };
+    correction.new.iter().all(|path| path.graph == PathGraph::Current && chain.operators.contains(&path.origin))
+        && correction.order.is_none()
+        && correction.stored.is_none()
+        && (correction.old.is_empty() || merge_key(plan, correction).is_some())
 }
 
 /// Returns the sink columns by whose hash all old and new results are ordered, if a row's versions cannot differ in them.
@@ -130,18 +147,20 @@ pub(crate) fn must_hold_sources(plan: &SubtaskPlan) -> bool {
     handover.holds_sources
         || handover.corrections.iter().any(|correction| {
             let Some(chain) = plan.graph.chain_of(correction.sink) else { return true };
-            let is_chained = correction
-                .new
-                .iter()
-                .all(|path| path.graph == PathGraph::Current && chain.operators.contains(&path.origin));
-            let is_local = is_chained
-                && correction.order.is_none()
-                && correction.stored.is_none()
-                && (correction.old.is_empty() || merge_key(plan, correction).is_some());
+            let is_local = is_corrected_locally(plan, correction);
             let name = plan.graph.operator(correction.sink).map(|sink| &sink.name);
             let writers = plan.graph.operators.iter().filter(|operator| Some(&operator.name) == name);
             writers.count() > 1 || correction.new.len() > 1 || (chain.parallelism > Parallelism::ONE && !is_local)
         })
+}
+
+fn removes_columns(plan: &SubtaskPlan, correction: &SinkCorrection) -> bool {
+    let kept = correction.old_columns.iter().flatten().count();
+    correction.old.iter().any(|path| {
+        let last = graph_of(plan, path).operator(*path.steps.last().unwrap_or(&path.origin));
+        let has_count = path.is_counted && path.steps.is_empty();
+        last.is_some_and(|last| last.schema.fields().len() > kept + usize::from(has_count))
+    })
 }
 
 impl Correction {
@@ -173,6 +192,8 @@ impl Correction {
             schema: Arc::new(Schema::new(fields)),
             primary_key: table.primary_key.clone(),
             form: match table.connector.takes() {
+                // A consumer that stores rows by key would keep the values of a removed column.
+                Takes::All if !table.primary_key.is_empty() && removes_columns(plan, spec) => UpdateForm::Replace,
                 Takes::All => UpdateForm::Retract,
                 _ if spec.rewrites_all => UpdateForm::Rewrite,
                 _ => UpdateForm::Upsert,

@@ -22,6 +22,8 @@ pub(super) enum UpdateForm {
     Upsert,
     /// The old and the new row, if they differ.
     Retract,
+    /// The old and the new row, even if they are equal.
+    Replace,
     /// The new row, even if it is equal.
     Rewrite,
 }
@@ -75,10 +77,11 @@ pub(super) fn difference(old: &RecordBatch, new: &RecordBatch, key: &[usize], fo
             Some((_, count)) if key.is_empty() => *count -= 1,
             Some((before, count)) => {
                 if std::mem::take(count) > 1
-                    || form == UpdateForm::Rewrite
+                    || matches!(form, UpdateForm::Replace | UpdateForm::Rewrite)
                     || whole[OLD].row(*before).data() != whole[NEW].row(row).data()
                 {
-                    additions.extend((form == UpdateForm::Retract).then_some((RowOp::UpdateBefore, (OLD, *before))));
+                    let retracts = matches!(form, UpdateForm::Retract | UpdateForm::Replace);
+                    additions.extend(retracts.then_some((RowOp::UpdateBefore, (OLD, *before))));
                     additions.push((RowOp::UpdateAfter, (NEW, row)));
                 }
             }

@@ -27,7 +27,7 @@ use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::written_keys::{KeySummary, WrittenKeys};
 use crate::warnings::SourceWarnings;
 use correction::Correction;
-pub(crate) use correction::must_hold_sources;
+pub(crate) use correction::{is_corrected_locally, keys_after, must_hold_sources, state_keys};
 pub(crate) use newer_keys::NewerKeys;
 use reconciliation::Reconciliation;
 use results::ResultScan;

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use weir_types::event_time::IMPLAUSIBLE_LEAD_MS;
 use weir_types::snapshot::SplitPosition;
 
+use super::catch_up::CatchUp;
 use super::idleness::IdleTimer;
 use crate::clock::Clock;
 use crate::operators::watermark::RowTimes;
@@ -60,6 +61,7 @@ pub(super) struct Split {
     /// The end of the split at `written_by`.
     known_end: u64,
     supply: Supply,
+    pub(super) catch_up: CatchUp,
     is_paused: bool,
     /// The watermark that precedes a sample of the first rows.
     start_ms: i64,
@@ -82,6 +84,7 @@ impl Split {
             lag: None,
             is_in_write_order: true,
             supply: Supply::Unknown,
+            catch_up: CatchUp::Unknown,
             is_paused: false,
             start_ms: i64::MIN,
             recent_ms: i64::MIN,
@@ -213,6 +216,11 @@ impl Split {
         }
     }
 
+    /// See [`CatchUp::on_rows`].
+    pub(super) fn count_backlog(&mut self, rows: u64, lag: Option<u64>) {
+        self.catch_up.on_rows(rows, lag, self.supply == Supply::Backlog);
+    }
+
     pub(super) fn on_rows(&mut self, now: Instant) {
         self.timer.restart(now);
         if self.supply != Supply::Backlog {
@@ -227,6 +235,9 @@ impl Split {
 
     pub(super) fn set_supply(&mut self, supply: Supply, now: Instant) {
         self.supply = supply;
+        if matches!(supply, Supply::Empty | Supply::Deleted) {
+            self.catch_up = CatchUp::Done;
+        }
         self.set_paused(self.is_paused, now);
     }
 

@@ -14,6 +14,7 @@ use super::{Input, Phase, Subtask, Work};
 use crate::element::Watermark;
 use crate::operator::Progress;
 use crate::runtime::admission::{Admission, Obstacle, admit};
+use crate::runtime::chain::SinkBarrier;
 use crate::runtime::input_gate::AlignedBarrier;
 
 impl Subtask {
@@ -69,8 +70,9 @@ impl Subtask {
     }
 
     /// Queues a source's barrier after the rows that it has read.
-    fn inject(&mut self, barrier: Barrier) {
+    fn inject(&mut self, mut barrier: Barrier) {
         let Input::Source(reader) = &mut self.input else { return };
+        barrier.is_catching_up = !reader.check_caught_up();
         debug!(snapshot = %barrier.snapshot, subtask = %self.id, "barrier let in");
         reader.flush(&mut self.work);
         if barrier.purpose() == BarrierPurpose::Drain {
@@ -84,18 +86,22 @@ impl Subtask {
 
     /// Returns the work that the chain must do before a barrier or the end of its input.
     pub(super) fn work_before(&mut self, work: &Work) -> Result<Option<Work>> {
-        let (barrier, stores_calls, is_last) = match work {
+        let (barrier, stores_calls, is_last, ends_replay) = match work {
             Work::Barrier(aligned) => {
                 let purpose = aligned.barrier().purpose();
+                // The tables of a stopped job must agree with its savepoint, whereas a paused job continues its replay.
+                let is_stop = matches!(purpose, BarrierPurpose::Suspend | BarrierPurpose::Drain);
+                let ends_replay = is_stop || !aligned.barrier().is_catching_up;
                 // For a sink, the pause of an update is the last barrier too, because the new version may not have it.
-                (aligned.barrier().id, Obstacle::PendingCalls.is_overtaken_by(purpose), purpose.stops_input())
+                let is_last = purpose.stops_input();
+                (aligned.barrier().id, Obstacle::PendingCalls.is_overtaken_by(purpose), is_last, ends_replay)
             }
-            Work::End => (END_OF_INPUT, false, true),
+            Work::End => (END_OF_INPUT, false, true, true),
             _ => return Ok(None),
         };
         let (obstacle, first) = if self.chain.drain(stores_calls) == Progress::More {
             (Obstacle::PendingCalls, Work::Results)
-        } else if self.chain.drain_sinks(barrier, is_last)? == Progress::More {
+        } else if self.chain.drain_sinks(SinkBarrier { id: barrier, is_last, ends_replay })? == Progress::More {
             (Obstacle::SinkRejections, Work::More)
         } else {
             return Ok(None);

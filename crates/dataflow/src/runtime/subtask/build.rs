@@ -51,11 +51,12 @@ use crate::runtime::overtaking::OvertakingGate;
 use crate::runtime::plan::{Endpoint, SubtaskPlan};
 use crate::runtime::source_reader::{FileTable, Files, Pairing, ReaderRules, SourceCalls, SourceReader};
 use crate::runtime::spill::{Make, Spilling, StoredState};
-use crate::runtime::undo_log;
+use crate::runtime::undo_log::{self, ObsoleteRows};
 use crate::runtime::written_keys::WrittenKeys;
 use crate::sink::{PeerSink, SinkContext};
 use crate::source::SourceContext;
 use crate::warnings::SourceWarnings;
+use crate::write_lease::WriteLease;
 
 pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
     let SubtaskContext {
@@ -293,8 +294,9 @@ impl<'a> Builder<'a> {
                 Stage::Operator(Box::new(Unnest::new(spec.clone(), output, rows)))
             }
             OperatorSpec::Sink(spec) => {
-                let sink = self.factory.sink(self.sink_context(operator, spec, warnings, rejections)?)?;
-                Stage::Sink(undo_log::around(self.plan, operator, self.io, warnings, sink).await?)
+                let context = self.sink_context(operator, spec, warnings, rejections)?;
+                let sink = self.factory.sink(context.clone())?;
+                Stage::Sink(undo_log::around(self.plan, operator, &context, sink).await?)
             }
         })
     }
@@ -317,10 +319,22 @@ impl<'a> Builder<'a> {
             parallelism: self.plan.chain.parallelism.get(),
             attempt: self.plan.id.attempt.0,
             retractions: Retractions::of(&self.plan.graph, operator.id, spec),
+            is_append_only: self
+                .plan
+                .graph
+                .changelog_of_each()
+                .get(&operator.id)
+                .is_some_and(|changes| changes.is_inserts()),
             replaces_all: self.plan.replaces_all,
             warnings: warnings.clone(),
             rejections,
             peers: PeerSink::all(&self.plan.graph, operator, spec),
+            // A repeated row does no harm unless it replaces a newer one.
+            lease: match spec.connector.publishes_changes() && !spec.primary_key.is_empty() {
+                true => self.plan.write_lease.clone(),
+                false => WriteLease::default(),
+            },
+            obsolete_rows: ObsoleteRows::default(),
             has_marker: self.plan.markers,
             has_checkpoints: self.plan.graph.options.checkpoint_interval_ms.is_some(),
             debloat: match self.plan.graph.options.unaligned_after_ms() {

@@ -30,6 +30,8 @@ use crate::warnings::SourceWarnings;
 
 /// The number of the empty file with which a subtask reports that it has applied its share of the reversals.
 pub(super) const MARKER: u64 = 0;
+/// The number of the empty file with which a subtask asks the next attempt to apply all reversals before its replay.
+pub(super) const CONFLICT: u64 = u64::MAX;
 
 /// The parts of a file's name. The derived order is the order of the writes to any one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -186,6 +188,11 @@ impl UndoFiles {
         self.last
     }
 
+    /// Returns the name of the file that reports a conflict.
+    pub(super) fn conflict_marker(&self) -> FileName {
+        FileName { number: CONFLICT, ..self.last }
+    }
+
     pub(super) fn count(&self) -> usize {
         self.owned.len()
     }
@@ -238,7 +245,9 @@ fn routing_hash(graph: &JobGraph) -> u64 {
 }
 
 fn encode(reversals: Vec<Batch>, schema: &SchemaRef) -> Result<Vec<u8>> {
-    let mut fields = schema.fields().to_vec();
+    // A delete from another version of the job can lack values.
+    let mut fields: Vec<_> =
+        schema.fields().iter().map(|field| Arc::new(Field::clone(field).with_nullable(true))).collect();
     fields.push(Arc::new(Field::new("op", DataType::UInt8, false)));
     let stored = Arc::new(Schema::new(fields));
     let mut writer = StreamWriter::try_new(Vec::new(), &stored).map_err(failed)?;

@@ -132,13 +132,21 @@ impl HeldReversals {
 
     /// Removes and returns all reversals. Deletes come first, because they can free the value of a unique key.
     pub(super) fn release(&mut self) -> Result<Vec<Batch>> {
-        let batches = std::mem::take(&mut self.batches);
+        let released = self.remaining()?;
+        self.batches = Vec::new();
+        self.index = HashMap::new();
+        self.bytes = 0;
+        Ok(released)
+    }
+
+    /// Returns the reversals that have not been discarded, in the order of [`HeldReversals::release`].
+    pub(super) fn remaining(&self) -> Result<Vec<Batch>> {
+        let batches = &self.batches;
         let mut rows = vec![Vec::new(); batches.len()];
-        for (batch, row) in std::mem::take(&mut self.index).into_values() {
-            rows[batch].push(row);
+        for (batch, row) in self.index.values() {
+            rows[*batch].push(*row);
         }
         rows.iter_mut().for_each(|rows| rows.sort_unstable());
-        self.bytes = 0;
         let mut released = Vec::new();
         for op in [RowOp::Delete, RowOp::Insert] {
             for (batch, rows) in batches.iter().zip(&rows) {
@@ -161,8 +169,8 @@ pub(super) fn converted(reversals: &Batch, schema: &SchemaRef) -> Result<Batch> 
     let mut columns = Vec::new();
     for field in schema.fields() {
         let stored = reversals.rows.column_by_name(field.name());
-        is_complete &= stored.is_some_and(|stored| stored.data_type() == field.data_type());
         let cast = stored.and_then(|stored| cast(stored, field.data_type()).ok());
+        is_complete &= stored.zip(cast.as_ref()).is_some_and(|(stored, cast)| stored.null_count() == cast.null_count());
         columns.push(cast.unwrap_or_else(|| new_null_array(field.data_type(), reversals.len())));
     }
     let ops = reversals.ops.clone();
@@ -173,6 +181,16 @@ pub(super) fn converted(reversals: &Batch, schema: &SchemaRef) -> Result<Batch> 
     let rows = RecordBatch::try_new(Arc::new(Schema::new(fields)), columns).map_err(failed)?;
     let deletes = (0..reversals.len() as u32).filter(|row| op_of(reversals, *row as usize) == RowOp::Delete);
     select(&Batch { rows, ops }, deletes.collect())
+}
+
+/// Turns every reversal into the delete of its key.
+pub(super) fn as_deletes(reversals: Batch) -> Batch {
+    Batch { ops: Some(vec![RowOp::Delete as u8; reversals.len()].into()), ..reversals }
+}
+
+/// Returns the rows of a batch for which `mask` is set.
+pub(super) fn filter(batch: &Batch, mask: &[bool]) -> Result<Batch> {
+    select(batch, (0..).zip(mask).filter(|(_, is_set)| **is_set).map(|(row, _)| row).collect())
 }
 
 /// Returns the rows of a batch from the last to the first.

@@ -13,10 +13,11 @@ use weir_types::ids::BarrierId;
 use weir_types::snapshot::{Barrier, SnapshotKind};
 use weir_types::{Error, Result};
 
+use super::ObsoleteRows;
 use super::files::UndoFiles;
 use super::reversals::{FirstChanges, HeldReversals, without_update_before};
 use crate::element::{Batch, Watermark};
-use crate::sink::{PendingRows, Prepared, Sink};
+use crate::sink::{PendingRows, Prepared, Sink, SinkContext};
 
 /// The limit on queued bytes for the slowest and for the fastest destinations.
 const QUEUED_BYTES_MIN: usize = 16 << 10;
@@ -31,8 +32,9 @@ pub(super) struct UndoLoggingSink {
     logging: UndoLogging,
     /// `None` once the period of logging has ended.
     changes: Option<FirstChanges>,
-    /// The reversals of the failed attempt. They are applied before the first barrier.
+    /// The reversals of the failed attempt, until the replay has ended.
     held: Option<HeldReversals>,
+    obsolete_rows: ObsoleteRows,
     ignores_update_before: bool,
     queue: Queue,
     write: Option<LogWrite>,
@@ -96,12 +98,14 @@ impl Pacer {
 impl UndoLoggingSink {
     pub(super) fn new(
         sink: Box<dyn Sink>,
+        context: &SinkContext,
         files: UndoFiles,
         logging: UndoLogging,
         changes: Option<FirstChanges>,
         held: Option<HeldReversals>,
-        ignores_update_before: bool,
     ) -> Self {
+        let obsolete_rows = context.obsolete_rows.clone();
+        let ignores_update_before = context.spec.ignores_update_before;
         let pacer = Pacer {
             timer: Box::pin(sleep_until(Instant::now())),
             queued_bytes_max: QUEUED_BYTES_MIN,
@@ -109,7 +113,19 @@ impl UndoLoggingSink {
             sink_wait: Duration::ZERO,
         };
         let queue = Queue::default();
-        Self { sink, files, logging, changes, held, ignores_update_before, queue, write: None, pacer, checkpoint: None }
+        Self {
+            sink,
+            files,
+            logging,
+            changes,
+            held,
+            obsolete_rows,
+            ignores_update_before,
+            queue,
+            write: None,
+            pacer,
+            checkpoint: None,
+        }
     }
 
     fn is_idle(&self) -> bool {
@@ -140,7 +156,7 @@ impl UndoLoggingSink {
         loop {
             if let Some(write) = &mut self.write {
                 let Poll::Ready(ended) = Pin::new(&mut write.task).poll(cx) else { return Ok(()) };
-                let took = ended.map_err(|_| Error::internal("the write to an undo log was interrupted"))?;
+                let took = ended.map_err(|_| interrupted())?;
                 let batches = std::mem::take(&mut write.batches);
                 self.write = None;
                 self.pacer.on_written(took, self.files.count());
@@ -194,10 +210,12 @@ impl Sink for UndoLoggingSink {
         Ok(())
     }
 
+    fn end_replay(&mut self) -> Result<()> {
+        let Some(mut held) = self.held.take() else { return Ok(()) };
+        self.pass_on(&held.release()?)
+    }
+
     fn before_commit(&mut self, barrier: BarrierId, is_last: bool) -> Result<bool> {
-        if let Some(mut held) = self.held.take() {
-            self.pass_on(&held.release()?)?;
-        }
         if self.is_idle() {
             return self.sink.before_commit(barrier, is_last);
         }
@@ -230,12 +248,25 @@ impl Sink for UndoLoggingSink {
         if barrier.kind == SnapshotKind::Checkpoint {
             self.checkpoint = Some(barrier.id);
         }
-        self.sink.prepare(barrier)
+        let prepared = self.sink.prepare(barrier)?;
+        let remaining = self.held.as_ref().map(HeldReversals::remaining).transpose()?.unwrap_or_default();
+        if remaining.is_empty() {
+            return Ok(prepared);
+        }
+        let mut write = LogWrite { task: self.files.append(remaining)?, batches: Vec::new() };
+        Ok(Box::pin(async move {
+            (&mut write.task).await.map_err(|_| interrupted())?;
+            prepared.await
+        }))
     }
 
     fn committed(&mut self, barrier: BarrierId) {
         if self.checkpoint == Some(barrier) {
             self.files.delete_before(barrier);
+            match self.held {
+                Some(_) => self.obsolete_rows.move_to(&self.files),
+                None => self.obsolete_rows.forget(),
+            }
             self.changes.take_if(|_| self.logging == UndoLogging::UntilFirstSnapshot);
         }
         self.sink.committed(barrier);
@@ -246,4 +277,8 @@ impl Sink for UndoLoggingSink {
         self.ready().await?;
         self.sink.finish().await
     }
+}
+
+fn interrupted() -> Error {
+    Error::internal("the write to an undo log was interrupted")
 }

@@ -101,6 +101,20 @@ async fn a_changelog_with_a_key_loses_the_rows_of_a_cancelled_update() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_removes_a_column_from_all_rows_of_a_changelog_with_a_key() {
+    let job = UpdatedJob::start(&changelog("k BIGINT, v BIGINT", TOTALS), &[(1, 2), (2, 9)]).await;
+    let wider = changelog("k BIGINT, v BIGINT, w BIGINT", &TOTALS.replace("COUNT(*)", "COUNT(*), COUNT(*) * 2"));
+    job.cluster.weir_json(&["update", &job.id, &job.file(&wider)]);
+    job.cluster.weir_json(&["update", &job.id, "--rollback"]);
+    job.committed("test/out").await;
+    let records = read(&job.cluster, "test/out");
+    let newest = BTreeMap::from_iter(
+        records.iter().filter_map(|record| Some((record["after"]["k"].as_i64()?, &record["after"]))),
+    );
+    assert_eq!(Vec::from_iter(newest.values().map(ToString::to_string)), [r#"{"k":1,"v":1}"#, r#"{"k":2,"v":1}"#]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_update_in_a_restart_loop_removes_the_keys_that_followed_the_snapshot() {
     let Some(server) = DatabaseServer::start(Product::Postgres) else { return };
     server.sql("CREATE TABLE keyed (k BIGINT PRIMARY KEY, v BIGINT, n BIGINT)");
@@ -110,7 +124,8 @@ async fn an_update_in_a_restart_loop_removes_the_keys_that_followed_the_snapshot
     await_rows(|| table_rows(&server), &["1=9", "2=3", "3=7"]).await;
     job.enter_restart_loop().await;
     let select = "SELECT k, SUM(v), SUM(v) + 1 FROM input GROUP BY k HAVING SUM(v) > 5";
-    job.update_without_pause(&format!("{SUMS} {}", upserts(&server, "k BIGINT, v BIGINT, n BIGINT", select))).await;
+    job.update_without_pause(&format!("{SUMS} {}", upserts(&server, "k BIGINT, v BIGINT, n BIGINT NOT NULL", select)))
+        .await;
     assert_eq!(server.sql("SELECT k || '=' || v || ',' || n FROM keyed ORDER BY k"), ["1=9,10", "3=7,8"]);
 }
 
@@ -126,12 +141,12 @@ async fn keys_that_only_grow_are_undone_before_the_first_snapshot_and_block_the_
     job.append(&[(1, 1), (2, 1)]);
     await_rows(|| table_rows(&server), &["1=1", "2=1"]).await;
     job.enter_restart_loop().await;
-    let shifted = TOTALS.replace("SELECT k", "SELECT k + 1");
-    job.update_without_pause(&script_of(&shifted)).await;
-    assert_eq!(table_rows(&server), ["2=1", "3=1"]);
+    let filtered = TOTALS.replace("GROUP BY", "WHERE k > 1 GROUP BY");
+    job.update_without_pause(&script_of(&filtered)).await;
+    assert_eq!(table_rows(&server), ["2=1"]);
 
     let plan = |job: &UpdatedJob, flags: &[&str]| {
-        let file = job.file(&script_of(&format!("{shifted} HAVING COUNT(*) > 1")));
+        let file = job.file(&script_of(&format!("{filtered} HAVING COUNT(*) > 1")));
         let ran = job.cluster.weir(&[&["update", &job.id, &file, "--plan"], flags].concat());
         ran.stdout + &ran.stderr
     };

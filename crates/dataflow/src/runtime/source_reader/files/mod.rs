@@ -158,6 +158,12 @@ impl Files {
         })
     }
 
+    /// Returns whether the table has been listed, and every file that is known so far has been read.
+    pub(super) fn has_read_all(&self) -> bool {
+        let is_listed = !matches!(self.origin, Origin::Listing { .. }) || self.schedule.listed_at().is_some();
+        is_listed && self.active.is_empty() && self.begun.is_empty() && self.inventory.queued() == 0
+    }
+
     /// Gives the split its part in a rebuild, and queues the restored files.
     pub(super) fn start(&mut self, is_follower: bool, is_followed: bool) {
         if is_follower {

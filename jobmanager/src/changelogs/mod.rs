@@ -1,0 +1,176 @@
+//! Maintains the [changelogs](TableChangelog) through which jobs read materialized tables.
+//!
+//! The leader runs one publisher for each changelog that a running job reads, or that a submission has asked for. The
+//! table's own job is not involved, so a reader never slows it, and the changelog follows the table through updates and
+//! restores. A changelog without readers is deleted once no snapshot pins it.
+
+mod publisher;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+use weir_coordination::metadata::State;
+use weir_replication::Node;
+use weir_store_client::StoreClient;
+use weir_types::graph::JobGraph;
+use weir_types::materialized::TableChangelog;
+use weir_types::stream::StreamName;
+use weir_types::{Code, Error, Result};
+
+use crate::cluster::metadata::Machine;
+use crate::query_server::QueryServer;
+use publisher::{Progress, Publisher};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a changelog is maintained without a reader, which covers the rest of a submission and repeated queries.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a submission waits for a changelog.
+const COPY_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Returns the beginning of the names of a namespace's changelogs.
+pub(crate) fn prefix(state: &State, namespace: &str) -> String {
+    format!("{namespace}/{}", unscoped_prefix(state))
+}
+
+/// It names the cluster, because clusters can share a store.
+fn unscoped_prefix(state: &State) -> String {
+    format!("materialized-{:.8}-", state.cluster.as_ref().map_or("", |cluster| cluster.as_str()))
+}
+
+/// The publishers of one leader.
+#[derive(Clone)]
+pub(crate) struct Changelogs {
+    node: Node<Machine>,
+    store: StoreClient,
+    query_server: QueryServer,
+    /// `None` once the leader has stopped.
+    publications: Arc<Mutex<Option<BTreeMap<StreamName, Publication>>>>,
+}
+
+struct Publication {
+    progress: watch::Receiver<Progress>,
+    wanted_at: Instant,
+    _publisher: AbortOnDropHandle<()>,
+}
+
+/// Stops all publishers when it is dropped.
+struct StopGuard<'a>(&'a Changelogs);
+
+impl Drop for StopGuard<'_> {
+    fn drop(&mut self) {
+        self.0.lock().take();
+    }
+}
+
+impl Changelogs {
+    pub(crate) fn new(node: Node<Machine>, store: StoreClient, query_server: QueryServer) -> Self {
+        Self { node, store, query_server, publications: Arc::new(Mutex::new(Some(BTreeMap::new()))) }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<BTreeMap<StreamName, Publication>>> {
+        self.publications.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until a job can start to read its changelogs.
+    ///
+    /// # Errors
+    /// If a stream cannot be created, or the rows of a table that the job needs at its start are unavailable.
+    pub(crate) async fn prepare(&self, graph: &JobGraph) -> Result<()> {
+        let log_index = *self.node.applied().borrow();
+        for (changelog, needs_rows) in TableChangelog::all(graph) {
+            let deadline = Instant::now() + COPY_TIMEOUT;
+            let failed = |error: Error| Error {
+                message: format!("materialized table {} cannot be read: {}", changelog.table, error.message),
+                ..error
+            };
+            loop {
+                let mut progress = self.want(&changelog).ok_or_else(|| Error::unavailable("the leader has changed"))?;
+                let is_overdue = Instant::now() >= deadline;
+                match progress.borrow_and_update().clone() {
+                    // A changelog that has rows must be current, because they may be those of a dropped table.
+                    Progress { is_empty: true, .. } if !needs_rows => break,
+                    Progress { log_index: Some(published), .. } if published >= log_index => break,
+                    Progress { error: Some((error, seen)), .. }
+                        if is_overdue || (seen >= log_index && !error.code.is_retryable()) =>
+                    {
+                        return Err(failed(error));
+                    }
+                    _ if is_overdue => {
+                        let error = Error::new(Code::Timeout, "its rows have not been copied yet");
+                        return Err(failed(error.with_hint("The copy continues. Submit the job again.")));
+                    }
+                    _ => {}
+                }
+                let _unchanged = timeout(CHECK_INTERVAL, progress.changed()).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts or keeps the publisher of a changelog.
+    fn want(&self, changelog: &TableChangelog) -> Option<watch::Receiver<Progress>> {
+        let mut publications = self.lock();
+        let publication = publications.as_mut()?.entry(changelog.stream.clone()).or_insert_with(|| {
+            let (reports, progress) = watch::channel(Progress::default());
+            let Self { node, store, query_server, .. } = self.clone();
+            let publisher = Publisher { changelog: changelog.clone(), node, store, query_server, reports };
+            let publisher = AbortOnDropHandle::new(tokio::spawn(publisher.run()));
+            Publication { progress, wanted_at: Instant::now(), _publisher: publisher }
+        });
+        publication.wanted_at = Instant::now();
+        Some(publication.progress.clone())
+    }
+
+    /// Follows the jobs of the cluster until the future is dropped.
+    pub(crate) async fn run(self) {
+        let _stops = StopGuard(&self);
+        let follow = async {
+            loop {
+                self.node.read(|Machine(state)| read_changelogs(state)).iter().for_each(|read| drop(self.want(read)));
+                if let Some(publications) = self.lock().as_mut() {
+                    publications.retain(|_, publication| publication.wanted_at.elapsed() < IDLE_TIMEOUT);
+                }
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        tokio::join!(follow, self.delete_unread());
+    }
+
+    async fn delete_unread(&self) {
+        let mut may_have_streams = false;
+        loop {
+            sleep(IDLE_TIMEOUT).await;
+            let (prefix, has_tables) =
+                self.node.read(|Machine(state)| (unscoped_prefix(state), state.table_jobs().next().is_some()));
+            may_have_streams |= has_tables || self.lock().as_ref().is_some_and(|all| !all.is_empty());
+            if !may_have_streams {
+                continue;
+            }
+            let Ok(mut streams) = self.store.list_streams(None).await else { continue };
+            streams.retain(|name, _| name.stream().starts_with(&prefix));
+            may_have_streams = !streams.is_empty();
+            for name in streams.keys() {
+                // The store rejects the deletion while the snapshots of a suspended reader pin the stream.
+                if self.lock().as_ref().is_some_and(|all| !all.contains_key(name))
+                    && self.store.delete_stream(name, false).await.is_ok()
+                {
+                    tracing::info!(stream = %name, "deleted the changelog of a materialized table that has no readers");
+                }
+            }
+        }
+    }
+}
+
+/// Returns the changelogs that running jobs read, in either version of an update.
+fn read_changelogs(state: &State) -> Vec<TableChangelog> {
+    let graphs = state.jobs.values().filter(|job| !job.state.is_terminal()).flat_map(|job| {
+        let plan = job.update.as_ref().and_then(|update| update.plan.as_ref());
+        plan.into_iter().flat_map(|plan| [&plan.old.graph, &plan.new.graph]).chain([&job.graph])
+    });
+    graphs.flat_map(TableChangelog::all).map(|(changelog, _)| changelog).collect()
+}

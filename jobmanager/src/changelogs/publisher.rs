@@ -1,0 +1,104 @@
+//! Appends each new version of a materialized table to its changelog, from the query server's copy of the table.
+
+use std::convert::Infallible;
+
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tonic::Streaming;
+use weir_proto::pb::serving::v1 as pb;
+use weir_replication::Node;
+use weir_store_client::StoreClient;
+use weir_store_client::table_records::ChangelogStatus;
+use weir_types::backoff::Backoff;
+use weir_types::materialized::{TableChangelog, TableJob};
+use weir_types::{Error, Result};
+
+use super::writer::ChangelogWriter;
+use crate::cluster::metadata::Machine;
+use crate::query_server::{QueryServer, query_error};
+
+/// The state of a changelog, for the submissions that wait for it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Progress {
+    /// Whether the stream exists, and has no version yet.
+    pub(super) is_empty: bool,
+    /// The log entry up to which the changelog has all snapshots of the table.
+    pub(super) log_index: Option<u64>,
+    /// The error of the last try, and the log entry that the try has seen.
+    pub(super) error: Option<(Error, u64)>,
+}
+
+pub(super) struct Publisher {
+    pub(super) changelog: TableChangelog,
+    pub(super) node: Node<Machine>,
+    pub(super) store: StoreClient,
+    pub(super) query_server: QueryServer,
+    pub(super) reports: watch::Sender<Progress>,
+}
+
+impl Publisher {
+    pub(super) async fn run(self) {
+        let mut backoff = Backoff::default();
+        loop {
+            let mut log_index = *self.node.applied().borrow();
+            let Err(error) = self.follow(&mut backoff, &mut log_index).await;
+            let pause = backoff.failed();
+            if backoff.should_log() {
+                tracing::warn!(stream = %self.changelog.stream, table = self.changelog.table, %error, "could not update a changelog");
+            }
+            self.reports.send_modify(|progress| progress.error = Some((error, log_index)));
+            sleep(pause).await;
+        }
+    }
+
+    async fn follow(&self, backoff: &mut Backoff, seen_index: &mut u64) -> Result<Infallible> {
+        let mut writer = ChangelogWriter::open(&self.store, &self.changelog.stream).await?;
+        self.reports.send_modify(|progress| progress.is_empty = writer.status().position.is_none());
+        let mut applied = self.node.applied();
+        let mut published = None;
+        loop {
+            let log_index = *applied.borrow_and_update();
+            *seen_index = log_index;
+            let job = self.node.read(|Machine(state)| {
+                Some(state.table_job(state.job_of_table(self.changelog.stream.scope(), &self.changelog.table)?))
+            });
+            if job.is_none() || job != published {
+                if let Err(error) = self.publish(&mut writer, job.as_ref(), log_index).await {
+                    // The readers show the problem, unless the stream itself has it.
+                    let mut writer = ChangelogWriter::open(&self.store, &self.changelog.stream).await?;
+                    let status = ChangelogStatus { problem: Some(error.message.clone()), ..writer.status().clone() };
+                    writer.end_version(status).await?;
+                    return Err(error);
+                }
+                published = job;
+            }
+            *backoff = Backoff::default();
+            self.reports.send_replace(Progress { is_empty: false, log_index: Some(log_index), error: None });
+            applied.changed().await.map_err(|_| Error::unavailable("the JobManager is stopping"))?;
+        }
+    }
+
+    async fn publish(&self, writer: &mut ChangelogWriter, job: Option<&TableJob>, log_index: u64) -> Result<()> {
+        let job = job.ok_or_else(|| Error::not_found("the table does not exist"))?;
+        let changelog = serde_json::to_vec(&self.changelog).map_err(|error| Error::internal(error.to_string()))?;
+        let position = writer.position().await?;
+        let request = pb::ChangelogRequest { changelog: changelog.into(), position, log_index };
+        let mut replies = self.query_server.read_changelog(request).await?;
+        let first = next(&mut replies).await?.ok_or_else(|| Error::unavailable("the query server sent no version"))?;
+        while let Some(records) = next(&mut replies).await? {
+            for (key, value) in records.keys.iter().zip(&records.values) {
+                writer.write(key, value).await?;
+            }
+        }
+        if first.is_copy {
+            writer.delete_unwritten_keys().await?;
+        }
+        let problem = job.ended_as.as_ref().map(|state| format!("its job {} is {state}", job.id));
+        let copy_offset = if first.is_copy { writer.version_offset() } else { writer.status().copy_offset };
+        writer.end_version(ChangelogStatus { position: Some(first.position), copy_offset, problem }).await
+    }
+}
+
+async fn next(replies: &mut Streaming<pb::ChangelogRecords>) -> Result<Option<pb::ChangelogRecords>> {
+    replies.message().await.map_err(|status| query_error(&status))
+}
