@@ -2,6 +2,7 @@
 
 mod buckets;
 mod commits;
+mod compaction;
 mod event_time;
 mod exactly_once;
 mod kafka;
