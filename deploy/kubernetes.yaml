@@ -65,7 +65,7 @@ spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {app: weir-jobmanager}
-  ports: [{name: rpc, port: 6123}, {name: http, port: 6125}]
+  ports: [{name: rpc, port: 6123}, {name: http, port: 6125}, {name: postgres, port: 6132}]
 ---
 apiVersion: v1
 kind: Service
@@ -147,7 +147,7 @@ spec:
           image: "weir:0.2.0"
           imagePullPolicy: IfNotPresent
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-          resources: {"limits":{"memory":"1Gi"},"requests":{"cpu":"500m","memory":"256Mi"}}
+          resources: {"limits":{"memory":"2Gi"},"requests":{"cpu":"500m","memory":"256Mi"}}
           envFrom:
             - configMapRef: {name: "weir"}
           env:
@@ -167,6 +167,10 @@ spec:
               value: "0.0.0.0:6125"
             - name: WEIR_JOBMANAGER_HTTP__METRICS_TOKEN_FILE
               value: "/security/metrics.token"
+            - name: WEIR_JOBMANAGER_MATERIALIZED_TABLES__MEMORY_BYTES_MAX
+              value: "1GiB"
+            - name: WEIR_JOBMANAGER_POSTGRES__ADDRESS
+              value: "0.0.0.0:6132"
             - name: WEIR_JOBMANAGER_RPC__ADDRESS
               value: "0.0.0.0:6123"
             - name: WEIR_JOBMANAGER_SECURITY__CA
@@ -181,7 +185,7 @@ spec:
               value: "/var/lib/weir/snapshots/savepoints"
             - name: WEIR_JOBMANAGER_STORE_ADDRESS
               value: "weir-store:6124"
-          ports: [{name: rpc, containerPort: 6123}, {name: http, containerPort: 6125}]
+          ports: [{name: rpc, containerPort: 6123}, {name: http, containerPort: 6125}, {name: postgres, containerPort: 6132}]
           startupProbe: {httpGet: {path: /health, port: http}, periodSeconds: 2, timeoutSeconds: 3, failureThreshold: 300}
           livenessProbe: {httpGet: {path: /health, port: http}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
           readinessProbe: {httpGet: {path: /ready, port: http}, periodSeconds: 5, timeoutSeconds: 3}

@@ -37,10 +37,13 @@ jobManager:
   # Overrides `image.tag`, so that one kind of server can be upgraded at a time.
   imageTag: ""
   config: {}
+  # The volume also holds a copy of all materialized tables.
   storage: {size: 1Gi, storageClass: ""}
+  # The part of the memory limit that queries of materialized tables may use.
+  queryMemory: 1GiB
   resources:
     requests: {cpu: 500m, memory: 256Mi}
-    limits: {memory: 1Gi}
+    limits: {memory: 2Gi}
   # Whether pods of this kind avoid each other: `preferred`, `required` or `none`.
   antiAffinity: preferred
   topologyKey: kubernetes.io/hostname

@@ -10,13 +10,15 @@
   "cluster.members" $members
   "rpc.address" "0.0.0.0:6123"
   "http.address" "0.0.0.0:6125"
+  "postgres.address" "0.0.0.0:6132"
+  "materialized_tables.memory_bytes_max" (.Values.jobManager.queryMemory | default "1GiB")
   "store_address" (printf "%s-store:6124" .Release.Name)
   "data_dir" "/var/lib/weir/jobmanager/data"
   "snapshots.checkpoint_dir" (printf "%s/checkpoints" $snapshots)
   "snapshots.savepoint_dir" (printf "%s/savepoints" $snapshots)
   "security.certificate" "/security/$(POD_INDEX).pem"
   "access.admin_token_file" "/security/admin.token" -}}
-{{ include "weir.service" (set $server "ports" "[{name: rpc, port: 6123}, {name: http, port: 6125}]") }}
+{{ include "weir.service" (set $server "ports" "[{name: rpc, port: 6123}, {name: http, port: 6125}, {name: postgres, port: 6132}]") }}
 ---
 {{ include "weir.disruptionBudget" $server }}
 ---
@@ -49,7 +51,7 @@ spec:
               valueFrom: {secretKeyRef: {name: {{ $name }}, key: admin.token}}
             {{- $layers := list $config .Values.config .Values.jobManager.config }}
             {{- include "weir.configuration" (set $server "layers" $layers) | trim | nindent 12 }}
-          ports: [{name: rpc, containerPort: 6123}, {name: http, containerPort: 6125}]
+          ports: [{name: rpc, containerPort: 6123}, {name: http, containerPort: 6125}, {name: postgres, containerPort: 6132}]
           {{- include "weir.probes" . | nindent 10 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/weir/jobmanager}
