@@ -6,25 +6,23 @@ Needs Java 17 and Maven. For example: benches/run databases --peers target/peers
 
 import os
 import pathlib
-import signal
 import subprocess
-import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager
+import time
 from dataclasses import dataclass
 
 from common.cli import Parser
 from common.java import JAVA, compile_java
-from common.system import ROOT, TIMEOUT_SECONDS, free_port, installed_server, wait_until
+from common.postgres import PASSWORD, Postgres, postgres
+from common.system import ROOT, TIMEOUT_SECONDS, wait_until
 from common.weir import Cluster, cluster
 
-PASSWORD = "weir-test"
 COLUMNS = "id BIGINT, customer INT, amount DECIMAL(12, 2), note VARCHAR(100), created TIMESTAMP(3)"
 VALUES = "id, CAST(id % 1000 AS INT), CAST(id AS DECIMAL(12, 2)), 'order number ' || CAST(id AS VARCHAR), TIMESTAMP '2026-01-01 12:30:45.678'"
 TRANSACTION_ROWS = 1000
 LATENCY_SAMPLES = 200
 PROCESSES = ("tm-1", "jobmanager", "store")
-SCENARIOS = ["log", "snapshot", "upsert", "latency"]
+SCENARIOS = ["log", "snapshot", "upsert", "latency", "tables"]
+TABLE_ROWS = 1000
 
 
 @dataclass
@@ -69,44 +67,27 @@ def table(name: str, options: str) -> str:
     return f"CREATE TABLE {name} ({COLUMNS}, PRIMARY KEY (id) NOT ENFORCED) WITH ({options});"
 
 
-@dataclass
-class Postgres:
-    """A server on the loopback interface."""
-
-    installation: pathlib.Path
-    port: int
-
-    def client(self, program: str) -> list[str]:
-        return [str(self.installation / "bin" / program), "-q", "-h", "127.0.0.1", "-p", str(self.port), "-U", "postgres"]
-
-    def sql(self, statements: str) -> str:
-        command = [*self.client("psql"), "-XAt", "-v", "ON_ERROR_STOP=1"]
-        return subprocess.check_output(command, input=statements, text=True, env={"PGPASSWORD": PASSWORD}).strip()
-
-    def create(self, name: str) -> None:
-        self.sql(f"CREATE TABLE {name} ({COLUMNS}, PRIMARY KEY (id)); ALTER TABLE {name} REPLICA IDENTITY FULL;")
-
-    def source(self, name: str, slot: str, options: str) -> str:
-        return table(name, f"""'connector' = 'postgres-cdc', 'hostname' = '127.0.0.1', 'port' = '{self.port}', 'username' = 'postgres',
-            'password' = '{PASSWORD}', 'database-name' = 'postgres', 'schema-name' = 'public', 'table-name' = '{name}',
-            'slot.name' = '{slot}', 'decoding.plugin.name' = 'pgoutput', {options}""")
-
-    def sink(self, name: str, options: str) -> str:
-        return table(name, f"""'connector' = 'jdbc', 'url' = 'jdbc:postgresql://127.0.0.1:{self.port}/postgres', 'username' = 'postgres',
-            'password' = '{PASSWORD}', 'table-name' = '{name}', {options}""")
+def create(server: Postgres, name: str) -> None:
+    server.sql(f"CREATE TABLE {name} ({COLUMNS}, PRIMARY KEY (id)); ALTER TABLE {name} REPLICA IDENTITY FULL;")
 
 
-@contextmanager
-def postgres() -> Iterator[Postgres]:
-    server = Postgres(installed_server("postgres"), free_port())
-    with tempfile.TemporaryDirectory() as directory:
-        serve = ["sh", str(ROOT / "crates/testkit/src/database/serve.sh"), str(server.installation), f"{directory}/data", str(server.port)]
-        with subprocess.Popen([*serve, "--track_commit_timestamp=on", "--log_min_messages=fatal"]) as process:
-            try:
-                wait_until(lambda: process.poll() is not None or subprocess.call(server.client("pg_isready")) == 0)
-                yield server
-            finally:
-                process.send_signal(signal.SIGQUIT)
+def capture_options(server: Postgres, slot: str) -> str:
+    return f"""'connector' = 'postgres-cdc', 'hostname' = '127.0.0.1', 'port' = '{server.port}', 'username' = 'postgres',
+        'password' = '{PASSWORD}', 'database-name' = 'postgres', 'slot.name' = '{slot}'"""
+
+
+def jdbc_options(server: Postgres, name: str) -> str:
+    return f"""'connector' = 'jdbc', 'url' = 'jdbc:postgresql://127.0.0.1:{server.port}/postgres', 'username' = 'postgres',
+        'password' = '{PASSWORD}', 'table-name' = '{name}'"""
+
+
+def source_table(server: Postgres, name: str, slot: str, options: str) -> str:
+    names = f"'schema-name' = 'public', 'table-name' = '{name}', 'decoding.plugin.name' = 'pgoutput'"
+    return table(name, f"{capture_options(server, slot)}, {names}, {options}")
+
+
+def sink_table(server: Postgres, name: str, options: str) -> str:
+    return table(name, f"{jdbc_options(server, name)}, {options}")
 
 
 @dataclass
@@ -120,7 +101,7 @@ class Bench:
 
     def load(self) -> None:
         """Fills the source table, after creating the slots from which its log is read."""
-        self.server.create("orders")
+        create(self.server, "orders")
         self.server.sql("CREATE PUBLICATION dbz_publication FOR TABLE orders WITH (publish_via_partition_root)")
         self.server.sql("SELECT pg_create_logical_replication_slot(name, 'pgoutput') FROM unnest('{weir_log,peer_log}'::name[]) name")
         insert = f"INSERT INTO orders SELECT {VALUES} FROM generate_series({{}}, {{}}) id;"
@@ -151,7 +132,7 @@ class Bench:
 
     def reading(self, slot: str, options: str) -> str:
         nothing = f"CREATE TABLE nothing ({COLUMNS}) WITH ('connector' = 'blackhole');"
-        return f"{self.server.source('orders', slot, options)} {nothing} INSERT INTO nothing SELECT * FROM orders"
+        return f"{source_table(self.server, 'orders', slot, options)} {nothing} INSERT INTO nothing SELECT * FROM orders"
 
     def read(self, script: str) -> float:
         before = self.running.cpu_seconds(PROCESSES)
@@ -179,7 +160,7 @@ class Bench:
         scripts = {}
         for name in ("weir_target", "peer_target") if self.peers else ("weir_target",):
             self.server.sql(f"CREATE TABLE {name} (LIKE orders INCLUDING ALL); INSERT INTO {name} SELECT generate_series(1, {self.rows}, 2)")
-            sink = self.server.sink(name, "'sink.buffer-flush.max-rows' = '5000'")
+            sink = sink_table(self.server, name, "'sink.buffer-flush.max-rows' = '5000'")
             scripts[name] = f"""{sink} CREATE TABLE ids (id BIGINT) WITH ('connector' = 'datagen', 'rows-per-second' = '1000000000',
                 'fields.id.kind' = 'sequence', 'fields.id.start' = '1', 'fields.id.end' = '{self.rows}');
                 INSERT INTO {name} SELECT {VALUES} FROM ids"""
@@ -196,10 +177,10 @@ class Bench:
         """Compares the server's commit timestamps of single rows in the source and in the target."""
         source = f"source_{interval}"
         target = f"target_{interval}"
-        self.server.create(source)
-        self.server.create(target)
-        script = self.server.source(source, source, "'scan.startup.mode' = 'latest-offset'")
-        script += self.server.sink(target, f"'sink.buffer-flush.interval' = '{interval}'")
+        create(self.server, source)
+        create(self.server, target)
+        script = source_table(self.server, source, source, "'scan.startup.mode' = 'latest-offset'")
+        script += sink_table(self.server, target, f"'sink.buffer-flush.interval' = '{interval}'")
         with self.running.job(f"{script} INSERT INTO {target} SELECT * FROM {source}") as job:
             self.server.sql(f"INSERT INTO {source} VALUES (-1)")
             wait_until(lambda: self.running.show(job)["rows_in"] == 1 and self.server.sql(f"SELECT count(*) FROM {target}") == "1")
@@ -209,6 +190,43 @@ class Bench:
         percentiles = f"unnest(percentile_disc(ARRAY[0.5, 0.99]) WITHIN GROUP (ORDER BY {delay}))"
         median, tail = map(float, self.server.sql(f"SELECT {percentiles} FROM {source} s JOIN {target} t USING (id) WHERE id >= 0").split())
         print(f"latency, flush interval {interval}: median {median:.1f} ms, 99th percentile {tail:.1f} ms", flush=True)
+
+    def tables(self) -> None:
+        for count in (50, 500):
+            self.replicate(count)
+
+    def replicate(self, count: int) -> None:
+        """Replicates a schema of `count` tables, and then adds a column to one of them."""
+        source = f"source_{count}"
+        target = f"target_{count}"
+        rows = f"SELECT {VALUES} FROM generate_series(1, {TABLE_ROWS}) id"
+        names = [f"t{number}" for number in range(count)]
+        tables = (f"CREATE TABLE {source}.{name} ({COLUMNS}, PRIMARY KEY (id)); INSERT INTO {source}.{name} {rows};" for name in names)
+        self.server.sql(f"CREATE SCHEMA {source}; CREATE SCHEMA {target}; {''.join(tables)}")
+        into = jdbc_options(self.server, target + ".{table}")
+        script = f"REPLICATE DATABASE ({capture_options(self.server, source)}, 'schema-name' = '{source}') INTO ({into})"
+        peaks = dict.fromkeys(("connections", "jobmanager", "tm-1"), 0)
+
+        def returns(query: str, expected: int) -> bool:
+            others = "SELECT count(*) - 1 FROM pg_stat_activity WHERE backend_type IN ('client backend', 'walsender')"
+            for name, peak in peaks.items():
+                peaks[name] = max(peak, int(self.server.sql(others)) if name == "connections" else self.running.resident_bytes(name))
+            return int(self.server.sql(query)) == expected
+
+        started = time.monotonic()
+        with self.running.job(script):
+            submitted = time.monotonic()
+            columns = f"SELECT count(*) FROM information_schema.columns WHERE table_schema = '{target}'"
+            wait_until(lambda: returns(columns, 5 * count))
+            total = " + ".join(f"(SELECT count(*) FROM {target}.{name})" for name in names)
+            wait_until(lambda: returns(f"SELECT {total}", count * TABLE_ROWS))
+            copied = time.monotonic()
+            self.server.sql(f"ALTER TABLE {source}.t0 ADD COLUMN extra INT; UPDATE {source}.t0 SET extra = 1")
+            wait_until(lambda: returns(columns, 5 * count + 1))
+            wait_until(lambda: returns(f"SELECT count(extra) FROM {target}.t0", TABLE_ROWS))
+            times = f"submission {submitted - started:.1f} s, copy {copied - submitted:.1f} s, new column {time.monotonic() - copied:.1f} s"
+        memory = f"JobManager {peaks['jobmanager'] >> 20} MiB, TaskManager {peaks['tm-1'] >> 20} MiB"
+        print(f"{count} tables of {TABLE_ROWS} rows: {times}; at most {memory}, {peaks['connections']} connections", flush=True)
 
 
 def main() -> None:
