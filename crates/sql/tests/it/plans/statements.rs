@@ -107,8 +107,7 @@ ON s.id = d.id AND d.active AND s.kind = 'x';"#), @r##"
         format: csv
         path: /d
         scan: id INT NOT NULL, name STRING, active BOOLEAN
-        where: active
-        select: name, CAST(id AS BIGINT) AS $k1, id
+        select: name, CASE WHEN active THEN CAST(id AS BIGINT) END AS $k1, id
     [1] Calc [id, $f3] parallelism=1 → chained
           select: id, CASE WHEN kind = 'x' THEN id END AS $f3
       [0] Source(s) stream-store parallelism=1 → chained
