@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::process::Stdio;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use tokio::process::Command;
 use tokio::sync::watch;
@@ -23,7 +24,7 @@ use weir_replication::Node;
 use weir_service::log::LogConfig;
 use weir_serving::{SETTINGS_VARIABLE, ServerSettings};
 use weir_types::ids::JobId;
-use weir_types::materialized::TableJob;
+use weir_types::materialized::{TableChangelog, TableJob};
 use weir_types::{Error, Result};
 
 use crate::cluster::metadata::Machine;
@@ -83,12 +84,19 @@ impl QueryServer {
         Ok(self.client().await?.query(request).await.map_err(|status| query_error(&status))?.into_inner())
     }
 
-    /// Starts to read the records that a table's changelog lacks.
+    /// Starts to read the records that lead from the version at `position` to the one that is current at `log_index`.
     pub(crate) async fn read_changelog(
         &self,
-        request: pb::ChangelogRequest,
-    ) -> Result<Streaming<pb::ChangelogRecords>> {
-        Ok(self.client().await?.read_changelog(request).await.map_err(|status| query_error(&status))?.into_inner())
+        changelog: &TableChangelog,
+        position: Option<String>,
+        log_index: u64,
+    ) -> Result<ChangelogVersion> {
+        let changelog = serde_json::to_vec(changelog).map_err(|error| Error::internal(error.to_string()))?;
+        let request = pb::ChangelogRequest { changelog: changelog.into(), position, log_index };
+        let failed = |status| query_error(&status);
+        let mut replies = self.client().await?.read_changelog(request).await.map_err(failed)?.into_inner();
+        let first = replies.message().await.map_err(failed)?.ok_or_else(unavailable)?;
+        Ok(ChangelogVersion { position: first.position, is_copy: first.is_copy, replies })
     }
 
     async fn client(&self) -> Result<Client> {
@@ -96,6 +104,22 @@ impl QueryServer {
         let started =
             tokio::time::timeout(START_TIMEOUT, async { handle.wait_for(Option::is_some).await.ok()?.clone() });
         started.await.ok().flatten().ok_or_else(unavailable)
+    }
+}
+
+/// The records of one version of a table.
+pub(crate) struct ChangelogVersion {
+    pub(crate) position: String,
+    /// Whether the records have all rows, because the earlier version is no longer known.
+    pub(crate) is_copy: bool,
+    replies: Streaming<pb::ChangelogRecords>,
+}
+
+impl ChangelogVersion {
+    /// Returns the next keys with their values, or `None` at the end.
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<(Bytes, Bytes)>>> {
+        let records = self.replies.message().await.map_err(|status| query_error(&status))?;
+        Ok(records.map(|records| records.keys.into_iter().zip(records.values).collect()))
     }
 }
 

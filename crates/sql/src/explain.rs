@@ -9,7 +9,6 @@ use std::fmt::Write;
 
 use arrow::datatypes::SchemaRef;
 use serde_json::{Value, json};
-use sqlparser::tokenizer::Location;
 use weir_connector_kinds::formats::row_filter::ROW_FILTER;
 use weir_connector_kinds::jdbc::pushdown::{PUSHDOWN, Pushdown};
 use weir_connector_kinds::row_group_filter::{self, ROW_GROUP_FILTER};
@@ -23,27 +22,8 @@ use weir_types::graph::{
 use weir_types::ids::{ChainId, OperatorId, OperatorUid, Parallelism};
 
 use crate::relations::text::duration;
-use crate::relations::{Column, Origin, Table};
 use ranks::{over_details, rank_details, rank_line};
 use words::{by, call_text, column_name};
-
-/// Returns the implicit sink table of a query without INSERT INTO.
-pub(crate) fn result_table(columns: &[Column], location: Location) -> Table {
-    Table {
-        name: "result".to_owned(),
-        location,
-        columns: columns.to_vec(),
-        origins: vec![Origin::Physical; columns.len()],
-        watermark: None,
-        primary_key: Vec::new(),
-        connector: weir_connector_kinds::results(None),
-        late_rows_table: None,
-        watermark_limits: Default::default(),
-        time_zone: "UTC".to_owned(),
-        unusable: None,
-        option_sources: Default::default(),
-    }
-}
 
 /// The chain, inputs and changelog mode of each operator, computed once for the whole graph.
 struct Wiring<'g> {

@@ -42,6 +42,7 @@ use crate::optimize::Joins;
 use crate::query::Binder;
 use crate::relations::{Column, Kind, Origin, Rel, Table, column};
 use crate::settings::{LEGACY_TYPES, RestoreOptions, Settings};
+use crate::show;
 use crate::syntax::jobs::JobStatement;
 use crate::syntax::table_hints::all_taken;
 use crate::syntax::{
@@ -49,7 +50,6 @@ use crate::syntax::{
 };
 use crate::tables::inferred::{FileSchemas, SchemaRequest};
 use crate::tables::{Catalog, Entry};
-use crate::{explain, show};
 use inherited::{DeclaredStatements, Inherited};
 use jobs::{Boundary, Job};
 pub use presentation::Presentation;
@@ -488,7 +488,7 @@ impl<'a> Planner<'a> {
     /// Plans a standalone query as an INSERT into an implicit result table.
     fn result(&self, query: &Query, at: Location) -> Result<Write> {
         let rel = self.as_shown(self.written_query(query, at)?, at)?;
-        let table = Arc::new(explain::result_table(&rel.columns, at));
+        let table = Arc::new(Table::of_results(&rel.columns, at));
         Ok(Write { table, rel, at, is_batch: self.settings.is_batch, restore: self.settings.restore.clone() })
     }
 
@@ -498,7 +498,7 @@ impl<'a> Planner<'a> {
         let (rel, presentation) = Presentation::of(sorted.with_final_rows(at)?)?;
         let rel = self.as_shown(rel, at)?;
         self.presentation = presentation;
-        let mut table = explain::result_table(&rel.columns, at);
+        let mut table = Table::of_results(&rel.columns, at);
         table.connector = weir_connector_kinds::to_client(self.context.client.as_deref().unwrap_or_default());
         Ok(Write {
             table: Arc::new(table),

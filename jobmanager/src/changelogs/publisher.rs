@@ -4,8 +4,6 @@ use std::convert::Infallible;
 
 use tokio::sync::watch;
 use tokio::time::sleep;
-use tonic::Streaming;
-use weir_proto::pb::serving::v1 as pb;
 use weir_replication::Node;
 use weir_store_client::StoreClient;
 use weir_store_client::table_records::ChangelogStatus;
@@ -15,7 +13,7 @@ use weir_types::{Error, Result};
 
 use super::writer::ChangelogWriter;
 use crate::cluster::metadata::Machine;
-use crate::query_server::{QueryServer, query_error};
+use crate::query_server::QueryServer;
 
 /// The state of a changelog, for the submissions that wait for it.
 #[derive(Clone, Debug, Default)]
@@ -80,25 +78,18 @@ impl Publisher {
 
     async fn publish(&self, writer: &mut ChangelogWriter, job: Option<&TableJob>, log_index: u64) -> Result<()> {
         let job = job.ok_or_else(|| Error::not_found("the table does not exist"))?;
-        let changelog = serde_json::to_vec(&self.changelog).map_err(|error| Error::internal(error.to_string()))?;
-        let position = writer.position().await?;
-        let request = pb::ChangelogRequest { changelog: changelog.into(), position, log_index };
-        let mut replies = self.query_server.read_changelog(request).await?;
-        let first = next(&mut replies).await?.ok_or_else(|| Error::unavailable("the query server sent no version"))?;
-        while let Some(records) = next(&mut replies).await? {
-            for (key, value) in records.keys.iter().zip(&records.values) {
-                writer.write(key, value).await?;
+        let mut version =
+            self.query_server.read_changelog(&self.changelog, writer.position().await?, log_index).await?;
+        while let Some(records) = version.next().await? {
+            for (key, value) in records {
+                writer.write(&key, &value).await?;
             }
         }
-        if first.is_copy {
+        if version.is_copy {
             writer.delete_unwritten_keys().await?;
         }
         let problem = job.ended_as.as_ref().map(|state| format!("its job {} is {state}", job.id));
-        let copy_offset = if first.is_copy { writer.version_offset() } else { writer.status().copy_offset };
-        writer.end_version(ChangelogStatus { position: Some(first.position), copy_offset, problem }).await
+        let copy_offset = if version.is_copy { writer.version_offset() } else { writer.status().copy_offset };
+        writer.end_version(ChangelogStatus { position: Some(version.position), copy_offset, problem }).await
     }
-}
-
-async fn next(replies: &mut Streaming<pb::ChangelogRecords>) -> Result<Option<pb::ChangelogRecords>> {
-    replies.message().await.map_err(|status| query_error(&status))
 }

@@ -19,7 +19,6 @@ use crate::bind::cast::Assignment;
 use crate::bind::literal::interval_ms;
 use crate::bind::{Context, Scope};
 use crate::error::{invalid, unsupported};
-use crate::explain::result_table;
 use crate::lower::{Node, materialized_state_uids};
 use crate::query::with_names;
 use crate::relations::{Column, Rel, Table};
@@ -177,7 +176,7 @@ impl Planner<'_> {
 
 fn sink_table(name: &str, columns: &[Column], primary_key: Vec<usize>, at: Location) -> Table {
     let connector = weir_connector_kinds::materialized_table();
-    Table { name: name.to_owned(), primary_key, connector, ..result_table(columns, at) }
+    Table { name: name.to_owned(), primary_key, connector, ..Table::of_results(columns, at) }
 }
 
 fn position(rel: &Rel, name: &Ident) -> Result<usize> {

@@ -59,6 +59,24 @@ pub(crate) struct Table {
 }
 
 impl Table {
+    /// Returns the implicit sink table of a query without INSERT INTO.
+    pub(crate) fn of_results(columns: &[Column], location: Location) -> Self {
+        Self {
+            name: "result".to_owned(),
+            location,
+            columns: columns.to_vec(),
+            origins: vec![Origin::Physical; columns.len()],
+            watermark: None,
+            primary_key: Vec::new(),
+            connector: weir_connector_kinds::results(None),
+            late_rows_table: None,
+            watermark_limits: Default::default(),
+            time_zone: "UTC".to_owned(),
+            unusable: None,
+            option_sources: Default::default(),
+        }
+    }
+
     /// Returns the table's connector kind.
     pub(crate) fn kind(&self) -> ConnectorKind {
         self.connector.kind

@@ -15,7 +15,6 @@ use weir_types::materialized::{MaterializedTable, RECORD_KEY_COLUMN, TableChange
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Entry, upsert};
-use crate::explain::result_table;
 use crate::relations::{Column, Origin, Table, column};
 
 /// Returns the table that reads `table`. The name of its stream begins with `prefix`, and changes with the columns.
@@ -33,7 +32,7 @@ pub(crate) fn table(table: &MaterializedTable, prefix: &str, at: Location) -> Ta
         name: table.name.clone(),
         primary_key: table.primary_key().to_vec(),
         connector,
-        ..result_table(&columns, at)
+        ..Table::of_results(&columns, at)
     }
 }
 
