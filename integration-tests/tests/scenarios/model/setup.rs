@@ -87,6 +87,7 @@ choices! {
     /// With `Rejected`, the database's table has a check that some results violate, and these become dead letters.
     BadOutput { None: 1, Rejected: 1, }
     /// With `Yes`, the job also keeps its results in a materialized table, which must have the rows of its sinks.
+    /// At the end, a second job reads that table.
     Materialized { No: 2, Yes: 1, }
 }
 

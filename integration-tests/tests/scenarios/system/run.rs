@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::deployment::{Deployment, TASK_MANAGERS, id_of, items};
-use super::script::{DEAD_LETTERS, script};
+use super::script::{DEAD_LETTERS, DERIVED_TABLE, MATERIALIZED_TABLE, script};
 use super::servers::Servers;
 use super::sinks::{self, Destination};
 use super::sources::{self, Origin};
@@ -274,14 +274,12 @@ impl<'a> Run<'a> {
             if self.job.setup.delivery == Delivery::ExactlyOnce || self.job.setup.bad_input == BadInput::DeadLetters {
                 self.deployment.weir(&["checkpoint", &self.deployment.job_id])?;
             }
-            self.compare(expectations).and_then(|()| self.compare_materialized(&expectations[0])).map_err(
-                |Failure { symptom, detail }| {
-                    symptom.with(format!(
-                        "{detail}; late rows: {}; waiting for {}",
-                        shown["late_rows"], shown["waiting_for"]
-                    ))
-                },
-            )?;
+            self.compare(expectations)
+                .and_then(|()| self.compare_materialized(MATERIALIZED_TABLE, &expectations[0]))
+                .map_err(|Failure { symptom, detail }| {
+                symptom
+                    .with(format!("{detail}; late rows: {}; waiting for {}", shown["late_rows"], shown["waiting_for"]))
+            })?;
             Ok(shown)
         })?;
         let mut subtasks = items(&shown["chains"]).flat_map(|chain| items(&chain["subtasks"]));
@@ -300,15 +298,16 @@ impl<'a> Run<'a> {
         if self.job.setup.watermarks == Watermarks::MaxDrift { Ok(()) } else { self.compare_dead_letters() }
     }
 
-    /// Checks the materialized table of a running job. A cancellation drops the table.
-    fn compare_materialized(&self, expectation: &Expectation) -> Result {
+    /// Checks a materialized table of a running job. A cancellation drops the table.
+    fn compare_materialized(&self, name: &str, expectation: &Expectation) -> Result {
         if self.job.setup.materialized == Materialized::No {
             return Ok(());
         }
-        let rows = sinks::read_materialized(&self.deployment.cluster);
+        let rows = sinks::read_materialized(&self.deployment.cluster, name);
         let difference = rows.map_or_else(Some, |rows| expectation.difference(&rows));
-        difference
-            .map_or(Ok(()), |difference| Err(Symptom::WrongRows.with(format!("materialized table: {difference}"))))
+        difference.map_or(Ok(()), |difference| {
+            Err(Symptom::WrongRows.with(format!("materialized table {name}: {difference}")))
+        })
     }
 
     /// Checks that each bad record has one dead letter. An update may repeat it only after a warning.
@@ -326,7 +325,18 @@ impl<'a> Run<'a> {
         Err(Symptom::WrongRows.with(format!("dead letters per bad record: {counts:?} in {letters}")))
     }
 
+    /// Runs a statement if the job has a materialized table.
+    fn execute_on_tables(&self, statement: &str) -> Result {
+        if self.job.setup.materialized == Materialized::No {
+            return Ok(());
+        }
+        let ran = self.deployment.cluster.weir(&["sql", "-e", statement]);
+        if ran.code == 0 { Ok(()) } else { Err(Symptom::CommandFailed.with(format!("{statement}: {}", ran.stderr))) }
+    }
+
     fn finish(&mut self) -> Result {
+        let create = format!("CREATE MATERIALIZED TABLE {DERIVED_TABLE} AS SELECT * FROM {MATERIALIZED_TABLE}");
+        self.deployment.eventually(|| self.execute_on_tables(&create))?;
         self.feed(Volume::Small, Lag::None);
         let closing_rows = self.data.close();
         self.write(&closing_rows);
@@ -334,6 +344,8 @@ impl<'a> Run<'a> {
         // The output can be right by coincidence while the job still has unread input, so it must be right twice.
         self.converge(&expectations)?;
         self.converge(&expectations)?;
+        self.deployment.eventually(|| self.compare_materialized(DERIVED_TABLE, &expectations[0]))?;
+        self.execute_on_tables(&format!("DROP MATERIALIZED TABLE {DERIVED_TABLE}"))?;
         let (command, state): (&[&str], _) = match self.job.setup.ending {
             Ending::Drain => (&["stop", "--drain"], "STOPPED"),
             Ending::Cancel => (&["cancel"], "CANCELLED"),

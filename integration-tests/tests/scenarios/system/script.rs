@@ -14,6 +14,8 @@ use crate::model::setup::{
 pub(super) const DEAD_LETTERS: &str = "test/errors";
 
 pub(super) const MATERIALIZED_TABLE: &str = "live";
+/// The table of a second job, which reads [`MATERIALIZED_TABLE`].
+pub(super) const DERIVED_TABLE: &str = "derived";
 
 const FUNCTION: &str = "CREATE TEMPORARY FUNCTION scaled AS $$
 class scaled:

@@ -68,9 +68,9 @@ pub(super) fn create<'a>(
     }
 }
 
-/// Reads the job's materialized table, or returns the error.
-pub(super) fn read_materialized(cluster: &Cluster) -> Result<Table, String> {
-    let ran = cluster.weir(&["--json", "sql", "-e", &format!("SELECT * FROM {}", super::script::MATERIALIZED_TABLE)]);
+/// Reads a materialized table, or returns the error.
+pub(super) fn read_materialized(cluster: &Cluster, name: &str) -> Result<Table, String> {
+    let ran = cluster.weir(&["--json", "sql", "-e", &format!("SELECT * FROM {name}")]);
     if ran.code == 0 { Ok(materialize(&parse_lines(&ran.stdout), SinkMode::Append)) } else { Err(ran.stderr) }
 }
 
