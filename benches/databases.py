@@ -217,13 +217,13 @@ class Bench:
         with self.running.job(script):
             submitted = time.monotonic()
             columns = f"SELECT count(*) FROM information_schema.columns WHERE table_schema = '{target}'"
-            wait_until(lambda: returns(columns, 5 * count))
+            wait_until(lambda: returns(columns, 5 * count), interval=2)
             total = " + ".join(f"(SELECT count(*) FROM {target}.{name})" for name in names)
-            wait_until(lambda: returns(f"SELECT {total}", count * TABLE_ROWS))
+            wait_until(lambda: returns(f"SELECT {total}", count * TABLE_ROWS), interval=2)
             copied = time.monotonic()
             self.server.sql(f"ALTER TABLE {source}.t0 ADD COLUMN extra INT; UPDATE {source}.t0 SET extra = 1")
-            wait_until(lambda: returns(columns, 5 * count + 1))
-            wait_until(lambda: returns(f"SELECT count(extra) FROM {target}.t0", TABLE_ROWS))
+            wait_until(lambda: returns(columns, 5 * count + 1), interval=2)
+            wait_until(lambda: returns(f"SELECT count(extra) FROM {target}.t0", TABLE_ROWS), interval=2)
             times = f"submission {submitted - started:.1f} s, copy {copied - submitted:.1f} s, new column {time.monotonic() - copied:.1f} s"
         memory = f"JobManager {peaks['jobmanager'] >> 20} MiB, TaskManager {peaks['tm-1'] >> 20} MiB"
         print(f"{count} tables of {TABLE_ROWS} rows: {times}; at most {memory}, {peaks['connections']} connections", flush=True)
