@@ -6,6 +6,9 @@
 //! RPC handlers only convert requests into events. Durable state is committed to the replicated log before it becomes
 //! visible.
 
+// The proof that the future of an update is `Send` descends through the types of several RPC clients.
+#![recursion_limit = "256"]
+
 pub mod config;
 pub mod daemon;
 

@@ -5,6 +5,7 @@
 //! restores. A changelog without readers is deleted once no snapshot pins it.
 
 mod publisher;
+mod readers;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use weir_types::{Code, Error, Result};
 use crate::cluster::metadata::Machine;
 use crate::query_server::QueryServer;
 use publisher::{Progress, Publisher};
+pub(crate) use readers::check_lookup_joins;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a changelog is maintained without a reader, which covers the rest of a submission and repeated queries.

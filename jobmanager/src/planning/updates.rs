@@ -157,6 +157,7 @@ impl Planner {
             scope.check_groups(&self.store, &script.graph).await?;
             home = home.or(self.store.identity().await?);
         }
+        self.node.read(|machine| crate::changelogs::check_lookup_joins(&machine.0, job, &script.graph))?;
         self.prepare_changelogs(&job.namespace, &script.graph, Some(&job.id)).await?;
         let store = &self.store.only(home.as_ref())?;
         let addresses = Box::pin(self.adopt_addresses(store, &mut order.job, &script.graph)).await;

@@ -6,10 +6,16 @@ use weir_integration_tests::cluster::Cluster;
 use super::{LISTENER, ORDERS, Psql, TOTALS, append, order};
 use crate::support::capture::becomes;
 use crate::support::jobmanagers::{asked, leader};
-use crate::support::read;
+use crate::support::{read, submit};
 
 const POSITIVE: &str = "HAVING SUM(amount) > 0";
 const OVERALL: &str = "CREATE MATERIALIZED TABLE overall AS SELECT COUNT(*) AS n, SUM(total) AS total FROM totals";
+const VISITS: &str = "CREATE TABLE visits (`round` INT, customer INT, seen AS PROCTIME())
+    WITH ('connector' = 'stream-store', 'stream' = 'test/visits')";
+const GREETINGS: &str = "CREATE TABLE greetings (`round` INT, total INT)
+    WITH ('connector' = 'stream-store', 'stream' = 'test/greetings')";
+const GREET: &str = "INSERT INTO greetings SELECT v.`round`, t.total FROM visits v
+    LEFT JOIN totals FOR SYSTEM_TIME AS OF v.seen t ON v.customer = t.customer AND t.total < 20";
 
 #[test]
 fn a_reader_follows_its_table_through_changes_of_the_query() {
@@ -96,13 +102,7 @@ fn a_lookup_join_sees_updated_and_deleted_rows() {
     };
     asked(&cluster, &["stream", "create", "test/visits"]);
     asked(&cluster, &["stream", "create", "test/greetings"]);
-    psql.run(&[
-        "CREATE TABLE visits (`round` INT, customer INT, seen AS PROCTIME()) WITH ('connector' = 'stream-store', 'stream' = 'test/visits')",
-        "CREATE TABLE greetings (`round` INT, total INT) WITH ('connector' = 'stream-store', 'stream' = 'test/greetings')",
-        "INSERT INTO greetings SELECT v.`round`, t.total FROM visits v
-           LEFT JOIN totals FOR SYSTEM_TIME AS OF v.seen t ON v.customer = t.customer AND t.total < 20",
-    ])
-    .unwrap();
+    submit(&cluster, &format!("{VISITS}; {GREETINGS}; {GREET}"), &["--name", "greeter"]);
     assert_eq!(visit(0), json!([10, 5, 1]));
     // The table changes more often than the join can queue, while the join has no input.
     let records = || {
@@ -117,6 +117,15 @@ fn a_lookup_join_sees_updated_and_deleted_rows() {
         becomes(true, || records() > before);
     }
     assert_eq!(visit(1), json!([null, 6, null]));
+
+    let widen = "ALTER MATERIALIZED TABLE totals AS
+        SELECT customer, CAST(SUM(amount) AS BIGINT) AS total FROM orders GROUP BY customer";
+    psql.fails(widen, "looks up rows in table totals");
+    asked(&cluster, &["suspend", "greeter"]);
+    psql.rows(widen);
+    let script = format!("{VISITS}; {}; {GREET}", GREETINGS.replace("total INT", "total BIGINT"));
+    asked(&cluster, &["resume", "greeter", &cluster.write("wider.sql", &script), "--from-now"]);
+    assert_eq!(visit(2), json!([null, 6, 0]));
 }
 
 #[test]
