@@ -4,6 +4,7 @@
 //! `Infinity` and `-Infinity` are numbers, as Python writes them.
 
 use weir_functions::scan;
+use weir_types::copy;
 
 use crate::DecodeError;
 
@@ -30,6 +31,11 @@ impl Expected {
             let piece = pieces.next().unwrap_or_default().iter().rev();
             piece.fold((0, 0), |(block, bits), byte| (block << 8 | u128::from(*byte), bits << 8 | 0xff))
         });
+    }
+
+    /// Returns whether this is the string `text`.
+    pub fn is(&self, text: &str) -> bool {
+        self.text == text
     }
 
     #[inline(always)]
@@ -281,39 +287,48 @@ impl<'a> Cursor<'a> {
         if text.as_bytes()[end] == b'"' {
             return Ok(&text[start..end]);
         }
-        unescaped.clear();
-        unescaped.push_str(&text[start..end]);
+        self.at = start;
         self.unescape(unescaped)?;
         Ok(unescaped)
     }
 
-    /// Unescapes the rest of a string, starting just after a backslash.
+    /// Unescapes a string, starting just after its opening quote.
     fn unescape(&mut self, unescaped: &mut String) -> Result<(), DecodeError> {
-        let text = self.text;
-        unescaped.push(self.escape()?);
+        let text = self.text.as_bytes();
+        let mut bytes = std::mem::take(unescaped).into_bytes();
+        bytes.clear();
         loop {
-            let start = self.at;
-            let end = Self::special(text, start)?;
-            unescaped.push_str(&text[start..end]);
+            let mut copied = self.at;
+            let end = scan::skip_escaped_quotes(text, self.at, |first, mut backslashes| {
+                while backslashes != 0 {
+                    let backslash = first + backslashes.trailing_zeros() as usize;
+                    copy::append(&mut bytes, &text[copied..], backslash - copied);
+                    copied = backslash + 1;
+                    backslashes &= backslashes - 1;
+                }
+            });
+            let end = end.ok_or_else(unterminated)?;
+            copy::append(&mut bytes, &text[copied..], end - copied);
             self.at = end + 1;
-            if text.as_bytes()[end] == b'"' {
+            if text[end] == b'"' {
+                // Only ASCII characters were removed, and only whole characters were added.
+                *unescaped = String::from_utf8(bytes).unwrap_or_default();
                 return Ok(());
             }
-            unescaped.push(self.escape()?);
+            bytes.extend(self.escape()?.encode_utf8(&mut [0; 4]).bytes());
         }
     }
 
     /// Returns the offset of the next quote or backslash.
     #[inline(always)]
     fn special(text: &str, start: usize) -> Result<usize, DecodeError> {
-        scan::find(text.as_bytes(), start, [b'"', b'\\'])
-            .ok_or_else(|| DecodeError::of("a string has no closing quote"))
+        scan::find(text.as_bytes(), start, [b'"', b'\\']).ok_or_else(unterminated)
     }
 
     /// Decodes the escape sequence after a backslash.
     fn escape(&mut self) -> Result<char, DecodeError> {
         let Some(byte) = self.text.as_bytes().get(self.at) else {
-            return Err(DecodeError::of("a string has no closing quote"));
+            return Err(unterminated());
         };
         self.at += 1;
         Ok(match byte {
@@ -398,6 +413,10 @@ impl<'a> Cursor<'a> {
 
     /// Skips the next object or array, without recursion.
     fn pass_nested(&mut self) -> Result<(), DecodeError> {
+        if let Some(after) = self.after_flat_container() {
+            self.go_to(after);
+            return Ok(());
+        }
         // One bit per open bracket, set for an object.
         let mut objects = [0_u64; DEPTH_MAX / 64];
         let mut depth = 0_usize;
@@ -453,9 +472,18 @@ impl<'a> Cursor<'a> {
 
     #[inline(always)]
     fn pass_string(&mut self) -> Result<(), DecodeError> {
+        self.at = Self::special(self.text, self.at + 1)?;
+        if self.text.as_bytes()[self.at] != b'"' {
+            return self.pass_escapes();
+        }
         self.pass();
+        Ok(())
+    }
+
+    /// Skips the rest of a string from its first backslash.
+    fn pass_escapes(&mut self) -> Result<(), DecodeError> {
         loop {
-            let end = Self::special(self.text, self.at)?;
+            let end = scan::skip_escaped_quotes(self.text.as_bytes(), self.at, |_, _| {}).ok_or_else(unterminated)?;
             self.at = end + 1;
             if self.text.as_bytes()[end] == b'"' {
                 return Ok(());
@@ -463,6 +491,39 @@ impl<'a> Cursor<'a> {
             self.escape()?;
         }
     }
+
+    /// Returns the cursor after the next object or array if it is valid, has no nested ones, and no whitespace between its
+    /// items except for single spaces.
+    #[inline(always)]
+    fn after_flat_container(mut self) -> Option<Self> {
+        let text = self.text.as_bytes();
+        let closing = if text[self.at] == b'{' { b'}' } else { b']' };
+        self.pass();
+        if *text.get(self.at)? == closing {
+            return Some(self.advanced(1));
+        }
+        loop {
+            if closing == b'}' {
+                (*text.get(self.at)? == b'"').then(|| self.pass_string().ok())??;
+                (*text.get(self.at)? == b':').then_some(())?;
+                self.at += 1 + usize::from(text.get(self.at + 1) == Some(&b' '));
+            }
+            match *text.get(self.at)? {
+                b'"' => self.pass_string().ok()?,
+                b'{' | b'[' => return None,
+                _ => self.pass_word().ok()?,
+            }
+            match *text.get(self.at)? {
+                b',' => self.at += 1 + usize::from(text.get(self.at + 1) == Some(&b' ')),
+                other => return (other == closing).then(|| self.advanced(1)),
+            }
+        }
+    }
+}
+
+#[cold]
+fn unterminated() -> DecodeError {
+    DecodeError::of("a string has no closing quote")
 }
 
 #[cold]
@@ -515,6 +576,17 @@ mod tests {
     use super::*;
 
     proptest! {
+        #[test]
+        fn strings_with_escapes_match_the_standard_parser(inside in r#"(a{0,70}|é|\\"|\\\\|\\n|\\u00e9|\\x|"){0,12}"#, after in r#"[,"\\]{0,70}"#) {
+            let text = format!("\"{inside}\"{after}");
+            let mut strings = serde_json::Deserializer::from_str(&text).into_iter::<String>();
+            let expected = strings.next().unwrap().ok().map(|string| (string, strings.byte_offset()));
+            let mut cursor = Cursor::new(&text);
+            let found = cursor.string(&mut String::new()).ok().map(str::to_owned);
+            prop_assert_eq!(&found.map(|string| (string, cursor.at)), &expected);
+            prop_assert_eq!(Cursor::new(&text).skip().ok().map(str::len), expected.map(|(_, end)| end));
+        }
+
         #[test]
         fn small_integers_match_the_standard_parser(number in "-?[0-9]{0,20}", end in "[,}\\] x.]", more in "[0-9,]{0,9}") {
             let text = format!("{number}{end}{more}");

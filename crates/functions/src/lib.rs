@@ -34,6 +34,7 @@ pub use registry::registry;
 pub use scalar::cast::to_text;
 pub use scalar::decimal::read as read_decimal;
 pub use scalar::json::check_path as check_json_path;
+pub use scalar::maps::multiset_type;
 pub use scalar::nested::fields_of;
 pub use scalar::regular::check as check_regex;
 pub use scalar::time_text::check_pattern as check_time_pattern;

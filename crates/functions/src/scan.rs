@@ -56,6 +56,28 @@ pub fn find<const N: usize>(text: &[u8], from: usize, wanted: [u8; N]) -> Option
     None
 }
 
+/// Skips the part of a JSON string that follows `from`, for as long as its only escapes are `\"`. Returns the index of the
+/// closing quote or of another escape, or `None` if there is neither. `escapes` receives the skipped backslashes as bit
+/// masks, each with the index of its first bit.
+#[inline(always)]
+pub fn skip_escaped_quotes(text: &[u8], from: usize, mut escapes: impl FnMut(usize, u64)) -> Option<usize> {
+    let mut at = from;
+    while at < text.len() {
+        let quotes = window(text, at, [b'"']);
+        let backslashes = window(text, at, [b'\\']);
+        let escaped_quotes = backslashes & quotes >> 1;
+        let stops = backslashes & !escaped_quotes | quotes & !(backslashes << 1);
+        // A backslash in the last place is examined again with its successor.
+        let length = (stops | 1 << (WINDOW - 1)).trailing_zeros() as usize;
+        escapes(at, escaped_quotes & ((1 << length) - 1));
+        if length < WINDOW - 1 {
+            return Some(at + length);
+        }
+        at += length + (escaped_quotes >> (WINDOW - 2) & 1) as usize;
+    }
+    None
+}
+
 /// Returns the indexes of all occurrences of a byte.
 #[inline(always)]
 pub fn places(text: &[u8], wanted: u8) -> impl Iterator<Item = usize> {

@@ -203,7 +203,12 @@ pub fn per_second(unit: TimeUnit) -> i64 {
     }
 }
 
+#[inline]
 fn push_padded(value: u32, width: usize, out: &mut String) {
+    if width == 2 && value < 100 {
+        out.push(char::from(b'0' + (value / 10) as u8));
+        return out.push(char::from(b'0' + (value % 10) as u8));
+    }
     let mut digits = [b'0'; 10];
     let mut rest = value;
     let mut at = digits.len();
@@ -235,12 +240,11 @@ pub fn write_time(second_of_day: u32, nanos: u32, digits: usize, out: &mut Strin
     push_padded(second_of_day / 60 % 60, 2, out);
     out.push(':');
     push_padded(second_of_day % 60, 2, out);
-    let mut fraction = String::with_capacity(9);
-    push_padded(nanos, 9, &mut fraction);
-    let significant = fraction.trim_end_matches('0').len().max(digits);
-    if significant > 0 {
+    if nanos > 0 || digits > 0 {
         out.push('.');
-        out.push_str(&fraction[..significant]);
+        let start = out.len();
+        push_padded(nanos, 9, out);
+        out.truncate(start + out[start..].trim_end_matches('0').len().max(digits));
     }
 }
 

@@ -14,11 +14,12 @@ use weir_formats::dates::DateOrder;
 use weir_types::Result;
 use weir_types::connector::DELETED_COLUMN;
 use weir_types::graph::ConnectorSpec;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::absent_columns::RowPlace;
 use super::columns::{Count, ValueEncoding, Values};
 use super::json_text::{Cursor, push_without_blanks};
-use super::members::Member;
+use super::members::{ABSENT_MAX, Member, MemberPosition};
 use super::row_filter::Verdict;
 use super::rows::{Decoder, Misfits, Read, Rows};
 use super::times::{SECONDS_A_DAY, Units};
@@ -79,12 +80,33 @@ pub(super) struct Objects {
     date_order: Option<DateOrder>,
     /// A scratch buffer for unescaped strings.
     text: String,
-    hasher: RandomState,
+    seed: HashSeed,
+    /// A scratch buffer for the hashes of a map's keys.
+    key_hashes: Vec<u64>,
     /// Set when an object has no member for some column. Change formats reset and read it to detect partial rows.
     pub(super) lacked_column: bool,
     /// The distinct warnings about units so far. The first `raised_warnings` of them have been raised.
     unit_warnings: Vec<&'static str>,
     raised_warnings: usize,
+}
+
+/// A random seed, which keeps the input from choosing keys with equal hashes.
+struct HashSeed(u64);
+
+impl Default for HashSeed {
+    fn default() -> Self {
+        Self(RandomState::new().hash_one(()))
+    }
+}
+
+fn has_duplicates(hashes: &[u64]) -> bool {
+    const COMPARED_MAX: usize = 16;
+    if hashes.len() <= COMPARED_MAX {
+        return (1..hashes.len()).any(|index| hashes[..index].contains(&hashes[index]));
+    }
+    let mut sorted = hashes.to_vec();
+    sorted.sort_unstable();
+    sorted.windows(2).any(|pair| pair[0] == pair[1])
 }
 
 impl Read for Objects {
@@ -170,11 +192,17 @@ impl Objects {
     ) -> Result<(), DecodeError> {
         // The loop never takes the address of this cursor, so it stays in registers.
         let mut here = cursor.advanced(1);
-        let mut members = 0;
+        let mut position = MemberPosition::default();
         let mut filled = 0;
-        for (prefix, member) in &columns.members {
-            let Some((value, first)) = here.behind(prefix) else { break };
-            if let Member::Column(place) = *member {
+        for (index, known) in columns.members.iter().enumerate() {
+            let found = here.behind(&known.prefix).filter(|_| known.is_first == (position.members == 0));
+            let Some((value, first)) = found else {
+                if index - position.next >= ABSENT_MAX {
+                    break;
+                }
+                continue;
+            };
+            if let Member::Column(place) = known.member {
                 let column = &mut columns.all[place];
                 if column.len() > at {
                     break;
@@ -201,29 +229,28 @@ impl Objects {
                 cursor.pass_value()?;
                 here.go_to(*cursor);
             }
-            members += 1;
+            position = MemberPosition { members: position.members + 1, next: index + 1 };
         }
         if filled == columns.all.len() && here.rest().first() == Some(&b'}') {
             cursor.go_to(here.advanced(1));
             return Ok(());
         }
         cursor.go_to(here);
-        self.other_members(columns, at, members, filled, cursor, misfits)
+        self.other_members(columns, at, position, filled, cursor, misfits)
     }
 
-    /// Decodes the rest of an object whose first `member` members had the cached layout and filled `filled` columns.
+    /// Decodes the rest of an object whose members up to `position` were known and filled `filled` columns.
     #[inline(never)]
     fn other_members(
         &mut self,
         columns: &mut Columns,
         at: usize,
-        mut member: usize,
+        mut position: MemberPosition,
         mut filled: usize,
         cursor: &mut Cursor<'_>,
         misfits: &mut Misfits,
     ) -> Result<(), DecodeError> {
-        while let Some(found) = columns.member(member, cursor, &mut self.text)? {
-            member += 1;
+        while let Some(found) = columns.member(&mut position, cursor, &mut self.text)? {
             let Member::Column(place) = found else {
                 cursor.pass_value()?;
                 continue;
@@ -361,19 +388,18 @@ impl Objects {
         let [keys, values] = entries;
         let first = keys.len();
         let start = *cursor;
-        let mut names = Vec::new();
+        let mut names = std::mem::take(&mut self.key_hashes);
+        names.clear();
         cursor.pass();
         while let Some(name) = cursor.name(&mut self.text)? {
-            names.push(self.hasher.hash_one(name));
+            names.push(xxh3_64_with_seed(name.as_bytes(), self.seed.0));
             if !keys.push_text(name) {
                 return Err(keys.misfit(name));
             }
             self.value(values, cursor, misfits)?;
         }
-        let mut different = names.clone();
-        different.sort_unstable();
-        different.dedup();
-        if different.len() == names.len() {
+        if !has_duplicates(&names) {
+            self.key_hashes = names;
             return Ok(());
         }
         let last: HashMap<u64, usize> = names.iter().copied().zip(0..).collect();

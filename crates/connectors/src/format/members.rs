@@ -14,6 +14,10 @@ const SEARCHED_MAX: usize = 16;
 /// The limits on the number and length of cached member prefixes.
 const MEMBERS_MAX: usize = 1024;
 const MEMBER_BYTES_MAX: usize = 128;
+/// The number of consecutive known members that are compared with the input, because they may be optional.
+pub(super) const ABSENT_MAX: usize = 8;
+/// The distance within which a member is searched among the known ones.
+const SEARCHED_MEMBERS: usize = 64;
 
 /// The columns of a row.
 pub(super) struct Columns {
@@ -22,11 +26,29 @@ pub(super) struct Columns {
     pub(super) declared: Option<HashSet<String>>,
     /// The index of each column by name. Empty if a linear search is used.
     places: HashMap<String, usize>,
-    /// The prefix of each member of the previous object, from the end of the preceding value through the colon. The
-    /// next object usually has the same layout, so its names can be compared instead of parsed.
-    pub(super) members: Vec<(Expected, Member)>,
+    /// The members of earlier objects in their usual order. The next object usually has most of them, so its names can be
+    /// compared instead of parsed.
+    pub(super) members: Vec<KnownMember>,
     /// Whether the columns lack the values of trailing NULL rows, which are cheaper to append in bulk.
     pub(super) has_gaps: bool,
+}
+
+/// A member that earlier objects had.
+pub(super) struct KnownMember {
+    /// The text from the end of the preceding value through the colon.
+    pub(super) prefix: Expected,
+    /// Whether the prefix is valid only for the first member of an object, because it has no comma.
+    pub(super) is_first: bool,
+    pub(super) member: Member,
+}
+
+/// The progress through the members of one object.
+#[derive(Clone, Copy, Default)]
+pub(super) struct MemberPosition {
+    /// The number of members that have been read.
+    pub(super) members: usize,
+    /// The index of the known member that is expected next.
+    pub(super) next: usize,
 }
 
 /// The destination of an object member's value.
@@ -60,38 +82,47 @@ impl Columns {
         }
     }
 
-    /// Reads the name of the member at index `before`. Returns `None` after the last member, and consumes the closing brace.
+    /// Reads the name of the next member. Returns `None` after the last member, and consumes the closing brace.
     ///
     /// # Errors
     /// If neither a member nor the end of the object comes next.
     #[inline(always)]
     pub(super) fn member(
         &mut self,
-        before: usize,
+        position: &mut MemberPosition,
         cursor: &mut Cursor<'_>,
         unescaped: &mut String,
     ) -> Result<Option<Member>, DecodeError> {
-        if let Some((written, member)) = self.members.get(before)
-            && cursor.pass_text(written)
-        {
-            return Ok(Some(*member));
-        }
         let start = *cursor;
         if cursor.peek() == Some(b'}') {
             cursor.pass();
+            // Objects whose names vary would otherwise fill the cache with names that never return.
+            if self.members.len() > 2 * position.members + ABSENT_MAX * ABSENT_MAX {
+                self.members.clear();
+            }
             return Ok(None);
         }
-        self.other_member(before, start, cursor, unescaped)
+        cursor.go_to(start);
+        let mut candidates = self.members.iter().enumerate().skip(position.next).take(ABSENT_MAX);
+        let is_first = position.members == 0;
+        position.members += 1;
+        if let Some((index, known)) =
+            candidates.find(|(_, known)| known.is_first == is_first && cursor.pass_text(&known.prefix))
+        {
+            position.next = index + 1;
+            return Ok(Some(known.member));
+        }
+        self.other_member(position, cursor, unescaped)
     }
 
-    /// Parses a member name that does not match the cache, and caches its prefix from `start`.
-    fn other_member<'a>(
+    /// Parses a member name that is not expected here, and caches its prefix for this position.
+    fn other_member(
         &mut self,
-        before: usize,
-        start: Cursor<'a>,
-        cursor: &mut Cursor<'a>,
+        position: &mut MemberPosition,
+        cursor: &mut Cursor<'_>,
         unescaped: &mut String,
     ) -> Result<Option<Member>, DecodeError> {
+        let start = *cursor;
         let Some(name) = cursor.name(unescaped)? else { return Ok(None) };
         let member = self.place(name).map_or(Member::Unknown, Member::Column);
         if member == Member::Unknown && self.declared.as_ref().is_some_and(|declared| !declared.contains(name)) {
@@ -100,16 +131,18 @@ impl Columns {
             return Err(DecodeError::of(format!("the table does not declare the field '{name:.100}'")).with_hint(hint));
         }
         let written = cursor.since(start);
-        // A prefix is cached only at its own index, because the first member has no leading comma and the others must
-        // have one.
-        if written.len() > MEMBER_BYTES_MAX || before >= MEMBERS_MAX {
-            self.members.truncate(before);
-        } else if before <= self.members.len() {
-            if before == self.members.len() {
-                self.members.push((Expected::default(), member));
+        let next = position.next.min(self.members.len());
+        let nearby = next.saturating_sub(SEARCHED_MEMBERS)..self.members.len().min(next + SEARCHED_MEMBERS);
+        match nearby.into_iter().find(|index| self.members[*index].prefix.is(written)) {
+            Some(later) if later >= next => position.next = later + 1,
+            Some(earlier) => self.members[earlier..next].rotate_left(1),
+            None if written.len() <= MEMBER_BYTES_MAX && self.members.len() < MEMBERS_MAX => {
+                let mut prefix = Expected::default();
+                prefix.set(written);
+                self.members.insert(next, KnownMember { prefix, is_first: position.members == 1, member });
+                position.next = next + 1;
             }
-            self.members[before].0.set(written);
-            self.members[before].1 = member;
+            None => {}
         }
         Ok(Some(member))
     }

@@ -1,7 +1,6 @@
 //! The `ARRAY_*` functions and `ELEMENT`. They return NULL for a NULL array.
 
 use std::cmp::Ordering;
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use arrow::array::{Array, AsArray, BooleanArray, Int32Array, ListArray, UInt32Array};
@@ -11,7 +10,7 @@ use arrow::datatypes::{DataType, Int32Type, Int64Type};
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
-use super::lists::{Argument, ListWriter, Lists, element_field, element_of, find, same_array};
+use super::lists::{Argument, ElementSet, ListWriter, Lists, element_field, element_of, find, same_array};
 use super::temporal::{column, function};
 use super::write::{push_repeated, texts};
 use crate::definition::{Arguments, Definition, Fails, Nulls, Param, Returns, Signature, Text};
@@ -177,8 +176,8 @@ fn set(arguments: &Arguments<'_>, keep: fn(bool) -> bool, both: bool) -> Result<
     let ours = left.rows(&converter)?;
     let theirs = right.rows(&converter)?;
     let mut out = ListWriter::default();
-    let mut seen = HashSet::new();
-    let mut others = HashSet::new();
+    let mut seen = ElementSet::default();
+    let mut others = ElementSet::default();
     for row in 0..arguments.rows_to_compute() {
         let (Some(first), Some(second)) = (left.get(row), right.get(row)) else {
             out.end_row(false);
@@ -186,10 +185,12 @@ fn set(arguments: &Arguments<'_>, keep: fn(bool) -> bool, both: bool) -> Result<
         };
         seen.clear();
         others.clear();
-        others.extend(second.clone().map(|index| theirs.row(index)));
+        for index in second.clone().filter(|_| !both) {
+            others.insert(theirs.row(index));
+        }
         for index in first {
             let element = ours.row(index);
-            if keep(others.contains(&element)) && seen.insert(element) {
+            if keep(others.contains(element)) && seen.insert(element) {
                 out.pick(0, index);
             }
         }
@@ -204,7 +205,7 @@ fn set(arguments: &Arguments<'_>, keep: fn(bool) -> bool, both: bool) -> Result<
 fn array_distinct(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let lists = Lists::new(arguments, 0)?;
     let elements = lists.rows(&lists.converter()?)?;
-    let mut seen = HashSet::new();
+    let mut seen = ElementSet::default();
     each(arguments, &lists, |_, places, out| {
         seen.clear();
         places.filter(|index| seen.insert(elements.row(*index))).for_each(|index| out.pick(0, index));
@@ -258,6 +259,8 @@ fn array_sort(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let lists = Lists::new(arguments, 0)?;
     let elements = lists.rows(&lists.converter()?)?;
     let flag = |index: usize| (index < arguments.values.len()).then(|| column(arguments, index)).transpose();
+    let nulls = lists.elements().nulls();
+    let is_null = |index: &usize| nulls.is_some_and(|nulls| nulls.is_null(*index));
     let ascending = flag(1)?;
     let nulls_first = flag(2)?;
     let asked = |flags: &Option<arrow::array::ArrayRef>, row: usize, default: bool| match flags {
@@ -273,14 +276,11 @@ fn array_sort(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
             continue;
         };
         places.for_each(|index| out.pick(0, index));
-        out.row().sort_by(|(_, left), (_, right)| {
-            let is_null = |index: &usize| lists.elements().is_null(*index);
-            match (is_null(left), is_null(right)) {
-                (false, false) if ascending => elements.row(*left).cmp(&elements.row(*right)),
-                (false, false) => elements.row(*right).cmp(&elements.row(*left)),
-                (left, right) if nulls_first => right.cmp(&left),
-                (left, right) => left.cmp(&right),
-            }
+        out.row().sort_by(|(_, left), (_, right)| match (is_null(left), is_null(right)) {
+            (false, false) if ascending => elements.row(*left).cmp(&elements.row(*right)),
+            (false, false) => elements.row(*right).cmp(&elements.row(*left)),
+            (left, right) if nulls_first => right.cmp(&left),
+            (left, right) => left.cmp(&right),
         });
         out.end_row(true);
     }
@@ -291,8 +291,9 @@ fn array_sort(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 fn extreme(arguments: &Arguments<'_>, wanted: Ordering) -> Result<ColumnarValue> {
     let lists = Lists::new(arguments, 0)?;
     let elements = lists.rows(&lists.converter()?)?;
+    let nulls = lists.elements().nulls();
     let best = |row| {
-        let places = lists.get(row)?.filter(|index| lists.elements().is_valid(*index));
+        let places = lists.get(row)?.filter(|index| nulls.is_none_or(|nulls| nulls.is_valid(*index)));
         let best = places.reduce(
             |best, index| {
                 if elements.row(index).cmp(&elements.row(best)) == wanted { index } else { best }

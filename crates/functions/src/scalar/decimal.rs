@@ -1,6 +1,7 @@
 //! Decimal arithmetic for the cases where Arrow differs from Flink: division, modulo, and results that lose digits.
 //! Results are rounded half up, and a result that overflows its type is NULL.
 
+use std::fmt::Write;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, PrimitiveArray};
@@ -104,16 +105,10 @@ pub(crate) fn write(digits: i128, scale: i8, out: &mut String) {
     if digits < 0 {
         out.push('-');
     }
-    let text = digits.unsigned_abs().to_string();
-    if scale == 0 {
-        out.push_str(&text);
-        return;
+    let _infallible = write!(out, "{:0width$}", digits.unsigned_abs(), width = scale + 1);
+    if scale > 0 {
+        out.insert(out.len() - scale, '.');
     }
-    let padded = format!("{text:0>width$}", width = scale + 1);
-    let (whole, fraction) = padded.split_at(padded.len() - scale);
-    out.push_str(whole);
-    out.push('.');
-    out.push_str(fraction);
 }
 
 /// Returns the nearest DOUBLE.
@@ -159,7 +154,21 @@ fn arithmetic(arguments: &Arguments<'_>, operator: Arithmetic) -> Result<Columna
     let right = arguments.numbers::<Decimal128Type>(1)?;
     let scale = i32::from(result_scale);
     let aligned = left_scale.max(right_scale);
+    let dividend_factor = u32::try_from(scale + right_scale - left_scale).ok().and_then(|up| 10_i64.checked_pow(up));
     let compute = |left: i128, right: i128| -> Option<i128> {
+        // Most quotients need no more than 128 bits.
+        if let (Arithmetic::Divide, Some(factor), Ok(left), Ok(right)) =
+            (operator, dividend_factor, i64::try_from(left), i64::try_from(right))
+        {
+            let dividend = u128::from(left.unsigned_abs()) * u128::from(factor.unsigned_abs());
+            let divisor = u128::from(right.unsigned_abs());
+            let magnitude = i128::try_from((dividend + divisor / 2).checked_div(divisor)?).ok()?;
+            return fits(magnitude, precision).then_some(if (left < 0) == (right < 0) {
+                magnitude
+            } else {
+                -magnitude
+            });
+        }
         let left = i256::from_i128(left);
         let right = i256::from_i128(right);
         let align = |value: i256, from: i32| value.checked_mul(power(aligned - from)?);

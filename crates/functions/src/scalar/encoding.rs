@@ -121,7 +121,7 @@ fn hex(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 /// Decodes hexadecimal digits. If their count is odd, the first digit is replaced by a zero byte, as Flink documents.
 fn unhex(text: &str, out: &mut Vec<u8>) -> Option<()> {
     let digits = text.as_bytes();
-    if !digits.iter().all(u8::is_ascii_hexdigit) {
+    if !digits.iter().fold(true, |all, digit| all & digit.is_ascii_hexdigit()) {
         return None;
     }
     let digits = match digits.len() % 2 {
@@ -131,7 +131,8 @@ fn unhex(text: &str, out: &mut Vec<u8>) -> Option<()> {
             &digits[1..]
         }
     };
-    let value = |digit: u8| char::from(digit).to_digit(16).unwrap_or(0) as u8;
+    // Letters have bit 6 set, and the low bits of `a` and `A` are 1.
+    let value = |digit: u8| (digit & 0xf) + 9 * (digit >> 6);
     out.extend(digits.chunks_exact(2).map(|pair| value(pair[0]) << 4 | value(pair[1])));
     Some(())
 }
@@ -288,17 +289,13 @@ fn url_encode(text: &str, out: &mut String) {
 pub(super) fn url_decode(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
-    while let Some((byte, after)) = rest.split_first() {
-        rest = after;
-        match byte {
-            b'+' => bytes.push(b' '),
-            b'%' => {
-                let digit = |at: usize| char::from(*rest.get(at)?).to_digit(16);
-                bytes.push((digit(0)? << 4 | digit(1)?) as u8);
-                rest = &rest[2..];
-            }
-            byte => bytes.push(*byte),
-        }
+    while let Some(special) = memchr::memchr2(b'+', b'%', rest) {
+        bytes.extend_from_slice(&rest[..special]);
+        let digit = |place: usize| char::from(*rest.get(special + place)?).to_digit(16);
+        let (byte, length) = if rest[special] == b'+' { (b' ', 1) } else { ((digit(1)? << 4 | digit(2)?) as u8, 3) };
+        bytes.push(byte);
+        rest = &rest[special + length..];
     }
-    Some(String::from_utf8_lossy(&bytes).into_owned())
+    bytes.extend_from_slice(rest);
+    Some(String::from_utf8(bytes).unwrap_or_else(|invalid| String::from_utf8_lossy(invalid.as_bytes()).into_owned()))
 }

@@ -43,8 +43,13 @@ pub(super) const FUNCTIONS: &[Definition] = &[
 /// Appends bytes as lowercase or uppercase hexadecimal digits.
 pub(super) fn write_hex(bytes: &[u8], capital: bool, out: &mut String) {
     let digits: &[u8; 16] = if capital { b"0123456789ABCDEF" } else { b"0123456789abcdef" };
-    let digit = |value: u8| char::from(digits[usize::from(value)]);
-    out.extend(bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]));
+    let mut buffer = [[0; 2]; 64];
+    for bytes in bytes.chunks(buffer.len()) {
+        for (pair, byte) in buffer.iter_mut().zip(bytes) {
+            *pair = [digits[usize::from(byte >> 4)], digits[usize::from(byte & 15)]];
+        }
+        out.push_str(str::from_utf8(buffer[..bytes.len()].as_flattened()).unwrap_or_default());
+    }
 }
 
 fn write<D: Digest>(bytes: &[u8], out: &mut String) {

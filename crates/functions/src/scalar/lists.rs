@@ -2,6 +2,7 @@
 //!
 //! Elements of any type are compared in Arrow's row encoding, in which nulls are equal to each other.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, ListArray};
@@ -141,6 +142,38 @@ impl ListWriter {
         let (offsets, elements, nulls) = self.parts(sources)?;
         let element = element_field(elements.data_type());
         Ok(Arc::new(ListArray::try_new(element, offsets, elements, Some(nulls))?))
+    }
+}
+
+/// A set of the elements of one row. Most arrays are so short that a scan is faster than hashing.
+#[derive(Default)]
+pub(super) struct ElementSet<'a> {
+    first: Vec<Row<'a>>,
+    others: HashSet<Row<'a>>,
+}
+
+impl<'a> ElementSet<'a> {
+    const SCANNED_MAX: usize = 12;
+
+    pub(super) fn contains(&self, element: Row<'a>) -> bool {
+        self.first.contains(&element) || self.others.contains(&element)
+    }
+
+    /// Adds an element, and returns whether it is new.
+    pub(super) fn insert(&mut self, element: Row<'a>) -> bool {
+        if self.first.contains(&element) {
+            return false;
+        }
+        if self.first.len() == Self::SCANNED_MAX {
+            return self.others.insert(element);
+        }
+        self.first.push(element);
+        true
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.first.clear();
+        self.others.clear();
     }
 }
 

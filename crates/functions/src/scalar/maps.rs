@@ -13,7 +13,7 @@ use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
 use super::lists::{Argument, ListWriter, Lists, converter, element_field, element_of};
-use super::regular::split_by;
+use super::regular::Splitter;
 use super::temporal::function;
 use super::write::TextWriter;
 use crate::bound;
@@ -28,15 +28,8 @@ const fn any_number(name: &'static str, returns: Returns, nulls: Nulls, eval: cr
 
 pub(super) const FUNCTIONS: &[Definition] = &[
     any_number("$map", Returns::Computed(|types| Some(map_of(types.first()?, types.get(1)?))), Nulls::Never, map),
-    function(
-        "$multiset",
-        ANY,
-        1,
-        Returns::Computed(|types| Some(map_of(element_of(types.first()?)?, &DataType::Int32))),
-        Nulls::Never,
-        multiset,
-    )
-    .never_fails(),
+    function("$multiset", ANY, 1, Returns::Computed(|types| multiset_type(types.first()?)), Nulls::Never, multiset)
+        .never_fails(),
     function("$elements", ANY, 1, Returns::Computed(|types| list_of(types, 0)), Nulls::Propagate, elements),
     // Kept for jobs from earlier releases. `$map_union` follows Flink, which puts the entries of the last map first.
     any_number("map_union", Returns::Computed(union_type), Nulls::Propagate, |arguments| map_union(arguments, false))
@@ -75,6 +68,14 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         str_to_map,
     ),
 ];
+
+/// Returns the type of the multiset of an array's elements. The values of a map are already counted.
+pub fn multiset_type(values: &DataType) -> Option<DataType> {
+    match values {
+        DataType::Map(..) => Some(values.clone()),
+        array => Some(map_of(element_of(array)?, &DataType::Int32)),
+    }
+}
 
 /// Returns the type `MAP<key, value>` as CREATE TABLE defines it.
 fn map_of(key: &DataType, value: &DataType) -> DataType {
@@ -219,6 +220,9 @@ fn map(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 /// Counts the occurrences of each element of an array, in order of first occurrence. A NULL array gives an empty
 /// multiset.
 fn multiset(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
+    if let Some(counted) = arguments.values.first().filter(|values| matches!(values.data_type(), DataType::Map(..))) {
+        return Ok(counted.clone());
+    }
     let lists = Lists::new(arguments, 0)?;
     let elements = lists.rows(&lists.converter()?)?;
     let mut places = Vec::new();
@@ -350,20 +354,22 @@ fn str_to_map(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     };
     let pairs = delimiter(1, ",")?;
     let within = delimiter(2, "=")?;
+    let mut pair_splitter = Splitter::new(pairs)?;
+    let mut key_splitter = Splitter::new(within)?;
     let rows = arguments.rows_to_compute();
     let mut keys = TextWriter::with_capacity(rows, rows * 16);
     let mut values = TextWriter::with_capacity(rows, rows * 16);
     let mut lengths = Vec::with_capacity(rows);
     let mut valid = Vec::with_capacity(rows);
     for row in 0..rows {
-        let (Some(text), Some(pairs), Some(within)) = (text.get(row), pairs.get(row), within.get(row)) else {
+        let (Some(text), Some(_), Some(_)) = (text.get(row), pairs.get(row), within.get(row)) else {
             lengths.push(0);
             valid.push(false);
             continue;
         };
         let mut length = 0;
-        for pair in split_by(text, pairs, None)? {
-            let parts = split_by(pair, within, Some(2))?;
+        for pair in pair_splitter.split(row, text, None)? {
+            let parts = key_splitter.split(row, pair, Some(2))?;
             keys.push(parts.first().copied());
             values.push(parts.get(1).copied());
             length += 1;

@@ -10,7 +10,7 @@ mod hash;
 mod instants;
 pub(crate) mod json;
 mod lists;
-mod maps;
+pub(crate) mod maps;
 mod math;
 pub(crate) mod nested;
 mod once;

@@ -1,6 +1,8 @@
 //! PRINTF, which formats strings like Java's `Formatter`. The result is NULL if the format is invalid or does not match
 //! its arguments.
 
+use std::fmt::Write;
+
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::kernels::cast::cast;
 use arrow::datatypes::{DataType, Float64Type, Int64Type, TimeUnit};
@@ -140,12 +142,27 @@ impl<'f> Spec<'f> {
     }
 
     fn pad(&self, text: &str, out: &mut String) {
-        let blanks = " ".repeat(self.width.saturating_sub(text.chars().count()));
-        if self.has('-') { out.extend([text, &blanks]) } else { out.extend([&*blanks, text]) }
+        let blanks = std::iter::repeat_n(" ", self.width.saturating_sub(text.chars().count()));
+        if self.has('-') { out.extend([text].into_iter().chain(blanks)) } else { out.extend(blanks.chain([text])) }
     }
 
     fn write(&self, values: &Values, row: usize, out: &mut String) -> Option<()> {
         let is_null = values.texts.is_null(row);
+        // The most common specifiers need no intermediate string.
+        match (self.conversion, self.flags, &values.integers) {
+            _ if is_null => {}
+            ('s', ..) if self.precision.is_none() && values.flags.is_none() && !values.is_time => {
+                self.pad(values.texts.as_string::<i32>().value(row), out);
+                return Some(());
+            }
+            ('d', "" | "0", Some((numbers, _))) => {
+                let number = numbers.as_primitive::<Int64Type>().value(row);
+                let width = self.width;
+                return if self.has('0') { write!(out, "{number:0width$}") } else { write!(out, "{number:width$}") }
+                    .ok();
+            }
+            _ => {}
+        }
         let cut = |text: &str| text.chars().take(self.precision.unwrap_or(usize::MAX)).collect::<String>();
         let text = match self.conversion {
             'b' | 'B' => cut(match &values.flags {

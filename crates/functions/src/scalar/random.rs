@@ -32,7 +32,9 @@ pub(crate) const FUNCTIONS: &[Definition] = &[
         let mut writer = TextWriter::with_capacity(arguments.rows, arguments.rows * 36);
         let mut text = uuid::Uuid::encode_buffer();
         for _ in 0..arguments.rows {
-            writer.push(Some(uuid::Uuid::new_v4().hyphenated().encode_lower(&mut text)));
+            // `Uuid::new_v4` would make a system call for each value.
+            let id = uuid::Builder::from_random_bytes(rand::random()).into_uuid();
+            writer.push(Some(id.hyphenated().encode_lower(&mut text)));
         }
         Ok(ColumnarValue::Array(writer.finish()?))
     })

@@ -177,7 +177,9 @@ fn position(text: &str, what: &str, from: usize) -> i32 {
 fn initcap(text: &str, out: &mut String) {
     let mut within = false;
     for character in text.chars() {
-        if within {
+        if character.is_ascii() {
+            out.push(if within { character.to_ascii_lowercase() } else { character.to_ascii_uppercase() });
+        } else if within {
             out.extend(character.to_lowercase());
         } else {
             out.extend(character.to_uppercase());

@@ -243,17 +243,18 @@ fn convert_tz(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let text = arguments.text(0)?;
     let from = arguments.text(1)?;
     let to = arguments.text(2)?;
+    let look_up = |name: &str| (time::fixed_offset(name), time::zone(name));
+    let [constant_from, constant_to] =
+        [from, to].map(|zone| if let Text::Constant(name) = zone { name.map(look_up) } else { None });
     texts(arguments, |row, out| {
         let local = time::parse_local(text.get(row)?)?;
-        let from = from.get(row)?;
-        let to = to.get(row)?;
-        let instant = match time::fixed_offset(from) {
-            Some(east) => Local { seconds: local.seconds - east, ..local },
-            None => time::from_local(local, time::zone(from)?)?,
+        let instant = match constant_from.or_else(|| from.get(row).map(look_up))? {
+            (Some(east), _) => Local { seconds: local.seconds - east, ..local },
+            (None, zone) => time::from_local(local, zone?)?,
         };
-        let local = match time::fixed_offset(to) {
-            Some(east) => Local { seconds: instant.seconds + east, ..instant },
-            None => time::to_local(instant, time::zone(to)?)?,
+        let local = match constant_to.or_else(|| to.get(row).map(look_up))? {
+            (Some(east), _) => Local { seconds: instant.seconds + east, ..instant },
+            (None, zone) => time::to_local(instant, zone?)?,
         };
         Local { nanos: 0, ..local }.write(0, out);
         Some(())

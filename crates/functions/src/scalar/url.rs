@@ -7,6 +7,7 @@ use datafusion::logical_expr::ColumnarValue;
 use super::temporal::function;
 use super::write::parts;
 use crate::definition::{Arguments, Definition, Nulls, Param, Returns};
+use crate::scan;
 
 pub(super) const FUNCTIONS: &[Definition] = &[function(
     "parse_url",
@@ -33,6 +34,12 @@ fn parse_url(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     })
 }
 
+/// Splits a string at the first occurrence of an ASCII character.
+#[inline]
+fn split_at_byte(text: &str, separator: u8) -> Option<(&str, &str)> {
+    scan::find(text.as_bytes(), 0, [separator]).map(|at| (&text[..at], &text[at + 1..]))
+}
+
 /// The components of a URL, as slices of the original string.
 struct Url<'a> {
     protocol: &'a str,
@@ -45,42 +52,41 @@ struct Url<'a> {
 impl<'a> Url<'a> {
     /// Parses a URL. Returns `None` if the protocol is missing or unknown to Java.
     fn parse(text: &'a str) -> Option<Self> {
-        let (protocol, rest) = text.trim().split_once(':')?;
+        let (protocol, rest) = split_at_byte(text.trim(), b':')?;
         if !["http", "https", "ftp", "file", "jar", "mailto"].iter().any(|known| protocol.eq_ignore_ascii_case(known)) {
             return None;
         }
-        let (rest, reference) = match rest.split_once('#') {
+        let (rest, reference) = match split_at_byte(rest, b'#') {
             Some((rest, reference)) => (rest, Some(reference)),
             None => (rest, None),
         };
         let (authority, file) = match rest.strip_prefix("//") {
-            Some(rest) => rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len())),
+            Some(rest) => rest.split_at(scan::find(rest.as_bytes(), 0, [b'/', b'?']).unwrap_or(rest.len())),
             None => ("", rest),
         };
         Some(Self { protocol, authority, file, reference })
     }
 
     fn part(&self, name: &str) -> Option<&'a str> {
-        let (path, query) = match self.file.split_once('?') {
+        let (path, query) = match split_at_byte(self.file, b'?') {
             Some((path, query)) => (path, Some(query)),
             None => (self.file, None),
         };
-        let (user, host) = match self.authority.rsplit_once('@') {
-            Some((user, host)) => (Some(user), host),
-            None => (None, self.authority),
-        };
         match name {
-            "HOST" => Some(match host.rsplit_once(':') {
-                Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,
-                _ => host,
-            }),
+            "HOST" if scan::find(self.authority.as_bytes(), 0, [b'@', b':']).is_none() => Some(self.authority),
+            "HOST" => {
+                let host = self.authority.rsplit_once('@').map_or(self.authority, |(_, host)| host);
+                let with_port =
+                    host.rsplit_once(':').filter(|(_, port)| port.bytes().all(|byte| byte.is_ascii_digit()));
+                Some(with_port.map_or(host, |(host, _)| host))
+            }
             "PATH" => Some(path),
             "QUERY" => query,
             "REF" => self.reference,
             "PROTOCOL" => Some(self.protocol),
             "FILE" => Some(self.file),
             "AUTHORITY" => Some(self.authority),
-            "USERINFO" => user,
+            "USERINFO" => self.authority.rsplit_once('@').map(|(user, _)| user),
             _ => None,
         }
     }

@@ -118,6 +118,19 @@ fn translate(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let text = arguments.text(0)?;
     let from = arguments.text(1)?;
     let to = arguments.text(2)?;
+    if let (Text::Constant(Some(from)), Text::Constant(Some(to))) = (from, to) {
+        let map = character_map(from, to);
+        let translated = |character: char| map.get(&character).copied().unwrap_or(Some(character));
+        let of_ascii: Vec<Option<char>> = ('\0'..='\x7f').map(translated).collect();
+        return texts(arguments, |row, out| {
+            for character in text.get(row)?.chars() {
+                if let Some(new) = of_ascii.get(character as usize).copied().unwrap_or_else(|| translated(character)) {
+                    out.push(new);
+                }
+            }
+            Some(())
+        });
+    }
     texts(arguments, |row, out| {
         let text = text.get(row)?;
         let from = from.get(row).unwrap_or_default();
@@ -154,6 +167,13 @@ fn split(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
             (Some(text), Some("")) => {
                 let mut character = [0; 4];
                 text.chars().for_each(|part| push(part.encode_utf8(&mut character)));
+            }
+            (Some(text), Some(delimiter)) if delimiter.len() == 1 => {
+                let mut start = 0;
+                for end in memchr::memchr_iter(delimiter.as_bytes()[0], text.as_bytes()).chain([text.len()]) {
+                    push(&text[start..end]);
+                    start = end + 1;
+                }
             }
             (Some(text), Some(delimiter)) => text.split(delimiter).for_each(push),
             _ => {}

@@ -132,25 +132,23 @@ fn java_float(scientific: &str, out: &mut String) {
     };
     let exponent: i32 = exponent.parse().unwrap_or(0);
     let (sign, mantissa) = mantissa.strip_prefix('-').map_or(("", mantissa), |rest| ("-", rest));
-    let digits: String = mantissa.chars().filter(|digit| *digit != '.').collect();
+    let (first, rest) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     out.push_str(sign);
-    if digits == "0" {
+    if first == "0" {
         out.push_str("0.0");
     } else if (-3..7).contains(&exponent) {
         if exponent < 0 {
             out.push_str("0.");
             out.extend(std::iter::repeat_n('0', (-exponent - 1) as usize));
-            out.push_str(&digits);
+            out.extend([first, rest]);
         } else {
-            let whole = exponent as usize + 1;
-            let padded = format!("{digits:0<whole$}");
-            let (whole, fraction) = padded.split_at(whole);
-            out.push_str(whole);
+            let (whole, fraction) = rest.split_at(rest.len().min(exponent as usize));
+            out.extend([first, whole]);
+            out.extend(std::iter::repeat_n('0', exponent as usize - whole.len()));
             out.push('.');
             out.push_str(if fraction.is_empty() { "0" } else { fraction });
         }
     } else {
-        let (first, rest) = digits.split_at(1);
         let rest = if rest.is_empty() { "0" } else { rest };
         out.push_str(&format!("{first}.{rest}E{exponent}"));
     }

@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
-use super::value::{Json, by_name, write_number, write_text};
+use super::value::{by_name, write_document, write_number, write_text, write_valid};
 use crate::calendar;
 use crate::definition::{Arguments, Definition, Fails, Nulls, Param, Returns, Signature, Text};
 use crate::scalar::lists::{Lists, element_of};
@@ -52,8 +52,8 @@ pub(in crate::scalar) const FUNCTIONS: &[Definition] = &[
         texts(arguments, |row, out| {
             let start = out.len();
             write_text(text.get(row)?, out);
-            if out[start..].contains(|character: char| character == '/' || !character.is_ascii()) {
-                let quoted = out.split_off(start);
+            if let Some(first) = out[start..].bytes().position(|byte| byte == b'/' || !byte.is_ascii()) {
+                let quoted = out.split_off(start + first);
                 quoted.chars().for_each(|character| quote(character, out));
             }
             Some(())
@@ -193,9 +193,8 @@ fn json_document(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let mut wrong = None;
     let written = texts(arguments, |row, out| {
         let text = text.get(row)?;
-        match Json::parse(text) {
-            Some(json) => json.write(out),
-            None => wrong = Some(text.to_owned()),
+        if write_document(text, out).is_none() {
+            wrong = Some(text.to_owned());
         }
         Some(())
     })?;
@@ -264,7 +263,9 @@ impl<'a> Values<'a> {
         self.encoder.encode(row, &mut self.scratch);
         let text = std::str::from_utf8(&self.scratch).ok()?;
         match self.has_members {
-            true => Json::parse(text)?.write(out),
+            true => {
+                write_valid(text, out)?;
+            }
             false => out.push_str(text),
         }
         Some(())

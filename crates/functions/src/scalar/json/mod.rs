@@ -2,6 +2,7 @@
 //! `DEFAULT 0 ON EMPTY`, as additional arguments.
 
 mod build;
+mod index;
 mod path;
 mod value;
 
@@ -17,8 +18,9 @@ use arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
+use self::index::DocumentIndex;
 use self::path::{Path, PathResult};
-use self::value::{Json, Kind, write_scalar};
+use self::value::{Json, Kind, write_document, write_scalar, write_valid};
 use super::lists::{Argument, element_field};
 use super::temporal::{column, constant_text, function};
 use super::write::{TextWriter, flags};
@@ -139,6 +141,10 @@ fn outcomes<'t>(
         Text::Constant(Some(text)) => Some(path(text)?),
         _ => None,
     };
+    let index = match (arguments.values.first(), &constant) {
+        (Some(ColumnarValue::Array(column)), Some(path)) if path.is_simple() => Some(DocumentIndex::of(column)),
+        _ => None,
+    };
     for row in 0..arguments.rows_to_compute() {
         let path = match (&constant, paths.get(row)) {
             (Some(path), _) => Some(Rc::clone(path)),
@@ -151,7 +157,8 @@ fn outcomes<'t>(
         };
         let value = |raw| if Kind::of(raw) == Kind::Null { Outcome::Empty } else { Outcome::Value(raw) };
         let made;
-        let outcome = match path.find(text) {
+        let indexed = index.as_ref().and_then(|index| index.root(row, text));
+        let outcome = match indexed.map_or_else(|| path.find(text), |document| path.find_indexed(document)) {
             PathResult::One(raw) => value(raw),
             PathResult::Made(raw) => {
                 made = raw;
@@ -228,6 +235,9 @@ fn json_value(arguments: &Arguments<'_>, is_strict: bool) -> Result<ColumnarValu
         }
     })?;
     let found = super::cast::cast(&found.finish()?, target, true)?;
+    if places.iter().all(|(source, _)| *source == 0) {
+        return arguments.finish(found);
+    }
     arguments.finish(interleave(&[found.as_ref(), empty.array.as_ref(), error.array.as_ref()], &places)?)
 }
 
@@ -273,10 +283,7 @@ fn json_query(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
                 (_, Kind::Scalar) if lax => return otherwise(&mut found, on_empty, "there is no value"),
                 (_, Kind::Scalar) => return otherwise(&mut found, on_error, "the value is a scalar"),
                 _ => {
-                    found.write(|out| {
-                        Json::parse(raw)?.write(out);
-                        Some(())
-                    });
+                    found.write(|out| write_valid(raw, out).map(drop));
                     return Ok(());
                 }
             },
@@ -287,7 +294,7 @@ fn json_query(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
                 if index > 0 {
                     out.push(',');
                 }
-                Json::parse(part)?.write(out);
+                write_valid(part, out)?;
             }
             out.push_str(if twice { "]]" } else { "]" });
             Some(())
@@ -375,14 +382,17 @@ fn parse(arguments: &Arguments<'_>, attempt: bool) -> Result<ColumnarValue> {
         |row| may_repeat.as_ref().is_some_and(|flags| flags.is_valid(row) && flags.as_boolean().value(row));
     let mut parsed = TextWriter::with_capacity(rows, rows * 16);
     for row in 0..rows {
-        match texts.get(row).map(|text| (text, Json::read(text))) {
-            Some((_, Some((value, repeats)))) if !repeats || may_repeat(row) => parsed.write(|out| {
-                value.write(out);
-                Some(())
-            }),
-            Some((text, Some(_))) if !attempt => return exec_err!("PARSE_JSON: '{text}' has a duplicate key"),
-            Some((text, None)) if !attempt => return exec_err!("PARSE_JSON: '{text}' is not valid JSON"),
-            _ => parsed.push(None),
+        let mut problem = None;
+        parsed.write(|out| {
+            problem = match write_document(texts.get(row)?, out) {
+                Some(true) if !may_repeat(row) => Some("has a duplicate key"),
+                Some(_) => return Some(()),
+                None => Some("is not valid JSON"),
+            };
+            None
+        });
+        if let Some((text, problem)) = texts.get(row).zip(problem).filter(|_| !attempt) {
+            return exec_err!("PARSE_JSON: '{text}' {problem}");
         }
     }
     arguments.finish(parsed.finish()?)

@@ -13,10 +13,13 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
+use super::index::IndexedValue;
 use super::value::Kind;
 use ending::Ending;
 use evaluation::Evaluation;
 use filter::Filter;
+
+const MISSING: &str = "the path does not exist";
 
 /// A compiled path.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,6 +113,21 @@ impl Path {
         self.find_from(document.get(), &Evaluation::new(document.get()))
     }
 
+    /// Returns whether the path consists only of names and of indexes from the start.
+    pub(super) fn is_simple(&self) -> bool {
+        self.ending.is_none() && self.steps.iter().all(|step| matches!(step, Step::Member(_) | Step::Element(0..)))
+    }
+
+    /// Evaluates a [simple](Path::is_simple) path on an indexed document.
+    pub(super) fn find_indexed<'a>(&self, document: IndexedValue<'_, 'a>) -> PathResult<'a> {
+        let found = self.steps.iter().try_fold(document, |value, step| match step {
+            Step::Member(name) => value.member(name),
+            Step::Element(index) => value.element(usize::try_from(*index).ok()?),
+            _ => None,
+        });
+        found.map_or(PathResult::Error(MISSING), |value| PathResult::One(value.raw()))
+    }
+
     /// Evaluates the path relative to `start`, a value within the document.
     fn find_from<'a>(&self, start: &'a str, evaluation: &Evaluation<'_>) -> PathResult<'a> {
         let mut found = vec![start];
@@ -143,7 +161,7 @@ impl Path {
             definite &= step.is_definite();
             // After a step that can select multiple values, a value without the member is skipped instead.
             if definite && next.is_empty() {
-                return PathResult::Error("the path does not exist");
+                return PathResult::Error(MISSING);
             }
             (found, descended) = (next, *step == Step::Descend);
         }

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use serde::de::IgnoredAny;
 
@@ -45,14 +46,8 @@ impl Kind {
 impl<'a> Json<'a> {
     /// Parses a document. Returns `None` if it is not valid JSON.
     pub(super) fn parse(text: &'a str) -> Option<Self> {
-        Self::read(text).map(|(value, _)| value)
-    }
-
-    /// Like `parse`, but also returns whether any object has duplicate keys.
-    pub(super) fn read(text: &'a str) -> Option<(Self, bool)> {
         serde_json::from_str::<IgnoredAny>(text).ok()?;
-        let mut reader = Reader { text, at: 0, repeats: false };
-        Some((reader.value(DEPTH_MAX)?, reader.repeats))
+        Reader { text, at: 0, repeats: false }.value(DEPTH_MAX)
     }
 
     /// Returns the member names in document order. `object` must be a valid JSON object.
@@ -94,9 +89,26 @@ impl<'a> Json<'a> {
     }
 }
 
+/// Appends a document as [`Json::write`] does, and returns whether any object has duplicate keys. Returns `None`, possibly
+/// after some output, if the document is not valid JSON.
+pub(super) fn write_document(text: &str, out: &mut String) -> Option<bool> {
+    serde_json::from_str::<IgnoredAny>(text).ok()?;
+    write_valid(text, out)
+}
+
+/// Like [`write_document`], for a value whose syntax has been checked.
+pub(super) fn write_valid(text: &str, out: &mut String) -> Option<bool> {
+    let mut reader = Reader { text, at: 0, repeats: false };
+    reader.copy_value(DEPTH_MAX, &mut Vec::new(), out)?;
+    Some(reader.repeats)
+}
+
+/// The name of a member, and the range of the output that it occupies.
+type WrittenMember<'a> = (Cow<'a, str>, Range<usize>);
+
 /// Compares member names by UTF-16 code units, as Java does.
 pub(super) fn by_name(left: &str, right: &str) -> Ordering {
-    left.encode_utf16().cmp(right.encode_utf16())
+    if left.is_ascii() || right.is_ascii() { left.cmp(right) } else { left.encode_utf16().cmp(right.encode_utf16()) }
 }
 
 /// A parser for JSON that has already been validated.
@@ -129,12 +141,10 @@ impl<'a> Reader<'a> {
         Some(match self.peek()? {
             b'{' => {
                 let mut members = self.members(depth)?;
-                let count = members.len();
                 // Reverse first, so that deduplication keeps the last member of each name.
                 members.reverse();
                 members.sort_by(|(left, _), (right, _)| by_name(left, right));
                 members.dedup_by(|(name, _), (kept, _)| name == kept);
-                self.repeats |= members.len() < count;
                 Json::Object(members)
             }
             b'[' => {
@@ -168,10 +178,79 @@ impl<'a> Reader<'a> {
         Some(members)
     }
 
+    /// Writes the next value without building it. `open` has the members of the enclosing objects.
+    fn copy_value(&mut self, depth: u8, open: &mut Vec<WrittenMember<'a>>, out: &mut String) -> Option<()> {
+        let depth = depth.checked_sub(1)?;
+        match self.peek()? {
+            b'{' => self.copy_object(depth, open, out)?,
+            b'[' => {
+                self.at += 1;
+                out.push('[');
+                while !self.skip(b']') {
+                    if self.skip(b',') {
+                        out.push(',');
+                    }
+                    self.copy_value(depth, open, out)?;
+                }
+                out.push(']');
+            }
+            b'"' => drop(self.copy_string(out)?),
+            _ => match self.word() {
+                "" => return None,
+                word @ ("null" | "true" | "false" | "0") => out.push_str(word),
+                number => write_number(number, out),
+            },
+        }
+        Some(())
+    }
+
+    fn copy_object(&mut self, depth: u8, open: &mut Vec<WrittenMember<'a>>, out: &mut String) -> Option<()> {
+        self.at += 1;
+        out.push('{');
+        let start = out.len();
+        let first = open.len();
+        while !self.skip(b'}') {
+            if self.skip(b',') {
+                out.push(',');
+            }
+            let member_start = out.len();
+            let name = self.copy_string(out)?;
+            self.skip(b':');
+            out.push(':');
+            self.copy_value(depth, open, out)?;
+            open.push((name, member_start..out.len()));
+        }
+        let members = &mut open[first..];
+        if !members.is_sorted_by(|(left, _), (right, _)| by_name(left, right).is_lt()) {
+            members.sort_by(|(left, _), (right, _)| by_name(left, right));
+            let end = out.len();
+            for namesakes in members.chunk_by(|(left, _), (right, _)| left == right) {
+                self.repeats |= namesakes.len() > 1;
+                out.push(',');
+                out.extend_from_within(namesakes.last()?.1.clone());
+            }
+            out.drain(start..=end);
+        }
+        open.truncate(first);
+        out.push('}');
+        Some(())
+    }
+
+    fn copy_string(&mut self, out: &mut String) -> Option<Cow<'a, str>> {
+        self.peek()?;
+        let start = self.at;
+        let text = self.string()?;
+        match &text {
+            Cow::Borrowed(_) => out.push_str(&self.text[start..self.at]),
+            Cow::Owned(unescaped) => write_text(unescaped, out),
+        }
+        Some(text)
+    }
+
     /// Consumes the input up to the next whitespace or delimiter.
     fn word(&mut self) -> &'a str {
         let rest = &self.text[self.at..];
-        let end = rest.find(|next: char| next.is_ascii_whitespace() || matches!(next, ',' | ']' | '}'));
+        let end = rest.bytes().position(|next| next.is_ascii_whitespace() || matches!(next, b',' | b']' | b'}'));
         let end = end.unwrap_or(rest.len());
         self.at += end;
         &rest[..end]
@@ -202,6 +281,11 @@ impl<'a> Reader<'a> {
 
 /// Appends a number in the format of Java's BigInteger and BigDecimal: `1e2` becomes `1E+2`, and `1.50` is unchanged.
 pub(super) fn write_number(number: &str, out: &mut String) {
+    // Such a number has no exponent, and is neither zero nor tiny.
+    if matches!(number.as_bytes(), [b'1'..=b'9', rest @ ..] | [b'-', b'1'..=b'9', rest @ ..] | [b'0', b'.', b'1'..=b'9', rest @ ..] if rest.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'.')))
+    {
+        return out.push_str(number);
+    }
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let (negative, mantissa) = match mantissa.strip_prefix('-') {
         Some(mantissa) => (true, mantissa),
@@ -246,7 +330,9 @@ pub(super) fn write_number(number: &str, out: &mut String) {
 pub(super) fn write_text(text: &str, out: &mut String) {
     out.push('"');
     let mut start = 0;
-    for (at, byte) in text.bytes().enumerate() {
+    // This loop has no branches, so the compiler vectorises it.
+    let has_escapes = text.bytes().fold(false, |found, byte| found | (byte < b' ') | (byte == b'"') | (byte == b'\\'));
+    for (at, byte) in text.bytes().enumerate().take(if has_escapes { text.len() } else { 0 }) {
         let escape = match byte {
             b'"' => "\\\"",
             b'\\' => "\\\\",
@@ -273,10 +359,16 @@ pub(super) fn write_text(text: &str, out: &mut String) {
 
 /// Appends a JSON scalar as a SQL string. A JSON string is unquoted.
 pub(super) fn write_scalar(raw: &str, out: &mut String) -> Option<()> {
-    match Json::parse(raw)? {
-        Json::Text(text) => out.push_str(&text),
-        scalar => scalar.write(out),
+    if let Some(text) =
+        raw.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).filter(|text| !text.contains('\\'))
+    {
+        out.push_str(text);
+        return Some(());
     }
+    if !raw.trim_start().starts_with('"') {
+        return write_valid(raw, out).map(drop);
+    }
+    out.push_str(&Reader { text: raw, at: 0, repeats: false }.string()?);
     Some(())
 }
 
@@ -286,7 +378,10 @@ mod tests {
 
     fn written(text: &str) -> Option<String> {
         let mut out = String::new();
+        let mut copied = String::from("ä");
+        assert_eq!(write_document(text, &mut copied).is_some(), Json::parse(text).is_some());
         Json::parse(text)?.write(&mut out);
+        assert_eq!(copied, format!("ä{out}"));
         Some(out)
     }
 

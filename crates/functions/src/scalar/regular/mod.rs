@@ -1,6 +1,7 @@
 //! Regular expression functions: the REGEXP family and SIMILAR TO.
 
 mod backtrack;
+mod class;
 mod java;
 mod keyed;
 mod pattern;
@@ -263,24 +264,38 @@ pub(super) fn matches_whole(pattern: &str, text: &str) -> Option<bool> {
     pattern::pattern(&format!(r"\A(?:{pattern})\z")).ok()??.is_match(text).ok()
 }
 
-/// Splits a string around matches into at most `limit` parts, like Java's `String.split`. Without a limit, trailing
-/// empty parts are dropped, so an empty string has no parts.
-pub(super) fn split_by<'t>(text: &'t str, pattern: &str, limit: Option<usize>) -> Result<Vec<&'t str>> {
-    let Some(pattern) = pattern::pattern(pattern)? else {
-        return exec_err!("'{pattern}' is not a valid regular expression");
-    };
-    let mut parts = Vec::new();
-    let mut rest = 0;
-    pattern.each(text, 0, |found| {
-        // An empty match at the start does not produce a leading empty part.
-        if found.whole.end > 0 && limit.is_none_or(|limit| parts.len() + 1 < limit) {
-            parts.push(&text[rest..found.whole.start]);
-            rest = found.whole.end;
-        }
-    })?;
-    parts.push(&text[rest..]);
-    while limit.is_none() && parts.last().is_some_and(|part| part.is_empty()) {
-        parts.pop();
+/// Splits the strings of rows at the matches of each row's pattern.
+pub(super) struct Splitter<'a> {
+    regexes: Text<'a>,
+    patterns: Patterns<'a>,
+    parts: Vec<&'a str>,
+}
+
+impl<'a> Splitter<'a> {
+    pub(super) fn new(regexes: Text<'a>) -> Result<Self> {
+        Ok(Self { regexes, patterns: Patterns::new(regexes)?, parts: Vec::new() })
     }
-    Ok(parts)
+
+    /// Splits a string into at most `limit` parts, like Java's `String.split`. Without a limit, trailing empty parts are
+    /// dropped, so an empty string has no parts.
+    pub(super) fn split(&mut self, row: usize, text: &'a str, limit: Option<usize>) -> Result<&[&'a str]> {
+        let Some(pattern) = self.patterns.get(row)? else {
+            return exec_err!("'{}' is not a valid regular expression", self.regexes.get(row).unwrap_or_default());
+        };
+        let parts = &mut self.parts;
+        parts.clear();
+        let mut rest = 0;
+        pattern.each(text, 0, |found| {
+            // An empty match at the start does not produce a leading empty part.
+            if found.whole.end > 0 && limit.is_none_or(|limit| parts.len() + 1 < limit) {
+                parts.push(&text[rest..found.whole.start]);
+                rest = found.whole.end;
+            }
+        })?;
+        parts.push(&text[rest..]);
+        while limit.is_none() && parts.last().is_some_and(|part| part.is_empty()) {
+            parts.pop();
+        }
+        Ok(parts)
+    }
 }

@@ -11,6 +11,7 @@ use regex::{Regex, RegexBuilder};
 use regex_syntax::ast::ErrorKind;
 
 use super::backtrack::{GaveUp, MARK, Program, RegexMatch};
+use super::class::ClassSearch;
 use super::java::{Refused, translate};
 use super::keyed::Keyed;
 use crate::budget;
@@ -21,6 +22,7 @@ use crate::definition::Text;
 pub(super) enum Pattern {
     /// A linear-time regex, with an equivalent substring search if there is one.
     Linear(Regex, Option<Keyed>),
+    Class(ClassSearch),
     Backtracking(Program),
 }
 
@@ -34,7 +36,8 @@ impl Pattern {
                 Err(error) => Err(reason(&error)),
             },
             Ok(translated) => match compile_linear(&translated) {
-                Ok(regex) => Ok(Self::Linear(regex, Keyed::of(&translated))),
+                Ok(regex) => Ok(ClassSearch::of(&translated)
+                    .map_or_else(|| Self::Linear(regex, Keyed::of(&translated)), Self::Class)),
                 Err(error) => Err(reason(&error)),
             },
             Err(Refused::Unknown(reason)) => Err(reason.to_owned()),
@@ -47,6 +50,7 @@ impl Pattern {
     pub(super) fn groups(&self) -> usize {
         match self {
             Self::Linear(regex, _) => regex.captures_len(),
+            Self::Class(class) => class.groups,
             Self::Backtracking(program) => program.groups(),
         }
     }
@@ -62,6 +66,7 @@ impl Pattern {
                 whole: found.get_match().range(),
                 group: found.get(group).map(|group| group.range()),
             }),
+            Self::Class(class) => class.find_at(text, from, group),
             Self::Backtracking(program) => program.find_at(text, from, group)?,
         })
     }
