@@ -35,6 +35,8 @@ pub(super) struct SlotLog {
     transaction: Option<Transaction>,
     /// The definition that precedes the next change. For a partitioned table, it is that of the row's partition.
     last_relation: Option<Relation>,
+    /// The number of events that the previous read has returned.
+    last_events: usize,
 }
 
 #[derive(Clone, Copy)]
@@ -64,7 +66,16 @@ impl SlotLog {
                 });
             }
         }
-        Self { stream, server, confirmed_lsn, standby, subscribers, transaction: None, last_relation: None }
+        Self {
+            stream,
+            server,
+            confirmed_lsn,
+            standby,
+            subscribers,
+            transaction: None,
+            last_relation: None,
+            last_events: 0,
+        }
     }
 
     fn handle(&mut self, message: Message, events: &mut Vec<LogEvent<LogRow>>) -> Result<()> {
@@ -123,7 +134,7 @@ impl SlotLog {
 #[async_trait]
 impl Log<LogRow> for SlotLog {
     async fn next(&mut self) -> Result<Vec<LogEvent<LogRow>>> {
-        let mut events = Vec::new();
+        let mut events = Vec::with_capacity(self.last_events);
         loop {
             while let Some(message) = self.stream.next_message()? {
                 self.handle(message, &mut events)?;
@@ -132,6 +143,7 @@ impl Log<LogRow> for SlotLog {
                 if let Some(standby) = &mut self.standby {
                     continuity::check_timeline(standby, &self.server).await?;
                 }
+                self.last_events = events.len();
                 return Ok(events);
             }
             self.stream.receive().await?;
@@ -347,7 +359,10 @@ impl LogRow {
         values.clear();
         values.extend(self.tuple.values());
         for (column, index) in self.layout.columns.iter().enumerate() {
-            match index.map_or(Some(Value::Null), |index| values.get(index).copied()).ok_or_else(malformed)? {
+            let Some(value) = index.map_or(Some(Value::Null), |index| values.get(index).copied()) else {
+                return Err(malformed());
+            };
+            match value {
                 Value::Text(text) => builder.append(column, Some(text))?,
                 Value::Null | Value::Unchanged if self.is_key_image && builder.retracts_by_key() => {
                     builder.append_placeholder(column);

@@ -64,6 +64,7 @@ impl<'a> BatchBuilder<'a> {
     }
 
     /// Appends the value of one of the [`stored_fields`].
+    #[inline]
     pub(super) fn append(&mut self, column: usize, value: Option<&[u8]>) -> Result<()> {
         match value {
             Some(text) => self.decoders[column].append_text(text)?,

@@ -138,6 +138,7 @@ impl ColumnDecoder {
     ///
     /// # Errors
     /// `MALFORMED_RECORD` if the value does not fit the declared type.
+    #[inline]
     pub fn append_text(&mut self, text: &[u8]) -> Result<()> {
         self.try_append(text).ok_or_else(|| {
             self.unfit(format!("The value begins with {:?}.", String::from_utf8_lossy(&text[..text.len().min(64)])))
@@ -172,12 +173,11 @@ impl ColumnDecoder {
     }
 
     fn try_append(&mut self, text: &[u8]) -> Option<()> {
-        let row = self.nulls.len();
         if self.push(text).is_some() {
             if let Values::Lists { elements, .. } = &mut self.values
                 && !take(&mut elements.nulled).is_empty()
             {
-                self.nulled.push(row);
+                self.nulled.push(self.nulls.len());
             }
             self.nulls.append_non_null();
             return Some(());
@@ -188,7 +188,7 @@ impl ColumnDecoder {
             matches!(text, b"NaN" | b"Infinity" | b"-Infinity")
         };
         has_no_counterpart.then(|| {
-            self.nulled.push(row);
+            self.nulled.push(self.nulls.len());
             self.append_null();
         })
     }

@@ -34,6 +34,9 @@ fn split(text: &[u8], separator: u8) -> (&[u8], &[u8]) {
 /// Parses a number into units of `10^-scale`. Halves are rounded away from zero.
 pub(super) fn decimal(text: &[u8], scale: i8) -> Option<i128> {
     let magnitude = text.strip_prefix(b"-");
+    if let Some(value) = short_decimal(magnitude.unwrap_or(text), scale) {
+        return Some(if magnitude.is_some() { -value } else { value });
+    }
     let (mantissa, exponent) = split(magnitude.unwrap_or(text), b'e');
     let exponent: i16 = if exponent.is_empty() { 0 } else { parse(exponent)? };
     let (whole, fraction) = split(mantissa, b'.');
@@ -46,6 +49,18 @@ pub(super) fn decimal(text: &[u8], scale: i8) -> Option<i128> {
         digits.by_ref().take(kept).try_fold(0_i128, |value, digit| value.checked_mul(10)?.checked_add(digit.into()))?;
     let value = value.checked_add(i128::from(digits.next()? >= 5))?;
     Some(if magnitude.is_some() { -value } else { value })
+}
+
+/// Parses an unsigned number that needs neither rounding nor more than 64 bits.
+fn short_decimal(text: &[u8], scale: i8) -> Option<i128> {
+    let scale = usize::try_from(scale).ok()?;
+    let (whole, fraction) = split(text, b'.');
+    if whole.len() + scale > 18 || fraction.len() > scale {
+        return None;
+    }
+    let fraction_units = if fraction.is_empty() { 0 } else { unsigned(fraction)? };
+    let units = unsigned(whole)? * 10_i64.pow(fraction.len() as u32) + fraction_units;
+    Some((units * 10_i64.pow((scale - fraction.len()) as u32)).into())
 }
 
 /// Parses `HH:MM:SS[.ffffff]` into microseconds since midnight.

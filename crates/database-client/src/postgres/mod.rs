@@ -10,13 +10,12 @@ pub mod wire;
 
 use std::error::Error as _;
 use std::ops::{Deref, DerefMut};
-use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::AbortHandle;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
-use weir_net::outbound::PacedStream;
+use weir_net::outbound::{PacedStream, ReadPace};
 use weir_types::{Code, Error, Result};
 
 pub use self::catalog::describe;
@@ -107,13 +106,13 @@ fn is_pooler() -> Error {
 }
 
 /// Opens a socket and negotiates TLS. The caller sends the startup message.
-/// With a `read_interval`, the socket is a [`PacedStream`].
-async fn open_stream(settings: &ConnectionSettings, read_interval: Option<Duration>) -> Result<Stream> {
+/// With a `pace`, the socket is a [`PacedStream`].
+async fn open_stream(settings: &ConnectionSettings, pace: Option<ReadPace>) -> Result<Stream> {
     let connecting = async {
         let socket = weir_net::outbound::connect(&settings.policy, &settings.host, settings.port).await?;
         weir_net::outbound::keep_alive(&socket).map_err(connection_lost)?;
-        let socket: Stream = match read_interval {
-            Some(interval) => Box::new(PacedStream::new(socket, interval).map_err(connection_lost)?),
+        let socket: Stream = match pace {
+            Some(pace) => Box::new(PacedStream::new(socket, pace).map_err(connection_lost)?),
             None => Box::new(socket),
         };
         tls::negotiate(socket, settings).await

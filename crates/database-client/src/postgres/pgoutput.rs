@@ -3,7 +3,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use weir_types::Result;
 
-use super::wire::{malformed, take, take_value};
+use super::wire::{malformed, take};
 
 /// The start of PostgreSQL's epoch, 2000-01-01, in Unix time.
 const EPOCH_MS: i64 = 946_684_800_000;
@@ -112,6 +112,12 @@ impl Message {
     }
 }
 
+/// Returns the Unix time at which the server sent the body of a `CopyData` message, unless it is a keepalive.
+pub(super) fn send_time_ms(body: &[u8]) -> Option<i64> {
+    let micros = body.strip_prefix(b"w")?.get(16..)?.first_chunk()?;
+    Some(i64::from_be_bytes(*micros).div_euclid(1000) + EPOCH_MS)
+}
+
 /// The values of a row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tuple {
@@ -135,7 +141,7 @@ impl Tuple {
     pub fn values(&self) -> impl Iterator<Item = Value<'_>> {
         let mut rest = &self.values[..];
         // The values were validated when the message was parsed.
-        std::iter::from_fn(move || if rest.is_empty() { None } else { take_tagged_value(&mut rest).ok() })
+        std::iter::from_fn(move || take_tagged_value(&mut rest))
     }
 
     /// Returns whether any value is [`Value::Unchanged`].
@@ -179,18 +185,23 @@ fn take_tuple(input: &mut Bytes) -> Result<Tuple> {
     let mut rest = &input[..];
     let mut has_unchanged = false;
     for _ in 0..u16::from_be_bytes(count) {
-        has_unchanged |= take_tagged_value(&mut rest)? == Value::Unchanged;
+        has_unchanged |= take_tagged_value(&mut rest).ok_or_else(malformed)? == Value::Unchanged;
     }
     let length = input.len() - rest.len();
     Ok(Tuple { values: input.split_to(length), has_unchanged })
 }
 
-fn take_tagged_value<'a>(input: &mut &'a [u8]) -> Result<Value<'a>> {
-    match take(input)? {
-        [b't'] => take_value(input)?.map(Value::Text).ok_or_else(malformed),
-        [b'n'] => Ok(Value::Null),
-        [b'u'] => Ok(Value::Unchanged),
-        _ => Err(malformed()),
+#[inline]
+fn take_tagged_value<'a>(input: &mut &'a [u8]) -> Option<Value<'a>> {
+    match input.split_off_first()? {
+        b't' => {
+            let (length, rest) = input.split_first_chunk()?;
+            *input = rest;
+            input.split_off(..u32::from_be_bytes(*length) as usize).map(Value::Text)
+        }
+        b'n' => Some(Value::Null),
+        b'u' => Some(Value::Unchanged),
+        _ => None,
     }
 }
 

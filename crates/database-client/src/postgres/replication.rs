@@ -10,9 +10,10 @@ use bytes::BufMut;
 use tokio::io::{AsyncWriteExt, WriteHalf};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
+use weir_net::outbound::{BacklogFlag, ReadPace};
 use weir_types::{Error, Result};
 
-use super::pgoutput::Message;
+use super::pgoutput::{Message, send_time_ms};
 use super::wire::{MessageReader, WireConnection, malformed};
 use super::{Stream, open_stream};
 use crate::{ConnectionSettings, Dialect};
@@ -20,16 +21,27 @@ use crate::{ConnectionSettings, Dialect};
 const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 /// The server sends each change separately. A reader that has caught up waits this long, so that batches form.
 const READ_INTERVAL: Duration = Duration::from_millis(4);
+/// Changes that the server sends this long after their commit are a backlog.
+const BACKLOG_AGE_MS: i64 = 1000;
 
 /// Opens a connection that accepts replication commands.
 ///
 /// # Errors
 /// If the server is unreachable, or the user may not replicate.
 pub async fn connect(settings: &ConnectionSettings) -> Result<WireConnection> {
+    connect_paced(settings, BacklogFlag::default()).await
+}
+
+async fn connect_paced(settings: &ConnectionSettings, backlog: BacklogFlag) -> Result<WireConnection> {
     // The lock timeout ends a server process that still waits to create a slot after its client has gone.
     let parameters =
         [("replication", "database"), ("lock_timeout", "10min"), ("idle_in_transaction_session_timeout", "0")];
-    WireConnection::log_in(open_stream(settings, Some(READ_INTERVAL)).await?, settings, &parameters).await
+    WireConnection::log_in(
+        open_stream(settings, Some(ReadPace::new(READ_INTERVAL, backlog))).await?,
+        settings,
+        &parameters,
+    )
+    .await
 }
 
 /// Formats a log sequence number (LSN) as PostgreSQL does.
@@ -66,6 +78,9 @@ pub struct ReplicationStream {
     reader: MessageReader,
     feedback: Arc<Feedback>,
     status_task: JoinHandle<std::io::Result<()>>,
+    backlog: BacklogFlag,
+    /// The commit time of the latest transaction.
+    commit_time_ms: i64,
 }
 
 impl ReplicationStream {
@@ -75,7 +90,8 @@ impl ReplicationStream {
     /// # Errors
     /// `UNAVAILABLE` if the slot is in use, or the server's error.
     pub async fn start(settings: &ConnectionSettings, slot: &str, publication: &str, lsn: u64) -> Result<Self> {
-        let mut connection = connect(settings).await?;
+        let backlog = BacklogFlag::default();
+        let mut connection = connect_paced(settings, backlog.clone()).await?;
         let command = format!(
             "START_REPLICATION SLOT {} LOGICAL {} (proto_version '1', publication_names '{}')",
             Dialect::Postgres.quote(slot),
@@ -87,7 +103,7 @@ impl ReplicationStream {
         while reader.next().await?.0 != b'W' {}
         let feedback = Arc::<Feedback>::default();
         let status_task = tokio::spawn(send_status(writer, Arc::clone(&feedback)));
-        Ok(Self { reader, feedback, status_task })
+        Ok(Self { reader, feedback, status_task, backlog, commit_time_ms: i64::MAX })
     }
 
     /// Returns the handle through which positions are confirmed.
@@ -111,10 +127,16 @@ impl ReplicationStream {
         while let Some((tag, body)) = self.reader.buffered()? {
             match tag {
                 b'd' => {
+                    let sent_ms = send_time_ms(&body);
                     let message = Message::parse(body)?;
-                    if let Message::Keepalive { sent_lsn } = message {
-                        self.feedback.received.store(sent_lsn, Ordering::Relaxed);
+                    match message {
+                        Message::Keepalive { sent_lsn } => self.feedback.received.store(sent_lsn, Ordering::Relaxed),
+                        Message::Begin { commit_time_ms, .. } => self.commit_time_ms = commit_time_ms,
+                        _ => {}
                     }
+                    self.backlog.set(
+                        sent_ms.is_some_and(|sent_ms| sent_ms.saturating_sub(self.commit_time_ms) > BACKLOG_AGE_MS),
+                    );
                     return Ok(Some(message));
                 }
                 b'c' | b'C' => return Err(Error::unavailable("PostgreSQL has ended the replication stream")),

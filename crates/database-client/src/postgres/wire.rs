@@ -211,7 +211,10 @@ impl MessageReader {
 
     /// Waits for input, and reads as much as is available and fits.
     pub(super) async fn fill(&mut self) -> Result<()> {
-        self.buffer.reserve(BUFFER_BYTES);
+        // Messages share the buffer, so a reservation usually allocates a new one.
+        if self.buffer.capacity() - self.buffer.len() < BUFFER_BYTES / 8 {
+            self.buffer.reserve(BUFFER_BYTES);
+        }
         if self.stream.read_buf(&mut self.buffer).await.map_err(lost)? == 0 {
             return Err(lost(std::io::ErrorKind::UnexpectedEof.into()));
         }
@@ -241,6 +244,7 @@ pub(super) fn error_response(body: &[u8]) -> Error {
 }
 
 /// Removes `N` bytes from the front of a message.
+#[inline]
 pub(super) fn take<const N: usize>(input: &mut impl Buf) -> Result<[u8; N]> {
     let bytes = *input.chunk().first_chunk().ok_or_else(malformed)?;
     input.advance(N);
@@ -248,7 +252,7 @@ pub(super) fn take<const N: usize>(input: &mut impl Buf) -> Result<[u8; N]> {
 }
 
 /// Removes a value and its length from the front of a message. A negative length means NULL.
-pub(super) fn take_value<'a>(input: &mut &'a [u8]) -> Result<Option<&'a [u8]>> {
+fn take_value<'a>(input: &mut &'a [u8]) -> Result<Option<&'a [u8]>> {
     let Ok(length) = usize::try_from(i32::from_be_bytes(take(input)?)) else { return Ok(None) };
     input.split_off(..length).map(Some).ok_or_else(malformed)
 }

@@ -25,7 +25,7 @@ use tokio::net::{TcpStream, lookup_host};
 use weir_types::{Code, Error, Result};
 
 pub use self::client::{HttpClient, OUTBOUND_HEADER};
-pub use self::paced::PacedStream;
+pub use self::paced::{BacklogFlag, PacedStream, ReadPace};
 pub use self::policy::{HOSTS_OPTION, HostPolicy};
 pub use self::proxy::Proxy;
 pub use self::retry::{Retry, jittered};

@@ -3,15 +3,18 @@
 //! Every packet for a socket that is registered with the runtime wakes the runtime's thread, even if no task is reading.
 //! This socket is therefore registered only while an operation is waiting for it.
 
+mod pace;
+
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::Shutdown;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
+
+pub use pace::{BacklogFlag, ReadPace};
 
 /// The size of one read is limited, because the buffer must be initialised first.
 const READ_BYTES_MAX: usize = 64 << 10;
@@ -19,7 +22,9 @@ const READ_BYTES_MAX: usize = 64 << 10;
 /// A TCP stream that pauses its reads for an interval whenever it has consumed all available input.
 pub struct PacedStream {
     socket: std::net::TcpStream,
-    interval: Duration,
+    pace: ReadPace,
+    /// The bytes that have been read since the last pause.
+    burst_bytes: usize,
     pause: Option<Pin<Box<Sleep>>>,
     /// A registered duplicate of the socket, while a read is waiting.
     waiting_reader: Option<TcpStream>,
@@ -32,8 +37,15 @@ impl PacedStream {
     ///
     /// # Errors
     /// If the socket cannot be deregistered from the runtime.
-    pub fn new(socket: TcpStream, interval: Duration) -> io::Result<Self> {
-        Ok(Self { socket: socket.into_std()?, interval, pause: None, waiting_reader: None, waiting_writer: None })
+    pub fn new(socket: TcpStream, pace: ReadPace) -> io::Result<Self> {
+        Ok(Self {
+            socket: socket.into_std()?,
+            pace,
+            burst_bytes: 0,
+            pause: None,
+            waiting_reader: None,
+            waiting_writer: None,
+        })
     }
 
     fn register(&self) -> io::Result<TcpStream> {
@@ -62,8 +74,10 @@ impl AsyncRead for PacedStream {
         };
         budget.made_progress();
         buffer.advance(count);
+        self.burst_bytes += count;
         if count < wanted {
-            self.pause = Some(Box::pin(sleep(self.interval)));
+            let bytes = std::mem::take(&mut self.burst_bytes);
+            self.pause = Some(Box::pin(sleep(self.pace.pause_after(bytes))));
         }
         Poll::Ready(Ok(()))
     }
@@ -94,6 +108,8 @@ impl AsyncWrite for PacedStream {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use futures::FutureExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
@@ -103,7 +119,10 @@ mod tests {
     async fn pair(interval: Duration) -> (PacedStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        (PacedStream::new(socket, interval).unwrap(), listener.accept().await.unwrap().0)
+        (
+            PacedStream::new(socket, ReadPace::new(interval, BacklogFlag::default())).unwrap(),
+            listener.accept().await.unwrap().0,
+        )
     }
 
     #[tokio::test]
