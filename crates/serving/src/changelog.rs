@@ -27,7 +27,7 @@ pub(crate) async fn read(
     let version = tables.tables.get(&changelog.table).and_then(|table| table.version(request.log_index));
     let version = version.ok_or_else(|| Error::not_found("the table does not exist"))??;
     let columns = changelog.columns_in(&version.definition);
-    let columns = columns.ok_or_else(|| Error::new(Code::FailedPrecondition, "its columns or its key have changed"))?;
+    let columns = columns.ok_or_else(|| Error::new(Code::FailedPrecondition, "its columns or its key have changed").with_hint("Plan the reader again with `weir update JOB SCRIPT`, or with `weir resume JOB SCRIPT --from-now` if it is suspended."))?;
     let position = request.position.and_then(|position| position.parse().ok());
     let known = position.and_then(|position| engine.replica.store.version_at(namespace, version, position));
     let reader = known.as_ref().map_or_else(|| version.scan(), |known| version.changes_since(known))?;

@@ -3,6 +3,9 @@
 //! A row is a record whose key has the row's key and whose value has its other columns. The encoding is lossless for all
 //! types, unlike JSON. Each version of the table ends with a status record.
 
+pub mod large_rows;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::array::{ArrayData, ArrayRef, BinaryArray, BooleanArray, BooleanBufferBuilder, RecordBatch, make_array};
@@ -13,6 +16,7 @@ use weir_types::materialized::{RowLayout, TableChangelog};
 use weir_types::{Code, Error, Result};
 
 use crate::block::Record;
+use large_rows::{HASHED, PendingParts};
 
 /// The first byte of the key and of the value of a row.
 const ROW: u8 = 1;
@@ -28,6 +32,9 @@ pub struct ChangelogStatus {
     pub copy_offset: u64,
     /// The reason why no newer version follows.
     pub problem: Option<String>,
+    /// The number of parts of each [large row](large_rows), by the hash of its key.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub parts: BTreeMap<u128, u32>,
 }
 
 impl ChangelogStatus {
@@ -124,21 +131,30 @@ fn width_of(data_type: &DataType) -> Result<usize> {
 ///
 /// # Errors
 /// `MALFORMED_RECORD` if a record does not have the changelog's columns.
-pub fn decode(changelog: &TableChangelog, scan_schema: &SchemaRef, records: &[Record<'_>]) -> Result<RecordBatch> {
+pub fn decode(
+    changelog: &TableChangelog,
+    scan_schema: &SchemaRef,
+    records: &[Record<'_>],
+    parts: &mut PendingParts,
+) -> Result<RecordBatch> {
     let fields = changelog.schema.fields().iter();
     let mut columns: Vec<_> = fields.map(|field| ColumnDecoder::new(field.data_type())).collect();
     let [key_columns, value_columns] = key_and_value_columns(changelog);
     let mut keys = Vec::new();
     let mut deletes = Vec::new();
     for record in records {
-        let Some(key @ [ROW, ..]) = record.key else { continue };
-        let mut input = &key[1..];
-        key_columns.iter().try_for_each(|column| columns[*column].read(&mut input))?;
-        match record.value.split_first() {
+        let Some([key, value]) = parts.push(record)? else { continue };
+        match key.split_first() {
+            // Compaction has removed the key of this delete, together with its row.
+            Some((&HASHED, _)) if changelog.layout != RowLayout::Counted => continue,
+            Some((&HASHED, _)) | None => key_columns.iter().try_for_each(|column| columns[*column].push_null())?,
+            Some((_, mut input)) => key_columns.iter().try_for_each(|column| columns[*column].read(&mut input))?,
+        }
+        match value.split_first() {
             Some((_, mut input)) => value_columns.iter().try_for_each(|column| columns[*column].read(&mut input))?,
             None => value_columns.iter().try_for_each(|column| columns[*column].push_null())?,
         }
-        keys.push(key);
+        keys.push(record.key.unwrap_or_default());
         deletes.push(record.value.is_empty().then_some(true));
     }
     let hidden: [ArrayRef; 2] = [Arc::new(BinaryArray::from(keys)), Arc::new(BooleanArray::from(deletes))];
@@ -288,7 +304,7 @@ mod tests {
 
         let mut records: Vec<_> = encoded.iter().map(|(key, value)| record(key, value)).collect();
         records.extend([record(STATUS_KEY, b"{}"), record(&encoded[0].0, b"")]);
-        let decoded = decode(&changelog, &scan, &records).unwrap();
+        let decoded = decode(&changelog, &scan, &records, &mut PendingParts::default()).unwrap();
         assert_eq!(decoded.slice(0, 2).columns()[..5], *rows.columns());
         let is_null = decoded.columns().iter().map(|column| column.is_null(2));
         assert_eq!(Vec::from_iter(is_null), [true, false, true, true, true, false, false]);
@@ -299,11 +315,13 @@ mod tests {
         let (changelog, scan, rows) = rows();
         let value = RowEncoder::new(&changelog, &rows).value(0).unwrap();
         for place in 1..value.len() {
-            assert!(decode(&changelog, &scan, &[record(&[1, 0], &value[..place])]).is_err());
+            assert!(
+                decode(&changelog, &scan, &[record(&[1, 0], &value[..place])], &mut PendingParts::default()).is_err()
+            );
             for byte in [0, 255] {
                 let mut damaged = value.clone();
                 damaged[place] = byte;
-                let decoded = decode(&changelog, &scan, &[record(&[1, 0], &damaged)]);
+                let decoded = decode(&changelog, &scan, &[record(&[1, 0], &damaged)], &mut PendingParts::default());
                 assert!(decoded.is_err() || decoded.is_ok_and(|rows| rows.num_rows() == 1));
             }
         }

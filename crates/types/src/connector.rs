@@ -397,6 +397,8 @@ pub struct Format {
     pub options: &'static [OptionSpec],
     /// Whether records carry a change kind (insert, update or delete) in addition to the row.
     pub has_changes: bool,
+    /// Whether a sink can write a record with columns that its table no longer has.
+    pub writes_removed_columns: bool,
     /// Whether columns are identified only by position, so that a reader needs all columns, in order.
     pub is_positional: bool,
     /// The read-only metadata columns that the format provides, as pairs of key and SQL type. A connector whose keys have their
@@ -407,7 +409,7 @@ pub struct Format {
 impl Format {
     /// Creates an insert-only format that identifies columns by name.
     pub const fn new(name: &'static str, options: &'static [OptionSpec]) -> Self {
-        Self { name, options, has_changes: false, is_positional: false, metadata: &[] }
+        Self { name, options, has_changes: false, writes_removed_columns: false, is_positional: false, metadata: &[] }
     }
 
     /// Returns the option that matches `key`.

@@ -3,6 +3,7 @@
 //! A table has no declaration of its own. The graph of its job defines it, so it is created, altered and restored in
 //! the same log entry as that graph.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_schema::{Schema, SchemaRef};
@@ -27,6 +28,18 @@ pub struct MaterializedTable {
     pub state_uid: OperatorUid,
     /// The way in which that operator stores them.
     pub layout: RowLayout,
+    /// The parts of the columns' types that the schema lacks, by the index of the column.
+    #[serde(default)]
+    pub type_details: BTreeMap<usize, TypeDetails>,
+}
+
+/// The parts of an SQL type that Arrow cannot express.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TypeDetails {
+    /// The maximum length of a string or the precision of a timestamp, and whether the length is fixed.
+    pub length: Option<(u32, bool)>,
+    /// Whether a map holds the elements of a MULTISET with their counts.
+    pub is_multiset: bool,
 }
 
 /// The way in which state holds the rows of a table.
@@ -39,6 +52,16 @@ pub enum RowLayout {
 }
 
 impl MaterializedTable {
+    const TYPE_DETAILS: &str = "$type-details";
+
+    /// Records the details of the columns' types in the sink of a table.
+    pub fn set_type_details(sink: &mut ConnectorSpec, columns: impl Iterator<Item = TypeDetails>) {
+        let details =
+            BTreeMap::from_iter(columns.enumerate().filter(|(_, details)| *details != TypeDetails::default()));
+        let encoded = serde_json::to_string(&details).ok().filter(|_| !details.is_empty());
+        sink.options.extend(encoded.map(|encoded| (Self::TYPE_DETAILS.to_owned(), encoded)));
+    }
+
     /// Returns the tables of a job.
     pub fn all(graph: &JobGraph) -> Vec<Self> {
         sinks(graph).filter_map(|(operator, sink)| Self::of_sink(graph, operator, sink)).collect()
@@ -57,7 +80,14 @@ impl MaterializedTable {
             OperatorSpec::GroupAggregate(_) => Some((holder, RowLayout::Counted)),
             _ => None,
         })?;
-        Some(Self { name: sink.table.clone(), schema: operator.schema.clone(), state_uid: holder.uid.clone()?, layout })
+        let details = sink.connector.text(Self::TYPE_DETAILS).and_then(|encoded| serde_json::from_str(encoded).ok());
+        Some(Self {
+            name: sink.table.clone(),
+            schema: operator.schema.clone(),
+            state_uid: holder.uid.clone()?,
+            layout,
+            type_details: details.unwrap_or_default(),
+        })
     }
 
     /// Returns the columns that identify a row, or none if the table has no key.

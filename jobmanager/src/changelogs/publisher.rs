@@ -82,14 +82,21 @@ impl Publisher {
             self.query_server.read_changelog(&self.changelog, writer.position().await?, log_index).await?;
         while let Some(records) = version.next().await? {
             for (key, value) in records {
-                writer.write(&key, &value).await?;
+                writer.write_row(&self.changelog.layout, &key, &value).await?;
             }
         }
         if version.is_copy {
-            writer.delete_unwritten_keys().await?;
+            writer.delete_unwritten_keys(&self.changelog.layout).await?;
         }
         let problem = job.ended_as.as_ref().map(|state| format!("its job {} is {state}", job.id));
         let copy_offset = if version.is_copy { writer.version_offset() } else { writer.status().copy_offset };
-        writer.end_version(ChangelogStatus { position: Some(version.position), copy_offset, problem }).await
+        writer
+            .end_version(ChangelogStatus {
+                position: Some(version.position),
+                copy_offset,
+                problem,
+                ..ChangelogStatus::default()
+            })
+            .await
     }
 }

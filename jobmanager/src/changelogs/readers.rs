@@ -26,8 +26,10 @@ pub(crate) fn check_lookup_joins(state: &State, job: &JobRecord, graph: &JobGrap
             let message = format!(
                 "job {id} ({name}) looks up rows in table {table}, and cannot follow this change of its columns"
             );
-            return Err(Error::new(Code::FailedPrecondition, message)
-                .with_hint("Suspend that job, change the table, and resume the job, if necessary with --from-now."));
+            return Err(Error::new(Code::FailedPrecondition, message).with_hint(format!(
+                "Save the output of `weir job script {id}`, run `weir suspend {id}`, change the table, and run \
+                     `weir resume {id} SCRIPT --from-now`."
+            )));
         }
     }
     Ok(())

@@ -7,13 +7,15 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use weir_store_client::table_records::large_rows::{DividedRow, PendingParts, is_part, part_key, shortened_key};
 use weir_store_client::table_records::{ChangelogStatus, STATUS_KEY};
 use weir_store_client::{LiveTransaction, Producer, ProducerOptions, Reader, ReaderOptions, Record, StoreClient};
 use weir_types::ids::{Epoch, PartitionId, ProducerId, TransactionId};
+use weir_types::materialized::RowLayout;
 use weir_types::store::{Isolation, Retention, StreamOptions, TransactionSpec};
 use weir_types::stream::{Offset, StreamCut, StreamName};
 use weir_types::{Code, Error, Result};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 const PARTITION: PartitionId = PartitionId(0);
 const LEASE_MS: u64 = 60_000;
@@ -27,6 +29,8 @@ pub(super) struct ChangelogWriter {
     producer_id: ProducerId,
     producer: Producer,
     status: ChangelogStatus,
+    /// The value of [`ChangelogStatus::parts`] after the open version.
+    parts: BTreeMap<u128, u32>,
     /// The offsets of the records that precede the open version.
     earlier: Range<Offset>,
     /// The transaction of the open version, and the number of its records.
@@ -65,10 +69,12 @@ impl ChangelogWriter {
             producer: Producer::open(store, stream, options).await?,
             producer_id,
             status: ChangelogStatus::default(),
+            parts: BTreeMap::new(),
             earlier: partition.head..partition.end,
             open: None,
         };
         writer.status = writer.last_status().await?;
+        writer.parts = writer.status.parts.clone();
         Ok(writer)
     }
 
@@ -118,8 +124,36 @@ impl ChangelogWriter {
         Reader::open(&self.store, &self.stream, cut(offsets.start), options)
     }
 
-    /// Adds a record to the open version.
-    pub(super) async fn write(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
+    /// Adds a row or its delete to the open version. `key` has the row's columns if `layout` has no primary key.
+    pub(super) async fn write_row(&mut self, layout: &RowLayout, key: &[u8], value: &[u8]) -> Result<()> {
+        let record_key = shortened_key(key);
+        let Some(divided) = DividedRow::of(layout, key, value) else {
+            self.write(&record_key, value).await?;
+            return self.set_parts(&record_key, 0).await;
+        };
+        let hash = xxh3_128(&record_key);
+        for (part, number) in divided.parts().zip(0..) {
+            self.write(&part_key(hash, number), part).await?;
+        }
+        self.write(&record_key, divided.last_value()).await?;
+        self.set_parts(&record_key, divided.parts().len() as u32).await?;
+        if value.is_empty() { self.set_parts(&record_key, 0).await } else { Ok(()) }
+    }
+
+    /// Records the number of a row's parts, and deletes the further ones of its previous version.
+    async fn set_parts(&mut self, key: &[u8], count: u32) -> Result<()> {
+        if count == 0 && self.parts.is_empty() {
+            return Ok(());
+        }
+        let hash = xxh3_128(key);
+        let previous = if count == 0 { self.parts.remove(&hash) } else { self.parts.insert(hash, count) };
+        for number in count..previous.unwrap_or(0) {
+            self.write(&part_key(hash, number), &[]).await?;
+        }
+        Ok(())
+    }
+
+    async fn write(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         let (_, records) = match &mut self.open {
             Some(open) => open,
             None => {
@@ -143,7 +177,7 @@ impl ChangelogWriter {
     }
 
     /// Deletes the rows of earlier versions whose keys the open version has not written. It must have all rows.
-    pub(super) async fn delete_unwritten_keys(&mut self) -> Result<()> {
+    pub(super) async fn delete_unwritten_keys(&mut self, layout: &RowLayout) -> Result<()> {
         if self.earlier.is_empty() {
             return Ok(());
         }
@@ -151,7 +185,7 @@ impl ChangelogWriter {
         let passes = (written.end.0 - written.start.0).div_ceil(KEYS_PER_PASS).max(1);
         for pass in 0..passes {
             let hash = |record: &Record<'_>| {
-                let key = record.key.filter(|key| *key != STATUS_KEY && !record.value.is_empty())?;
+                let key = record.key.filter(|key| *key != STATUS_KEY && !is_part(key) && !record.value.is_empty())?;
                 Some(xxh3_64(key)).filter(|hash| hash % passes == pass)
             };
             let mut hashes = Vec::new();
@@ -165,11 +199,16 @@ impl ChangelogWriter {
             });
             let hashes = sorted.await.map_err(|error| Error::internal(error.to_string()))?;
             let mut reader = self.reader(self.earlier.clone(), Isolation::Committed);
+            let mut parts = PendingParts::default();
             while let Some(block) = reader.next().await? {
                 let is_obsolete =
                     |record: &Record<'_>| hash(record).is_some_and(|hash| hashes.binary_search(&hash).is_err());
-                for key in Vec::from_iter(block.records()?.filter(is_obsolete).filter_map(|record| record.key)) {
-                    self.write(key, &[]).await?;
+                let mut keys = Vec::new();
+                for record in block.records()? {
+                    keys.extend(parts.push(&record)?.filter(|_| is_obsolete(&record)).map(|[key, _]| key));
+                }
+                for key in keys {
+                    self.write_row(layout, &key, &[]).await?;
                 }
             }
         }
@@ -178,6 +217,7 @@ impl ChangelogWriter {
 
     /// Commits the open version with its status. It writes nothing if neither the rows nor the status have changed.
     pub(super) async fn end_version(&mut self, status: ChangelogStatus) -> Result<()> {
+        let status = ChangelogStatus { parts: self.parts.clone(), ..status };
         if self.open.is_none() && status == self.status {
             return Ok(());
         }

@@ -9,6 +9,7 @@ use arrow::array::RecordBatch;
 use arrow_schema::SchemaRef;
 use weir_dataflow::source::SourceContext;
 use weir_dataflow::warnings::SourceWarnings;
+use weir_store_client::table_records::large_rows::PendingParts;
 use weir_store_client::table_records::{self, ChangelogStatus, STATUS_KEY};
 use weir_store_client::{Reader, Record};
 use weir_types::materialized::TableChangelog;
@@ -66,6 +67,7 @@ pub(super) struct ChangelogDecoder {
     keeps_versions_whole: bool,
     is_within_version: bool,
     backlog: Backlog,
+    parts: PendingParts,
 }
 
 impl ChangelogDecoder {
@@ -77,6 +79,7 @@ impl ChangelogDecoder {
             keeps_versions_whole: context.needs.whole_transactions,
             is_within_version: false,
             backlog: Backlog::default(),
+            parts: PendingParts::default(),
         })
     }
 
@@ -85,7 +88,7 @@ impl ChangelogDecoder {
     }
 
     pub(super) fn delays_barrier(&self) -> bool {
-        self.keeps_versions_whole && self.is_within_version
+        (self.keeps_versions_whole && self.is_within_version) || !self.parts.is_empty()
     }
 
     /// Decodes `records` up to the last end of a version among them, or else all. Returns their number too.
@@ -114,6 +117,6 @@ impl ChangelogDecoder {
         if offsets.first().is_some_and(|first| *first >= self.backlog.end) {
             self.backlog = Backlog::default();
         }
-        Ok((count, table_records::decode(&self.changelog, &self.scan_schema, &current)?))
+        Ok((count, table_records::decode(&self.changelog, &self.scan_schema, &current, &mut self.parts)?))
     }
 }

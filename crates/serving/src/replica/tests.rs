@@ -24,6 +24,7 @@ fn definition() -> MaterializedTable {
         schema: schema.into(),
         state_uid: "u".into(),
         layout: RowLayout::Keyed(vec![1]),
+        type_details: Default::default(),
     }
 }
 

@@ -10,7 +10,7 @@ use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Location;
 use weir_types::declared::Declaration;
 use weir_types::graph::JobOptions;
-use weir_types::materialized::FRESHNESS_DEFAULT_MS;
+use weir_types::materialized::{FRESHNESS_DEFAULT_MS, MaterializedTable, TypeDetails};
 use weir_types::{Error, Result};
 
 use super::inherited::Inherited;
@@ -20,8 +20,9 @@ use crate::bind::literal::interval_ms;
 use crate::bind::{Context, Scope};
 use crate::error::{invalid, unsupported};
 use crate::lower::{Node, materialized_state_uids};
+use crate::query::unnest::is_multiset;
 use crate::query::with_names;
-use crate::relations::{Column, Rel, Table};
+use crate::relations::{Column, Rel, Role, Table, column};
 use crate::settings::Settings;
 use crate::show::quoted;
 use crate::syntax::materialized::{CreateMaterialized, DefinitionText, TableAction, table_statement};
@@ -94,7 +95,7 @@ impl Planner<'_> {
         let rel = self.as_shown(self.written_query(&statement.query, at)?, at)?;
         let rel = self.with_declared_columns(rel, &statement.definition, at)?;
         let key = statement.definition.primary_key.iter().map(|column| position(&rel, column));
-        let table = sink_table(&name.value, &rel.columns, key.collect::<Result<_>>()?, at);
+        let table = sink_table(&name.value, &rel, key.collect::<Result<_>>()?, at);
         let rows = if table.primary_key.is_empty() { Arc::clone(&rel) } else { stored_rows(&table, Arc::clone(&rel))? };
         self.catalog.materialized.insert(name.value.clone(), Entry::View(rows));
         self.freshness.insert(name.value.clone(), freshness);
@@ -145,7 +146,7 @@ impl Planner<'_> {
             let index = position(&rel, &declared.name)?;
             let name = &declared.name.value;
             let plain = Column::plain(name.clone(), sql_type.data_type.clone(), sql_type.nullable);
-            let target = Column { length: sql_type.length, ..plain };
+            let target = Column { length: sql_type.column_length(), ..plain };
             let value = cx.assign(Assignment { value: cx.column(index), name, target: &target })?;
             columns[index] = (value.expr, target);
         }
@@ -174,9 +175,14 @@ impl Planner<'_> {
     }
 }
 
-fn sink_table(name: &str, columns: &[Column], primary_key: Vec<usize>, at: Location) -> Table {
-    let connector = weir_connector_kinds::materialized_table();
-    Table { name: name.to_owned(), primary_key, connector, ..Table::of_results(columns, at) }
+fn sink_table(name: &str, rel: &Rel, primary_key: Vec<usize>, at: Location) -> Table {
+    let mut connector = weir_connector_kinds::materialized_table();
+    let details = |(index, selected): (usize, &Column)| TypeDetails {
+        length: selected.length,
+        is_multiset: selected.role == Role::Multiset || is_multiset(rel, &column(index)),
+    };
+    MaterializedTable::set_type_details(&mut connector, rel.columns.iter().enumerate().map(details));
+    Table { name: name.to_owned(), primary_key, connector, ..Table::of_results(&rel.columns, at) }
 }
 
 fn position(rel: &Rel, name: &Ident) -> Result<usize> {

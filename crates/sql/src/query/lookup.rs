@@ -171,6 +171,10 @@ impl Binder<'_> {
                 let what = format!("FOR SYSTEM_TIME AS OF on the view {}", ident.value);
                 return Err(unsupported(at, what, "Use a table instead."));
             }
+            None if self.ctes.contains_key(&ident.value) => {
+                let what = format!("FOR SYSTEM_TIME AS OF on the WITH query {}", ident.value);
+                return Err(unsupported(at, what, "Use a table instead."));
+            }
             None => match self.catalog.file_table(&names, at, self.time_zone)? {
                 Some(file) => file.table,
                 None => return Err(self.no_table(&ident.value, at)),

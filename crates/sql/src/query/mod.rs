@@ -25,7 +25,7 @@ pub(crate) mod quantified;
 mod scalar;
 pub(crate) mod sets;
 mod subquery;
-mod unnest;
+pub(crate) mod unnest;
 pub(crate) mod values;
 mod versions;
 mod window_function;

@@ -113,7 +113,7 @@ impl Binder<'_> {
 }
 
 /// Returns whether an expression is a declared MULTISET column or the result of COLLECT. Its type is that of a MAP.
-fn is_multiset(rel: &Rel, expr: &Expr) -> bool {
+pub(crate) fn is_multiset(rel: &Rel, expr: &Expr) -> bool {
     budget::check();
     let Some(index) = column_index(expr) else {
         return matches!(expr, Expr::ScalarFunction(call) if call.func.name() == "$multiset");
@@ -121,6 +121,9 @@ fn is_multiset(rel: &Rel, expr: &Expr) -> bool {
     match &rel.kind {
         Kind::Calc { input, exprs, .. } => is_multiset(input, &exprs[index]),
         Kind::StateTtl { input, .. } => is_multiset(input, expr),
+        Kind::Correlate { input, each: Correlate::Lookup(lookup) } if index >= input.columns.len() => {
+            lookup.table.columns.get(index - input.columns.len()).is_some_and(|column| column.role == Role::Multiset)
+        }
         Kind::Window { input, .. }
         | Kind::Rank { input, .. }
         | Kind::Over { input, .. }

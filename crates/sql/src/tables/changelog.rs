@@ -11,11 +11,11 @@ use weir_functions::types;
 use weir_types::Result;
 use weir_types::connector::DELETED_COLUMN;
 use weir_types::graph::ConnectorSpec;
-use weir_types::materialized::{MaterializedTable, RECORD_KEY_COLUMN, TableChangelog};
+use weir_types::materialized::{MaterializedTable, RECORD_KEY_COLUMN, TableChangelog, TypeDetails};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Entry, upsert};
-use crate::relations::{Column, Origin, Table, column};
+use crate::relations::{Column, Origin, Role, Table, column};
 
 /// Returns the table that reads `table`. The name of its stream begins with `prefix`, and changes with the columns.
 pub(crate) fn table(table: &MaterializedTable, prefix: &str, at: Location) -> Table {
@@ -25,9 +25,13 @@ pub(crate) fn table(table: &MaterializedTable, prefix: &str, at: Location) -> Ta
     let options = BTreeMap::from([("stream".to_owned(), format!("{prefix}{digest:016x}"))]);
     let mut connector = ConnectorSpec { kind: stream_store::KIND, options };
     TableChangelog::mark(&mut connector, table);
-    // A later version of the table may allow NULL where this one does not.
-    let nullable = |field: &FieldRef| Column::plain(field.name().clone(), field.data_type().clone(), true);
-    let columns: Vec<Column> = fields.iter().map(nullable).collect();
+    let declared = |(index, field): (usize, &FieldRef)| {
+        let TypeDetails { length, is_multiset } = table.type_details.get(&index).copied().unwrap_or_default();
+        let role = if is_multiset { Role::Multiset } else { Role::Plain };
+        // A later version of the table may allow NULL where this one does not.
+        Column { length, role, ..Column::plain(field.name().clone(), field.data_type().clone(), true) }
+    };
+    let columns: Vec<Column> = fields.iter().enumerate().map(declared).collect();
     Table {
         name: table.name.clone(),
         primary_key: table.primary_key().to_vec(),

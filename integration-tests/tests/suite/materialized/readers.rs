@@ -190,3 +190,47 @@ fn a_reader_shows_whole_versions_through_kills_and_a_lost_position() {
     asked(&cluster, &["resume", "overall"]);
     await_digits(7);
 }
+
+#[test]
+fn a_reader_receives_rows_that_exceed_the_size_of_a_record() {
+    let cluster = Cluster::start_with(1, 8, &[LISTENER]);
+    let Some(psql) = Psql::of(&cluster, "jobmanager") else { return };
+    order(&cluster, [(1, 9), (2, 0)]);
+    psql.rows(ORDERS);
+    let body = "REPEAT('abcd', SUM(amount) * 250000) AS body FROM orders GROUP BY customer HAVING SUM(amount) >= 0";
+    psql.rows(&format!("CREATE MATERIALIZED TABLE keyed AS SELECT customer, {body}"));
+    psql.rows(&format!("CREATE MATERIALIZED TABLE unkeyed AS SELECT {body}"));
+    psql.rows(&format!("CREATE MATERIALIZED TABLE by_body AS SELECT DISTINCT {body}"));
+    psql.rows(
+        "CREATE MATERIALIZED TABLE sizes AS SELECT COUNT(*) AS n, SUM(CHAR_LENGTH(body)) AS size
+         FROM (SELECT body FROM keyed UNION ALL SELECT body FROM unkeyed UNION ALL SELECT body FROM by_body)
+         WHERE body = REPEAT('abcd', CHAR_LENGTH(body) / 4)",
+    );
+    let sizes = || psql.rows("SELECT * FROM sizes");
+    becomes(["6|27000000"], sizes);
+    order(&cluster, [(1, -7), (2, 3)]);
+    becomes(["6|15000000"], sizes);
+    order(&cluster, [(1, -3)]);
+    becomes(["3|9000000"], sizes);
+}
+
+#[test]
+fn a_reader_has_the_declared_types_of_a_table() {
+    let cluster = Cluster::start_with(1, 4, &[LISTENER]);
+    let Some(psql) = Psql::of(&cluster, "jobmanager") else { return };
+    order(&cluster, [(1, 5), (1, 5)]);
+    psql.rows(ORDERS);
+    psql.rows(
+        "CREATE MATERIALIZED TABLE typed AS SELECT customer, COLLECT(amount) AS amounts,
+         CAST(TIMESTAMP '2024-01-02 03:04:05.12' AS TIMESTAMP(2)) AS seen FROM orders GROUP BY customer",
+    );
+    psql.rows("CREATE MATERIALIZED TABLE shown AS SELECT CAST(seen AS STRING) AS seen, a FROM typed, UNNEST(amounts) AS t (a)");
+    becomes(["2024-01-02 03:04:05.12|5"; 2], || psql.rows("SELECT * FROM shown"));
+    psql.rows("CREATE MATERIALIZED TABLE coarse (seen TIMESTAMP(0)) AS SELECT seen FROM typed");
+    becomes(["2024-01-02 03:04:05"], || psql.rows("SELECT * FROM coarse"));
+    psql.rows(
+        "CREATE MATERIALIZED TABLE looked_up AS SELECT a FROM (SELECT *, PROCTIME() AS now FROM orders) AS o
+         JOIN typed FOR SYSTEM_TIME AS OF o.now AS d ON o.customer = d.customer CROSS JOIN UNNEST(d.amounts) AS t (a)",
+    );
+    becomes(["5"; 4], || psql.rows("SELECT * FROM looked_up"));
+}

@@ -15,6 +15,9 @@ use crate::element::row_bytes;
 
 /// The row size in bytes up to which rows cannot make a batch too large.
 const NARROW: u32 = 256;
+/// The number and the size of replaced rows below which a rebuild is not worthwhile.
+const DEAD_ROWS_MIN: usize = 1024;
+const DEAD_BYTES_MIN: u64 = 1 << 20;
 
 /// An in-memory copy of a lookup table, indexed by the lookup key.
 pub struct Index {
@@ -49,6 +52,9 @@ struct Replaced {
     latest: Finder,
     dead: Vec<bool>,
     count: usize,
+    /// The size of the replaced rows, and of all rows.
+    dead_bytes: u64,
+    all_bytes: u64,
 }
 
 fn failed(error: ArrowError) -> Error {
@@ -68,7 +74,13 @@ impl Index {
         let keys: Vec<usize> = spec.keys.iter().map(|(_, column)| *column).collect();
         let replaced = match spec.primary_key.as_slice() {
             [] => None,
-            columns => Some(Replaced { latest: Finder::new(&types(columns))?, dead: Vec::new(), count: 0 }),
+            columns => Some(Replaced {
+                latest: Finder::new(&types(columns))?,
+                dead: Vec::new(),
+                count: 0,
+                dead_bytes: 0,
+                all_bytes: 0,
+            }),
         };
         let within = |columns: &[usize], others: &[usize]| columns.iter().all(|column| others.contains(column));
         let unique = !keys.is_empty() && within(&keys, &spec.primary_key) && within(&spec.primary_key, &keys);
@@ -114,8 +126,12 @@ impl Index {
             replaced.latest.insert(&columns(&self.primary_key), first, &mut self.scratch)?;
             replaced.dead.resize(self.before.len(), false);
             for former in self.scratch.iter().filter(|former| **former != NONE) {
-                replaced.count += usize::from(!std::mem::replace(&mut replaced.dead[*former as usize], true));
+                if !std::mem::replace(&mut replaced.dead[*former as usize], true) {
+                    replaced.count += 1;
+                    replaced.dead_bytes += u64::from(self.bytes[*former as usize]);
+                }
             }
+            replaced.all_bytes += self.bytes[first as usize..].iter().copied().map(u64::from).sum::<u64>();
         }
         self.chunks.push((first, rows));
         self.merge()?;
@@ -123,11 +139,11 @@ impl Index {
         Ok(())
     }
 
-    /// Concatenates chunks to keep their number low. If most rows have been replaced, rebuilds the index without them.
+    /// Concatenates chunks to keep their number low. If most rows or bytes have been replaced, rebuilds the index without them.
     fn merge(&mut self) -> Result<()> {
         if let Some(replaced) = &self.replaced
-            && replaced.count > 1024
-            && replaced.count > self.before.len() / 2
+            && (replaced.count > DEAD_ROWS_MIN.max(self.before.len() / 2)
+                || replaced.dead_bytes > DEAD_BYTES_MIN.max(replaced.all_bytes / 2))
         {
             return self.rebuild();
         }
@@ -156,7 +172,13 @@ impl Index {
             columns.iter().map(|column| self.schema.field(*column).data_type().clone()).collect::<Vec<_>>()
         };
         self.finder = Finder::new(&types(&self.keys))?;
-        self.replaced = Some(Replaced { latest: Finder::new(&types(&self.primary_key))?, dead: Vec::new(), count: 0 });
+        self.replaced = Some(Replaced {
+            latest: Finder::new(&types(&self.primary_key))?,
+            dead: Vec::new(),
+            count: 0,
+            dead_bytes: 0,
+            all_bytes: 0,
+        });
         self.before.clear();
         self.bytes.clear();
         self.several = false;

@@ -159,6 +159,15 @@ async fn a_newer_row_takes_the_place_of_the_one_with_its_primary_key() {
 }
 
 #[test]
+fn replaced_versions_of_a_large_row_are_freed() {
+    let mut index = Index::new(&spec(false, &[0])).unwrap();
+    for version in 0..20 {
+        index.append(table(&[(Some(1), &(version % 10).to_string().repeat(1 << 20))])).unwrap();
+        assert!(index.len() == 1 && index.bytes() < 5 << 20, "{}", index.bytes());
+    }
+}
+
+#[test]
 fn lookups_work_when_strings_exceed_the_capacity_of_one_array() {
     let mut index = Index::new(&spec(false, &[])).unwrap();
     index.offset_max = 4;
