@@ -38,6 +38,9 @@ pub(crate) struct UpdateArgs {
     /// Cancel an update that has not completed, and return to the old version
     #[arg(long, conflicts_with_all = ["script", "plan"])]
     pub cancel: bool,
+    /// Cancel even if a table may keep rows of the new version
+    #[arg(long, requires = "cancel")]
+    pub force: bool,
     /// Idempotency key: repeating the command with the same key updates the job only once
     #[arg(long, value_name = "ID")]
     pub request_id: Option<String>,

@@ -20,7 +20,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) async fn run(global: &Global, args: UpdateArgs) -> Result<()> {
     let namespace = Identity::load(global)?.namespace(&args.namespace)?;
     if args.status || args.cancel {
-        let request = pb::JobRequest { job: args.job, namespace, ..pb::JobRequest::default() };
+        let request = pb::JobRequest { job: args.job, namespace, force: args.force, ..pb::JobRequest::default() };
         if args.cancel {
             let cancel = |mut jobmanager: JobManager, request| async move { jobmanager.cancel_update(request).await };
             let update = connect::ask(global, request, cancel).await?;

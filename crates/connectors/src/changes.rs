@@ -7,6 +7,7 @@ use arrow::buffer::{BooleanBuffer, NullBuffer, OffsetBuffer, ScalarBuffer};
 use arrow::compute::filter_record_batch;
 use arrow_schema::{ArrowError, DataType, Field, Schema};
 use weir_dataflow::element::{Batch, RowOp};
+use weir_dataflow::sink::with_removed_columns;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
@@ -64,6 +65,7 @@ impl ChangeEncoding {
     /// # Errors
     /// `UNSUPPORTED`, naming the table, if an append-only table receives updates or deletes.
     pub(crate) fn rows(self, table: &str, batch: &Batch, columns: RecordBatch) -> Result<RecordBatch> {
+        let columns = with_removed_columns(columns, batch)?;
         match self {
             Self::Rows => require_inserts(table, batch).map(|()| columns),
             Self::Debezium => envelope(columns, batch.ops.as_deref(), "op", ["c", "d"]),

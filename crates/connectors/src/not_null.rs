@@ -16,7 +16,7 @@ use metrics::counter;
 use tracing::warn;
 use weir_dataflow::dead_letters::{DeadLetter, Rejections};
 use weir_dataflow::element::{Batch, RowOp, Watermark};
-use weir_dataflow::sink::{PendingRows, Prepared, Sink, SinkContext};
+use weir_dataflow::sink::{PendingRows, Prepared, Sink, SinkContext, with_removed_columns};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_types::ids::BarrierId;
 use weir_types::load::BadRows;
@@ -108,9 +108,13 @@ impl DropNullRows {
 
     /// Drops the rows that violate a constraint, or converts them to deletes. Returns `None` if no rows remain.
     fn complete(&mut self, batch: &Batch) -> Result<Option<Batch>> {
-        let with = |rows: RecordBatch| RecordBatch::try_new(Arc::clone(&self.schema), rows.columns().to_vec());
+        let with = |rows: RecordBatch| {
+            let own = rows.columns().iter().take(self.schema.fields().len()).cloned().collect();
+            let own = RecordBatch::try_new(Arc::clone(&self.schema), own).map_err(failed)?;
+            with_removed_columns(own, &Batch::inserts(rows))
+        };
         if self.columns.iter().all(|column| batch.rows.column(*column).null_count() == 0) {
-            return Ok(Some(Batch { rows: with(batch.rows.clone()).map_err(failed)?, ops: batch.ops.clone() }));
+            return Ok(Some(Batch { rows: with(batch.rows.clone())?, ops: batch.ops.clone() }));
         }
         let mut kept = Vec::with_capacity(batch.len());
         let mut ops = Vec::new();
@@ -137,7 +141,7 @@ impl DropNullRows {
         if ops.is_empty() {
             return Ok(None);
         }
-        let rows = filter_record_batch(&batch.rows, &BooleanArray::from(kept)).and_then(with).map_err(failed)?;
+        let rows = with(filter_record_batch(&batch.rows, &BooleanArray::from(kept)).map_err(failed)?)?;
         let inserts = ops.iter().all(|op| *op == RowOp::Insert as u8);
         Ok(Some(Batch { rows, ops: (!inserts).then(|| ScalarBuffer::from(ops)) }))
     }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
-use arrow_schema::SchemaRef;
+use arrow::array::RecordBatch;
+use arrow_schema::{DataType, Field, Schema, SchemaRef};
 use async_trait::async_trait;
 use weir_types::dead_letters::ErrorMode;
 use weir_types::debloat::DebloatTarget;
@@ -262,4 +263,25 @@ pub trait Sink {
     /// # Errors
     /// Returns an error if the output cannot be made durable.
     async fn finish(&mut self) -> Result<Option<Vec<u8>>>;
+}
+
+/// The metadata key of a [`removed_column`].
+const REMOVED: &str = "weir.removed";
+
+/// Returns the field of a column that an update has removed from a changelog. The retractions of old rows have such columns
+/// after those of the sink, because a retraction must equal the row that was written.
+pub(crate) fn removed_column(name: &str, data_type: DataType) -> Field {
+    Field::new(name, data_type, true).with_metadata([(REMOVED.to_owned(), String::new())].into())
+}
+
+/// Appends the removed columns of `batch`, if it retracts the rows of an earlier version, to other columns of the same rows.
+///
+/// # Errors
+/// `INTERNAL` if the numbers of rows differ.
+pub fn with_removed_columns(rows: RecordBatch, batch: &Batch) -> Result<RecordBatch> {
+    let all = batch.rows.schema_ref().fields();
+    let Some(first) = all.iter().position(|field| field.metadata().contains_key(REMOVED)) else { return Ok(rows) };
+    let schema = Schema::new([rows.schema_ref().fields().as_ref(), &all[first..]].concat());
+    RecordBatch::try_new(schema.into(), [rows.columns(), &batch.rows.columns()[first..]].concat())
+        .map_err(|error| Error::internal("could not add the removed columns").with_detail(error.to_string()))
 }

@@ -119,6 +119,9 @@ pub struct SinkCorrection {
     pub sink: OperatorId,
     /// For each column of the sink, its index in the old results, or `None` if the column is new.
     pub old_columns: Vec<Option<usize>>,
+    /// The index and the name of each column that only the old results have, if their retractions must repeat it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed_columns: Vec<(usize, String)>,
     /// The paths whose union is the old result. Empty for a new sink.
     pub old: Vec<ResultPath>,
     /// The paths whose union is the new result.
@@ -126,6 +129,9 @@ pub struct SinkCorrection {
     /// Whether unchanged rows are written too, because the sink may hold them in another form.
     #[serde(default)]
     pub rewrites_all: bool,
+    /// Whether a changelog receives no values of the old rows but their keys, because the destination rejects them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub omits_old_values: bool,
     /// The column in whose order an append-only sink is filled.
     #[serde(default)]
     pub order: Option<usize>,
@@ -219,6 +225,9 @@ pub struct UpdateRecipe {
     /// Whether the update must fail rather than leave keys that the old version wrote after such a snapshot.
     #[serde(default)]
     pub rejects_stale_keys: bool,
+    /// The tables whose first rows of the new version cannot be removed exactly, so that the switch should be completed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub irreversible_tables: Vec<String>,
 }
 
 /// The state that a rollback takes from the savepoint of the version to which it returns.

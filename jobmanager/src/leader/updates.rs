@@ -79,6 +79,11 @@ fn commit_failure(cx: &Context, job: &JobId) -> Option<Error> {
 pub(super) fn cancel_update(cx: &mut Context, wanted: &pb::JobRequest, to: Answer<pb::JobUpdate>) {
     match jobs::requested_job(cx, wanted).and_then(|job| Ok((update_view(cx, &job)?, job))) {
         Ok((view, job)) if view.state != UpdateState::Cancelled.as_str() => {
+            let unforced =
+                |state: &State| state.jobs.get(&job).filter(|_| !wanted.force).map(|job| state.check_reversible(job));
+            if let Some(Err(error)) = cx.state(unforced) {
+                return answer(to, Err(error));
+            }
             let command = Command::ChangeUpdate { job: job.clone(), number: view.number, change: UpdateChange::Cancel };
             cx.commit(command, Then::Update(job, Vec::new(), to));
         }

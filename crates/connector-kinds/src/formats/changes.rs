@@ -35,6 +35,7 @@ macro_rules! change_format {
     ($format:literal, $metadata:expr, [$($own:expr),* $(,)?]) => {
         Format {
             has_changes: true,
+            writes_removed_columns: true,
             metadata: $metadata,
             ..Format::new(
                 $format,

@@ -101,7 +101,8 @@ pub use weir_types::quota::Quotas;
 /// - 6: a savepoint that exceeds a quota evicts the savepoints that updates have taken.
 /// - 7: the checkpoints that a resumed job will replace do not count against its limit on retained checkpoints.
 /// - 8: a job that fails between the switch of an update and its first snapshot ends with the old version.
-pub const RULES: u32 = 8;
+/// - 9: a failed repair of a changelog is tried again without the values of the abandoned rows.
+pub const RULES: u32 = 9;
 
 /// The number of ended jobs that are kept. Beyond it, the oldest jobs without snapshots are dropped.
 const ENDED_JOBS_MAX: usize = 256;

@@ -5,12 +5,16 @@
 
 use std::sync::Arc;
 
+use weir_types::changelog::Takes;
 use weir_types::ids::{JobId, SnapshotId};
 use weir_types::time::Millis;
-use weir_types::update::UpdateHistory;
+use weir_types::update::{SinkCorrection, UpdateHistory};
 use weir_types::{Code, Error, Result};
 
 use super::{Applied, JobRecord, JobUpdate, JobVersion, Reply, State, UpdateChange, UpdatePlan, no_job};
+
+/// The version of the [rules](super::RULES) from which a failed repair is tried in a second way.
+const SECOND_REPAIR_RULES: u32 = 9;
 
 /// An abandoned update whose rows the old version has yet to remove.
 #[derive(Clone, Debug, PartialEq)]
@@ -19,6 +23,26 @@ pub struct PendingUndo {
     pub snapshot: SnapshotId,
     /// The plan of the abandoned update.
     pub plan: Arc<UpdatePlan>,
+}
+
+impl PendingUndo {
+    /// Returns the repair to try after this one has failed, if any. A row that the destination has rejected, and that has
+    /// failed the update, is rejected again when a changelog retracts it.
+    fn without_old_values(self) -> Option<Self> {
+        let mut plan = UpdatePlan::clone(&self.plan);
+        let is_changelog = |correction: &&mut SinkCorrection| {
+            let table = self.plan.old.graph.operator(correction.sink).and_then(|sink| sink.spec.table());
+            !correction.omits_old_values && table.is_some_and(|(_, table)| table.takes() == Takes::All)
+        };
+        let mut changelogs =
+            plan.recipe.reversal.as_mut()?.undo.as_mut()?.corrections.iter_mut().filter(is_changelog).peekable();
+        changelogs.peek()?;
+        for correction in changelogs {
+            correction.omits_old_values = true;
+            correction.removed_columns.clear();
+        }
+        Some(Self { plan: Arc::new(plan), ..self })
+    }
 }
 
 impl JobRecord {
@@ -41,6 +65,24 @@ impl State {
         Err(Error::new(Code::Unavailable, message).with_hint("Try again after the job's next checkpoint."))
     }
 
+    /// Rejects the cancellation of a switch that would leave rows of the new version behind, unless the job cannot complete it.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION`.
+    pub fn check_reversible(&self, job: &JobRecord) -> Result<()> {
+        let plan = job.reversal().and(job.update.as_ref()).and_then(|update| update.plan.as_ref());
+        let Some(table) = plan.and_then(|plan| plan.recipe.irreversible_tables.first()) else { return Ok(()) };
+        if self.fails_repeatedly(job) {
+            return Ok(());
+        }
+        let id = &job.id;
+        let message =
+            format!("{table} is receiving rows of the new version, which a cancellation could not remove exactly");
+        Err(Error::new(Code::FailedPrecondition, message).with_hint(format!(
+            "Wait for the update, and then run `weir update {id} --rollback`. If it cannot complete, add --force."
+        )))
+    }
+
     /// Returns a failing job to its old version if it has no snapshot of the new one, so that it can be resumed.
     pub(super) fn abandon_switch(&mut self, now: Millis, job: &JobId) {
         let reversible = self.jobs.get(job).filter(|job| job.reversal().is_some() && job.output.lost_since.is_none());
@@ -61,7 +103,8 @@ impl State {
             .update
             .take_if(|update| update.number == number && update.undo.is_some())
             .ok_or_else(|| Error::fenced(format!("job {job} is not undoing update {number}")))?;
-        update.undo = None;
+        update.undo =
+            update.undo.take().filter(|_| self.rules >= SECOND_REPAIR_RULES).and_then(PendingUndo::without_old_values);
         record.restart_with(&JobVersion { graph: record.graph.clone(), sources: record.sources.clone() }, &mut update);
         record.update = Some(update);
         Ok(Applied { job: Some(job), ..Applied::default() })

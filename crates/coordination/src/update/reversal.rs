@@ -1,7 +1,8 @@
 //! Plans the return to the old version after the switch, before the new version has completed a snapshot.
 //!
 //! A sink without transactions shows the new version's rows at once. The old version therefore corrects a table with a
-//! primary key back, by comparing the states of both versions in the checkpoint of the switch.
+//! primary key back, by comparing the states of both versions in the checkpoint of the switch. An appended row cannot be
+//! removed, so the sources of a version that changes such rows wait for its first snapshot.
 //!
 //! Invariant: until its first snapshot, the new version writes only keys that are in one of these states, or that the old
 //! version writes too when it reads the same input again.
@@ -60,7 +61,15 @@ pub(super) fn plan(input: &UpdateInput<'_>, tables: &[SinkTable<'_>], sinks: &Si
         });
         output.partial.extend(marks.clone());
         recipe.undo_logs.extend(table.old.iter().filter_map(|old| inherited_undo_log(input, table, *old)));
-        match repair(input, table, sinks) {
+        let repair = repair(input, table, sinks);
+        // It is unknown which retractions of a changelog have been delivered, so only its last row of each key is repaired.
+        let is_exact = match repair {
+            Repair::NotNeeded => true,
+            Repair::Correction(_) => table.new[0].spec.connector.takes() != Takes::All,
+            Repair::Impossible => table.old.is_empty() || input.resync.is_some(),
+        };
+        recipe.irreversible_tables.extend((!is_exact).then(|| table.new[0].operator.name.clone()));
+        match repair {
             Repair::NotNeeded => recipe.holds_sources = true,
             Repair::Correction(correction) => {
                 // A changelog receives only the rows that differ, so new input must not have changed the others.
@@ -78,15 +87,26 @@ pub(super) fn plan(input: &UpdateInput<'_>, tables: &[SinkTable<'_>], sinks: &Si
 }
 
 fn repair(input: &UpdateInput<'_>, table: &SinkTable<'_>, sinks: &SinkPlan) -> Repair {
-    // A resync that is abandoned is repeated, and the results of a table that may have moved are not the old version's.
-    let is_repairable = input.resync.is_none() && !table.may_have_moved(input) && !table.has_other_writers(input);
-    let Some(old) = table.old.first().filter(|old| is_repairable && has_rows_by_key(**old)) else {
-        return Repair::Impossible;
-    };
     let is_own = |correction: &&SinkCorrection| table.new.iter().any(|sink| sink.operator.id == correction.sink);
     let forward: Vec<_> = sinks.corrections.iter().filter(is_own).collect();
+    // A resync that is abandoned is repeated.
+    let Some(old) = table.old.first().filter(|_| input.resync.is_none()) else { return Repair::Impossible };
     if forward.is_empty() {
-        return Repair::NotNeeded;
+        // The old version fires the same timers again, which replaces their rows only in a table with a key.
+        let mut feeders = table.new.iter().flat_map(|sink| upstream(input.graph, sink.operator.id, |_| false));
+        return if has_rows_by_key(*old) || !feeders.any(|feeder| feeder.spec.uses_clock()) {
+            Repair::NotNeeded
+        } else {
+            Repair::Impossible
+        };
+    }
+    // The results of a table that may have moved are not the old version's.
+    if table.may_have_moved(input)
+        || table.has_other_writers(input)
+        || !has_rows_by_key(*old)
+        || !table.new[0].is_retractable_by(*old)
+    {
+        return Repair::Impossible;
     }
     let in_state: Option<Vec<_>> = table.old.iter().map(|old| old_paths(input, old.operator)).collect();
     let old_results = match (in_state, forward.as_slice()) {

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::Result;
 use weir_types::function::FunctionId;
-use weir_types::graph::{Edge, Frame, JobGraph, Operator, OperatorSpec, OverMode, RowChanges, join_side};
+use weir_types::graph::{Edge, JobGraph, Operator, OperatorSpec, RowChanges, join_side};
 use weir_types::ids::OperatorId;
 use weir_types::migration::{JOB_PARAMETERS, StateMigration};
 use weir_types::update::{ResultPath, SHADOW_SUFFIX, ShadowRole, UpdateRecipe};
@@ -275,15 +275,7 @@ impl Branch {
     /// Rejects an operator whose results depend on when it runs.
     fn check_repeatable(&self, operator: &Operator, demand: Demand, input: &UpdateInput<'_>) -> Result<()> {
         let name = &operator.name;
-        let uses_clock = match &operator.spec {
-            OperatorSpec::WindowAggregate(window) => window.time_column.is_none(),
-            OperatorSpec::Pattern(pattern) => pattern.time.is_none() && pattern.within_ms.is_some(),
-            OperatorSpec::Over(over) => {
-                matches!((&over.mode, &over.frame), (OverMode::ProcessingTime, Frame::Range { preceding: Some(_) }))
-            }
-            _ => false,
-        };
-        if uses_clock {
+        if operator.spec.uses_clock() {
             return Err(obstacle(format!("{name} depends on processing time")));
         }
         let [old, new] = [&input.job.graph, &self.graph].map(|graph| graph.options.other.get(JOB_PARAMETERS));

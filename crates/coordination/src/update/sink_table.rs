@@ -44,6 +44,25 @@ impl<'a> Sink<'a> {
         sinks.iter().any(|sink| sink.uid() == self.uid())
     }
 
+    /// Returns the index and the name of each column of this sink's changelog that the sink `new` lacks.
+    pub(super) fn columns_removed_by(self, new: Self) -> Vec<(usize, String)> {
+        let is_removed = |(index, name): &(usize, String)| {
+            self.spec.connector.has_change_format()
+                && !self.spec.metadata.contains_key(index)
+                && new.operator.schema.index_of(name).is_err()
+        };
+        self.operator.schema.fields().iter().map(|field| field.name().clone()).enumerate().filter(is_removed).collect()
+    }
+
+    pub(super) fn can_retract_removed_columns(self) -> bool {
+        self.spec.connector.format().is_some_and(|format| format.writes_removed_columns)
+    }
+
+    /// Returns whether the sink `new` can write the retractions of this sink's rows with all of their columns.
+    pub(super) fn is_retractable_by(self, new: Self) -> bool {
+        new.can_retract_removed_columns() || self.columns_removed_by(new).is_empty()
+    }
+
     fn columns(self) -> Vec<(&'a String, &'a DataType)> {
         self.operator.schema.fields().iter().map(|field| (field.name(), field.data_type())).collect()
     }
@@ -153,7 +172,10 @@ impl<'a> SinkTable<'a> {
         if let Some(column) = old.spec.changed_null_handling(&old.operator.schema, new.spec) {
             return Some(format!("it treats NULL in column {column} differently"));
         }
-        // A retraction only has to match in the columns that remain, whereas a stored row keeps those that are gone.
+        if !old.is_retractable_by(new) {
+            return Some("its format cannot retract a column that the table has lost".to_owned());
+        }
+        // A retraction repeats the old row's columns, whereas a stored row keeps those that are gone.
         let is_changed = if new.spec.connector.takes() == Takes::All {
             let is_retyped = |(name, to): (&String, &DataType)| {
                 old.operator.schema.field_with_name(name).is_ok_and(|field| !is_lossless(field.data_type(), to))

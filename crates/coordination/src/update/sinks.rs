@@ -235,9 +235,11 @@ pub(super) fn correction(old: Sink<'_>, new: Sink<'_>) -> SinkCorrection {
     SinkCorrection {
         sink: new.operator.id,
         old_columns: columns.map(|field| old.operator.schema.index_of(field.name()).ok()).collect(),
+        removed_columns: if new.can_retract_removed_columns() { old.columns_removed_by(new) } else { Vec::new() },
         old: Vec::new(),
         new: Vec::new(),
         rewrites_all: false,
+        omits_old_values: false,
         order: None,
         stored: None,
     }

@@ -45,7 +45,7 @@ pub(super) fn register(routes: &mut Routes) {
         Method::DELETE,
         "/jobs/{job}/update",
         "CancelUpdate",
-        "Cancel an update before its switch",
+        "Cancel an update that has not completed",
         cancel_update,
     );
 }
@@ -395,7 +395,19 @@ async fn get_update(call: ApiCall, scope: NameScope, _: Empty) -> Result<Json<Jo
     Ok(Json(JobUpdate::from(&rpc!(call.describe_update(request))?)))
 }
 
-async fn cancel_update(call: ApiCall, scope: NameScope, _: Empty) -> Result<Json<JobUpdate>> {
-    let request = pb::JobRequest { job: call.path("job"), namespace: scope.namespace, ..Default::default() };
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct CancelUpdateParameters {
+    /// The namespace in which a name is resolved.
+    namespace: Option<String>,
+    /// Cancels the update even if a table may keep rows of the new version.
+    #[serde(default)]
+    force: bool,
+}
+
+async fn cancel_update(call: ApiCall, parameters: CancelUpdateParameters, _: Empty) -> Result<Json<JobUpdate>> {
+    let CancelUpdateParameters { namespace, force } = parameters;
+    let request = pb::JobRequest { job: call.path("job"), namespace, force, ..Default::default() };
     Ok(Json(JobUpdate::from(&rpc!(call.cancel_update(request))?)))
 }

@@ -15,7 +15,7 @@ use super::{Interpreter, Operation, Producer, is_debezium_notice, unknown_operat
 use crate::format::absent_columns::RowPlace;
 use crate::format::json::{self, Objects};
 use crate::format::json_text::Cursor;
-use crate::format::members::Member;
+use crate::format::members::{Member, MemberPosition};
 use crate::format::rows::{Decoder, Read, Rows};
 use crate::format::{self, Columns, DecodeError, check_types};
 
@@ -129,8 +129,8 @@ impl EnvelopeReader {
         let mut envelope = DecodedEnvelope { operation: Operation::Notice, before: None, after: None, source: None };
         let mut row = rows.len();
         (cursor.peek() == Some(b'{')).then(|| cursor.pass())?;
-        for position in 0.. {
-            let Some(member) = self.envelope_layout.member(position, &mut cursor, &mut unescaped).ok()? else { break };
+        let mut position = MemberPosition::default();
+        while let Some(member) = self.envelope_layout.member(&mut position, &mut cursor, &mut unescaped).ok()? {
             let is_object = cursor.peek() == Some(b'{');
             let start = cursor;
             let image = match member {

@@ -24,9 +24,10 @@ use super::difference::{UpdateForm, difference, encode};
 use super::failed;
 use super::results::{ResultScan, graph_of};
 use super::sorted_pass::SortedPass;
-use crate::element::Batch;
+use crate::element::{Batch, RowOp};
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::written_keys::WrittenKeys;
+use crate::sink::removed_column;
 use crate::warnings::SourceWarnings;
 
 /// The number of state rows whose results one pass holds in memory.
@@ -39,6 +40,10 @@ pub(super) struct Correction {
     sink_schema: SchemaRef,
     /// The sink's schema with nullable columns, because old rows lack the new columns.
     schema: SchemaRef,
+    /// The schema of the old rows, which also has the [removed columns](removed_column) of a changelog.
+    old_schema: SchemaRef,
+    /// The new rows that follow the retractions which were returned last.
+    additions: Option<Batch>,
     primary_key: Vec<usize>,
     form: UpdateForm,
     method: Method,
@@ -154,6 +159,16 @@ pub(crate) fn must_hold_sources(plan: &SubtaskPlan) -> bool {
         })
 }
 
+/// Returns the fields of the columns that only the retractions of old rows have.
+fn removed_fields(plan: &SubtaskPlan, correction: &SinkCorrection) -> Vec<Field> {
+    let field = |(index, name): &(usize, String)| {
+        let path = correction.old.first()?;
+        let last = graph_of(plan, path).operator(*path.steps.last().unwrap_or(&path.origin))?;
+        Some(removed_column(name, last.schema.fields().get(*index)?.data_type().clone()))
+    };
+    correction.removed_columns.iter().filter_map(field).collect()
+}
+
 fn removes_columns(plan: &SubtaskPlan, correction: &SinkCorrection) -> bool {
     let kept = correction.old_columns.iter().flatten().count();
     correction.old.iter().any(|path| {
@@ -189,9 +204,12 @@ impl Correction {
             plan: plan.clone(),
             spec: spec.clone(),
             sink_schema: Arc::clone(&sink.schema),
+            old_schema: Arc::new(Schema::new([fields.clone(), removed_fields(plan, spec)].concat())),
             schema: Arc::new(Schema::new(fields)),
+            additions: None,
             primary_key: table.primary_key.clone(),
             form: match table.connector.takes() {
+                _ if spec.omits_old_values => UpdateForm::Rewrite,
                 // A consumer that stores rows by key would keep the values of a removed column.
                 Takes::All if !table.primary_key.is_empty() && removes_columns(plan, spec) => UpdateForm::Replace,
                 Takes::All => UpdateForm::Retract,
@@ -207,6 +225,9 @@ impl Correction {
 
     /// Returns the next changes, which may be empty, or `None` at the end. Not cancel safe.
     pub(super) async fn next(&mut self) -> Result<Option<Batch>> {
+        if let Some(additions) = self.additions.take() {
+            return Ok(Some(additions));
+        }
         if let Method::Passes { done, total } = self.method {
             if done == total {
                 return Ok(None);
@@ -230,11 +251,22 @@ impl Correction {
         }
         let old = self.take_complete(0)?;
         let new = self.take_complete(1)?;
-        let mut batch = difference(&old, &new, &self.primary_key, self.form)?;
-        if let Ok(rows) = RecordBatch::try_new(Arc::clone(&self.sink_schema), batch.rows.columns().to_vec()) {
-            batch.rows = rows;
+        if self.old_schema != self.schema {
+            self.additions = Some(self.with_sink_schema(Batch::inserts(new)));
+            let ops = vec![RowOp::Delete as u8; old.num_rows()];
+            return Ok(Some(Batch { rows: old, ops: Some(ops.into()) }));
         }
-        Ok(Some(batch))
+        Ok(Some(self.with_sink_schema(difference(&old, &new, &self.primary_key, self.form)?)))
+    }
+
+    /// Restores the NOT NULL constraints, unless old rows violate them.
+    fn with_sink_schema(&self, batch: Batch) -> Batch {
+        let rows = RecordBatch::try_new(Arc::clone(&self.sink_schema), batch.rows.columns().to_vec());
+        Batch { rows: rows.unwrap_or(batch.rows), ops: batch.ops }
+    }
+
+    fn schema_of(&self, side: usize) -> &SchemaRef {
+        if side == 0 { &self.old_schema } else { &self.schema }
     }
 
     /// Returns the next rows in order, and the pass that continues after them.
@@ -253,19 +285,23 @@ impl Correction {
         let Some((side, scan)) = scans.min_by_key(|(_, scan)| scan.complete_through) else { return Ok(None) };
         let Some(rows) = scan.next().await? else { return Ok(None) };
         let mut columns = Vec::new();
-        for (index, field) in self.schema.fields().iter().enumerate() {
-            let from = if side == 0 { self.spec.old_columns.get(index).copied().flatten() } else { Some(index) };
+        let removed = self.spec.removed_columns.iter().map(|(index, _)| Some(*index));
+        let old_columns = self.spec.old_columns.iter().copied().chain(removed);
+        for ((index, field), old) in self.schema_of(side).fields().iter().enumerate().zip(old_columns) {
+            let is_omitted = self.spec.omits_old_values && !self.primary_key.contains(&index);
+            let from = if side == 0 { old.filter(|_| !is_omitted) } else { Some(index) };
             let nulls = || new_null_array(field.data_type(), rows.num_rows());
             columns.push(
                 from.and_then(|from| cast(rows.columns().get(from)?, field.data_type()).ok()).unwrap_or_else(nulls),
             );
         }
-        Ok(Some((side, RecordBatch::try_new(Arc::clone(&self.schema), columns).map_err(failed)?)))
+        Ok(Some((side, RecordBatch::try_new(Arc::clone(self.schema_of(side)), columns).map_err(failed)?)))
     }
 
     /// Removes and returns the pending rows of one side whose counterparts have been read.
     fn take_complete(&mut self, side: usize) -> Result<RecordBatch> {
-        let rows = concat_batches(&self.schema, &std::mem::take(&mut self.pending[side])).map_err(failed)?;
+        let pending = std::mem::take(&mut self.pending[side]);
+        let rows = concat_batches(self.schema_of(side), &pending).map_err(failed)?;
         let Method::Merge(key) = &self.method else { return Ok(rows) };
         let through = self.scans.iter().flatten().map(|scan| scan.complete_through).min().flatten();
         let mut hashes = Vec::new();

@@ -8,6 +8,17 @@ use crate::support::capture::sink_options;
 use crate::support::runs_after;
 
 const TOTALS: &str = "SELECT k, COUNT(*) FROM input GROUP BY k";
+const STALLING_TABLE: &str = "CREATE TABLE slow (k BIGINT PRIMARY KEY, v BIGINT);
+    CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(600); RETURN NEW; END $$;
+    CREATE TRIGGER stall BEFORE INSERT ON slow FOR EACH ROW EXECUTE FUNCTION stall()";
+
+/// Returns a statement that prevents the first snapshot of the version that adds it.
+fn stalled_insert(server: &DatabaseServer) -> String {
+    let options = sink_options(server, "slow");
+    format!(
+        "CREATE TABLE slow (k BIGINT, v BIGINT, PRIMARY KEY (k) NOT ENFORCED) WITH ({options}); INSERT INTO slow {TOTALS};"
+    )
+}
 
 fn changelog(columns: &str, select: &str) -> String {
     format!(
@@ -78,40 +89,64 @@ impl UpdatedJob {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_changelog_with_a_key_loses_the_rows_of_a_cancelled_update() {
     let Some(server) = DatabaseServer::start(Product::Postgres) else { return };
-    server.sql(
-        "CREATE TABLE slow (k BIGINT PRIMARY KEY, v BIGINT);
-         CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(600); RETURN NEW; END $$;
-         CREATE TRIGGER stall BEFORE INSERT ON slow FOR EACH ROW EXECUTE FUNCTION stall()",
-    );
+    server.sql(STALLING_TABLE);
     let columns = "k BIGINT, v BIGINT";
     let mut job = UpdatedJob::start(&changelog(columns, TOTALS), &[(1, 2), (2, 9), (2, 9)]).await;
-    // The new sink prevents the first snapshot of the new version.
-    let edited = format!(
-        "{} CREATE TABLE slow ({columns}, PRIMARY KEY (k) NOT ENFORCED) WITH ({}); INSERT INTO slow {TOTALS};",
-        changelog(columns, "SELECT k * k, COUNT(*) * 10 FROM input GROUP BY k"),
-        sink_options(&server, "slow")
-    );
+    let edited = changelog(columns, "SELECT k * k, COUNT(*) * 10 FROM input GROUP BY k") + &stalled_insert(&server);
     job.cluster.weir_json(&["update", &job.id, &job.file(&edited), "-d"]);
     await_rows(|| changelog_rows(&job.cluster), &["1=10", "4=20"]).await;
     job.append(&[(3, 1)]);
-    job.cluster.weir_json(&["update", &job.id, "--cancel"]);
+    let rejected = job.cluster.weir(&["update", &job.id, "--cancel"]).stderr;
+    assert!(rejected.contains("could not remove exactly") && rejected.contains("--rollback"), "{rejected}");
+    job.cluster.weir_json(&["update", &job.id, "--cancel", "--force"]);
     job.committed("test/out").await;
     assert_eq!(changelog_rows(&job.cluster), ["1=1", "2=2", "3=1"]);
     job.assert_is_exact();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rollback_removes_a_column_from_all_rows_of_a_changelog_with_a_key() {
-    let job = UpdatedJob::start(&changelog("k BIGINT, v BIGINT", TOTALS), &[(1, 2), (2, 9)]).await;
-    let wider = changelog("k BIGINT, v BIGINT, w BIGINT", &TOTALS.replace("COUNT(*)", "COUNT(*), COUNT(*) * 2"));
-    job.cluster.weir_json(&["update", &job.id, &job.file(&wider)]);
-    job.cluster.weir_json(&["update", &job.id, "--rollback"]);
-    job.committed("test/out").await;
-    let records = read(&job.cluster, "test/out");
-    let newest = BTreeMap::from_iter(
-        records.iter().filter_map(|record| Some((record["after"]["k"].as_i64()?, &record["after"]))),
-    );
-    assert_eq!(Vec::from_iter(newest.values().map(ToString::to_string)), [r#"{"k":1,"v":1}"#, r#"{"k":2,"v":1}"#]);
+async fn an_append_only_table_receives_no_row_of_a_cancelled_update() {
+    let Some(server) = DatabaseServer::start(Product::Postgres) else { return };
+    server.sql(STALLING_TABLE);
+    let copy = |value: &str| {
+        format!(
+            "CREATE TABLE copied (k BIGINT, v BIGINT) WITH ('connector' = 'stream-store', 'stream' = 'test/out');
+             INSERT INTO copied SELECT k, {value} FROM input;"
+        )
+    };
+    let mut job = UpdatedJob::start(&copy("v"), &[(1, 2)]).await;
+    let edited = format!("{} {}", copy("v * 100"), stalled_insert(&server));
+    job.cluster.weir_json(&["update", &job.id, &job.file(&edited), "-d"]);
+    await_rows(|| server.sql("SELECT wait_event FROM pg_stat_activity WHERE wait_event = 'PgSleep'"), &["PgSleep"])
+        .await;
+    job.append(&[(2, 3)]);
+    job.cluster.weir_json(&["update", &job.id, "--cancel"]);
+    assert_eq!(job.new_output().await, ["+2=3"]);
+    job.assert_is_exact();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_retractions_of_a_rollback_have_the_column_that_it_removes() {
+    for key in [", PRIMARY KEY (k) NOT ENFORCED", ""] {
+        let script = |columns, select: &str| changelog(columns, select).replace(", PRIMARY KEY (k) NOT ENFORCED", key);
+        let mut job = UpdatedJob::start(&script("k BIGINT, v BIGINT", TOTALS), &[(1, 2), (2, 9)]).await;
+        let wider = script("k BIGINT, w BIGINT, v BIGINT", &TOTALS.replace("COUNT(*)", "SUM(v), COUNT(*)"));
+        job.cluster.weir_json(&["update", &job.id, &job.file(&wider)]);
+        job.cluster.weir_json(&["update", &job.id, "--rollback"]);
+        job.append(&[(2, 1)]);
+        let mut rows = Vec::new();
+        for record in job.committed("test/out").await {
+            let values = |image: &str| {
+                record[image].as_object().map(|_| ["k", "v", "w"].map(|name| record[image][name].as_i64()))
+            };
+            if let Some(retracted) = values("before") {
+                rows.remove(rows.iter().position(|row| *row == retracted).expect("the retracted row was written"));
+            }
+            rows.extend(values("after"));
+        }
+        rows.sort();
+        assert_eq!(rows, [[Some(1), Some(1), None], [Some(2), Some(2), None]]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -159,4 +194,17 @@ async fn keys_that_only_grow_are_undone_before_the_first_snapshot_and_block_the_
     }
     assert!(plan(&job, &[]).contains("accept such keys with --from-now"), "{}", plan(&job, &[]));
     assert!(plan(&job, &["--from-now"]).contains("the new version starts from its newest snapshot"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changelog_is_repaired_after_it_has_rejected_a_row_of_the_new_version() {
+    let mut job = UpdatedJob::start(&changelog("k BIGINT, v BIGINT", TOTALS), &[(1, 2), (2, 9), (3, 9)]).await;
+    let select = "SELECT k, COUNT(*) * 10, REPEAT('x', CASE WHEN k = 2 THEN 9000000 ELSE 1 END) FROM input GROUP BY k";
+    let edited = changelog("k BIGINT, v BIGINT, note STRING", select);
+    job.cluster.weir_json(&["update", &job.id, &job.file(&edited), "-d"]);
+    job.update_reaches("FAILED").await;
+    job.append(&[(4, 1)]);
+    job.committed("test/out").await;
+    assert_eq!(changelog_rows(&job.cluster), ["1=1", "2=1", "3=1", "4=1"]);
+    job.assert_is_exact();
 }
