@@ -1,12 +1,16 @@
 //! The number of rows in a batch. It follows the throughput of the batch's consumer, so that a barrier never waits long for one
 //! batch (see [`weir_types::debloat`]).
 
+mod fixed_cost;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_types::debloat::{DebloatTarget, Debloater};
+
+use fixed_cost::FixedCostProbe;
 
 /// Batches do not shrink below this number of rows, because the fixed cost of a batch would lower the throughput further.
 const SMALLEST_BATCH_ROWS: usize = 32;
@@ -48,6 +52,7 @@ impl BatchSize {
 pub struct BatchSizer {
     size: BatchSize,
     debloater: Debloater,
+    fixed_cost: FixedCostProbe,
     fan_out: usize,
     /// The consumer's total load when it took the previous batch.
     previous_load: Duration,
@@ -62,6 +67,7 @@ impl BatchSizer {
         let sizer = Self {
             size: BatchSize::fixed(rows_max),
             debloater: target.for_batches(),
+            fixed_cost: FixedCostProbe::default(),
             fan_out: fan_out.max(1),
             previous_load: Duration::ZERO,
             total_rows: (target != DebloatTarget::OFF).then_some(0),
@@ -81,19 +87,25 @@ impl BatchSizer {
         let load = total_load.map(|total| total.saturating_sub(std::mem::replace(&mut self.previous_load, total)));
         self.debloater.record(rows, load, now.into_std());
         self.total_rows = self.total_rows.map(|total| total.saturating_add(rows));
-        self.publish_for_width(rows, bytes);
+        if let Some(load) = load {
+            let rows_min = self.rows_min(rows, bytes);
+            let is_too_slow = self.debloater.is_too_slow(rows_min);
+            self.fixed_cost.record(rows, load, is_too_slow, rows_min < self.size.rows_max);
+        }
+        self.publish(self.rows_min(rows, bytes));
     }
 
     /// Adjusts the size to the width of a batch that is waiting, if none has been consumed yet.
     pub fn preview(&self, rows: usize, bytes: usize) {
         if self.total_rows == Some(0) {
-            self.publish_for_width(rows, bytes);
+            self.publish(self.rows_min(rows, bytes));
         }
     }
 
-    fn publish_for_width(&self, rows: usize, bytes: usize) {
+    /// Returns the size of the smallest batch, given the width of some rows.
+    fn rows_min(&self, rows: usize, bytes: usize) -> usize {
         let rows_min = SMALLEST_BATCH_BYTES.saturating_mul(rows).checked_div(bytes).unwrap_or(SMALLEST_BATCH_ROWS);
-        self.publish(rows_min.clamp(1, SMALLEST_BATCH_ROWS).saturating_mul(self.fan_out));
+        rows_min.clamp(1, SMALLEST_BATCH_ROWS).saturating_mul(self.fan_out).saturating_mul(self.fixed_cost.factor())
     }
 
     fn publish(&self, rows_min: usize) {
@@ -108,6 +120,27 @@ mod tests {
     use super::*;
 
     const TARGET: DebloatTarget = DebloatTarget::new(Duration::from_secs(1));
+
+    #[test]
+    fn batches_stay_small_only_if_that_makes_them_faster() {
+        let mut sizer = BatchSizer::new(TARGET, 8192, 1);
+        let start = Instant::now();
+        let mut total = Duration::ZERO;
+        let mut consume = |batches: usize, per_batch: Duration, per_row: Duration| {
+            let sizes = (0..batches).map(|_| {
+                let rows = sizer.size().rows();
+                total += per_batch + per_row * u32::try_from(rows).unwrap();
+                sizer.record(rows, rows * 16, Some(total), start + total);
+                rows
+            });
+            sizes.collect::<Vec<_>>()
+        };
+        let fixed = consume(100, Duration::from_millis(300), Duration::from_micros(1));
+        assert_eq!(fixed[50..], [8192; 50]);
+        let proportional = consume(200, Duration::ZERO, Duration::from_millis(10));
+        assert!(proportional[1..].iter().all(|rows| *rows <= 64), "{proportional:?}");
+        assert_eq!(proportional[20..], [32; 180]);
+    }
 
     #[test]
     fn the_smallest_batch_has_fewer_rows_if_they_are_wide() {

@@ -342,6 +342,17 @@ pub trait Keyed: Operator {
         None
     }
 
+    /// Returns whether the rows of different keys may change their order, because the output does not follow it anyway.
+    fn accepts_reordered_keys(&self) -> bool {
+        false
+    }
+
+    /// Returns the waiting rows, if the operator only stores a row until the watermark reaches the row's time. It then
+    /// needs no earlier state of the key, and accepts that state from a restore before the row is due.
+    fn waiting_rows(&mut self) -> Option<&mut dyn WaitingRows> {
+        None
+    }
+
     /// Moves the tables that are spilled entry by entry into `stores`. From then on, the operator reads and changes them
     /// there, and omits them from [`Operator::freeze`].
     ///
@@ -364,4 +375,19 @@ pub trait Keyed: Operator {
     fn resume_from(&mut self, horizon: Horizon) -> Result<()> {
         self.finish_restore(horizon)
     }
+}
+
+/// The rows of a [`Keyed`] operator that wait for the watermark.
+pub trait WaitingRows {
+    /// Returns the time in milliseconds at which each row of a batch is due.
+    ///
+    /// # Errors
+    /// `INTERNAL` if the batch does not have the planned schema.
+    fn due_times(&self, batch: &Batch) -> Result<Vec<i64>>;
+
+    /// Returns the sequence number of the next row.
+    fn next_number(&self) -> i64;
+
+    /// Continues the numbers of an instance whose rows may be restored into this one.
+    fn skip_numbers(&mut self, number: i64);
 }

@@ -4,7 +4,7 @@
 
 use std::rc::Rc;
 
-use arrow_schema::DataType;
+use arrow_schema::{DataType, Field};
 use weir_functions::reads_watermark;
 use weir_types::Result;
 use weir_types::graph::{
@@ -76,6 +76,13 @@ pub(crate) struct AggregateCall {
     /// The term of the call's accumulator.
     pub(crate) id: TermId,
     pub(crate) sql: String,
+}
+
+impl AggregateCall {
+    /// Returns whether this call's state suffices for a call with the same term. `COLLECT` has lost the order of its values.
+    pub(crate) fn has_state_for(&self, other: &Self) -> bool {
+        self.spec.function != AggregateFunction::Collect || other.spec.function == AggregateFunction::Collect
+    }
 }
 
 impl<'a> Definition<'a> {
@@ -215,6 +222,8 @@ impl<'a> Definition<'a> {
         );
         let counts_rows = |value: &Value| function == AggregateFunction::Count && !distinct && value.is_constant;
         let operands = [argument.filter(|value| !counts_rows(value)), filter].map(|value| value.map(|value| value.id));
+        // Earlier releases computed every multiset from an array, so both forms must have the same terms.
+        let function = if function == AggregateFunction::Collect { AggregateFunction::ArrayAgg } else { function };
         let id = terms.named(format!("{function:?} {distinct} {operands:?}"), [self.node]);
         AggregateCall { spec: spec.clone(), id, sql }
     }
@@ -223,6 +232,13 @@ impl<'a> Definition<'a> {
         use AggregateFunction::{FirstValue, LastValue, Max, Min};
         for spec in specs {
             let call = self.call(terms, spec);
+            if let (AggregateFunction::Collect, Some(argument)) = (spec.function, spec.argument) {
+                let element = Field::new("element", self.inputs[0].columns[argument].data_type.clone(), true);
+                let array = DataType::List(element.into());
+                self.outputs.push(Value::new(terms.named(format!("result {array}"), [call.id]), &array, &call.sql));
+                self.calls.push(call);
+                continue;
+            }
             // One accumulator can give different results in different types: a sum wraps around at its type's width.
             let data_type = match spec.function {
                 Min | Max | FirstValue | LastValue => &DataType::Null,

@@ -184,15 +184,17 @@ impl StateLayout {
         new: &Definition<'_>,
         substitutes: Substitutes,
     ) -> Result<Vec<Option<usize>>, MissingState> {
-        let equal =
-            |(index, call): (usize, &AggregateCall)| find(index, old.calls.len(), |from| old.calls[from].id == call.id);
+        let equal = |(index, call): (usize, &AggregateCall)| {
+            find(index, old.calls.len(), |from| old.calls[from].id == call.id && old.calls[from].has_state_for(call))
+        };
         let mut indexes: Vec<_> = new.calls.iter().enumerate().map(equal).collect();
         let uses = (substitutes != Substitutes::None).then(|| ValueUses::of_calls(old, new));
         let missing = |call: &AggregateCall| unknown(&call.sql, old.calls.iter().map(|call| &call.sql));
         for (index, call) in new.calls.iter().enumerate() {
             let continues = |from: usize| format!("{} continues from {}", call.sql, old.calls[from].sql);
             match (indexes[index], &uses) {
-                (Some(found), _) if old.calls[found].sql == call.sql => {}
+                (Some(found), _)
+                    if old.calls[found].sql == call.sql || old.calls[found].spec.function != call.spec.function => {}
                 (Some(found), _) => self.note(continues(found)),
                 (None, None) => return Err(missing(call)),
                 (None, Some(uses)) => {
@@ -342,7 +344,10 @@ fn can_start_empty(old: &Definition<'_>, new: &Definition<'_>, index: usize) -> 
     let call = &new.calls[index].spec;
     let input = &new.inputs[0];
     let has_empty_result = match call.function {
-        AggregateFunction::ArrayAgg | AggregateFunction::Positional(_) | AggregateFunction::User(_) => false,
+        AggregateFunction::ArrayAgg
+        | AggregateFunction::Collect
+        | AggregateFunction::Positional(_)
+        | AggregateFunction::User(_) => false,
         AggregateFunction::Count => true,
         _ => new.operator.schema.field(new.first_call() + index).is_nullable(),
     };

@@ -4,6 +4,7 @@ mod autoscaler;
 mod fixtures;
 mod functions;
 mod ignored;
+mod mini_batch;
 mod restart;
 
 use std::collections::BTreeMap;
@@ -78,6 +79,7 @@ pub(crate) struct Settings {
     /// The time for which an unaligned checkpoint tries to stay aligned.
     aligned_timeout_ms: u64,
     restart: restart::Restart,
+    mini_batch: mini_batch::MiniBatchSettings,
     autoscaler: autoscaler::AutoscalerSettings,
 }
 
@@ -320,7 +322,8 @@ const SPANS: &[SpanKey] = &[
 
 /// Returns the keys of the supported options, except those of restart strategies.
 pub fn names() -> impl Iterator<Item = &'static str> {
-    let texts = TEXTS.iter().chain(functions::TEXTS).chain(autoscaler::TEXTS).map(|(key, ..)| *key);
+    let texts =
+        TEXTS.iter().chain(functions::TEXTS).chain(autoscaler::TEXTS).chain(mini_batch::TEXTS).map(|(key, ..)| *key);
     texts.chain(SPANS.iter().chain(functions::SPANS).chain(autoscaler::SPANS).map(|(key, ..)| *key))
 }
 
@@ -390,6 +393,7 @@ impl Settings {
         }
         settings.options.restart = settings.restart.strategy(&mut settings.warnings)?;
         settings.autoscaler.options()?.store(&mut settings.options);
+        settings.options.set_mini_batching(settings.mini_batch.batching());
         if settings.fixtures.is_some() {
             settings.restore = RestoreOptions::default();
         }
@@ -415,7 +419,9 @@ impl Settings {
     }
 
     fn apply(&mut self, key: &str, value: &str) -> Result<()> {
-        let texts = || TEXTS.iter().chain(functions::TEXTS).chain(restart::TEXTS).chain(autoscaler::TEXTS);
+        let texts = || {
+            TEXTS.iter().chain(functions::TEXTS).chain(restart::TEXTS).chain(autoscaler::TEXTS).chain(mini_batch::TEXTS)
+        };
         let spans = || SPANS.iter().chain(functions::SPANS).chain(restart::SPANS).chain(autoscaler::SPANS);
         let fits = if let Some((_, takes, apply)) = texts().find(|(known, ..)| *known == key) {
             Some((apply(self, value.trim()), takes))

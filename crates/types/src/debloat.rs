@@ -97,6 +97,11 @@ impl Debloater {
         self.recent_load = load.map_or(time_constant, |load| add(self.recent_load, load.as_secs_f64()));
     }
 
+    /// Returns whether the consumer needs more than the buffer's time for `amount`.
+    pub fn is_too_slow(&self, amount: usize) -> bool {
+        !self.drain_time.is_zero() && self.recent_load > self.drain_time.as_secs_f64() && self.limit(0, amount) < amount
+    }
+
     /// Returns the amount that the buffer should hold, between `min` and `max`. If the two conflict, `max` applies.
     pub fn limit(&self, min: usize, max: usize) -> usize {
         if self.drain_time.is_zero() {

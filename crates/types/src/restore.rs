@@ -330,3 +330,6 @@ pub struct QuotaNeed {
     /// The additional amount for the job's first checkpoint, which is a full checkpoint.
     pub first_checkpoint: u64,
 }
+
+/// The id of the column that counts the occurrences of a value of `COLLECT`. Without it, each row is one occurrence.
+pub const COPIES_COLUMN: &str = "copies";

@@ -15,6 +15,10 @@ const EVENTS: u64 = 6_000;
 /// Runs `query`, and compares its final rows with the result of the query `expected`. `columns` declares the output
 /// columns.
 fn check(columns: &str, query: &str, expected: &str) {
+    check_with("", columns, query, expected);
+}
+
+fn check_with(settings: &str, columns: &str, query: &str, expected: &str) {
     let variables = Variables {
         events: EVENTS,
         rate: 200,
@@ -24,8 +28,9 @@ fn check(columns: &str, query: &str, expected: &str) {
         output: String::new(),
         side_input: String::new(),
     };
-    let script =
-        format!("{TABLES} CREATE TABLE found ({columns}) WITH ('connector' = 'print'); INSERT INTO found {query};");
+    let script = format!(
+        "{TABLES} {settings} CREATE TABLE found ({columns}) WITH ('connector' = 'print'); INSERT INTO found {query};"
+    );
     let runtime: Runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let legs = [
         vec![Leg::to_the_end(2)],
@@ -87,6 +92,45 @@ fn retracted_values_are_removed_from_list_aggregates() {
         &format!(
             "SELECT auction % 5, string_agg(channel, ';' ORDER BY channel), NULLIF(COUNT(*) FILTER (WHERE n = 2), 0),
              COUNT(DISTINCT channel) FROM ({latest}) GROUP BY auction % 5"
+        ),
+    );
+}
+
+#[test]
+fn a_multiset_counts_many_values_that_come_and_go() {
+    check(
+        "k BIGINT, v BIGINT, n INT",
+        "SELECT k, v, counts[v] FROM (SELECT auction % 2 AS k, COLLECT(latest) AS counts
+            FROM (SELECT auction, MAX(price) % 150 AS latest FROM bid GROUP BY auction) GROUP BY auction % 2)
+         CROSS JOIN UNNEST(MAP_KEYS(counts)) AS entries (v)",
+        "SELECT auction % 2, latest, COUNT(*)
+         FROM (SELECT auction, MAX(price) % 150 AS latest FROM bid GROUP BY auction) GROUP BY auction % 2, latest",
+    );
+}
+
+#[test]
+fn mini_batches_do_not_change_the_final_result() {
+    let query = "SELECT n, COUNT(*), MAX(top) FROM (SELECT COUNT(*) AS n, MAX(price) AS top FROM bid GROUP BY bidder) GROUP BY n";
+    let fixed = "SET 'table.exec.mini-batch.enabled' = 'true'; SET 'table.exec.mini-batch.allow-latency' = '1 h';";
+    let sized = format!("{fixed} SET 'table.exec.mini-batch.size' = '700';");
+    for settings in [fixed, &sized, "SET 'table.exec.mini-batch.enabled' = 'false';"] {
+        check_with(settings, "n BIGINT, bidders BIGINT, top BIGINT", query, query);
+    }
+}
+
+#[test]
+fn distinct_counts_follow_a_window_that_slides_in_small_steps() {
+    let calls = "COUNT(DISTINCT bidder), COUNT(DISTINCT bidder) FILTER (WHERE price > 100000), COUNT(DISTINCT channel), MAX(price)";
+    check(
+        "closed TIMESTAMP(3), k BIGINT, a BIGINT, b BIGINT, c BIGINT, top BIGINT",
+        &format!(
+            "SELECT window_end, auction % 40, {calls}
+             FROM TABLE(HOP(TABLE bid, DESCRIPTOR(`dateTime`), INTERVAL '1' SECOND, INTERVAL '6' SECOND))
+             GROUP BY window_start, window_end, auction % 40"
+        ),
+        &format!(
+            "SELECT to_timestamp_millis((ms / 1000 + step) * 1000), auction % 40, {calls}
+             FROM bid, (VALUES (1), (2), (3), (4), (5), (6)) AS steps (step) GROUP BY ms / 1000 + step, auction % 40"
         ),
     );
 }

@@ -189,3 +189,62 @@ async fn a_barrier_waits_for_a_lazy_restore_that_adds_a_column() {
     assert!(!has_copied_keys(&found));
     assert_eq!(rows_in(&found), 10);
 }
+
+/// Earlier releases stored each occurrence of a value of `COLLECT`, as `ARRAY_AGG` does.
+#[tokio::test]
+async fn a_multiset_is_restored_from_the_state_of_an_array() {
+    let array = Subject::new("", "SELECT k, ARRAY_AGG(v) AS c FROM a GROUP BY k");
+    let multiset = Subject::new("", "SELECT k, COLLECT(v) AS c FROM a GROUP BY k");
+    let row = |row: i64| Row { key: row % 3, time_ms: START_MS, number: 1 + row * row % 211, string: String::new() };
+    let rows = multiset.insert(0, &Vec::from_iter((0..2000).map(row)));
+    let mut stored = array.plain();
+    let mut plain = multiset.plain();
+    take(stored.as_mut(), &rows).await;
+    take(plain.as_mut(), &rows).await;
+    let mut checkpoints = Checkpoints::new();
+    let part = checkpoints.take(stored.as_mut(), true).await;
+    let mut restored = checkpoints.restore_plain(&part, &multiset).await;
+    let machine = Machine::new(u64::MAX, 0);
+    let mut lazy = multiset.spilling(KeyRange::FULL, &machine);
+    checkpoints.restore_lazily(&part, &mut lazy, uncounted()).await;
+    for first in [2000, 2010] {
+        let step = multiset.insert(0, &Vec::from_iter((first..first + 10).map(row)));
+        let expected = take(plain.as_mut(), &step).await;
+        assert_eq!(expected.len(), 6);
+        assert_eq!(take(restored.as_mut(), &step).await, expected);
+        assert_eq!(take(&mut lazy, &step).await, expected);
+        let mut later = Checkpoints::new();
+        let part = later.take(restored.as_mut(), true).await;
+        restored = later.restore_plain(&part, &multiset).await;
+    }
+}
+
+#[tokio::test]
+async fn rows_that_wait_for_the_watermark_load_large_keys_only_when_they_are_due() {
+    let query = "SELECT k, v, CHAR_LENGTH(s) AS n, SUM(v) OVER w AS total, COUNT(s) OVER w AS strings FROM a
+                 WINDOW w AS (PARTITION BY k ORDER BY t ROWS 2 PRECEDING)";
+    let subject = Subject::new("", query);
+    let machine = Machine::new(u64::MAX, 4 * MIB);
+    let mut spilling = subject.spilling(KeyRange::FULL, &machine);
+    let mut plain = subject.plain();
+    // Later rows have earlier times too, and equal times are ordered by their arrival.
+    let rows = |first, start_ms| {
+        let timed = |row: Row| Row { time_ms: start_ms + row.number % 7, ..row };
+        subject.insert(0, &Vec::from_iter(wide_rows(first..first + 100, |number| number % 5).into_iter().map(timed)))
+    };
+    for first in (0..2000).step_by(100) {
+        let step = rows(first, START_MS);
+        assert_eq!(take(&mut spilling, &step).await, take(plain.as_mut(), &step).await);
+    }
+    assert!(spilling.spill_progress().disk_bytes > 0);
+    assert_eq!(spilling.spill_progress().misses, 0);
+    let mut emitted = 0;
+    for (first, until_ms) in [(2000, START_MS + 1), (2100, START_MS + 4), (2200, i64::MAX)] {
+        for step in [rows(first, START_MS + 5), Step::Watermark(Watermark(until_ms))] {
+            let expected = take(plain.as_mut(), &step).await;
+            assert!(take(&mut spilling, &step).await == expected);
+            emitted += expected.len();
+        }
+    }
+    assert_eq!(emitted, 2300);
+}

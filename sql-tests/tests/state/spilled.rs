@@ -137,6 +137,7 @@ pub(crate) fn lasting() -> Vec<String> {
     };
     vec![
         format!("SELECT k, {CALLS} FROM a GROUP BY k"),
+        "SELECT k, COLLECT(s) AS strings, COLLECT(v) FILTER (WHERE v > 9) AS numbers FROM a GROUP BY k".to_owned(),
         ranked("v DESC", 3),
         ranked("v", 1),
         over("ORDER BY p ROWS 2 PRECEDING"),

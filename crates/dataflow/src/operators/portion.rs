@@ -5,13 +5,17 @@
 //! batch would be much larger than the batch itself, the batch is processed in portions, and the task loop waits for
 //! downstream capacity between them.
 
+use std::collections::VecDeque;
+
 use arrow::array::{AsArray, UInt32Array};
 use arrow::compute::{take, take_record_batch};
 use arrow::datatypes::UInt8Type;
 use arrow_schema::ArrowError;
+use weir_types::graph::Output;
 use weir_types::{Error, Result};
 
-use crate::element::Batch;
+use crate::element::{Batch, Watermark};
+use crate::operator::{Collector, Progress};
 use crate::runtime::exchange::BatchLimits;
 
 /// The approximate limit on the bytes computed from a batch at once. A single row may exceed it.
@@ -52,15 +56,65 @@ fn by_part(batch: &Batch, parts: &[u32]) -> Result<Option<Vec<Batch>>> {
     if rows.len() < 2 {
         return Ok(None);
     }
+    rows.into_iter().map(|rows| take_rows(batch, rows)).collect::<Result<_>>().map(Some)
+}
+
+/// Returns the given rows of a batch, in that order.
+pub(crate) fn take_rows(batch: &Batch, rows: Vec<u32>) -> Result<Batch> {
     let failed =
         |error: ArrowError| Error::internal("could not partition a batch by key").with_detail(error.to_string());
-    let part = |rows: Vec<u32>| {
-        let rows = UInt32Array::from(rows);
-        let ops = batch.ops_array().map(|ops| take(&ops, &rows, None)).transpose().map_err(failed)?;
-        let ops = ops.map(|ops| ops.as_primitive::<UInt8Type>().values().clone());
-        Ok(Batch { rows: take_record_batch(&batch.rows, &rows).map_err(failed)?, ops })
-    };
-    rows.into_iter().map(part).collect::<Result<_>>().map(Some)
+    let rows = UInt32Array::from(rows);
+    let ops = batch.ops_array().map(|ops| take(&ops, &rows, None)).transpose().map_err(failed)?;
+    let ops = ops.map(|ops| ops.as_primitive::<UInt8Type>().values().clone());
+    Ok(Batch { rows: take_record_batch(&batch.rows, &rows).map_err(failed)?, ops })
+}
+
+/// The output of a mini-batch that has not been emitted. Downstream operators receive it in batches of the usual size.
+#[derive(Debug, Default)]
+pub(crate) struct OutputSlices {
+    rest: VecDeque<Batch>,
+}
+
+/// A collector that forwards one slice of its rows, and keeps the others in [`OutputSlices`].
+pub(crate) struct SlicingCollector<'a> {
+    slices: &'a mut OutputSlices,
+    out: &'a mut dyn Collector,
+}
+
+impl OutputSlices {
+    pub(crate) fn before<'a>(&'a mut self, out: &'a mut dyn Collector) -> SlicingCollector<'a> {
+        SlicingCollector { slices: self, out }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rest.is_empty()
+    }
+
+    pub(crate) fn emit_next(&mut self, out: &mut dyn Collector) -> Result<Progress> {
+        if let Some(batch) = self.rest.pop_front() {
+            // Each row of an ordinary input batch can become both halves of an update.
+            let rows = batch.cut_within(2 * BatchLimits::default().rows);
+            if rows < batch.len() {
+                self.rest.push_front(batch.slice(rows, batch.len() - rows));
+            }
+            out.emit(Output::Main, batch.slice(0, rows))?;
+        }
+        Ok(if self.is_empty() { Progress::Done } else { Progress::More })
+    }
+}
+
+impl Collector for SlicingCollector<'_> {
+    fn emit(&mut self, output: Output, batch: Batch) -> Result<()> {
+        if output != Output::Main {
+            return self.out.emit(output, batch);
+        }
+        self.slices.rest.push_back(batch);
+        self.slices.emit_next(self.out).map(drop)
+    }
+
+    fn passed(&self) -> Watermark {
+        self.out.passed()
+    }
 }
 
 /// The remaining capacity of a batch that is being filled.

@@ -161,6 +161,7 @@ impl Node {
     /// their state is read from disk, or while expired state takes further steps to remove.
     fn give(&mut self, mut rows: Arrival, flow: &mut Flow<'_>) -> Result<()> {
         if let Stage::Spilling(spilling) = &mut self.stage {
+            rows.batch = spilling.group_by_key(rows.input, rows.batch).map_err(|error| named(&self.name, error))?;
             let mut out = Emitter::in_time(&mut self.links, flow);
             let fetched = guarded(|| spilling.fetch(rows.input, &rows.batch, &mut out));
             let ready = fetched.map_err(|error| if out.failed_below { error } else { named(&self.name, error) })?;

@@ -29,6 +29,7 @@ use weir_types::snapshot::Barrier;
 use crate::element::{Batch, Element, Watermark};
 use crate::runtime::channel::ChannelReceiver;
 use coalescer::Coalescer;
+pub(crate) use coalescer::have_same_types;
 use readiness::Readiness;
 
 /// A barrier that has arrived on every input, and with which a subtask's snapshot begins. Only input gates and sources

@@ -4,6 +4,7 @@ mod correlate;
 mod database;
 pub(crate) mod dead_letters;
 mod key_images;
+mod multisets;
 mod pattern;
 pub(crate) mod phases;
 mod placed;
@@ -40,6 +41,7 @@ pub(crate) fn build(mut nodes: Vec<Node>, name: String, options: JobOptions) -> 
     simplify_calcs(&mut nodes)?;
     nodes.iter().try_for_each(watermarks::check)?;
     prune_windows(&mut nodes);
+    multisets::count_in_aggregates(&mut nodes);
     let mut scans = BTreeMap::new();
     for index in 0..nodes.len() {
         if matches!(nodes[index].kind, NodeKind::Source(_)) {

@@ -32,7 +32,7 @@ pub(super) fn aggregate_function(function: AggregateFunction) -> String {
         AggregateFunction::VarSamp => "VarSamp".into(),
         AggregateFunction::FirstValue => "FirstValue".into(),
         AggregateFunction::LastValue => "LastValue".into(),
-        AggregateFunction::ArrayAgg => "ArrayAgg".into(),
+        AggregateFunction::ArrayAgg | AggregateFunction::Collect => "ArrayAgg".into(),
         AggregateFunction::User(id) => format!("User({})", id.0),
         AggregateFunction::Positional(Positional::PercentRank) => "Positional(PercentRank)".into(),
         AggregateFunction::Positional(Positional::CumeDist) => "Positional(CumeDist)".into(),

@@ -303,7 +303,7 @@ fn options_of_flags_win_over_the_script_and_the_script_over_defaults() {
     };
     let script = format!(
         "{TABLES} SET 'parallelism.default' = '2'; SET execution.checkpointing.interval = 30 s;
-        SET 'table.exec.mini-batch.enabled' = 'true'; {COUNT}"
+        SET 'pipeline.object-reuse' = 'true'; {COUNT}"
     );
     let planned = plan(&script, &context).unwrap();
     let graph = planned.graph.unwrap();
@@ -312,7 +312,7 @@ fn options_of_flags_win_over_the_script_and_the_script_over_defaults() {
     assert_eq!(graph.options.checkpoint_interval_ms, Some(7_000));
     assert_eq!(graph.name, "from a flag");
     assert_eq!(planned.claim_mode, ClaimMode::NoClaim);
-    assert_eq!(planned.warnings, ["option 'table.exec.mini-batch.enabled' has no effect in Weir and is ignored"]);
+    assert_eq!(planned.warnings, ["option 'pipeline.object-reuse' has no effect in Weir and is ignored"]);
 }
 
 #[test]

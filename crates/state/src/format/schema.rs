@@ -3,6 +3,7 @@
 //! The two can then be compared before any state is restored. Columns are matched by id, as in a restore.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, TimeUnit};
 use weir_types::Result;
@@ -13,7 +14,7 @@ use weir_types::graph::{
 };
 use weir_types::ids::OperatorUid;
 use weir_types::listing::FILES_TABLE;
-use weir_types::restore::{StateColumn, StateTable};
+use weir_types::restore::{COPIES_COLUMN, StateColumn, StateTable};
 use weir_types::snapshot::OperatorSnapshot;
 
 use crate::format::columns::{self, Role, state_field};
@@ -69,11 +70,20 @@ pub fn kept_tables(graph: &JobGraph, describe: &dyn Fn(&DataType) -> String) -> 
     let mut tables = BTreeMap::new();
     for operator in &graph.operators {
         let (Some(uid), Some(kept)) = (&operator.uid, operator_tables(graph, operator)) else { continue };
-        let kept = kept.into_iter();
-        let kept = kept.map(|(table, schema)| StateTable { table, columns: state_columns(&schema, describe) });
+        let kept = kept.into_iter().map(|(table, schema)| {
+            let copies = counts_copies(operator, &table).then(|| Arc::new(copies_field(COPIES_COLUMN)));
+            let schema = Schema::new(Vec::from_iter(schema.fields().iter().cloned().chain(copies)));
+            StateTable { table, columns: state_columns(&schema, describe) }
+        });
         tables.insert(uid.clone(), kept.collect());
     }
     tables
+}
+
+fn counts_copies(operator: &Operator, table: &str) -> bool {
+    let OperatorSpec::GroupAggregate(group) = &operator.spec else { return false };
+    let call = table.strip_prefix("list").and_then(|index| group.aggregates.get(index.parse::<usize>().ok()?));
+    call.is_some_and(|call| call.function == AggregateFunction::Collect)
 }
 
 /// Returns the names and schemas of an operator's state tables, or `None` if it has no keyed state.
@@ -248,6 +258,11 @@ pub fn deleted_field() -> Field {
     state_field("deleted", Role::Value, "is_deleted", DataType::Boolean, false)
 }
 
+/// Returns the column [`COPIES_COLUMN`].
+pub fn copies_field(name: &str) -> Field {
+    state_field(COPIES_COLUMN, Role::Value, name, DataType::Int64, false)
+}
+
 /// The id of the column that holds the watermark at which a late row arrived at a temporal join.
 const PASSED: &str = "passed";
 
@@ -258,7 +273,7 @@ pub fn passed_field() -> Field {
 
 /// Returns whether a column is optional, so that state is compatible with or without it.
 pub fn is_optional(field: &Field) -> bool {
-    [WRITTEN, PASSED].contains(&columns::id(field))
+    [WRITTEN, PASSED, COPIES_COLUMN].contains(&columns::id(field))
 }
 
 /// Returns the column that counts a row's matches in the other join input.
@@ -352,7 +367,7 @@ fn call_columns(
             ("squares", "_squares", DataType::Decimal128(38, 0)),
         ],
         _ if is_list(function, retracting) => Vec::new(),
-        AggregateFunction::Positional(_) => Vec::new(),
+        AggregateFunction::Positional(_) | AggregateFunction::Collect => Vec::new(),
         ArrayAgg => vec![("values", "", DataType::Binary)],
         AggregateFunction::User(_) if retracting.is_none() => vec![("accumulators", "", DataType::Binary)],
         Min | Max | FirstValue | LastValue if float => vec![("value", "", DataType::Float64)],
@@ -364,7 +379,7 @@ fn call_columns(
 /// Returns whether a call stores all its input values, one per state row.
 fn is_list(function: AggregateFunction, retracting: Option<bool>) -> bool {
     match function {
-        AggregateFunction::ArrayAgg => retracting.is_some(),
+        AggregateFunction::ArrayAgg | AggregateFunction::Collect => retracting.is_some(),
         // If the first or last value is retracted, the next one must be available.
         AggregateFunction::FirstValue | AggregateFunction::LastValue => retracting == Some(true),
         _ => false,
@@ -395,7 +410,12 @@ pub fn value_sets(calls: &[AggregateSpec], retracting: bool) -> Vec<(usize, Vec<
 /// Returns the columns of a table, except the key hash and optional columns.
 fn state_columns(schema: &Schema, describe: &dyn Fn(&DataType) -> String) -> Vec<StateColumn> {
     let mut keys = 0;
-    let fields = schema.fields().iter().filter(|field| columns::id(field) != HASH_COLUMN && !is_optional(field));
+    let is_needed = |field: &&Arc<Field>| match columns::id(field) {
+        // State can gain this column, but not lose it.
+        COPIES_COLUMN => true,
+        id => id != HASH_COLUMN && !is_optional(field),
+    };
+    let fields = schema.fields().iter().filter(is_needed);
     fields
         .map(|field| {
             // Snapshots without column ids name key columns `key.<name>`, and use the id as the name of other columns.

@@ -1,9 +1,11 @@
 //! The spilled part of some of an operator's tables, and the set of keys that have been loaded back into memory.
 //!
 //! Invariant: if a hash is resident, the operator has its complete state, and its entries in the runs are obsolete. For
-//! any other hash, the operator has no rows, with two exceptions: rows that are only [appended](Layout::appends) to
-//! those in the runs, and the last rows of a key that was [split](SpilledTables::split_key) during a restore.
+//! any other hash, the operator has no rows, with these exceptions: rows that are only [appended](Layout::appends) to
+//! those in the runs, rows that [wait](Layout::defers) for the watermark, and the last rows of a key that was
+//! [split](SpilledTables::split_key) during a restore.
 
+mod appended;
 mod load;
 
 use std::ops::Range;
@@ -23,6 +25,7 @@ use super::rows::Table;
 use super::run::{Expected, Run, RunWriter, Stamp};
 use crate::tables::changes::Since;
 use crate::tables::memory::Memory;
+use appended::AppendedKeys;
 use load::KeyReader;
 pub use load::{Loaded, key_too_large};
 
@@ -39,6 +42,9 @@ pub struct Layout {
     pub table: Option<&'static str>,
     /// Whether the operator appends rows to a key without loading its existing rows.
     pub appends: bool,
+    /// Whether the operator receives rows without their keys, which are loaded only when a row is due. See
+    /// [`SpilledTables::defer`].
+    pub defers: bool,
     /// The time after eviction at which rows expire, unless their key has a timer.
     pub lifetime_ms: Option<u64>,
 }
@@ -65,6 +71,7 @@ pub struct SpilledTables {
     /// The runs, oldest first.
     runs: Vec<Run>,
     resident: HashSet<u64>,
+    appended: AppendedKeys,
     /// The resident hashes that have entries in the runs. `replaced_bytes` is the size of those entries.
     replaced: Vec<u64>,
     replaced_bytes: u64,
@@ -107,6 +114,7 @@ impl SpilledTables {
             tables: Vec::new(),
             runs: Vec::new(),
             resident: HashSet::new(),
+            appended: AppendedKeys::default(),
             replaced: Vec::new(),
             replaced_bytes: 0,
             split: HashSet::new(),
@@ -160,7 +168,7 @@ impl SpilledTables {
 
     /// Returns the memory used to track resident keys, which is freed when the operator's state is evicted.
     pub fn resident_bytes(&self) -> usize {
-        self.resident.allocation_size() + self.replaced.capacity() * size_of::<u64>()
+        self.resident.allocation_size() + self.appended.bytes() + self.replaced.capacity() * size_of::<u64>()
     }
 
     /// Returns whether over half of the data in the runs is obsolete.
@@ -180,6 +188,7 @@ impl SpilledTables {
     /// `IO`, `RESOURCE_EXHAUSTED`. The evicted state is lost in that case.
     pub fn evict(&mut self, evicted: &mut Evicted, limits: Limits) -> Result<()> {
         self.resident = HashSet::new();
+        self.appended = AppendedKeys::default();
         let mut replaced = std::mem::take(&mut self.replaced);
         replaced.sort_unstable();
         replaced.dedup();

@@ -5,6 +5,7 @@
 //! The space of removed values is reclaimed by moving the remaining values out of the emptiest chunks. Dead space is
 //! thereby limited to one fifth of the total, or to one byte per slot.
 
+use std::hint::black_box;
 use std::sync::Arc;
 
 use weir_types::{Code, Error, Result};
@@ -78,6 +79,13 @@ impl Arena {
             return &[];
         }
         place.of(self.chunks[place.chunk as usize].values())
+    }
+
+    /// Loads the locations of `slots` into the CPU cache, and then both ends of their values.
+    pub(crate) fn prefetch(&self, slots: &[u32]) {
+        black_box(slots.iter().fold(0, |all, &slot| all | self.places.get(slot).len));
+        let ends = |value: &[u8]| value.first().unwrap_or(&0) | value.last().unwrap_or(&0);
+        black_box(slots.iter().fold(0, |all, &slot| all | ends(self.get(slot))));
     }
 
     /// Returns the length of the value in `slot`.

@@ -94,6 +94,9 @@ pub enum AggregateFunction {
     LastValue,
     /// An array of all values, including nulls. Null if there are no rows.
     ArrayAgg,
+    /// A map from each value to its count. Only valid in a group aggregate, without `DISTINCT`, and for values that are
+    /// not null. It can take over the state of `ArrayAgg`, but not the reverse.
+    Collect,
     /// A function of row positions. Only valid in an `OVER` aggregation with updating results.
     Positional(Positional),
     /// A user-defined function, whose argument is a row of its arguments. Only valid in a group aggregate, and in an
@@ -117,7 +120,7 @@ pub enum Positional {
 }
 
 impl AggregateFunction {
-    /// All functions except the positional and the user-defined ones.
+    /// The built-in functions that every kind of aggregation supports.
     pub const ALL: [Self; 12] = [
         Self::Count,
         Self::Sum,
@@ -148,6 +151,7 @@ impl AggregateFunction {
             Self::FirstValue => "FIRST_VALUE",
             Self::LastValue => "LAST_VALUE",
             Self::ArrayAgg => "ARRAY_AGG",
+            Self::Collect => "COLLECT",
             Self::Positional(Positional::PercentRank) => "PERCENT_RANK",
             Self::Positional(Positional::CumeDist) => "CUME_DIST",
             Self::Positional(Positional::Ntile(_)) => "NTILE",

@@ -43,7 +43,7 @@ pub use each::{LookupJoinSpec, UnnestSpec};
 pub use error_handling::ErrorTable;
 pub use former_steps::FormerStep;
 pub use join::{JoinInput, JoinKind, JoinSpec, TimeBounds};
-pub use options::{CHECKPOINTS_RETAINED_MAX, CheckpointRetention, JobOptions, TableRows, join_side};
+pub use options::{CHECKPOINTS_RETAINED_MAX, CheckpointRetention, JobOptions, MiniBatching, TableRows, join_side};
 pub use over::{Frame, OverMode, OverSpec};
 pub use pattern::{PatternCondition, PatternSpec, PatternValue, PatternVariable, SkipTo, ValueOf};
 pub use phases::Phases;
@@ -117,6 +117,18 @@ pub enum OperatorSpec {
 }
 
 impl OperatorSpec {
+    /// Returns whether the operator's results depend on the processing time at which it receives a row.
+    pub fn uses_clock(&self) -> bool {
+        match self {
+            Self::WindowAggregate(window) => window.time_column.is_none(),
+            Self::Pattern(pattern) => pattern.time.is_none() && pattern.within_ms.is_some(),
+            Self::Over(over) => {
+                matches!((&over.mode, &over.frame), (OverMode::ProcessingTime, Frame::Range { preceding: Some(_) }))
+            }
+            _ => false,
+        }
+    }
+
     /// Returns the operator's number of inputs.
     pub fn inputs(&self) -> usize {
         match self {

@@ -111,7 +111,45 @@ const TABLE_ROWS: &str = "$rows.";
 /// The key in [`JobOptions::other`] that enables unaligned checkpoints. Its value is the alignment timeout in ms.
 const UNALIGNED_AFTER_MS: &str = "$unaligned-after-ms";
 
+/// The key in [`JobOptions::other`] for [`MiniBatching`]. Its value is `off`, or the latency and the rows.
+const MINI_BATCH: &str = "$mini-batch";
+
+/// The way in which aggregations and ranks collect their input, in order to emit fewer updates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MiniBatching {
+    /// During a backlog, and if all output is committed at checkpoints.
+    Automatic,
+    /// Never.
+    Disabled,
+    /// Always, until one of the limits is reached.
+    Fixed {
+        /// The longest wait of a row.
+        latency_ms: u64,
+        /// The size of a full mini-batch.
+        rows: usize,
+    },
+}
+
 impl JobOptions {
+    /// Returns the job's use of mini-batches.
+    pub fn mini_batching(&self) -> MiniBatching {
+        let Some(value) = self.other.get(MINI_BATCH) else { return MiniBatching::Automatic };
+        let limits =
+            value.split_once(' ').and_then(|(latency_ms, rows)| latency_ms.parse().ok().zip(rows.parse().ok()));
+        limits.map_or(MiniBatching::Disabled, |(latency_ms, rows)| MiniBatching::Fixed { latency_ms, rows })
+    }
+
+    /// Sets the job's use of mini-batches.
+    pub fn set_mini_batching(&mut self, batching: MiniBatching) {
+        match batching {
+            MiniBatching::Automatic => self.other.remove(MINI_BATCH),
+            MiniBatching::Disabled => self.other.insert(MINI_BATCH.to_owned(), "off".to_owned()),
+            MiniBatching::Fixed { latency_ms, rows } => {
+                self.other.insert(MINI_BATCH.to_owned(), format!("{latency_ms} {rows}"))
+            }
+        };
+    }
+
     /// Returns the time after which the barriers of a checkpoint overtake rows, or `None` if they never do.
     pub fn unaligned_after_ms(&self) -> Option<u64> {
         self.other.get(UNALIGNED_AFTER_MS)?.parse().ok()

@@ -74,6 +74,7 @@ choices! {
     Barriers { Aligned: 1, Unaligned: 1, }
     Checkpoints { Incremental: 3, Full: 1, }
     Memory { Default: 1, Spilling: 1, }
+    MiniBatches { Automatic: 3, Fixed: 1, }
     Ttl { None: 3, Week: 1, Month: 0, }
     Restarts { Unlimited: 5, One: 1, }
     Watermarks {
@@ -151,6 +152,7 @@ setup! {
     bad_input: BadInput,
     bad_output: BadOutput,
     materialized: Materialized,
+    mini_batches: MiniBatches,
 }
 
 impl Setup {
@@ -180,7 +182,7 @@ impl Setup {
             _ => is_default(&self.part_files),
         };
         let settings = (self.interval, self.barriers, self.checkpoints, self.memory, self.ttl, self.restarts);
-        let has_defaults = is_default(&settings) && is_default(&(self.watermarks, self.bad_input));
+        let has_defaults = is_default(&settings) && is_default(&(self.watermarks, self.bad_input, self.mini_batches));
         let settings_fit = self.settings == Settings::Custom || has_defaults;
         let can_grow = self.source == Source::Kafka && self.layout == Layout::UnevenPartitions;
         let time_fits = (self.partitions == Partitions::Fixed || can_grow)

@@ -6,8 +6,8 @@ use crate::model::data::WATERMARK_DELAY;
 use crate::model::job::Job;
 use crate::model::query::{Dialect, views};
 use crate::model::setup::{
-    Aggregates, BadInput, Barriers, Checkpoints, Function, Interval, Materialized, Restarts, Setup, SinkMode, Ttl,
-    Watermarks,
+    Aggregates, BadInput, Barriers, Checkpoints, Function, Interval, Materialized, MiniBatches, Restarts, Setup,
+    SinkMode, Ttl, Watermarks,
 };
 
 /// The stream that receives dead letters.
@@ -109,6 +109,9 @@ fn settings(setup: &Setup) -> Vec<String> {
         (setup.interval == Interval::Short, "execution.checkpointing.interval", "300 ms"),
         (setup.barriers == Barriers::Unaligned, "execution.checkpointing.unaligned.enabled", "true"),
         (setup.checkpoints == Checkpoints::Full, "execution.checkpointing.incremental", "false"),
+        (setup.mini_batches == MiniBatches::Fixed, "table.exec.mini-batch.enabled", "true"),
+        (setup.mini_batches == MiniBatches::Fixed, "table.exec.mini-batch.allow-latency", "2 s"),
+        (setup.mini_batches == MiniBatches::Fixed, "table.exec.mini-batch.size", "5000"),
         (setup.ttl == Ttl::Week, "table.exec.state.ttl", "7 d"),
         (setup.ttl == Ttl::Month, "table.exec.state.ttl", "30 d"),
         (setup.watermarks == Watermarks::IdleTimeout, "table.exec.source.idle-timeout", "500 ms"),

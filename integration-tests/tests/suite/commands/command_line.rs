@@ -106,8 +106,8 @@ fn run_and_explain_show_warnings_and_errors_can_be_json() {
             format!("SET {option}; CREATE TABLE b (n INT) WITH ('connector' = 'blackhole'); INSERT INTO b VALUES (1);");
         cluster.write("option.sql", &text)
     };
-    let tuned = script("'table.exec.mini-batch.enabled' = 'true'");
-    let warning = "option 'table.exec.mini-batch.enabled' has no effect in Weir and is ignored";
+    let tuned = script("'pipeline.object-reuse' = 'true'");
+    let warning = "option 'pipeline.object-reuse' has no effect in Weir and is ignored";
     for command in ["run", "explain"] {
         assert_eq!(cluster.weir(&[command, &tuned]).stderr, format!("warning: {warning}\n"), "{command}");
         assert_eq!(cluster.weir_json(&[command, &tuned])["warnings"], json!([warning]), "{command}");

@@ -181,7 +181,7 @@ fn every_aggregate_function_survives_the_wire() {
     use weir_types::graph::Positional::{CumeDist, NthValue, Ntile, PercentRank};
     let seven = 7.try_into().unwrap();
     let positional = [PercentRank, CumeDist, Ntile(seven), NthValue(seven)].map(AggregateFunction::Positional);
-    for function in AggregateFunction::ALL.into_iter().chain(positional) {
+    for function in AggregateFunction::ALL.into_iter().chain([AggregateFunction::Collect]).chain(positional) {
         let spec = AggregateSpec { function, argument: None, distinct: false, filter: Some(3) };
         assert_eq!(AggregateSpec::try_from(pb::Aggregate::from(&spec)).unwrap(), spec);
     }

@@ -190,6 +190,10 @@ impl Accumulator {
             (Self::Float(pages), Data::Floats(floats), _) => each(pages, floats, rows, slots, fold.of_floats()?),
             (Self::Wide(pages), Data::Wides(wides), _) => each(pages, wides, rows, slots, fold.of_wides()?),
             (Self::Bytes { values, heap }, Data::Bytes(bytes), _) => {
+                // Loading the old values first lets their cache misses overlap.
+                std::hint::black_box(slots.iter().fold(0, |all, &slot| {
+                    all | values.get(slot).as_ref().and_then(|value| value.first()).unwrap_or(&0)
+                }));
                 for_each(rows, slots, |row, slot| offer(values, heap, slot, bytes.value(row), fold.function));
             }
             (Self::WordMean(pages), Data::Words(words), Sum | Avg) => {
@@ -217,7 +221,7 @@ impl Accumulator {
             }),
             (Self::Rows(lists), _, _) => {
                 let mut rows = rows.iter().zip(slots);
-                return rows.try_for_each(|(&row, &slot)| lists.push(values, row as usize, slot));
+                return rows.try_for_each(|(&row, &slot)| lists.add(fold.function, values, row as usize, slot));
             }
             _ => return Err(mismatch()),
         }
@@ -298,9 +302,9 @@ impl Accumulator {
             (Self::Rows(lists), _) => {
                 for (&row, &slot) in rows.iter().zip(slots) {
                     if retracted[row as usize] {
-                        lists.remove(values, row as usize, slot);
+                        lists.retract(fold.function, values, row as usize, slot);
                     } else {
-                        lists.push(values, row as usize, slot)?;
+                        lists.add(fold.function, values, row as usize, slot)?;
                     }
                 }
             }

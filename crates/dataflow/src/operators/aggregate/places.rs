@@ -70,6 +70,12 @@ impl Places {
         }
     }
 
+    /// Returns the slot of the group's newest value that equals `value`.
+    pub(super) fn find(&self, group: u32, value: Element<'_>, equal: impl Fn(u32) -> bool) -> Option<u32> {
+        let hash = self.hash(group, value);
+        self.last.find(hash, |(other, last)| *other == hash && equal(*last)).map(|(_, last)| *last)
+    }
+
     /// Removes the oldest value of the group that equals `value`, and returns its slot.
     pub(super) fn take(&mut self, group: u32, value: Element<'_>, equal: impl Fn(u32) -> bool) -> Option<u32> {
         let hash = self.hash(group, value);

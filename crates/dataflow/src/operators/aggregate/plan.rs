@@ -1,6 +1,7 @@
 //! Keys and aggregate calls, checked against their schemas and resolved to accumulators.
 
 use arrow::datatypes::{DataType, Field, Schema};
+use weir_functions::multiset_type;
 use weir_state::values::Form;
 use weir_types::function::aggregate_state_fields;
 use weir_types::graph::{AggregateFunction, AggregateSpec};
@@ -13,7 +14,7 @@ use super::names::{Names, is_given};
 const MASK_BITS: usize = 64;
 
 /// One aggregate call.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Call {
     pub(crate) fold: Fold,
     pub(crate) kind: Kind,
@@ -42,7 +43,7 @@ impl Call {
 
 /// The distinct values of one column, shared by calls that may have different filters. DISTINCT calls use a set, and so
 /// do MIN and MAX over input with retractions.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ValueSet {
     /// Index into [`Plan::arguments`].
     pub(crate) argument: usize,
@@ -56,7 +57,7 @@ pub(crate) struct ValueSet {
 }
 
 /// The resolved keys and calls of an aggregate. Calls refer to input columns through `arguments` and `filters`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) keys: Vec<usize>,
     pub(crate) key_fields: Vec<Field>,
@@ -274,6 +275,7 @@ fn resolve(function: AggregateFunction, argument: Option<&DataType>, retracting:
     let summed = if retracting { Kind::Mean(form) } else { Kind::Value(form) };
     let number = matches!(argument, Int8 | Int16 | Int32 | Int64 | Float32 | Float64 | Decimal128(_, _));
     let unsigned = argument.is_unsigned_integer();
+    let array = || DataType::List(Field::new("element", argument.clone(), true).into());
     // Nested types have no ordering, even if their elements do.
     let ordered = !unsigned && !argument.is_nested() && *argument != DataType::Null;
     match (function, argument) {
@@ -291,9 +293,9 @@ fn resolve(function: AggregateFunction, argument: Option<&DataType>, retracting:
             let kind = if retracting { Kind::List(form) } else { Kind::Value(form) };
             Ok((kind, argument.clone()))
         }
-        (ArrayAgg, _) if *argument != DataType::Null => {
-            let element = Field::new("element", argument.clone(), true);
-            Ok((Kind::List(form), DataType::List(element.into())))
+        (ArrayAgg, _) if *argument != DataType::Null => Ok((Kind::List(form), array())),
+        (AggregateFunction::Collect, _) if *argument != DataType::Null => {
+            Ok((Kind::Rows(form), multiset_type(&array()).unwrap_or(DataType::Null)))
         }
         _ => Err(Error::new(Code::Unsupported, format!("{function:?} over {argument} is not supported"))
             .with_hint("Cast the argument to a number, a string, a date or a timestamp.")),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, ListArray};
+use arrow::array::{ArrayRef, ListArray};
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::compute::concat;
 use arrow::datatypes::{DataType, FieldRef};
@@ -17,6 +17,7 @@ use weir_types::{Error, Result};
 use super::accumulator::{Accumulator, Mean, OVERFLOW};
 use super::list::{self, List};
 use super::plan::Call;
+use super::rows::Rows;
 use super::table::GroupTable;
 use super::variance::{Moments, Sums};
 
@@ -195,9 +196,12 @@ pub(crate) fn aggregate_column(parts: &[TableSlice<'_>], index: usize, call: &Ca
         }
         Some(Accumulator::Rows(rows)) => {
             let function = call.fold.function;
-            if let (AggregateFunction::ArrayAgg, DataType::List(element), true) = (function, output, rows.has_arrays())
-            {
-                return arrays(parts, index, element);
+            match (function, output, parts) {
+                (AggregateFunction::ArrayAgg, DataType::List(element), [part]) => {
+                    return arrays(rows, part.slots, element);
+                }
+                (AggregateFunction::Collect, _, [part]) => return rows.multisets(part.slots.iter(), output),
+                _ => {}
             }
             let lists = parts.iter().flat_map(|part| {
                 let rows = match &part.table.accumulators[index] {
@@ -212,19 +216,15 @@ pub(crate) fn aggregate_column(parts: &[TableSlice<'_>], index: usize, call: &Ca
     }
 }
 
-/// Builds an `ARRAY_AGG` column when some of the lists have cached arrays.
-fn arrays(parts: &[TableSlice<'_>], index: usize, element: &FieldRef) -> Result<ArrayRef> {
-    let mut arrays = Vec::new();
-    for part in parts {
-        let Accumulator::Rows(rows) = &part.table.accumulators[index] else { continue };
-        for slot in part.slots.iter() {
-            arrays.push(rows.array(slot, element.data_type())?);
-        }
+/// Builds an `ARRAY_AGG` column from lists with a state row per value.
+fn arrays(rows: &Rows, groups: Slots<'_>, element: &FieldRef) -> Result<ArrayRef> {
+    let (arrays, lengths) = rows.arrays(groups.iter(), element.data_type())?;
+    if arrays.is_empty() {
+        return Ok(Arc::new(ListArray::new_null(FieldRef::clone(element), 0)));
     }
     let failed =
         |error: ArrowError| Error::internal("could not build a column from lists").with_detail(error.to_string());
-    let lengths = arrays.iter().map(|array| array.len());
-    let nulls = NullBuffer::from_iter(lengths.clone().map(|length| length > 0));
+    let nulls = NullBuffer::from_iter(lengths.iter().map(|length| *length > 0));
     let offsets = OffsetBuffer::from_lengths(lengths);
     let values = concat(&arrays.iter().map(AsRef::as_ref).collect::<Vec<_>>()).map_err(failed)?;
     let lists = ListArray::try_new(FieldRef::clone(element), offsets, values, Some(nulls)).map_err(failed)?;

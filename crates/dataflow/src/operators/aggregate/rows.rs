@@ -2,14 +2,19 @@
 //! sequence number.
 //!
 //! Updating aggregates use this for `ARRAY_AGG`, and for `FIRST_VALUE` and `LAST_VALUE` over input with retractions. A
-//! checkpoint then writes only the new values instead of the whole lists.
+//! checkpoint then writes only the new values instead of the whole lists. `COLLECT` stores each value once ([`copies`]).
+
+mod copies;
+
+use std::ops::Range;
 
 use arrow::array::ArrayRef;
 use arrow::datatypes::DataType;
 use weir_state::Since;
 use weir_state::keys::KeyTable;
 use weir_state::memory::Memory;
-use weir_state::rows::{FrozenRows, RowTable};
+use weir_state::pages::Pages;
+use weir_state::rows::{FrozenRows, PackedRow, RowTable};
 use weir_state::values::{Form, Values};
 use weir_types::Result;
 use weir_types::graph::AggregateFunction;
@@ -21,6 +26,8 @@ use super::places::Places;
 
 /// The maximum number of values scanned to find a retracted value. Beyond this, the list is indexed in [`Places`].
 const SEARCHED_MAX: usize = 32;
+/// The number of values whose cache misses overlap.
+const PREFETCHED_ROWS: usize = 256;
 
 /// The lists of one aggregate call, stored as one state row per value.
 #[derive(Debug)]
@@ -37,6 +44,8 @@ pub(crate) struct Rows {
     grown: Grown,
     /// The slots of restored values that are not yet linked into a list.
     restored: Vec<u32>,
+    /// For `COLLECT`, the number of occurrences of the value in each slot.
+    copies: Pages<i64>,
 }
 
 /// The overhead of each value in a column, in bytes.
@@ -50,22 +59,50 @@ impl Rows {
         let places = Places::default();
         let bytes = Vec::new();
         let gone = Vec::new();
-        Self { form, rows, lists, places, bytes, gone, grown: Grown::default(), restored: Vec::new() }
+        Self {
+            form,
+            rows,
+            lists,
+            places,
+            bytes,
+            gone,
+            grown: Grown::default(),
+            restored: Vec::new(),
+            copies: Pages::new(),
+        }
     }
 
-    /// Appends a value to its group's list.
-    pub(super) fn push(&mut self, values: &Values, row: usize, group: u32) -> Result<()> {
+    /// Adds a value to the state of a call of `function`.
+    pub(super) fn add(&mut self, function: AggregateFunction, values: &Values, row: usize, group: u32) -> Result<()> {
+        if function == AggregateFunction::Collect {
+            self.add_copy(values, row, group)
+        } else {
+            self.push(values, row, group).map(drop)
+        }
+    }
+
+    /// Removes a value from the state of a call of `function`.
+    pub(super) fn retract(&mut self, function: AggregateFunction, values: &Values, row: usize, group: u32) {
+        if function == AggregateFunction::Collect {
+            self.remove_copy(values, row, group)
+        } else {
+            self.remove(values, row, group)
+        }
+    }
+
+    /// Appends a value to its group's list, and returns its slot.
+    fn push(&mut self, values: &Values, row: usize, group: u32) -> Result<u32> {
         let slot = self.rows.insert(group, std::slice::from_ref(values), row)?;
         self.link(group, slot);
-        self.grown.push(group, slot);
+        self.grown.push(group, slot, || self.rows.number(slot));
         if self.places.know(group) {
             self.note_place(group, slot);
         }
-        Ok(())
+        Ok(slot)
     }
 
     /// Removes the first value of the group that equals the value at `row`, if any.
-    pub(super) fn remove(&mut self, values: &Values, row: usize, group: u32) {
+    fn remove(&mut self, values: &Values, row: usize, group: u32) {
         let value = Element::at(values, row);
         if !self.places.know(group) {
             let (found, is_long) = self.search(group, value);
@@ -73,9 +110,7 @@ impl Rows {
                 found.into_iter().for_each(|slot| self.take_out(group, slot));
                 return;
             }
-            self.places.begin(group);
-            let slots: Vec<u32> = self.lists.of(group).collect();
-            slots.into_iter().for_each(|slot| self.note_place(group, slot));
+            self.index(group);
         }
         let equal = same(&self.rows, self.form, group, value);
         if let Some(slot) = self.places.take(group, value, equal) {
@@ -84,6 +119,12 @@ impl Rows {
                 self.places.end(group);
             }
         }
+    }
+
+    fn index(&mut self, group: u32) {
+        self.places.begin(group);
+        let slots: Vec<u32> = self.lists.of(group).collect();
+        slots.into_iter().for_each(|slot| self.note_place(group, slot));
     }
 
     /// Scans the start of a group's list for `value`. Returns its slot, if found, and whether unscanned values remain.
@@ -108,7 +149,7 @@ impl Rows {
     }
 
     fn take_out(&mut self, group: u32, slot: u32) {
-        self.grown.forget(group);
+        self.grown.remove(group, || self.rows.number(slot));
         self.lists.remove(group, slot);
         self.bytes[group as usize] -= self.rows.row_bytes(slot) + CELL_BYTES;
         self.gone.push(slot);
@@ -159,28 +200,49 @@ impl Rows {
     /// Builds or extends a group's cached array if its list is long.
     pub(super) fn renew(&mut self, group: u32, data_type: &DataType) -> Result<()> {
         if self.group_bytes(group) < LONG_BYTES {
+            self.grown.forget(group);
             return Ok(());
         }
         let mut grown = std::mem::take(&mut self.grown);
-        let renewed = grown.renew(group, |slots| match slots {
-            Some(slots) => column(self.form, data_type, slots.iter().map(|&slot| self.element(slot))),
-            None => column(self.form, data_type, self.list(group, AggregateFunction::ArrayAgg)),
-        });
+        let all = || self.lists.of(group).map(|slot| (self.rows.number(slot), slot)).collect();
+        let renewed = grown.renew(group, all, |slots| self.column_of(slots, data_type));
         self.grown = grown;
         renewed
     }
 
-    /// Returns whether any group has a cached array.
-    pub(super) fn has_arrays(&self) -> bool {
-        !self.grown.is_empty()
+    fn column_of(&self, slots: &[u32], data_type: &DataType) -> Result<ArrayRef> {
+        let mut elements = Vec::with_capacity(slots.len());
+        for slots in slots.chunks(PREFETCHED_ROWS) {
+            PackedRow::prefetch(slots.iter().map(|&slot| self.rows.get(slot)));
+            elements.extend(slots.iter().map(|&slot| self.element(slot)));
+        }
+        column(self.form, data_type, elements.into_iter())
     }
 
-    /// Returns the values of a group as an array.
-    pub(super) fn array(&self, group: u32, data_type: &DataType) -> Result<ArrayRef> {
-        match self.grown.get(group) {
-            Some(values) => Ok(ArrayRef::clone(values)),
-            None => column(self.form, data_type, self.list(group, AggregateFunction::ArrayAgg)),
+    /// Returns the values of some groups as consecutive arrays, and the number of values of each.
+    pub(super) fn arrays(
+        &self,
+        groups: impl Iterator<Item = u32>,
+        data_type: &DataType,
+    ) -> Result<(Vec<ArrayRef>, Vec<usize>)> {
+        let mut slots = Vec::new();
+        let mut parts = Vec::new();
+        for group in groups {
+            let start = slots.len();
+            let cached = self.grown.get(group);
+            if cached.is_none() {
+                slots.extend(self.lists.of(group));
+            }
+            parts.push((cached, start..slots.len()));
         }
+        let built = self.column_of(&slots, data_type)?;
+        let lengths = parts.iter().map(|(cached, range)| cached.map_or(range.len(), |array| array.len())).collect();
+        let runs = parts.chunk_by(|(one, _), (other, _)| one.is_none() && other.is_none());
+        let array = |run: &[(Option<&ArrayRef>, Range<usize>)]| {
+            let (cached, first) = &run[0];
+            cached.map_or_else(|| built.slice(first.start, run[run.len() - 1].1.end - first.start), ArrayRef::clone)
+        };
+        Ok((runs.map(array).collect(), lengths))
     }
 
     /// Performs the synchronous part of a snapshot.
@@ -206,7 +268,7 @@ impl Rows {
     /// Returns the memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         let sizes = self.bytes.len() * size_of::<usize>();
-        self.rows.bytes() + self.lists.bytes() + self.places.bytes() + sizes + self.grown.bytes()
+        self.rows.bytes() + self.lists.bytes() + self.places.bytes() + sizes + self.grown.bytes() + self.copies.bytes()
     }
 }
 
@@ -257,21 +319,25 @@ mod tests {
         let data_type = DataType::Int64;
         let values =
             |from: i64| Values::new(&(Arc::new(Int64Array::from_iter_values(from..from + 10_000)) as ArrayRef));
-        let of = |rows: &Rows| rows.array(1, &data_type).unwrap().as_primitive::<Int64Type>().values().to_vec();
+        let of = |rows: &Rows| {
+            rows.arrays([1].into_iter(), &data_type).unwrap().0[0].as_primitive::<Int64Type>().values().to_vec()
+        };
         for from in [0, 10_000, 20_000] {
             let some = values(from).unwrap();
-            (0..10_000).for_each(|row| rows.push(&some, row, 1).unwrap());
+            (0..10_000).try_for_each(|row| rows.push(&some, row, 1).map(drop)).unwrap();
             assert!(of(&rows).into_iter().eq(0..from + 10_000), "not renewed yet");
             rows.renew(1, &data_type).unwrap();
-            assert!(rows.has_arrays() && of(&rows).into_iter().eq(0..from + 10_000));
+            assert!(rows.grown.get(1).is_some() && of(&rows).into_iter().eq(0..from + 10_000));
         }
-        let bytes = rows.bytes();
+        rows.push(&values(-1).unwrap(), 0, 1).unwrap();
         rows.remove(&values(0).unwrap(), 7, 1);
-        assert!(!rows.has_arrays() && rows.bytes() < bytes);
+        rows.remove(&values(-1).unwrap(), 0, 1);
+        assert!(rows.grown.get(1).is_none());
         rows.renew(1, &data_type).unwrap();
+        assert!(rows.grown.get(1).is_some());
         assert!(of(&rows).into_iter().eq((0..30_000).filter(|value| *value != 7)));
         rows.reset(1);
-        assert!(!rows.has_arrays() && of(&rows).is_empty());
+        assert!(rows.grown.get(1).is_none() && of(&rows).is_empty());
     }
 
     proptest! {

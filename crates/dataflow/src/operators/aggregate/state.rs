@@ -11,7 +11,7 @@ use weir_state::keys::FrozenKeys;
 use weir_state::memory::Memory;
 use weir_state::pages::{Cell, FrozenPages, Pages};
 use weir_state::rows::RowFields;
-use weir_state::schema::is_optional;
+use weir_state::schema::{copies_field, is_optional};
 use weir_state::values::{Data, Form, Values};
 use weir_state::{FrozenTable, RestoredRows, Since};
 use weir_types::graph::AggregateFunction;
@@ -205,6 +205,13 @@ pub(crate) fn list_fields(plan: &Plan, call: &Call) -> RowFields {
         number: Some(state_field("number", Role::MapKey, &names.unique("row_number"), DataType::Int64, false)),
         values: vec![state_field("value", Role::Value, &call.state_name, data_type, true)],
     }
+}
+
+/// Returns the field that counts the occurrences of each value in the table of `list`.
+pub(crate) fn list_copies_field(list: &RowFields) -> Field {
+    let mut names = Names::new();
+    list.schema().fields().iter().for_each(|field| drop(names.unique(field.name())));
+    copies_field(&names.unique("copies"))
 }
 
 /// Returns the state fields of a set's distinct values, which follow the key fields.

@@ -46,7 +46,7 @@ use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_c
 use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 use crate::operators::aggregate::user::UserAggregate;
 use crate::operators::aggregate::views::Views;
-use crate::operators::portion::{Portion, Room, WIDE_BYTES};
+use crate::operators::portion::{OutputSlices, Portion, Room, WIDE_BYTES};
 use aging::Aging;
 use changes::{Changes, Touched, retracts};
 use closing::Closing;
@@ -84,6 +84,7 @@ pub struct GroupAggregate {
     /// One entry for each user-defined call.
     views: Vec<Views>,
     pending: Option<PendingRequests>,
+    output_slices: OutputSlices,
 }
 
 impl GroupAggregate {
@@ -125,6 +126,7 @@ impl GroupAggregate {
             restored: Vec::new(),
             user_calls: Vec::new(),
             pending: None,
+            output_slices: OutputSlices::default(),
             closing: window_end.map(|key| Closing::new(key, *emits_early, range)),
         })
     }
@@ -436,7 +438,7 @@ impl Operator for GroupAggregate {
     }
 
     fn finish_restore(&mut self, horizon: Horizon) -> Result<()> {
-        self.restore_order();
+        self.restore_order()?;
         let restored = std::mem::take(&mut self.restored);
         if self.table.wide_bytes() > 0 {
             self.widest = restored.iter().map(|&slot| self.table.group_bytes(slot)).fold(self.widest, usize::max);
@@ -484,8 +486,10 @@ impl Operator for GroupAggregate {
     }
 
     fn process_input(&mut self, _input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
-        self.process(batch, out)?;
-        self.resume_pending(out)
+        let mut sliced = std::mem::take(&mut self.output_slices);
+        self.process(batch, &mut sliced.before(out))?;
+        self.output_slices = sliced;
+        if self.output_slices.is_empty() { self.resume_pending(out) } else { Ok(Progress::More) }
     }
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
@@ -493,7 +497,7 @@ impl Operator for GroupAggregate {
     }
 
     fn resume(&mut self, out: &mut dyn Collector) -> Result<Progress> {
-        self.resume_pending(out)
+        if self.output_slices.is_empty() { self.resume_pending(out) } else { self.output_slices.emit_next(out) }
     }
 
     fn advance(&mut self, watermark: Watermark, out: &mut dyn Collector) -> Result<Progress> {
@@ -523,6 +527,10 @@ impl Operator for GroupAggregate {
 }
 
 impl Keyed for GroupAggregate {
+    fn accepts_reordered_keys(&self) -> bool {
+        true
+    }
+
     fn key_columns(&self, _input: usize) -> &[usize] {
         &self.plan.keys
     }

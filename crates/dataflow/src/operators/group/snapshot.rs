@@ -8,14 +8,15 @@
 //! - `distinct<i>` is used without retractions. It has `key_hash`, the keys, `value`, and `seen`, which has one bit per
 //!   filter.
 //! - `values<i>` is used with retractions. It has a `count<f>` column for each filter instead of `seen`.
-//! - `list<i>` has the values that call `i` collects, with a `number` that records their order of arrival.
+//! - `list<i>` has the values that call `i` collects, with a `number` that records their order of arrival. For
+//!   `COLLECT`, it has each value once, with its number of `copies`.
 //! - `views<i>` has the entries of the large views in the accumulators of the user-defined call `i`.
 
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
-use arrow::datatypes::{DataType, Field, Schema};
-use weir_state::columns::{Role, state_field};
+use arrow::array::{AsArray, RecordBatch};
+use arrow::datatypes::{DataType, Field, Int64Type, Schema};
+use weir_state::columns::{self, Role, state_field};
 use weir_state::expiry::written_field;
 use weir_state::file::HASH_COLUMN;
 use weir_state::frozen::{RowRef, Show, key_column, list, removed, word_cells, word_column};
@@ -25,7 +26,9 @@ use weir_state::pages::FrozenPages;
 use weir_state::schema::{GROUPS, view_fields};
 use weir_state::values::{Data, Values};
 use weir_state::{FrozenTable, RestoredRows, Since};
-use weir_types::Result;
+use weir_types::graph::AggregateFunction;
+use weir_types::restore::COPIES_COLUMN;
+use weir_types::{Code, Error, Result};
 
 use super::GroupAggregate;
 use crate::operator::Frozen;
@@ -33,7 +36,7 @@ use crate::operators::aggregate::accumulator::{Accumulator, Kind};
 use crate::operators::aggregate::plan::Plan;
 use crate::operators::aggregate::state::{
     Columns, RestoredValues, call_fields, check_rows, distinct_fields, freeze_calls, freeze_distinct, key_columns,
-    key_fields, list_fields, restored_keys, with_columns,
+    key_fields, list_copies_field, list_fields, restored_keys, with_columns,
 };
 use crate::operators::sorted::snapshot::written_ms;
 
@@ -77,7 +80,13 @@ impl GroupAggregate {
         for (index, (call, accumulator)) in self.plan.calls.iter().zip(&mut self.table.accumulators).enumerate() {
             if let Accumulator::Rows(rows) = accumulator {
                 let fields = list_fields(&self.plan, call);
-                tables.push(rows.freeze(since, memory).into_table(&list_name(index), keys[0].clone(), &fields)?);
+                let mut table = rows.freeze(since, memory).into_table(&list_name(index), keys[0].clone(), &fields)?;
+                if call.fold.function == AggregateFunction::Collect {
+                    let copies =
+                        word_cells(DataType::Int64, Arc::new(vec![rows.freeze_copies(memory)]), |copies| Some(*copies));
+                    table = table.with_column(list_copies_field(&fields), copies);
+                }
+                tables.push(table);
             }
         }
         for views in &self.views {
@@ -100,12 +109,17 @@ impl GroupAggregate {
     }
 
     /// Rebuilds the calls' lists from their restored values.
-    pub(super) fn restore_order(&mut self) {
-        for accumulator in &mut self.table.accumulators {
-            if let Accumulator::Rows(list) = accumulator {
-                list.put_in_order();
+    pub(super) fn restore_order(&mut self) -> Result<()> {
+        for (call, accumulator) in self.plan.calls.iter().zip(&mut self.table.accumulators) {
+            match accumulator {
+                Accumulator::Rows(list) if call.fold.function == AggregateFunction::Collect => {
+                    list.merge_restored_copies()
+                }
+                Accumulator::Rows(list) => list.put_in_order(),
+                _ => {}
             }
         }
+        self.table.record_removals()
     }
 
     /// Returns the names and schemas of the state tables, starting with the table of groups.
@@ -149,10 +163,23 @@ impl GroupAggregate {
         let slots = self.table.find_all(&input, &rows)?;
         let numbers = Values::new(batch.column(first))?;
         let values = Values::new(batch.column(first + 1))?;
-        match (&mut self.table.accumulators[call], &numbers.data) {
-            (Accumulator::Rows(list), Data::Words(numbers)) => list.restore(&values, numbers, &slots),
-            _ => Ok(()),
+        let (Accumulator::Rows(list), Data::Words(numbers)) = (&mut self.table.accumulators[call], &numbers.data)
+        else {
+            return Ok(());
+        };
+        list.restore(&values, numbers, &slots)?;
+        let copies = batch.schema_ref().fields().iter().position(|field| columns::id(field) == COPIES_COLUMN);
+        let copies = copies.and_then(|column| batch.column(column).as_primitive_opt::<Int64Type>());
+        if self.plan.calls[call].fold.function == AggregateFunction::Collect {
+            list.restore_copies((0..batch.num_rows()).map(|row| copies.map_or(1, |copies| copies.value(row))));
+        } else if copies.is_some() {
+            return Err(Error::new(
+                Code::FailedPrecondition,
+                "the snapshot has the counts of COLLECT, but the query needs the values in order",
+            )
+            .with_hint("Restore with the query that took the snapshot, and then run `weir update`."));
         }
+        Ok(())
     }
 
     fn restore_views(&mut self, user_call: usize, batch: &RecordBatch) -> Result<()> {

@@ -21,7 +21,7 @@ impl Change {
     /// Returns the changes of a batch, sorted by key and then in row order.
     pub(super) fn all(sorted: &Sorted, [came, gone]: [&[u32]; 2]) -> Vec<Self> {
         let change = |row: u32, came| {
-            let entry = Entry { lead: sorted.plan.order.lead(sorted.rows.get(row)), row };
+            let entry = sorted.entry(row);
             Self { key: sorted.rows.owner(row), entry, came }
         };
         let all = came.iter().map(|row| change(*row, true)).chain(gone.iter().map(|row| change(*row, false)));

@@ -17,7 +17,7 @@ use super::accumulators::{FrameAccumulators, FrameMoves};
 use super::frames::{Calls, add_frames};
 use super::running::{Running, Stretch};
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing, WaitingRows};
 use crate::operators::aggregate::user::UserAggregate;
 use crate::operators::group::{GroupAggregate, PendingRun};
 use crate::operators::portion::{Portion, Room};
@@ -193,7 +193,7 @@ impl Ordered {
         self.sorted.locate(input, rows, &mut keys)?;
         for (&row, &key) in rows.iter().zip(&keys) {
             let kept = keep(&mut self.sorted.rows, input, key, row as usize)?;
-            let mut entry = Entry { lead: input.leads[row as usize], row: kept };
+            let mut entry = input.entry(row as usize, kept);
             match &mut self.event_time {
                 Some(time) => {
                     let due = time.due_ms(entry.lead);
@@ -560,6 +560,12 @@ impl Keyed for Ordered {
 
     fn timers(&self, show: &mut dyn FnMut(u64, i64)) {
         self.event_time.iter().for_each(|time| time.timers(&self.sorted, show));
+    }
+
+    fn waiting_rows(&mut self) -> Option<&mut dyn WaitingRows> {
+        // With a TTL, the arrival of a row decides whether the earlier state has expired.
+        let only_stores = self.event_time.is_some() && self.time_key.is_none() && self.lifetime_ms(None).is_none();
+        only_stores.then_some(&mut self.sorted)
     }
 
     fn use_entry_stores(&mut self, stores: &mut EntryStores) -> Result<()> {

@@ -21,8 +21,7 @@ use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
-use crate::operators::sorted::list::Entry;
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing, WaitingRows};
 use crate::operators::sorted::{EventTime, Input, RowPlan, Sorted, keep};
 use paths::Paths;
 use search::{Limit, PatternMatches, Scratch, Search};
@@ -95,7 +94,7 @@ impl Matches {
         self.begun.resize_with(self.sorted.lists.len(), Begun::default);
         for (&row, &key) in rows.iter().zip(&keys) {
             let kept = keep(&mut self.sorted.rows, input, key, row as usize)?;
-            let entry = Entry { lead: input.leads[row as usize], row: kept };
+            let entry = input.entry(row as usize, kept);
             let spot = match &mut self.time {
                 Some(time) if self.by_event_time => {
                     time.visit(key, time.due_ms(entry.lead));
@@ -193,6 +192,8 @@ impl Operator for Matches {
             time.emitted_until = horizon;
         }
         for key in keys {
+            // The key may have had newer rows already, which the restored ones precede.
+            self.paths_bytes -= std::mem::take(&mut self.begun[key as usize]).paths.bytes();
             match &mut self.time {
                 Some(time) if self.by_event_time => time.visit_restored(&self.sorted, key),
                 // The key is searched at the next clock tick, or when it receives a row.
@@ -286,6 +287,10 @@ impl Keyed for Matches {
             Some(_) if self.by_event_time => Timing::EventTime,
             Some(_) => Timing::Clock,
         }
+    }
+
+    fn waiting_rows(&mut self) -> Option<&mut dyn WaitingRows> {
+        (self.timing() == Timing::EventTime).then_some(&mut self.sorted)
     }
 
     fn timers(&self, show: &mut dyn FnMut(u64, i64)) {

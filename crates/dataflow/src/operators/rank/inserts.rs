@@ -22,7 +22,7 @@ impl Rank {
         self.worst.resize(keys, u64::MAX);
         self.touched.begin(keys);
         for (&row, &key) in rows.iter().zip(&slots) {
-            let entry = Entry { lead: input.leads[row as usize], row: FRESH | row };
+            let entry = input.entry(row as usize, FRESH | row);
             if entry.lead <= self.worst[key as usize] {
                 self.take_insert(input, key, entry);
             }

@@ -28,7 +28,6 @@ use weir_types::{Error, Result};
 
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
-use crate::operators::sorted::list::Entry;
 use crate::operators::sorted::{Changing, FRESH, Input, RowPlan, Sorted, Touched};
 use crate::operators::ttl::StateTtl;
 use at_end::FinalRows;
@@ -219,7 +218,7 @@ impl Operator for Rank {
             changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), before)?;
             let touched: Vec<(u32, Places)> = changing.touched().copied().collect();
             for &row in changing.strays().iter().filter(|_| self.is_newest) {
-                let entry = Entry { lead: input.leads[row as usize], row: FRESH | row };
+                let entry = input.entry(row as usize, FRESH | row);
                 self.emitted.push(RowOp::Delete, &Ranked { entry, rank: self.ranks.from });
             }
             if self.passes_all_rows {

@@ -8,7 +8,6 @@ use weir_types::graph::RowChanges;
 use weir_types::{Error, Result};
 
 use super::identity::Identity;
-use super::list::Entry;
 use super::{Input, Sorted, Touched, keep};
 use crate::element::RowOp;
 
@@ -82,7 +81,7 @@ impl<T> Changing<T> {
                     identity.add(&sorted.rows, &input.values, kept, row);
                 }
                 self.came.push(kept);
-                let entry = Entry { lead: input.leads[row], row: kept };
+                let entry = input.entry(row, kept);
                 let spot = sorted.place(input, key, entry);
                 sorted.lists[key as usize].insert(spot, entry);
             }

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 use arrow_schema::{DataType, TimeUnit};
 use weir_state::Horizon;
 use weir_state::rows::PackedRow;
-use weir_state::values::Data;
+use weir_state::values::{Data, Values};
 use weir_types::key_range::KeyRange;
 use weir_types::{Code, Error, Result};
 
 use super::{Input, RowPlan, Sorted};
-use crate::element::Watermark;
+use crate::element::{Batch, Watermark};
+use crate::operator::WaitingRows;
 
 /// The timers of keys whose rows wait for the watermark.
 #[derive(Debug)]
@@ -134,6 +135,30 @@ impl EventTime {
     pub(crate) fn last_lead(&self, until_ms: i64) -> u64 {
         let next = until_ms.saturating_add(1).saturating_mul(self.units_per_ms);
         lead_of(next.saturating_sub(1))
+    }
+}
+
+/// Rows that are ordered by event time wait for the watermark.
+impl WaitingRows for Sorted {
+    fn due_times(&self, batch: &Batch) -> Result<Vec<i64>> {
+        let unfit = || Error::internal("waiting rows are not ordered by a timestamp");
+        let times = self
+            .plan
+            .order
+            .first_value()
+            .and_then(|value| batch.rows.columns().get(self.plan.values[value]))
+            .ok_or_else(unfit)?;
+        let units_per_ms = units_per_ms(times.data_type()).ok_or_else(unfit)?;
+        let Data::Words(words) = Values::new(times)?.data else { return Err(unfit()) };
+        Ok(words.iter().map(|word| word.div_euclid(units_per_ms)).collect())
+    }
+
+    fn next_number(&self) -> i64 {
+        self.rows.next_number()
+    }
+
+    fn skip_numbers(&mut self, number: i64) {
+        self.rows.skip_numbers(number);
     }
 }
 

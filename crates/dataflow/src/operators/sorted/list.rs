@@ -15,6 +15,8 @@ const RUN_MAX: usize = 512;
 pub(crate) struct Entry {
     /// The sort prefix, which is compared before the columns.
     pub(crate) lead: u64,
+    /// A prefix of the second sort column, which orders most rows with equal `lead` without reading them.
+    pub(crate) tie: u32,
     /// The slot of a stored row, or `FRESH` plus the index of an input row.
     pub(crate) row: u32,
 }
@@ -253,7 +255,7 @@ mod tests {
                     let count = at.min(700);
                     prop_assert_eq!(list.take_first(count), model.drain(..count).collect::<Vec<_>>());
                 } else {
-                    let entry = Entry { lead, row: number as u32 };
+                    let entry = Entry { lead, tie: 0, row: number as u32 };
                     list.insert(spot, entry);
                     model.insert(at, entry);
                 }

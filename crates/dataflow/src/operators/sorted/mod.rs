@@ -31,7 +31,7 @@ pub(crate) use changing::Changing;
 pub(crate) use event_time::{EventTime, timer_map_bytes, units_per_ms};
 pub(crate) use identity::Identity;
 use list::{Entry, List, Spot};
-use order::View;
+use order::{View, is_unambiguous};
 pub(crate) use plan::{ColumnLocation, RowPlan};
 pub(crate) use row_columns::Picked;
 
@@ -51,6 +51,8 @@ pub(crate) struct Input {
     pub(crate) values: Vec<Values>,
     /// The sort prefix of each row.
     pub(crate) leads: Vec<u64>,
+    /// The [`Entry::tie`] of each row. Empty if the order has no second column.
+    pub(crate) ties: Vec<u32>,
     /// The original columns. Empty if the rows do not come from an input batch.
     pub(crate) columns: Vec<ArrayRef>,
 }
@@ -70,7 +72,13 @@ impl Input {
         hash_values(&keys, rows, &mut hashes);
         check_range(range, &hashes)?;
         plan.order.leads(&values, rows, &mut leads);
-        Ok(Self { rows, hashes, keys, values, leads, columns: columns.to_vec() })
+        Ok(Self { rows, hashes, keys, ties: plan.order.ties(&values, rows), values, leads, columns: columns.to_vec() })
+    }
+
+    /// Returns the entry that refers to the input row `row` as `reference`.
+    #[inline]
+    pub(crate) fn entry(&self, row: usize, reference: u32) -> Entry {
+        Entry { lead: self.leads[row], tie: self.ties.get(row).copied().unwrap_or(0), row: reference }
     }
 }
 
@@ -225,9 +233,18 @@ impl Sorted {
         }
     }
 
+    /// Returns the entry of a stored row.
+    pub(crate) fn entry(&self, row: u32) -> Entry {
+        let stored = self.rows.get(row);
+        Entry { lead: self.plan.order.lead(stored), tie: self.plan.order.tie(stored), row }
+    }
+
     /// Compares two rows of a key by the sort columns, ignoring arrival order.
     #[inline]
     pub(crate) fn compare(&self, input: &Input, a: Entry, b: Entry) -> Ordering {
+        if a.lead == b.lead && a.tie != b.tie && is_unambiguous(a.lead) {
+            return { a.tie }.cmp(&{ b.tie });
+        }
         self.plan.order.compare((a.lead, || self.view(input, a.row)), (b.lead, || self.view(input, b.row)))
     }
 
@@ -252,7 +269,7 @@ impl Sorted {
     /// # Errors
     /// `INTERNAL` if the row is not in the list.
     pub(crate) fn spot(&self, input: &Input, row: u32) -> Result<Spot> {
-        let entry = Entry { lead: self.plan.order.lead(self.rows.get(row)), row };
+        let entry = self.entry(row);
         let list = &self.lists[self.rows.owner(row) as usize];
         let spot = list.find(|other| self.compare_with_age(input, other, entry) == Ordering::Less);
         match list.get(spot) {

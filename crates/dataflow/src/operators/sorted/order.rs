@@ -75,6 +75,15 @@ impl Column {
         self.directed(up).clamp(LEAST, GREATEST)
     }
 
+    /// Shortens a sort prefix without reversing any order. Integers keep their lower bits, because most are small.
+    fn shortened(&self, lead: u64) -> u32 {
+        const MIDDLE: u64 = (1 << 63) - (1 << 31);
+        match self.form {
+            Form::Word | Form::Wide => u32::try_from(lead.saturating_sub(MIDDLE)).unwrap_or(u32::MAX),
+            Form::Float | Form::Bytes => (lead >> 32) as u32,
+        }
+    }
+
     fn directed(&self, up: u64) -> u64 {
         if self.descending { !up } else { up }
     }
@@ -99,6 +108,12 @@ impl Column {
 const LEAST: u64 = 1;
 const GREATEST: u64 = u64::MAX - 1;
 
+/// Returns whether only one number has this sort prefix.
+#[inline]
+pub(crate) fn is_unambiguous(lead: u64) -> bool {
+    lead != LEAST && lead != GREATEST
+}
+
 /// The sort order of the rows within a key.
 #[derive(Debug)]
 pub(crate) struct Order {
@@ -120,13 +135,39 @@ impl Order {
         Self { columns, exact }
     }
 
+    /// Returns the index of the first sort column among the non-key columns.
+    pub(crate) fn first_value(&self) -> Option<usize> {
+        self.columns.first().map(|column| column.value)
+    }
+
     /// Computes the sort prefixes of all rows of a batch.
     pub(crate) fn leads(&self, values: &[Values], rows: usize, into: &mut Vec<u64>) {
         into.clear();
-        let Some(column) = self.columns.first() else {
-            into.resize(rows, 0);
-            return;
-        };
+        match self.columns.first() {
+            Some(column) => Self::leads_of(column, values, rows, into),
+            None => into.resize(rows, 0),
+        }
+    }
+
+    /// Returns the second column, if equal sort prefixes can show that the first one is equal.
+    fn second(&self) -> Option<&Column> {
+        self.columns.get(1).filter(|_| self.columns[0].form != Form::Bytes)
+    }
+
+    /// Returns the prefixes of the second sort column in a batch, or none if they are not used.
+    pub(crate) fn ties(&self, values: &[Values], rows: usize) -> Vec<u32> {
+        let Some(column) = self.second() else { return Vec::new() };
+        let mut leads = Vec::new();
+        Self::leads_of(column, values, rows, &mut leads);
+        leads.into_iter().map(|lead| column.shortened(lead)).collect()
+    }
+
+    /// Returns the prefix of the second sort column of a stored row.
+    pub(crate) fn tie(&self, row: PackedRow<'_>) -> u32 {
+        self.second().map_or(0, |column| column.shortened(Self::lead_of(column, row)))
+    }
+
+    fn leads_of(column: &Column, values: &[Values], rows: usize, into: &mut Vec<u64>) {
         let values = &values[column.value];
         match &values.data {
             Data::Words(words) => into.extend(words[..rows].iter().map(|&word| column.lead(unsigned(word)))),
@@ -141,7 +182,10 @@ impl Order {
 
     /// Returns the sort prefix of a stored row.
     pub(crate) fn lead(&self, row: PackedRow<'_>) -> u64 {
-        let Some(column) = self.columns.first() else { return 0 };
+        self.columns.first().map_or(0, |column| Self::lead_of(column, row))
+    }
+
+    fn lead_of(column: &Column, row: PackedRow<'_>) -> u64 {
         let up = match column.form {
             Form::Word => row.word(column.value).map(unsigned),
             Form::Float => row.float(column.value).map(float_up),
@@ -169,7 +213,7 @@ impl Order {
     /// Returns whether all rows with this sort prefix compare equal.
     #[inline]
     pub(crate) fn implies_equality(&self, lead: u64) -> bool {
-        self.exact && lead != LEAST && lead != GREATEST
+        self.exact && is_unambiguous(lead)
     }
 
     /// Compares two rows by their sort prefixes and, if necessary, by their columns.
@@ -267,6 +311,9 @@ mod tests {
                 let order = Order::new(&[sort], |column| Some((column, forms[column])));
                 let mut leads = Vec::new();
                 order.leads(&values, 7, &mut leads);
+                let second =
+                    Order::new(&[SortColumn { column: 0, ..sort }, sort], |column| Some((column, forms[column])));
+                let ties = second.ties(&values, 7);
                 let place = |row: usize| {
                     // -0.0 and 0.0 compare equal.
                     let place = if column == 1 && row == 3 { 2 } else { row as i32 };
@@ -279,7 +326,9 @@ mod tests {
                 };
                 for a in 0..7 {
                     assert_eq!(order.lead(rows.get(a as u32)), leads[a]);
+                    assert_eq!(second.tie(rows.get(a as u32)), ties[a]);
                     for b in 0..7 {
+                        assert!(ties[a] >= ties[b] || place(a) < place(b), "{sort:?} {a} {b}");
                         let kept = (leads[a], || View::Kept(rows.get(a as u32)));
                         let fresh = (leads[b], || View::Fresh(&values, b));
                         assert_eq!(order.compare(kept, fresh), place(a).cmp(&place(b)), "{sort:?} {a} {b}");

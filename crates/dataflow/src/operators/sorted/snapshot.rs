@@ -11,7 +11,6 @@ use weir_state::values::{Data, Values};
 use weir_state::{FrozenTable, RestoredRows, Since};
 use weir_types::{Code, Error, Result};
 
-use super::list::Entry;
 use super::{FRESH, Input, ROWS, RowPlan, Sorted};
 use crate::operators::aggregate::state::check_rows;
 
@@ -51,10 +50,10 @@ impl Sorted {
                 return Err(Error::new(Code::Unsupported, "a snapshot holds 2³¹ rows for one subtask")
                     .with_hint("Restore at a higher parallelism."));
             }
-            if self.lists[key as usize].is_empty() {
+            if self.restored.last() != Some(&key) {
                 self.restored.push(key);
             }
-            self.lists[key as usize].push(Entry { lead: input.leads[row], row: slot });
+            self.lists[key as usize].push(input.entry(row, slot));
             show(self, &input, slot, row);
         }
         Ok(())
@@ -62,7 +61,9 @@ impl Sorted {
 
     /// Sorts the rows of the restored keys and returns those keys. All of their rows must have been restored.
     pub(crate) fn put_in_order(&mut self) -> Vec<u32> {
-        let keys = std::mem::take(&mut self.restored);
+        let mut keys = std::mem::take(&mut self.restored);
+        keys.sort_unstable();
+        keys.dedup();
         let nothing = Input::default();
         for &key in &keys {
             let mut list = std::mem::take(&mut self.lists[key as usize]);
@@ -99,5 +100,5 @@ pub(crate) fn restored(plan: &RowPlan, batch: &RecordBatch, first: usize) -> Res
         return Err(Error::new(Code::Corrupt, "keys in the snapshot's state do not match their stored hashes"));
     }
     plan.order.leads(&values, rows, &mut leads);
-    Ok(Input { rows, hashes, keys, values, leads, columns: Vec::new() })
+    Ok(Input { rows, hashes, keys, ties: plan.order.ties(&values, rows), values, leads, columns: Vec::new() })
 }

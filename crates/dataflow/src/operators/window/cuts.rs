@@ -16,6 +16,9 @@ use weir_types::{Error, Result};
 
 use super::time::{TIME_MS_MAX, Timeline};
 
+/// The number of slices per window from which adding and removing slices is cheaper than merging them.
+const SLIDING_SLICES_MIN: i64 = 3;
+
 /// The division of time into the windows and slices of successive definitions.
 #[derive(Clone, Debug)]
 pub(super) struct CutTimeline {
@@ -98,6 +101,14 @@ impl CutTimeline {
     /// Returns whether a row can belong to several windows.
     pub(super) fn overlaps(&self) -> bool {
         self.former.iter().chain([&self.current]).any(|period| period.timeline.overlaps())
+    }
+
+    /// Returns whether a window shares most of its slices with the previous one, and no window is cumulating.
+    pub(super) fn slides(&self) -> bool {
+        let current = self.current();
+        current.window_size() / current.slice_size() >= SLIDING_SLICES_MIN
+            && current.overlaps()
+            && !self.former.iter().chain([&self.current]).any(|period| period.timeline.grows())
     }
 
     /// Returns whether the window that ends at `end` is cumulating.

@@ -87,7 +87,7 @@ impl WindowAggregate {
             // Mark the groups as changed, so that the next checkpoint writes them with their regular slice.
             slice.keys.mark(&self.scratch.slots);
             self.state_bytes += slice.bytes();
-            self.forget_merged(start);
+            self.forget_merged(start)?;
         }
         Ok(())
     }

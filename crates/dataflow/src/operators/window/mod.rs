@@ -23,6 +23,7 @@ mod premerged;
 #[cfg(test)]
 mod schema_tests;
 pub mod session;
+mod sliding_distinct;
 mod snapshot;
 mod start_end_columns;
 pub(crate) mod time;
@@ -54,6 +55,7 @@ use groups::Groups;
 use held::OpenSlices;
 use plan::{WindowPlan, slice_field};
 use premerged::{Premerged, Slices};
+use sliding_distinct::SlidingDistinct;
 use start_end_columns::{Rows, window_column};
 
 /// The maximum initial key capacity of a new slice.
@@ -81,6 +83,8 @@ pub struct WindowAggregate {
     slices: BTreeMap<i64, GroupTable>,
     /// Cached merges of several slices, for overlapping windows.
     premerged: Premerged,
+    /// Present if the distinct counts of hopping windows are computed incrementally. Merged tables then lack their values.
+    sliding: Option<SlidingDistinct>,
     /// Rows that count toward only some of their slice's windows.
     held: OpenSlices,
     /// The merged state of the last fired cumulating window, which the next one extends.
@@ -154,9 +158,11 @@ impl WindowAggregate {
         if row_counts.is_some_and(|column| *input.field(column).data_type() != DataType::Int64) {
             return Err(Error::invalid("pre-aggregated rows have no row count"));
         }
+        let plan = if spec.combined { plan.over_combined() } else { plan };
         Ok(Self {
             window: WindowPlan::new(spec, &input, &output)?,
-            plan: if spec.combined { plan.over_combined() } else { plan },
+            sliding: if timeline.slides() { SlidingDistinct::new(&plan)? } else { None },
+            plan,
             row_counts,
             slice_field: slice_field(&spec.window, timeline.current(), spec.time_column.is_none()),
             premerged: Premerged::new(timeline.current()),
@@ -269,6 +275,13 @@ impl WindowAggregate {
         self.fired_until.advance(end - 1);
         let next = self.next_end().map_or(i64::MAX, |end| self.timeline.start_of(end));
         self.premerged.forget_before(next);
+        if let Some(sliding) = &mut self.sliding {
+            sliding.forget_before(next)?;
+            // The tables of the window keep their capacity otherwise.
+            if sliding.is_empty() {
+                self.sliding = SlidingDistinct::new(&self.plan)?;
+            }
+        }
         let bytes = slice.bytes();
         let grows_on = grows_on && left.is_none();
         let fired = FiredWindow { window: (start, end), slice, left, emitted: 0, bytes, grows_on };
@@ -283,12 +296,16 @@ impl WindowAggregate {
     fn merge(&mut self, start: i64, end: i64) -> Result<GroupTable> {
         let grown = self.grown.take();
         self.state_bytes -= grown.as_ref().map_or(0, |grown| grown.slice.bytes());
+        let plan = self.sliding.as_ref().map_or(&self.plan, |sliding| &sliding.other_calls);
         let (merged_until, mut merged) = match grown.filter(|grown| grown.start == start) {
             Some(grown) => (grown.end, grown.slice),
-            None => (start, GroupTable::new(&self.plan, self.keys_expected)?),
+            None => (start, GroupTable::new(plan, self.keys_expected)?),
         };
-        let mut slices = Slices { plan: &self.plan, tables: &self.slices, scratch: &mut self.scratch };
+        let mut slices = Slices { plan, tables: &self.slices, scratch: &mut self.scratch };
         self.premerged.merge(&mut slices, (merged_until, end), &mut merged)?;
+        if let Some(sliding) = &mut self.sliding {
+            sliding.count(&self.plan, &self.slices, (start, end), &mut merged)?;
+        }
         let slices = self.slices.range(start..end).map(|(&slice, _)| slice);
         let expired: Vec<i64> = slices.take_while(|&slice| self.timeline.last_end(slice) <= end).collect();
         for start in expired {
@@ -298,11 +315,12 @@ impl WindowAggregate {
     }
 
     /// Invalidates the cached merges that include the changed slice at `start`.
-    fn forget_merged(&mut self, start: i64) {
+    fn forget_merged(&mut self, start: i64) -> Result<()> {
         self.premerged.forget(start);
         if let Some(grown) = self.grown.take_if(|grown| (grown.start..grown.end).contains(&start)) {
             self.state_bytes -= grown.slice.bytes();
         }
+        self.sliding.as_mut().map_or(Ok(()), |sliding| sliding.forget(start))
     }
 
     /// Emits up to a batch of rows of fired windows.
@@ -441,6 +459,7 @@ impl Operator for WindowAggregate {
             self.partials.add(slice, (None, *start), rows, &self.scratch.slots)?;
             self.state_bytes += slice.bytes();
             self.premerged.forget(*start);
+            self.sliding.as_mut().map_or(Ok(()), |sliding| sliding.forget(*start))?;
             if let Some(grown) = self.grown.as_mut().filter(|grown| (grown.start..grown.end).contains(start)) {
                 self.state_bytes -= grown.slice.bytes();
                 if self.plan.is_ordered() {
@@ -518,7 +537,8 @@ impl Operator for WindowAggregate {
     }
 
     fn state_bytes(&self) -> u64 {
-        (self.state_bytes + self.held.bytes() + self.premerged.bytes()) as u64
+        let sliding = self.sliding.as_ref().map_or(0, SlidingDistinct::bytes);
+        (self.state_bytes + self.held.bytes() + self.premerged.bytes() + sliding) as u64
     }
 
     fn late_rows(&self) -> u64 {
@@ -527,6 +547,10 @@ impl Operator for WindowAggregate {
 }
 
 impl Keyed for WindowAggregate {
+    fn accepts_reordered_keys(&self) -> bool {
+        true
+    }
+
     fn key_columns(&self, _input: usize) -> &[usize] {
         &self.plan.keys
     }

@@ -130,7 +130,7 @@ impl WindowAggregate {
             let slice = Self::slice(&mut self.slices, &mut self.state_bytes, &self.plan, *start, rows.len())?;
             restore(slice, &self.plan, rows)?;
             self.state_bytes += slice.bytes();
-            self.forget_merged(*start);
+            self.forget_merged(*start)?;
         }
         Ok(())
     }

@@ -116,6 +116,11 @@ impl OperatorChain {
         self.root.defers_watermarks()
     }
 
+    /// See [`Spilling::reload_batch_bytes`].
+    pub(crate) fn reload_batch_bytes(&self) -> Option<usize> {
+        self.root.stage.spilling()?.reload_batch_bytes()
+    }
+
     /// Charges the state of the chain's source to the memory budget.
     ///
     /// # Errors

@@ -76,7 +76,7 @@ impl Coalescer {
 
 /// Returns whether two batches can be concatenated. A local batch has the schema of its producer, which may differ from
 /// the edge's schema in nullability and in the names of nested fields.
-fn have_same_types(left: &Batch, right: &Batch) -> bool {
+pub(crate) fn have_same_types(left: &Batch, right: &Batch) -> bool {
     let mut fields = left.rows.schema_ref().fields().iter().zip(right.rows.schema_ref().fields());
     fields.all(|(left, right)| left.data_type() == right.data_type() && left.is_nullable() == right.is_nullable())
 }

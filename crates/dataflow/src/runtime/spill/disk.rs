@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use arrow_schema::SchemaRef;
 use weir_state::Since;
 use weir_state::memory::Memory;
-use weir_state::spill::{EntryStores, Evicted, FrozenSpill, Layout, Limits, Loaded, Merged, SpilledTables};
+use weir_state::spill::{EntryStores, Evicted, FrozenSpill, Layout, Limits, Loaded, Merged, SpilledTables, Timer};
 use weir_types::Result;
 use weir_types::key_range::KeyRange;
 
@@ -55,8 +55,9 @@ pub(super) struct Summary {
 }
 
 impl Disk {
-    pub(super) fn new(operator: &dyn Keyed, range: KeyRange, share: &Share) -> Self {
-        let layout = |table, appends| Layout { table, appends, lifetime_ms: operator.lifetime_ms(table) };
+    pub(super) fn new(operator: &mut dyn Keyed, range: KeyRange, share: &Share) -> Self {
+        let defers = operator.waiting_rows().is_some();
+        let layout = |table, appends| Layout { table, appends, defers, lifetime_ms: operator.lifetime_ms(table) };
         let layouts = match operator.input_tables() {
             None => vec![layout(None, false)],
             Some(tables) => tables.map(|(table, appends)| layout(Some(table), appends)).into(),
@@ -242,6 +243,19 @@ impl Disk {
             tables.iter_mut().zip(missing).map(|(tables, missing)| tables.load(&missing, limits)).collect()
         });
         0
+    }
+
+    /// Postpones the loading of the keys of rows until the rows are due.
+    pub(super) fn defer(&mut self, hashes: &[u64], due_times: &[i64]) {
+        for tables in &mut self.tables {
+            hashes.iter().zip(due_times).for_each(|(&hash, &due_ms)| tables.defer(Timer { due_ms, hash }));
+            self.summary.due_ms = self.summary.due_ms.into_iter().chain(tables.deferred_until_ms()).min();
+        }
+    }
+
+    /// Returns whether a row is due at `until_ms` whose key has not been loaded.
+    pub(super) fn has_deferred_key(&self, until_ms: i64) -> bool {
+        self.tables.iter().filter_map(SpilledTables::deferred_until_ms).any(|due_ms| due_ms <= until_ms)
     }
 
     /// Starts loading some of the keys whose timers are due after `span.0` and at or before `span.1`.

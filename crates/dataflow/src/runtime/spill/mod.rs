@@ -8,11 +8,13 @@
 //! Invariants:
 //!
 //! - The operator has the complete state of a key before it processes that key, except for its tables in entry stores
-//!   ([`Keyed::use_entry_stores`]).
+//!   ([`Keyed::use_entry_stores`]). A row that only waits for the watermark needs its key when it is due
+//!   ([`Keyed::waiting_rows`]).
 //! - The operator is frozen, and keys are restored into it, only when it has no output pending.
 //! - The compute thread never blocks on disk I/O.
 
 mod disk;
+mod large_keys;
 mod phases;
 mod restore;
 mod restoring;
@@ -22,7 +24,6 @@ mod sweep;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use weir_state::key_hash::hash_keys;
 use weir_state::memory::{Memory, uncounted};
 use weir_state::spill::{Evicted, Loaded, Timer};
 use weir_state::{Horizon, RestoredRows, Since};
@@ -34,6 +35,7 @@ use crate::clock::Clock;
 use crate::element::{Batch, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Spillable, Timing};
 use crate::operators::portion::Portion;
+use crate::runtime::exchange::BatchLimits;
 use crate::runtime::memory::MemoryBudget;
 use disk::Disk;
 use phases::{ChangeTracker, Eviction, Fetched, LargeKeyTracker};
@@ -79,6 +81,8 @@ pub struct Spilling {
     clock: Clock,
     looked_ms: i64,
     hashes: Vec<u64>,
+    /// The mean size on disk of the keys that were loaded last.
+    loaded_key_bytes: u64,
     late_rows: u64,
     progress: SpillProgress,
 }
@@ -86,7 +90,7 @@ pub struct Spilling {
 impl Spilling {
     /// Wraps an empty operator. `make` creates its replacement after each spill.
     pub fn new(
-        operator: Box<dyn Keyed>,
+        mut operator: Box<dyn Keyed>,
         make: Make,
         range: KeyRange,
         space: &Arc<SpillSpace>,
@@ -94,7 +98,7 @@ impl Spilling {
     ) -> Self {
         let share = Share::new(space, budget);
         Self {
-            disk: Disk::new(operator.as_ref(), range, &share),
+            disk: Disk::new(operator.as_mut(), range, &share),
             operator,
             make,
             is_used: false,
@@ -113,6 +117,7 @@ impl Spilling {
             clock: Clock::Machine,
             looked_ms: 0,
             hashes: Vec::new(),
+            loaded_key_bytes: 0,
             late_rows: 0,
             progress: SpillProgress::default(),
         }
@@ -182,8 +187,15 @@ impl Spilling {
         if self.disk.is_empty() && self.restoring.is_none() {
             return Ok(batch.len());
         }
-        let keys = self.operator.key_columns(input).iter().map(|&key| batch.rows.column(key).clone());
-        hash_keys(&keys.collect::<Vec<_>>(), &mut self.hashes)?;
+        if let Some(waiting) = self.operator.waiting_rows().filter(|_| self.restoring.is_none()) {
+            let due_times = waiting.due_times(batch)?;
+            self.hash_rows(input, batch, batch.len())?;
+            self.disk.defer(&self.hashes, &due_times);
+            self.fetched = Fetched::KeysOfRows;
+            return Ok(batch.len());
+        }
+        // The keys of a whole mini-batch need not fit in memory.
+        self.hash_rows(input, batch, 2 * BatchLimits::default().rows)?;
         if let Some(restoring) = &mut self.restoring {
             let ready = restoring.fetch(&self.hashes);
             if ready == 0 {
@@ -235,6 +247,7 @@ impl Spilling {
         let mut has_rows = false;
         for loaded in all {
             self.progress.misses += loaded.keys;
+            self.loaded_key_bytes = loaded.row_bytes.checked_div(loaded.keys).unwrap_or(self.loaded_key_bytes);
             self.progress.lookups += if self.sweep.is_some() { loaded.keys } else { 0 };
             self.progress.read_bytes += loaded.read_bytes;
             for rows in loaded.into_rows(&self.horizon) {
@@ -300,7 +313,11 @@ impl Spilling {
         self.late_rows += self.operator.late_rows();
         self.operator.use_entry_stores(&mut self.disk.entries)?;
         let tables = self.operator.freeze(Since::Start, &uncounted())?.tables;
+        let next_number = self.operator.waiting_rows().map(|waiting| waiting.next_number());
         self.operator = (self.make)()?;
+        if let Some((waiting, number)) = self.operator.waiting_rows().zip(next_number) {
+            waiting.skip_numbers(number);
+        }
         if !self.disk.entries.is_empty() {
             self.operator.use_entry_stores(&mut self.disk.entries)?;
         }

@@ -145,6 +145,11 @@ pub(super) struct Share {
 }
 
 impl Share {
+    /// Returns this operator's part of the memory for keyed state, if all operators that have spilled get equal parts.
+    pub(super) fn memory_per_spilled_operator(&self) -> u64 {
+        self.memory() / self.space.spilled.load(Relaxed).max(1)
+    }
+
     pub(super) fn new(space: &Arc<SpillSpace>, budget: &Arc<MemoryBudget>) -> Self {
         space.holders.fetch_add(1, Relaxed);
         Self { space: Arc::clone(space), budget: Arc::clone(budget), held: 0, is_spilled: false }

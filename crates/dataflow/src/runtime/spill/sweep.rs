@@ -65,6 +65,10 @@ impl Spilling {
                 self.disk.fetch_due(&self.share, (self.swept_ms, until_ms));
                 return Ok(Progress::More);
             }
+            // The rows of an incomplete key must not fire, and the rest of the key does not fit.
+            if sweep.until_ms.is_some_and(|until_ms| self.disk.has_deferred_key(until_ms)) {
+                return self.evict(self.swept_ms).map(|()| Progress::More);
+            }
         }
         let progress = match sweep.time {
             Time::Event(watermark) => self.operator.advance(watermark, out)?,

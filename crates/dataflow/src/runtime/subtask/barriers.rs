@@ -21,8 +21,11 @@ impl Subtask {
     /// Queues the next triggered barrier of a source, after all rows read so far, or a barrier that overtakes rows.
     pub(super) fn admit_barriers(&mut self) {
         if let Input::Gate(gate) = &mut self.input {
-            if self.work.is_empty() && self.handover.is_none() {
-                self.work.extend(gate.take_barrier().map(Work::Barrier));
+            if self.work.is_empty()
+                && self.handover.is_none()
+                && let Some(barrier) = gate.take_barrier()
+            {
+                self.queue_input(Work::Barrier(barrier));
             }
             return;
         }

@@ -22,6 +22,7 @@ use weir_types::{Error, Result};
 
 use super::deferred_watermark::DeferredWatermark;
 use super::handover::PendingHandover;
+use super::mini_batch::MiniBatcher;
 use super::snapshot::Snapshots;
 use super::{Input, Phase, Subtask, SubtaskContext, keyed};
 use crate::ConnectorFactory;
@@ -112,6 +113,8 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
     let initial_rows = handover::initial_rows(&plan, &builder.operator_warnings, &builder.written_keys)?;
     let is_held = matches!(input, Input::Source(_)) && handover::must_hold_sources(&plan);
     let key_sampler = KeySampler::of(&plan, head.id);
+    let is_keyed = matches!(input, Input::Gate(_)) && head.uid.is_some() && head.spec.table().is_none();
+    let mini_batcher = is_keyed.then(|| MiniBatcher::of(&plan.graph, head, factory, debloat, &memory)).flatten();
     let incremental = plan.graph.options.checkpoints_incremental;
     let snapshots =
         Snapshots::new(plan.id.clone(), files, grants, events, incremental).with_copies(copies).within(plan.roots);
@@ -125,6 +128,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         control,
         snapshots,
         metrics,
+        mini_batcher,
         work: std::collections::VecDeque::new(),
         triggers: std::collections::VecDeque::new(),
         delayed: None,

@@ -25,6 +25,7 @@ mod deferred_watermark;
 mod handover;
 mod keyed;
 mod lineage;
+mod mini_batch;
 mod run;
 mod snapshot;
 
@@ -62,6 +63,7 @@ use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::source_reader::SourceReader;
 use deferred_watermark::DeferredWatermark;
 pub use keyed::maker as keyed_maker;
+use mini_batch::MiniBatcher;
 use snapshot::Snapshots;
 
 /// A command to a subtask.
@@ -160,6 +162,8 @@ pub struct Subtask {
     control: mpsc::Receiver<Control>,
     snapshots: Snapshots,
     metrics: Arc<SubtaskMetrics>,
+    /// Present if the subtask may delay the rows of its input gate.
+    mini_batcher: Option<MiniBatcher>,
     work: VecDeque<Work>,
     triggers: VecDeque<Barrier>,
     /// The obstacle for which a barrier has waited last.
@@ -191,6 +195,15 @@ pub enum Work {
         batch: Batch,
         /// The partition watermark that determines lateness. See
         /// [`Collector::passed`](crate::operator::Collector::passed).
+        passed: Watermark,
+    },
+    /// Process several batches of one input as one, whatever its size.
+    MiniBatch {
+        /// The index of the input.
+        input: usize,
+        /// The rows.
+        parts: Vec<Batch>,
+        /// The partition watermark that determines lateness.
         passed: Watermark,
     },
     /// Emit more output for the last batch.

@@ -17,6 +17,7 @@ use weir_types::event_time::SourceReport;
 use weir_types::{Code, Error, Result};
 
 use super::handover::PendingHandover;
+use super::mini_batch::MiniBatcher;
 use super::snapshot::micros;
 use super::{Control, Input, Outcome, Phase, Subtask, SubtaskEvent, Work};
 use crate::clock::Clock;
@@ -259,12 +260,18 @@ impl Subtask {
             let left_ms = timer_ms.saturating_sub(Clock::Machine.now_ms()).clamp(0, TIMER_MS_MAX);
             Instant::now() + Duration::from_millis(left_ms.unsigned_abs())
         });
-        [outputs, reading, report, clock].into_iter().flatten().min()
+        let mini_batch = self.mini_batcher.as_ref().and_then(MiniBatcher::deadline);
+        [outputs, reading, report, clock, mini_batch].into_iter().flatten().min()
     }
 
     fn on_timer(&mut self, room: bool) -> Result<()> {
         let now = Instant::now();
         self.chain.outputs().flush_due(now)?;
+        if let Some(batcher) = &mut self.mini_batcher
+            && batcher.deadline().is_some_and(|deadline| deadline <= now)
+        {
+            batcher.flush(&mut self.work);
+        }
         if self.is_source_active()
             && let Input::Source(reader) = &mut self.input
         {
@@ -282,7 +289,7 @@ impl Subtask {
     }
 
     fn on_gate(&mut self, event: GateEvent) {
-        self.work.push_back(match event {
+        let work = match event {
             GateEvent::Rows { channel, batch, passed } => {
                 self.rows_in += batch.len() as u64;
                 let input = if let Input::Gate(gate) = &self.input { gate.aligned.input_of(channel) } else { 0 };
@@ -298,7 +305,15 @@ impl Subtask {
                 Work::Decline(barrier, error)
             }
             GateEvent::End => Work::End,
-        });
+        };
+        self.queue_input(work);
+    }
+
+    pub(super) fn queue_input(&mut self, work: Work) {
+        match &mut self.mini_batcher {
+            Some(batcher) => batcher.push(work, self.chain.reload_batch_bytes(), Instant::now(), &mut self.work),
+            None => self.work.push_back(work),
+        }
     }
 
     /// Performs one step of the first queued work item.
@@ -310,10 +325,18 @@ impl Subtask {
             self.work.push_front(first);
             return Ok(Turn::On);
         }
-        self.is_idle_deferred &= !matches!(work, Work::Rows { .. } | Work::Concatenate(..) | Work::Watermark(_));
+        self.is_idle_deferred &=
+            !matches!(work, Work::Rows { .. } | Work::MiniBatch { .. } | Work::Concatenate(..) | Work::Watermark(_));
         match work {
             Work::Rows { input, batch, passed } => self.process(input, batch, passed, now)?,
             Work::Concatenate(batches, passed) => self.process(0, Batch::concat(&batches)?, passed, now)?,
+            Work::MiniBatch { input, parts, passed } => {
+                let batch = Batch::concat(&parts)?;
+                drop(parts);
+                if self.chain.process(input, batch, passed, now)? == Progress::More {
+                    self.work.push_front(Work::More);
+                }
+            }
             Work::Inject(rows) => {
                 if self.chain.inject(&rows, now)? == Progress::More {
                     self.work.push_front(Work::More);
@@ -473,6 +496,7 @@ impl Subtask {
     }
 
     fn add_load(&mut self, load: Duration) {
+        self.mini_batcher.iter_mut().for_each(|batcher| batcher.add_load(load, Instant::now()));
         match &mut self.input {
             Input::Gate(gate) => gate.aligned.add_load(load),
             Input::Source(reader) => reader.add_load(load),

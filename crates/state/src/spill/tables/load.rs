@@ -14,6 +14,7 @@ use crate::snapshot::restore::RestoredRows;
 use crate::spill::merge::visit;
 use crate::spill::rows::{Decoder, restore_order};
 use crate::spill::run::{ENTRY_BYTES, Scan};
+use crate::spill::timers::Timer;
 
 /// The maximum number of keys in one lookup.
 pub(super) const KEYS_MAX: usize = 8192;
@@ -27,6 +28,8 @@ pub struct Loaded {
     pub keys: u64,
     /// The number of bytes that were read from disk.
     pub read_bytes: u64,
+    /// The size on disk of the loaded rows.
+    pub row_bytes: u64,
     /// The hash of the key that the rows belong to, if it exceeds [`Limits::load`].
     pub large: Option<u64>,
 }
@@ -107,6 +110,23 @@ impl SpilledTables {
         may_be_there
     }
 
+    /// Declares that the operator receives a row whose key is not needed before the given time.
+    pub fn defer(&mut self, timer: Timer) {
+        if self.appended.contains(timer.hash) || self.is_missing(timer.hash) {
+            self.appended.add(timer);
+        }
+    }
+
+    /// Returns the earliest time at which the operator needs a key whose loading was deferred.
+    pub fn deferred_until_ms(&self) -> Option<i64> {
+        self.appended.timers().next().map(|timer| timer.due_ms)
+    }
+
+    fn make_resident(&mut self, hash: u64) {
+        self.resident.insert(hash);
+        self.appended.remove(hash);
+    }
+
     /// Loads the first of the missing keys in `hashes`, and as many of the following keys as fit. If the first key is
     /// large, the caller must continue with [`SpilledTables::load_more`]. Blocks.
     ///
@@ -118,7 +138,7 @@ impl SpilledTables {
         let mut loaded = Loaded::default();
         match self.find_some(&hashes, limits, &mut loaded)? {
             Lookup::Complete { keys, found } => {
-                self.resident.extend(&hashes[..keys]);
+                hashes[..keys].iter().for_each(|hash| self.make_resident(*hash));
                 self.take(&found, loaded)
             }
             Lookup::Large { hash, .. } => self.load_large(hash, limits, loaded),
@@ -143,7 +163,7 @@ impl SpilledTables {
     }
 
     fn load_large(&mut self, hash: u64, limits: Limits, loaded: Loaded) -> Result<Loaded> {
-        self.resident.insert(hash);
+        self.make_resident(hash);
         let runs = self.runs.iter().filter(|run| run.filter.may_have(hash));
         let scans = runs.filter_map(|run| run.scan_around(hash)).collect();
         self.load_part(KeyReader { hash, scans, spans_runs: self.spans_runs(hash), bytes: 0 }, limits, loaded)
@@ -164,13 +184,13 @@ impl SpilledTables {
     /// Returns whether the rows of `hash` may be spread over several runs, so that a lookup cannot stop at the newest
     /// run that contains the hash.
     fn spans_runs(&self, hash: u64) -> bool {
-        self.layout.appends || self.split.contains(&hash)
+        self.layout.appends || self.layout.defers || self.split.contains(&hash)
     }
 
     /// Returns the earliest time at which a spilled key may be due.
     pub fn next_due_ms(&self) -> Option<i64> {
         let timers = self.runs.iter().filter_map(|run| run.timers.peek()).map(|timer| timer.due_ms);
-        timers.chain(self.due.first().map(|_| i64::MIN)).min()
+        timers.chain(self.deferred_until_ms()).chain(self.due.first().map(|_| i64::MIN)).min()
     }
 
     /// Loads some of the keys that are due after `after_ms` and no later than `until_ms`. Earlier timers have already
@@ -180,6 +200,8 @@ impl SpilledTables {
     /// Same as [`SpilledTables::load`].
     pub fn load_due(&mut self, (after_ms, until_ms): (i64, i64), limits: Limits) -> Result<Loaded> {
         if self.due.is_empty() {
+            let deferred = self.appended.timers().take_while(|timer| timer.due_ms <= until_ms);
+            self.due.extend(deferred.take(KEYS_MAX).map(|timer| timer.hash));
             // Visit newer runs first, so that the entries that they replace need not be read.
             for run in self.runs.iter_mut().rev() {
                 while self.due.len() < KEYS_MAX
@@ -199,15 +221,39 @@ impl SpilledTables {
         match self.find_some(&hashes, limits, &mut loaded)? {
             Lookup::Complete { keys, mut found } => {
                 self.due.truncate(hashes.len() - keys);
-                found.entries.retain(|(_, due_ms, _)| is_due(*due_ms));
-                self.resident.extend(found.entries.iter().map(|(hash, ..)| *hash));
+                // The entries of one key differ in their timers if rows were added to it without loading it.
+                let stored = found.entries.iter().filter(|(_, due_ms, _)| is_due(*due_ms)).map(|(hash, ..)| *hash);
+                let deferred = hashes[..keys].iter().copied().filter(|hash| self.appended.is_due(*hash, until_ms));
+                let due: HashSet<u64> = stored.chain(deferred).collect();
+                found.entries.retain(|(hash, ..)| due.contains(hash));
+                due.into_iter().for_each(|hash| self.make_resident(hash));
                 self.take(&found, loaded)
             }
             Lookup::Large { hash, due_ms } => {
                 self.due.pop();
-                if is_due(due_ms) { self.load_large(hash, limits, loaded) } else { Ok(loaded) }
+                let is_due = is_due(due_ms)
+                    || self.appended.is_due(hash, until_ms)
+                    || (self.layout.defers && self.has_due_entry(hash, until_ms)?);
+                if is_due { self.load_large(hash, limits, loaded) } else { Ok(loaded) }
             }
         }
+    }
+
+    /// Returns whether any current entry of `hash` has a timer at or before `until_ms`.
+    fn has_due_entry(&self, hash: u64, until_ms: i64) -> Result<bool> {
+        let mut is_due = false;
+        let mut is_last = false;
+        for run in self.runs.iter().rev().filter(|run| run.filter.may_have(hash)) {
+            run.find(&[hash], &mut |entry| {
+                is_due = entry.due_ms.is_some_and(|due_ms| due_ms <= until_ms);
+                is_last = entry.replaces;
+                !is_due && !is_last
+            })?;
+            if is_due || is_last {
+                break;
+            }
+        }
+        Ok(is_due)
     }
 
     /// Loads all spilled keys and frees their disk space. The operator must have no keys in memory. Blocks.
@@ -285,6 +331,7 @@ impl SpilledTables {
         }
         decoder.finish(&mut emit)?;
         loaded.batches.sort_by(|(one, _), (other, _)| restore_order(one).cmp(&restore_order(other)));
+        loaded.row_bytes = found.rows.len() as u64;
         self.replaced.extend(found.entries.iter().map(|(hash, ..)| *hash));
         self.replaced_bytes += (found.rows.len() + found.entries.len() * ENTRY_BYTES) as u64;
         Ok(loaded)

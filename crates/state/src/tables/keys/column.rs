@@ -1,5 +1,7 @@
 //! One column of the keys of a state table, by slot.
 
+use std::hint::black_box;
+
 use weir_types::{Error, Result};
 
 use super::frozen::{FrozenKeyColumn, FrozenStore};
@@ -46,6 +48,19 @@ impl KeyColumn {
             (Store::Wides(pages), Data::Wides(wides)) => *pages.get(slot) == wides[row],
             (Store::Bytes(arena), Data::Bytes(bytes)) => arena.get(slot) == bytes.value(row),
             _ => false,
+        }
+    }
+
+    /// Loads the values in `slots` into the CPU cache.
+    pub(super) fn prefetch(&self, slots: &[u32]) {
+        match &self.store {
+            Store::Words(pages) => {
+                black_box(slots.iter().fold(0, |all, &slot| all | pages.get(slot)));
+            }
+            Store::Wides(pages) => {
+                black_box(slots.iter().fold(0, |all, &slot| all | pages.get(slot)));
+            }
+            Store::Bytes(arena) => arena.prefetch(slots),
         }
     }
 

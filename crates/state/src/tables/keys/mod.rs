@@ -26,6 +26,8 @@ use index::{Index, ProbeResult, slot_of};
 
 /// The number of rows whose keys are looked up together.
 const STRIDE: usize = 256;
+/// The number of keys from which a table is not expected to stay in the CPU cache.
+const UNCACHED_KEYS_MIN: usize = 4096;
 /// The multiplier that spreads consecutive numbers over all 32 hash bits that the index uses (Knuth's multiplicative
 /// hashing).
 const SPREAD: u64 = 0x9e37_79b9;
@@ -165,12 +167,32 @@ impl KeyTable {
                         _ => false,
                     })?;
                 }
-                _ => self.resolve((hashes, keys), rows, &first, slots, |columns, slot, row| {
-                    columns.iter().zip(keys).all(|(column, key)| column.equals(slot, key, row))
-                })?,
+                _ => {
+                    self.prefetch(hashes, rows, &first);
+                    self.resolve((hashes, keys), rows, &first, slots, |columns, slot, row| {
+                        columns.iter().zip(keys).all(|(column, key)| column.equals(slot, key, row))
+                    })?;
+                }
             }
         }
         Ok(())
+    }
+
+    /// Loads the keys that `rows` probably have into the CPU cache. A comparison would wait for one miss after another.
+    fn prefetch(&self, hashes: &[u64], rows: &[u32], first: &[u64]) {
+        if self.len() < UNCACHED_KEYS_MIN {
+            return;
+        }
+        let mut candidates = [0; STRIDE];
+        let mut count = 0;
+        for (&row, &word) in rows.iter().zip(first) {
+            let hash = hashes[row as usize];
+            if let Some(slot) = slot_of(word, hash).or_else(|| self.index.get(hash, |_| true)) {
+                candidates[count] = slot;
+                count += 1;
+            }
+        }
+        self.columns.iter().for_each(|column| column.prefetch(&candidates[..count]));
     }
 
     /// Looks up or inserts the keys of `rows`. `first` contains the index words at their home positions.

@@ -228,6 +228,11 @@ impl RowTable {
         self.next_number
     }
 
+    /// Makes the sequence numbers of new rows start at `number` or later.
+    pub fn skip_numbers(&mut self, number: i64) {
+        self.next_number = self.next_number.max(number);
+    }
+
     /// Performs the synchronous part of a snapshot, like [`KeyTable::freeze`].
     pub fn freeze(&mut self, since: Since, memory: &Memory) -> FrozenRows {
         let changed = self.changes.freeze(since);

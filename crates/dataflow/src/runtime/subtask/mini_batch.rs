@@ -1,0 +1,301 @@
+//! Collects the input of a keyed operator into mini-batches, so that it emits fewer updates and loads spilled keys less often.
+//!
+//! An operator emits the net change of each key once per batch. By default, a subtask collects rows for at most as long as
+//! its previous batch has taken. A subtask that is mostly idle therefore delays no row, whereas one with a backlog gets
+//! batches as large as debloating permits.
+//!
+//! Invariant: a watermark may fall behind later rows, but no other work changes its order.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use weir_types::debloat::DebloatTarget;
+use weir_types::graph::{JobGraph, MiniBatching, Operator, OperatorSpec};
+
+use super::Work;
+use crate::ConnectorFactory;
+use crate::batch_size::BatchSizer;
+use crate::element::{Batch, Watermark};
+use crate::runtime::input_gate::have_same_types;
+use crate::runtime::memory::MemoryBudget;
+
+const ROWS_MAX: usize = 128 << 10;
+const BYTES_MAX: u64 = 16 << 20;
+/// A mini-batch may use one part in this many of the TaskManager's memory.
+const MEMORY_PARTS: u64 = 64;
+/// A batch that takes less time is not worth a timer.
+const COST_MIN: Duration = Duration::from_millis(1);
+/// The longest wait of rows whose results are visible at once.
+const VISIBLE_WAIT_MAX: Duration = Duration::from_millis(200);
+/// The wait of rows whose results become visible only with a checkpoint.
+const INVISIBLE_WAIT: Duration = Duration::from_secs(1);
+
+/// The time for which rows are collected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Wait {
+    /// Only if the operator reloads large keys.
+    Never,
+    AfterWork,
+    Always(Duration),
+}
+
+/// The rows that a subtask has received and not queued as work.
+pub(super) struct MiniBatcher {
+    wait: Wait,
+    /// The number of rows that the job has requested.
+    fixed_rows: Option<usize>,
+    sizer: BatchSizer,
+    memory: Arc<MemoryBudget>,
+    open: Option<OpenBatch>,
+    /// The rows and the bytes of the last batch, until its cost is known.
+    last: Option<(usize, usize)>,
+    total_load: Duration,
+    /// The load since the last batch was queued, and the time at which it ended.
+    cost: Duration,
+    worked_until: Instant,
+}
+
+struct OpenBatch {
+    input: usize,
+    passed: Watermark,
+    parts: Vec<Batch>,
+    rows: usize,
+    bytes: usize,
+    watermark: Option<Watermark>,
+    deadline: Instant,
+}
+
+impl MiniBatcher {
+    pub(super) fn of(
+        graph: &JobGraph,
+        head: &Operator,
+        factory: &dyn ConnectorFactory,
+        debloat: DebloatTarget,
+        memory: &Arc<MemoryBudget>,
+    ) -> Option<Self> {
+        let is_prompt = |operator: &Operator| matches!(&operator.spec, OperatorSpec::Sink(sink) if factory.publishes_between_checkpoints(sink));
+        // A barrier cannot overtake a mini-batch, and processing time is assigned when a row is processed.
+        let is_aligned = graph.options.unaligned_after_ms().is_none();
+        let has_ttl = graph.options.state_ttl_ms(head.uid.as_deref().unwrap_or_default()).is_some();
+        let mut fixed_rows = None;
+        let wait = match graph.options.mini_batching() {
+            _ if head.spec.uses_clock() => return None,
+            MiniBatching::Automatic | MiniBatching::Disabled if !is_aligned => return None,
+            _ if !merges_updates(graph, head) => Wait::Never,
+            MiniBatching::Disabled => Wait::Never,
+            MiniBatching::Fixed { latency_ms, rows } => {
+                fixed_rows = Some(rows);
+                Wait::Always(Duration::from_millis(latency_ms))
+            }
+            MiniBatching::Automatic if graph.operators.iter().any(is_prompt) => Wait::AfterWork,
+            // State must not expire while a row that would renew it is waiting.
+            MiniBatching::Automatic if has_ttl => Wait::AfterWork,
+            MiniBatching::Automatic => Wait::Always(INVISIBLE_WAIT),
+        };
+        Some(Self::new(wait, fixed_rows, debloat, memory))
+    }
+
+    fn new(wait: Wait, fixed_rows: Option<usize>, debloat: DebloatTarget, memory: &Arc<MemoryBudget>) -> Self {
+        Self {
+            wait,
+            fixed_rows,
+            sizer: BatchSizer::new(debloat, ROWS_MAX, 1),
+            memory: Arc::clone(memory),
+            open: None,
+            last: None,
+            total_load: Duration::ZERO,
+            cost: Duration::ZERO,
+            worked_until: Instant::now(),
+        }
+    }
+
+    /// Records a time in which the subtask was busy or backpressured.
+    pub(super) fn add_load(&mut self, load: Duration, now: Instant) {
+        self.total_load += load;
+        // Watermarks and barriers of an idle subtask must not add up to a wait.
+        if now.saturating_duration_since(self.worked_until) > self.cost + 2 * load {
+            self.cost = Duration::ZERO;
+        }
+        self.cost += load;
+        self.worked_until = now;
+    }
+
+    /// Returns the time at which [`MiniBatcher::flush`] is due.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.open.as_ref().map(|open| open.deadline)
+    }
+
+    /// Collects `work` or appends it to `queue`. `reload_bytes` is the size of mini-batches for an operator that reloads
+    /// large keys.
+    pub(super) fn push(&mut self, work: Work, reload_bytes: Option<usize>, now: Instant, queue: &mut VecDeque<Work>) {
+        match (work, &mut self.open) {
+            (Work::Rows { input, batch, passed }, _) => self.push_rows(input, batch, passed, reload_bytes, now, queue),
+            (Work::Watermark(watermark), Some(open)) if watermark != Watermark::MAX => open.watermark = Some(watermark),
+            (work, _) => {
+                self.flush(queue);
+                queue.push_back(work);
+            }
+        }
+    }
+
+    fn push_rows(
+        &mut self,
+        input: usize,
+        batch: Batch,
+        passed: Watermark,
+        reload_bytes: Option<usize>,
+        now: Instant,
+        queue: &mut VecDeque<Work>,
+    ) {
+        if self.wait == Wait::Never && reload_bytes.is_none() && self.open.is_none() {
+            self.cost = Duration::ZERO;
+            return queue.push_back(Work::Rows { input, batch, passed });
+        }
+        if let Some((rows, bytes)) = self.last.take() {
+            self.sizer.record(rows, bytes, Some(self.total_load), now);
+        }
+        let fits = |open: &OpenBatch| {
+            (open.input, open.passed) == (input, passed)
+                && open.parts.iter().take(1).all(|first| have_same_types(first, &batch))
+        };
+        if !self.open.as_ref().is_none_or(fits) {
+            self.flush(queue);
+        }
+        let deadline = match self.wait {
+            Wait::Always(wait) => now.checked_add(wait).unwrap_or(now),
+            Wait::Never | Wait::AfterWork if self.cost < COST_MIN => now,
+            Wait::Never | Wait::AfterWork => self.worked_until + self.cost.min(VISIBLE_WAIT_MAX),
+        };
+        let open = self.open.get_or_insert_with(|| OpenBatch {
+            input,
+            passed,
+            parts: Vec::new(),
+            rows: 0,
+            bytes: 0,
+            watermark: None,
+            deadline,
+        });
+        let bytes = batch.bytes();
+        self.memory.add(bytes as u64);
+        open.rows += batch.len();
+        open.bytes += bytes;
+        open.parts.push(batch);
+        // Smaller batches would not shorten the time of reloading, so debloating does not apply to it.
+        let is_full = match reload_bytes {
+            Some(bytes_max) => open.bytes >= bytes_max,
+            None => {
+                open.rows >= self.fixed_rows.unwrap_or_else(|| self.sizer.size().rows())
+                    || open.bytes as u64 >= BYTES_MAX.min(self.memory.limit() / MEMORY_PARTS)
+            }
+        };
+        if is_full
+            || open.deadline <= now
+            || self.memory.used() > self.memory.limit() - self.memory.limit() / MEMORY_PARTS
+        {
+            self.flush(queue);
+        }
+    }
+
+    /// Appends the collected work to `queue`.
+    pub(super) fn flush(&mut self, queue: &mut VecDeque<Work>) {
+        let Some(OpenBatch { input, passed, mut parts, rows, bytes, watermark, .. }) = self.open.take() else { return };
+        self.memory.sub(bytes as u64);
+        self.last = Some((rows, bytes));
+        self.cost = Duration::ZERO;
+        let only = if parts.len() == 1 { parts.pop() } else { None };
+        queue.push_back(only.map_or(Work::MiniBatch { input, parts, passed }, |batch| Work::Rows {
+            input,
+            batch,
+            passed,
+        }));
+        queue.extend(watermark.map(Work::Watermark));
+    }
+}
+
+impl Drop for MiniBatcher {
+    fn drop(&mut self) {
+        self.memory.sub(self.open.as_ref().map_or(0, |open| open.bytes as u64));
+    }
+}
+
+/// Returns whether an operator emits fewer changes for a larger batch, and computes them in this process.
+fn merges_updates(graph: &JobGraph, operator: &Operator) -> bool {
+    let has_updates = || !graph.changelog(operator.id).is_inserts();
+    match &operator.spec {
+        OperatorSpec::GroupAggregate(group) => {
+            group.window_end.is_none() && operator.spec.user_functions().is_empty() && has_updates()
+        }
+        OperatorSpec::Rank(rank) => rank.window_end.is_none() && has_updates(),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::batch;
+
+    const MILLISECOND: Duration = Duration::from_millis(1);
+
+    struct Subject {
+        batcher: MiniBatcher,
+        queue: VecDeque<Work>,
+        now: Instant,
+    }
+
+    impl Subject {
+        fn new(wait: Wait, fixed_rows: Option<usize>) -> Self {
+            let batcher = MiniBatcher::new(wait, fixed_rows, DebloatTarget::OFF, &MemoryBudget::new(1 << 30));
+            Self { batcher, queue: VecDeque::new(), now: Instant::now() }
+        }
+
+        /// Returns the work that is queued as a result.
+        fn push(&mut self, work: Work) -> Vec<String> {
+            self.batcher.push(work, None, self.now, &mut self.queue);
+            let name = |work| match work {
+                Work::Rows { batch, .. } => format!("{} rows", batch.len()),
+                Work::MiniBatch { parts, .. } => format!("{} parts", parts.len()),
+                Work::Watermark(watermark) => format!("watermark {}", watermark.0),
+                other => format!("{other:?}"),
+            };
+            self.queue.drain(..).map(name).collect()
+        }
+
+        fn push_row(&mut self, passed: i64) -> Vec<String> {
+            self.push(Work::Rows { input: 0, batch: batch(&[(1, 1)]), passed: Watermark(passed) })
+        }
+    }
+
+    #[test]
+    fn rows_wait_only_as_long_after_a_batch_as_that_batch_has_taken() {
+        let mut subject = Subject::new(Wait::AfterWork, None);
+        assert_eq!(subject.push_row(0), ["1 rows"]);
+        subject.batcher.add_load(10 * MILLISECOND, subject.now);
+        subject.now += 10 * MILLISECOND;
+        assert_eq!(subject.push_row(0), ["1 rows"]);
+
+        subject.batcher.add_load(10 * MILLISECOND, subject.now);
+        subject.now += 4 * MILLISECOND;
+        assert!(subject.push_row(0).is_empty());
+        assert_eq!(subject.batcher.deadline(), Some(subject.now + 6 * MILLISECOND));
+        subject.now += 6 * MILLISECOND;
+        assert_eq!(subject.push_row(0), ["2 parts"]);
+    }
+
+    #[test]
+    fn only_watermarks_fall_behind_rows() {
+        let mut subject = Subject::new(Wait::Always(INVISIBLE_WAIT), Some(3));
+        assert!(subject.push_row(0).is_empty());
+        assert!(subject.push(Work::Watermark(Watermark(5))).is_empty());
+        assert!(subject.push_row(0).is_empty());
+        assert!(subject.push(Work::Watermark(Watermark(6))).is_empty());
+        assert_eq!(subject.push_row(0), ["3 parts", "watermark 6"]);
+
+        assert!(subject.push_row(0).is_empty());
+        assert_eq!(subject.push_row(7), ["1 rows"]);
+        assert_eq!(subject.push(Work::End), ["1 rows", "End"]);
+        assert_eq!(subject.batcher.memory.used(), 0);
+    }
+}
