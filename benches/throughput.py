@@ -17,7 +17,13 @@ from pathlib import Path
 
 from common import nexmark
 from common.cli import Parser, positive, print_header, print_row
-from common.flink import Flink, add_flink_arguments, flink
+from common.flink import (
+    MINI_BATCH,
+    NO_FINAL_CHECKPOINT,
+    Flink,
+    add_flink_arguments,
+    flink,
+)
 from common.kafka import Kafka, kafka
 from common.weir import cluster, file_options
 
@@ -31,9 +37,6 @@ KEYS = {
 }
 # The number of updates depends on batching, and q12 uses processing time.
 VARYING_ROW_COUNT = {*KEYS, "q12"}
-MINI_BATCH = """SET 'table.exec.mini-batch.enabled' = 'true'; SET 'table.exec.mini-batch.allow-latency' = '2 s';
-    SET 'table.exec.mini-batch.size' = '50000';"""
-NO_FINAL_CHECKPOINT = "SET 'execution.checkpointing.checkpoints-after-tasks-finish' = 'false';"
 EXACTLY_ONCE = """'sink.delivery-guarantee' = 'exactly-once', 'properties.transaction.timeout.ms' = '900000',
     'properties.batch.size' = '262144', 'properties.linger.ms' = '50'"""
 UPSERT_BUFFER = "'sink.buffer-flush.max-rows' = '50000', 'sink.buffer-flush.interval' = '2 s'"

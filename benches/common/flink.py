@@ -23,6 +23,9 @@ SETTINGS = LOOPBACK | {
     "table.local-time-zone": "UTC",
     "metrics.reporter.sinks.factory.class": REPORTER,
 }
+MINI_BATCH = """SET 'table.exec.mini-batch.enabled' = 'true'; SET 'table.exec.mini-batch.allow-latency' = '2 s';
+    SET 'table.exec.mini-batch.size' = '50000';"""
+NO_FINAL_CHECKPOINT = "SET 'execution.checkpointing.checkpoints-after-tasks-finish' = 'false';"
 # The JIT compiler's threads, and the main thread, which plans the queries. Linux truncates the names.
 UNCOUNTED_THREADS = {"C1 CompilerThre", "C2 CompilerThre", "Sweeper thread", "java"}
 
