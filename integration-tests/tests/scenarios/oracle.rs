@@ -30,6 +30,9 @@ pub(crate) struct Expectation {
     /// The answers of former versions, each with its [`FormerVersion::until`].
     former: Vec<(Table, i64)>,
     slice_length: i64,
+    /// The size of the current windows, and the number of the last former versions that had it too. A slice of larger,
+    /// earlier windows can contain windows of each of these versions.
+    resized: Option<(i64, usize)>,
     /// The time from which rows are not compared, because the watermark need not have reached them.
     horizon: i64,
 }
@@ -48,7 +51,10 @@ impl Expectation {
         };
         let former: Vec<_> = history.iter().filter(has_left_rows).collect();
         let sizes = former.iter().map(|version| version.job.clauses.window_size());
+        let size = job.clauses.window_size();
+        let of_size = sizes.clone().rev().take_while(|former| *former == size).count();
         Self {
+            resized: job.setup.operation.is_window().then_some((size, of_size)),
             current: answer(duckdb, data, job),
             former: former.iter().map(|version| (answer(duckdb, data, &version.job), version.until)).collect(),
             slice_length: if job.setup.operation.is_window() {
@@ -67,8 +73,17 @@ impl Expectation {
         let mut excess = Table::new();
         for &start in starts.range(..self.horizon) {
             let slice = first_row_at(start)..first_row_at(start + self.slice_length);
-            let is_equal = |answer: &Table| answer.range(slice.clone()).eq(actual.range(slice.clone()));
-            if is_equal(&self.current) || self.former.iter().any(|(answer, until)| start < *until && is_equal(answer)) {
+            let is_of_one_version = |start: i64, length: i64, former: &[(Table, i64)]| {
+                let slice = first_row_at(start)..first_row_at(start + length);
+                let is_equal = |answer: &Table| answer.range(slice.clone()).eq(actual.range(slice.clone()));
+                is_equal(&self.current) || former.iter().any(|(answer, until)| start < *until && is_equal(answer))
+            };
+            let has_whole_windows = |(size, versions): (i64, usize)| {
+                let mut windows = (start..start + self.slice_length).step_by(size as usize);
+                windows.all(|start| is_of_one_version(start, size, &self.former[self.former.len() - versions..]))
+            };
+            if is_of_one_version(start, self.slice_length, &self.former) || self.resized.is_some_and(has_whole_windows)
+            {
                 continue;
             }
             excess.extend(actual.range(slice.clone()));
@@ -130,6 +145,7 @@ mod tests {
             current: table(&[(0, 2), (5, 2), (10, 2), (20, 2)]),
             former: vec![(table(&[(0, 1), (5, 1), (10, 1)]), 10)],
             slice_length: 10,
+            resized: None,
             horizon: 20,
         };
         let accepts = |rows: &[(i64, i64)]| expectation.difference(&table(rows)).is_none();
