@@ -416,8 +416,11 @@ pub fn from_local(local: Local, zone: Tz) -> Option<Local> {
         LocalResult::None => {
             // Java shifts a time in a gap forward by the gap's length. Applying the offset from before the gap has the
             // same effect.
-            let before = naive.checked_sub_signed(TimeDelta::try_hours(3)?)?;
-            zone.offset_from_local_datetime(&before).earliest()?.fix().local_minus_utc()
+            // A zone that moves across the date line skips a whole day.
+            let before = |hours| {
+                zone.offset_from_local_datetime(&naive.checked_sub_signed(TimeDelta::try_hours(hours)?)?).earliest()
+            };
+            before(3).or_else(|| before(27))?.fix().local_minus_utc()
         }
     };
     Some(Local { seconds: local.seconds - i64::from(offset), ..local })
@@ -456,8 +459,19 @@ pub fn to_local(instant: Local, zone: Tz) -> Option<Local> {
     Some(Local { seconds: instant.seconds + i64::from(offset), ..instant })
 }
 
+/// Returns the time at which to look up a zone's offset. The transitions of summer time are listed only up to 2099, so a
+/// later year is replaced by the last listed year that has the same calendar.
 fn naive(local: Local) -> Option<NaiveDateTime> {
-    Some(chrono::DateTime::from_timestamp(local.seconds, local.nanos)?.naive_utc())
+    const LAST_LISTED_YEAR: i64 = 2099;
+    let time = chrono::DateTime::from_timestamp(local.seconds, local.nanos)?.naive_utc();
+    let year = i64::from(chrono::Datelike::year(&time));
+    if year <= LAST_LISTED_YEAR {
+        return Some(time);
+    }
+    let days_before = |listed, month| days_from_civil(year, month, 1) - days_from_civil(listed, month, 1);
+    let has_same_calendar = |listed: &i64| days_before(*listed, 1) % 7 == 0 && days_before(*listed, 3) % 7 == 0;
+    let listed = (0..=LAST_LISTED_YEAR).rfind(has_same_calendar)?;
+    time.checked_sub_signed(TimeDelta::try_days(days_before(listed, 1))?)
 }
 
 /// Converts an epoch count in the unit of `data_type` to a timestamp scalar.
@@ -510,4 +524,30 @@ pub fn show_temporal(value: &ScalarValue) -> Option<String> {
 pub fn show_time(value: i64, unit: TimeUnit, digits: usize, out: &mut String) {
     let local = Local::from_unit(value, unit);
     write_time(local.second_of_day(), local.nanos, digits, out);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn noon(year: i64, month: u32, day: u32) -> Local {
+        Local { seconds: days_from_civil(year, month, day) * DAY + DAY / 2, nanos: 0 }
+    }
+
+    #[test]
+    fn summer_time_continues_after_the_listed_years() {
+        for (date, hours) in
+            [(noon(2100, 3, 13), -5), (noon(2100, 3, 14), -4), (noon(9999, 7, 1), -4), (noon(9999, 12, 31), -5)]
+        {
+            let local = to_local(date, Tz::America__New_York).unwrap();
+            assert_eq!(local.seconds - date.seconds, hours * 3600);
+            assert_eq!(from_local(local, Tz::America__New_York).unwrap().seconds, date.seconds);
+        }
+    }
+
+    #[test]
+    fn a_time_of_a_skipped_day_has_the_earlier_offset() {
+        let skipped = noon(2011, 12, 30);
+        assert_eq!(from_local(skipped, Tz::Pacific__Apia).unwrap().seconds - skipped.seconds, 10 * 3600);
+    }
 }
