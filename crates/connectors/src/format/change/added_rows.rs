@@ -4,8 +4,9 @@
 //! does so for all keys, so a bounded sample is enough, and the comparison ends after a fixed number of old rows.
 //! In a table without a declared key, all fields of a row together serve as its key.
 
-use std::collections::HashMap;
-use std::hash::{BuildHasher, Hasher, RandomState};
+use std::hash::{BuildHasher, Hasher};
+
+use hashbrown::{DefaultHashBuilder, HashMap};
 
 use super::{ChangeEvent, Image};
 use crate::format::Column;
@@ -41,7 +42,7 @@ pub(super) struct AddedRows {
     comparisons_left: u32,
     /// The columns in which some added row had NULL. It is `None` until a row is added.
     null_columns: Option<ColumnMask>,
-    hasher: RandomState,
+    hasher: DefaultHashBuilder,
 }
 
 #[derive(Clone, Copy)]
@@ -70,7 +71,7 @@ impl AddedRows {
             sample: HashMap::new(),
             retracted_keys: 0,
             null_columns: None,
-            hasher: RandomState::new(),
+            hasher: DefaultHashBuilder::default(),
         }
     }
 

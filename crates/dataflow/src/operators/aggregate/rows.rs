@@ -8,13 +8,13 @@ mod copies;
 
 use std::ops::Range;
 
-use arrow::array::ArrayRef;
+use arrow::array::{ArrayRef, LargeBinaryBuilder};
 use arrow::datatypes::DataType;
 use weir_state::Since;
 use weir_state::keys::KeyTable;
 use weir_state::memory::Memory;
 use weir_state::pages::Pages;
-use weir_state::rows::{FrozenRows, PackedRow, RowTable};
+use weir_state::rows::{FrozenRows, RowTable};
 use weir_state::values::{Form, Values};
 use weir_types::Result;
 use weir_types::graph::AggregateFunction;
@@ -181,7 +181,7 @@ impl Rows {
 
     /// Deletes the state rows of removed values. Their groups must still be in `keys`.
     pub(super) fn record_removals(&mut self, keys: &KeyTable) -> Result<()> {
-        self.gone.drain(..).try_for_each(|slot| self.rows.remove(slot, keys))
+        self.rows.remove_all(&std::mem::take(&mut self.gone), keys)
     }
 
     fn element(&self, slot: u32) -> Element<'_> {
@@ -211,12 +211,17 @@ impl Rows {
     }
 
     fn column_of(&self, slots: &[u32], data_type: &DataType) -> Result<ArrayRef> {
-        let mut elements = Vec::with_capacity(slots.len());
-        for slots in slots.chunks(PREFETCHED_ROWS) {
-            PackedRow::prefetch(slots.iter().map(|&slot| self.rows.get(slot)));
-            elements.extend(slots.iter().map(|&slot| self.element(slot)));
+        let rows = slots.chunks(PREFETCHED_ROWS).flat_map(|slots| {
+            self.rows.prefetch_values(slots);
+            slots.iter().copied()
+        });
+        if self.form != Form::Bytes {
+            return column(self.form, data_type, rows.map(|slot| self.element(slot)));
         }
-        column(self.form, data_type, elements.into_iter())
+        // Building the column reads each value several times, so the values are copied while they are in the cache.
+        let mut values = LargeBinaryBuilder::with_capacity(slots.len(), 0);
+        rows.for_each(|slot| values.append_option(self.rows.get(slot).bytes(0)));
+        Values::bytes_to_array(data_type, values.finish().iter())
     }
 
     /// Returns the values of some groups as consecutive arrays, and the number of values of each.

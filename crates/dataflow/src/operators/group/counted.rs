@@ -108,8 +108,11 @@ impl Counted {
                 continue;
             }
             if let Some(order) = &mut self.orders[bit] {
-                let changed = changed_rows.iter().zip(changed_slots.iter());
-                changed.for_each(|(&row, &slot)| order.change(slot, values, row as usize, is_gone(row)));
+                // In the order of the groups, consecutive changes visit the same nodes of the tree.
+                let mut changed: Vec<(u32, u32)> =
+                    changed_slots.iter().copied().zip(changed_rows.iter().copied()).collect();
+                changed.sort_unstable_by_key(|&(slot, row)| u64::from(slot) << u32::BITS | u64::from(row));
+                changed.into_iter().for_each(|(slot, row)| order.change(slot, values, row as usize, is_gone(row)));
             }
             let (extremes, sums): (Vec<usize>, Vec<usize>) =
                 set.calls[bit].iter().partition(|&&call| is_extreme(plan.calls[call].fold.function));
@@ -194,15 +197,13 @@ impl Counted {
         let left = &mut self.scratch.left;
         left.sort_unstable();
         left.dedup();
-        for (slot, entry) in left.drain(..) {
-            if self.counts.iter().all(|counts| *counts.get(entry) <= 0) {
-                if self.chains.holds(slot, entry) {
-                    self.chains.remove(slot, entry);
-                }
-                self.entries.remove(entry)?;
+        left.retain(|&(_, entry)| self.counts.iter().all(|counts| *counts.get(entry) <= 0));
+        for &(slot, entry) in left.iter() {
+            if self.chains.holds(slot, entry) {
+                self.chains.remove(slot, entry);
             }
         }
-        Ok(())
+        self.entries.remove_all(&left.drain(..).map(|(_, entry)| entry).collect::<Vec<_>>())
     }
 
     /// Restores `rows` of a snapshot into the groups in `slots`. `counts` has one column per filter.

@@ -1,5 +1,7 @@
 //! Stores the rows of one join input by key. The rows of each key form a linked list.
 
+use std::hint::black_box;
+
 use weir_state::expiry::Expiry;
 use weir_state::keys::KeyTable;
 use weir_state::pages::{Cell, Pages};
@@ -127,6 +129,16 @@ impl Side {
     /// Returns whether a row is a delete marker that ends its key's version.
     pub(super) fn is_deleted(&self, slot: u32) -> bool {
         self.deleted.as_ref().is_some_and(|deleted| *deleted.get(slot))
+    }
+
+    /// Loads the stored rows that a batch probably retracts into the CPU cache. `keys` has the key slot of each row.
+    pub(super) fn prefetch(&mut self, values: &[Values], keys: &[u32]) {
+        let Some(identity) = &mut self.identity else { return };
+        let changes = keys.iter().copied().zip(0..).filter(|(key, _)| *key != NONE);
+        let slots = identity.prefetch(&self.rows, values, changes);
+        for links in self.previous.iter().chain([&self.next]) {
+            black_box(slots.iter().fold(0, |all, &slot| all | links.get(slot)));
+        }
     }
 
     /// Finds a stored row that equals a row of a batch. Always returns `None` for an input without retractions.

@@ -11,6 +11,9 @@ use super::identity::Identity;
 use super::{Input, Sorted, Touched, keep};
 use crate::element::RowOp;
 
+/// The number of changes whose stored rows are loaded into the CPU cache together.
+const PREFETCHED_ROWS: usize = 512;
+
 /// Applies a changelog to sorted rows. For each key that a batch touches, it records a `T` that describes the key
 /// before the batch.
 #[derive(Debug)]
@@ -63,9 +66,14 @@ impl<T> Changing<T> {
         self.strays.clear();
         self.came.clear();
         let mut keys = keys.into_iter();
-        for row in 0..input.rows {
+        let key_of = |row| if adds(row) { keys.next() } else { sorted.keys.find(input.hashes[row], &input.keys, row) };
+        let keys: Vec<Option<u32>> = (0..input.rows).map(key_of).collect();
+        for (row, &key) in keys.iter().enumerate() {
+            if let Some(identity) = self.identity.as_mut().filter(|_| row.is_multiple_of(PREFETCHED_ROWS)) {
+                let next = keys[row..].iter().zip(row..row + PREFETCHED_ROWS);
+                identity.prefetch(&sorted.rows, &input.values, next.filter_map(|(key, row)| Some(((*key)?, row))));
+            }
             let adds = adds(row);
-            let key = if adds { keys.next() } else { sorted.keys.find(input.hashes[row], &input.keys, row) };
             let Some(key) = key else {
                 self.strays.push(row as u32);
                 continue;
@@ -128,9 +136,7 @@ impl<T> Changing<T> {
 
     /// Deletes the rows that the batch removed, and the keys that are left empty.
     pub(crate) fn sweep(&mut self, sorted: &mut Sorted) -> Result<()> {
-        for row in mem::take(&mut self.gone) {
-            sorted.rows.remove(row, &sorted.keys)?;
-        }
+        sorted.rows.remove_all(&mem::take(&mut self.gone), &sorted.keys)?;
         for (key, _) in self.touched.iter() {
             if sorted.lists[*key as usize].is_empty() {
                 sorted.forget(*key)?;

@@ -1,5 +1,7 @@
 //! Finds the stored row that a change refers to, either by the whole row or by its unique key.
 
+use std::hint::black_box;
+
 use hashbrown::HashTable;
 use weir_state::rows::{Layout, RowTable};
 use weir_state::values::Values;
@@ -9,6 +11,8 @@ use super::RowPlan;
 
 /// The sentinel for a missing row.
 const NONE: u32 = u32::MAX;
+/// The number of rows from which a table is not expected to stay in the CPU cache.
+const UNCACHED_ROWS_MIN: usize = 8192;
 
 /// A hash index of stored rows by the columns that identify them.
 #[derive(Debug)]
@@ -36,8 +40,8 @@ impl Identity {
         let value = |column: &usize| plan.values.binary_search(column).ok();
         let columns = columns.map(|columns| {
             let columns: Vec<usize> = columns.iter().filter_map(value).collect();
-            let forms: Vec<_> = columns.iter().map(|&column| plan.value_forms[column]).collect();
-            (columns, Layout::new(&forms))
+            let layout = Layout::of_columns(&plan.value_forms, columns.iter().copied());
+            (columns, layout)
         });
         let hashes = Vec::new();
         let next = Vec::new();
@@ -66,14 +70,30 @@ impl Identity {
     /// Packs a row's identifying columns into `self.packed` and returns their hash.
     fn hash(&mut self, rows: &RowTable, values: &[Values], key: u32, row: usize) -> u64 {
         self.packed.clear();
-        match &self.columns {
-            Some((columns, layout)) => {
-                let values: Vec<Values> = columns.iter().map(|&column| values[column].clone()).collect();
-                layout.pack(&values, row, &mut self.packed);
-            }
-            None => rows.layout().pack(values, row, &mut self.packed),
-        }
+        self.columns.as_ref().map_or(rows.layout(), |(_, layout)| layout).pack(values, row, &mut self.packed);
         xxh3_64_with_seed(&self.packed, key.into())
+    }
+
+    /// Loads the stored rows that some rows of the batch probably identify into the CPU cache, and returns their slots.
+    /// `changes` has the key slot and the index of each row.
+    pub(crate) fn prefetch(
+        &mut self,
+        rows: &RowTable,
+        values: &[Values],
+        changes: impl Iterator<Item = (u32, usize)>,
+    ) -> Vec<u32> {
+        if rows.len() < UNCACHED_ROWS_MIN {
+            return Vec::new();
+        }
+        // Each step is a short loop of its own, so that its cache misses overlap.
+        let hashes: Vec<u64> = changes.map(|(key, row)| self.hash(rows, values, key, row)).collect();
+        black_box(hashes.iter().filter(|hash| self.index.find(**hash, |_| true).is_some()).count());
+        let slots: Vec<u32> = hashes.iter().filter_map(|hash| self.index.find(*hash, |_| true)).copied().collect();
+        black_box(
+            slots.iter().fold(0, |all, &slot| all | self.hashes[slot as usize] | u64::from(self.next[slot as usize])),
+        );
+        rows.prefetch(&slots);
+        slots
     }
 
     /// Removes the stored row that a row of the batch identifies from the index, and returns its slot if it exists.

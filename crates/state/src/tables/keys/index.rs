@@ -105,6 +105,13 @@ impl Index {
         }
     }
 
+    /// Loads the words at the home positions of `hashes` into the CPU cache.
+    pub(super) fn prefetch(&self, hashes: impl Iterator<Item = u64>) {
+        if !self.words.is_empty() {
+            std::hint::black_box(hashes.fold(0, |all, hash| all | self.words[self.home(tag(hash))]));
+        }
+    }
+
     /// Returns the slot that matches `hash` and the predicate `is`, or else the position at which to insert the key.
     /// The index must have spare capacity.
     #[inline]

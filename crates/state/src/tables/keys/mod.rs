@@ -7,6 +7,7 @@ mod column;
 mod frozen;
 mod index;
 
+use std::hint::black_box;
 use std::mem;
 use std::sync::Arc;
 
@@ -24,8 +25,8 @@ pub(crate) use frozen::FrozenKeyColumn;
 pub use frozen::FrozenKeys;
 use index::{Index, ProbeResult, slot_of};
 
-/// The number of rows whose keys are looked up together.
-const STRIDE: usize = 256;
+/// The number of rows whose cache misses overlap.
+pub(crate) const STRIDE: usize = 256;
 /// The number of keys from which a table is not expected to stay in the CPU cache.
 const UNCACHED_KEYS_MIN: usize = 4096;
 /// The multiplier that spreads consecutive numbers over all 32 hash bits that the index uses (Knuth's multiplicative
@@ -271,6 +272,20 @@ impl KeyTable {
         tombstones.bury(self, slot)?;
         self.tombstones = Some(tombstones);
         self.forget(slot)
+    }
+
+    /// Removes the keys in `slots`, like [`KeyTable::remove`] but with overlapping cache misses.
+    ///
+    /// # Errors
+    /// Same as [`KeyTable::remove`].
+    pub fn remove_all(&mut self, slots: &[u32]) -> Result<()> {
+        for slots in slots.chunks(STRIDE) {
+            black_box(slots.iter().fold(0, |all, &slot| all | self.hash(slot)));
+            self.index.prefetch(slots.iter().map(|&slot| self.hash(slot)));
+            self.columns.iter().for_each(|column| column.prefetch(slots));
+            slots.iter().try_for_each(|&slot| self.remove(slot))?;
+        }
+        Ok(())
     }
 
     /// Removes the key in `slot` without a tombstone. Use this for tables whose rows are in no snapshot.

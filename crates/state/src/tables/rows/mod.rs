@@ -144,6 +144,14 @@ impl PackedRows {
         PackedRow { layout: &self.layout, bytes: self.rows.get(slot) }
     }
 
+    /// Loads the rows in `slots` into the CPU cache.
+    fn prefetch(&self, slots: &[u32]) {
+        match &self.rows {
+            Bytes::Changing(rows) => rows.prefetch(slots),
+            Bytes::Growing(_) => PackedRow::prefetch(slots.iter().map(|&slot| self.get(slot))),
+        }
+    }
+
     /// Returns the size in bytes of the largest row ever stored.
     pub fn widest(&self) -> usize {
         self.widest

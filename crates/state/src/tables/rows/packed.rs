@@ -52,7 +52,12 @@ struct Column {
 impl Layout {
     /// Creates a layout for columns of the given forms.
     pub fn new(forms: &[Form]) -> Self {
-        let (strings, others): (Vec<usize>, Vec<usize>) = (0..forms.len()).partition(|&at| forms[at] == Form::Bytes);
+        Self::of_columns(forms, 0..forms.len())
+    }
+
+    /// Creates a layout that packs only the `chosen` columns of rows with the given forms.
+    pub fn of_columns(forms: &[Form], chosen: impl Iterator<Item = usize>) -> Self {
+        let (strings, others): (Vec<usize>, Vec<usize>) = chosen.partition(|&at| forms[at] == Form::Bytes);
         let mut columns = vec![Column { number: 0, base: 0 }; forms.len()];
         let mut numbers = 0;
         for &at in others.iter().chain(&strings) {

@@ -3,6 +3,7 @@
 //! Each row has a sequence number that distinguishes it from the other rows of its key and is greater than the numbers
 //! of all earlier rows. In snapshots, the key and the sequence number identify a row.
 
+use std::hint::black_box;
 use std::mem;
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use weir_types::Result;
 use super::{FrozenRows, Layout, PackedRow, PackedRows};
 use crate::tables::changes::{Changes, Since};
 use crate::tables::expiry::Expiry;
-use crate::tables::keys::{Free, KeyTable, next_slot};
+use crate::tables::keys::{Free, KeyTable, STRIDE, next_slot};
 use crate::tables::memory::Memory;
 use crate::tables::pages::Pages;
 use crate::tables::tombstones::Tombstones;
@@ -170,6 +171,18 @@ impl RowTable {
         }
     }
 
+    /// Removes the rows in `slots`, like [`RowTable::remove`] but with overlapping cache misses.
+    ///
+    /// # Errors
+    /// Same as [`RowTable::remove`].
+    pub fn remove_all(&mut self, slots: &[u32], keys: &KeyTable) -> Result<()> {
+        for slots in slots.chunks(STRIDE) {
+            black_box(slots.iter().fold(0, |all, &slot| all | self.number(slot) | self.row_bytes(slot) as i64));
+            slots.iter().try_for_each(|&slot| self.remove(slot, keys))?;
+        }
+        Ok(())
+    }
+
     /// Records a tombstone for the row in `slot` if a snapshot may contain the row.
     fn bury(&mut self, slot: u32, keys: &KeyTable) -> Result<()> {
         let number = self.number(slot);
@@ -198,6 +211,18 @@ impl RowTable {
     #[inline]
     pub fn get(&self, slot: u32) -> PackedRow<'_> {
         self.packed.get(slot)
+    }
+
+    /// Loads the values, keys and sequence numbers of the rows in `slots` into the CPU cache. Reading or removing the
+    /// rows would otherwise wait for one miss after another.
+    pub fn prefetch(&self, slots: &[u32]) {
+        black_box(slots.iter().fold(0, |all, &slot| all | i64::from(self.owner(slot)) | self.number(slot)));
+        self.prefetch_values(slots);
+    }
+
+    /// Like [`RowTable::prefetch`], for the values alone.
+    pub fn prefetch_values(&self, slots: &[u32]) {
+        self.packed.prefetch(slots);
     }
 
     /// Returns the size of the row in `slot`, or that of a larger row that it overwrote in place.
