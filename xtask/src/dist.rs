@@ -4,6 +4,7 @@
 //! configuration files, and the licences of all linked dependencies.
 
 mod notices;
+mod profile;
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -96,17 +97,19 @@ fn build(glibc: &str, output: &Path) -> Result<PathBuf> {
         fs::create_dir_all(&linkers)?;
         let target = format!("{}-linux-gnu.{glibc}", std::env::consts::ARCH);
         let zig = zig.join("bin");
+        // An instrumented build passes `-u SYMBOL`, which Zig accepts only as one word.
+        let join = r#"for word; do shift; if [ "$word" = -u ]; then u=-u; else set -- "$@" "$u$word"; u=; fi; done"#;
         executable(
             &linkers.join("cc"),
             &format!(
-                "#!/bin/sh\nPATH='{}':$PATH exec cargo-zigbuild zig cc -- -target {target} \"$@\"\n",
+                "#!/bin/sh\nu=\n{join}\nPATH='{}':$PATH exec cargo-zigbuild zig cc -- -target {target} \"$@\"\n",
                 zig.display()
             ),
         )?;
         let path = std::env::var("PATH").unwrap_or_default();
         command.env("PATH", format!("{}:{path}", linkers.display()));
     }
-    succeed(&mut command)?;
+    profile::build_optimised(command, &built, &output.join("training"))?;
     Ok(built.join("release"))
 }
 
