@@ -58,6 +58,8 @@ pub struct BatchSizer {
     previous_load: Duration,
     /// The number of rows consumed so far, or `None` without debloating.
     total_rows: Option<usize>,
+    /// A batch has at most one in this many of `total_rows`.
+    slow_start_batches: usize,
 }
 
 impl BatchSizer {
@@ -71,9 +73,16 @@ impl BatchSizer {
             fan_out: fan_out.max(1),
             previous_load: Duration::ZERO,
             total_rows: (target != DebloatTarget::OFF).then_some(0),
+            slow_start_batches: SLOW_START_BATCHES,
         };
         sizer.publish(SMALLEST_BATCH_ROWS);
         sizer
+    }
+
+    /// Returns a sizer for the mini-batches of an operator. No queue holds several of them, so they may double from
+    /// the start.
+    pub(crate) fn for_mini_batches(target: DebloatTarget, rows_max: usize) -> Self {
+        Self { debloater: target.for_mini_batches(), slow_start_batches: 1, ..Self::new(target, rows_max, 1) }
     }
 
     /// Returns the size that this sizer adjusts.
@@ -109,7 +118,7 @@ impl BatchSizer {
     }
 
     fn publish(&self, rows_min: usize) {
-        let slow_start = self.total_rows.map_or(usize::MAX, |total| (total / SLOW_START_BATCHES).max(rows_min));
+        let slow_start = self.total_rows.map_or(usize::MAX, |total| (total / self.slow_start_batches).max(rows_min));
         let rows = self.debloater.limit(rows_min, self.size.rows_max.min(slow_start));
         self.size.rows.store(rows, Ordering::Relaxed);
     }

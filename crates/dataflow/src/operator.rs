@@ -337,18 +337,15 @@ pub trait Keyed: Operator {
     /// Returns the state table of each input, and whether that input only appends to its table without reading it.
     /// `None` means that any row may need all tables.
     ///
-    /// An operator that returns tables has no timers, and accepts the rows of one key in any number of restores.
+    /// An operator that returns tables accepts the rows of one key in any number of restores. Each of its timers
+    /// concerns single rows, so it fires correctly without the other rows of the key.
     fn input_tables(&self) -> Option<[(&'static str, bool); 2]> {
         None
     }
 
-    /// Returns whether the rows of different keys may change their order, because the output does not follow it anyway.
-    fn accepts_reordered_keys(&self) -> bool {
-        false
-    }
-
     /// Returns the waiting rows, if the operator only stores a row until the watermark reaches the row's time. It then
-    /// needs no earlier state of the key, and accepts that state from a restore before the row is due.
+    /// needs no earlier state of the key, and accepts that state from a restore before the row is due. If state
+    /// [expires](Keyed::lifetime_ms), this holds only for a key that has a waiting row already.
     fn waiting_rows(&mut self) -> Option<&mut dyn WaitingRows> {
         None
     }
@@ -379,11 +376,15 @@ pub trait Keyed: Operator {
 
 /// The rows of a [`Keyed`] operator that wait for the watermark.
 pub trait WaitingRows {
-    /// Returns the time in milliseconds at which each row of a batch is due.
+    /// Returns the earliest time in milliseconds at which each row of a batch can be due.
     ///
     /// # Errors
     /// `INTERNAL` if the batch does not have the planned schema.
-    fn due_times(&self, batch: &Batch) -> Result<Vec<i64>>;
+    fn due_times(&self, input: usize, batch: &Batch) -> Result<Vec<i64>>;
+
+    /// Calls `show` with the hash of each key, its number of rows, and the time at which the last of them is due. An
+    /// operator whose state never expires need not report anything.
+    fn last_rows(&self, _show: &mut dyn FnMut(u64, usize, i64)) {}
 
     /// Returns the sequence number of the next row.
     fn next_number(&self) -> i64;

@@ -56,6 +56,12 @@ impl DebloatTarget {
         Debloater::new(self.time / if self.has_short_queues { SHORT_QUEUES_PER_TARGET } else { BATCHES_PER_TARGET })
     }
 
+    /// Returns the debloater for a mini-batch. It gets half of the target, because a subtask has only one, and its cost
+    /// per row falls with its size.
+    pub fn for_mini_batches(self) -> Debloater {
+        Debloater::new(self.time / 2)
+    }
+
     /// Returns the debloater for the unacknowledged data of a client. It gets the whole target, because the data must cover the round
     /// trips to a server.
     pub fn for_client(self) -> Debloater {

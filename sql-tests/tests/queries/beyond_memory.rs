@@ -1,4 +1,4 @@
-//! Tests, with real processes, of jobs whose state is larger than the memory of their TaskManagers.
+//! Tests of jobs whose state is larger than the memory of their TaskManagers.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,8 @@ use serde_json::Value;
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::{checkpoint_after, job_until};
 use weir_proto::pb::client::v1::JobDetail;
+use weir_sql_tests::job::{Leg, run};
+use weir_sql_tests::rows::{counted, difference, texts};
 
 use crate::processes::{finished, restarted};
 
@@ -92,4 +94,54 @@ async fn exceeding_the_disk_budget_fails_the_job_and_names_the_setting() {
     let (message, hint) = failure(&cluster(&["state.disk_budget=8MiB"]), KEYS).await;
     assert!(message.ends_with("GroupAggregate by k: state exceeds the TaskManager's disk budget"), "{message}");
     assert!(hint.contains("state.disk_budget"), "{hint}");
+}
+
+/// Tables with 50 keys whose state exceeds 4 KiB, so that an operator prefers to process its input key by key.
+const LARGE_KEYS: &str = "
+    CREATE TABLE numbers (n BIGINT, k INT, note STRING, t AS TO_TIMESTAMP_LTZ(n * 1000, 3), WATERMARK FOR t AS t - INTERVAL '1' MINUTE)
+    WITH ('connector' = 'datagen', 'rows-per-second' = '1000000', 'splits' = '1', 'fields.n.kind' = 'sequence',
+        'fields.n.start' = '1', 'fields.n.end' = '6000', 'fields.k.min' = '1', 'fields.k.max' = '50', 'fields.note.length' = '200');
+    CREATE VIEW rare AS SELECT * FROM numbers WHERE MOD(n, 13) = 0;
+    CREATE VIEW latest AS SELECT MOD(n, 3000) AS id, MIN(k) AS k, MAX(n) AS n, MAX(note) AS note FROM numbers GROUP BY MOD(n, 3000);";
+const LARGE_KEYS_MEMORY: u64 = 150_000;
+
+#[test]
+fn queries_over_large_spilled_keys_have_the_same_results_as_in_memory() {
+    let queries = [
+        "SELECT a.n, b.n AS m, b.note FROM rare a JOIN numbers b ON a.k = b.k AND MOD(a.n + b.n, 11) = 0",
+        "SELECT a.n, b.n AS m, b.note FROM rare a FULL JOIN numbers b ON a.k = b.k AND b.t BETWEEN a.t - INTERVAL '40' MINUTE AND a.t
+         AND MOD(a.n + b.n, 11) = 0",
+        "SELECT a.n, b.id, b.note FROM rare a LEFT JOIN latest b ON a.k = b.k AND MOD(a.n + b.n, 11) = 0",
+        "SELECT k, id, note FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY note, id) AS r FROM latest) WHERE r <= 3",
+    ];
+    for query in queries {
+        let script = format!("{LARGE_KEYS} CREATE TABLE found WITH ('connector' = 'print') AS {query};");
+        let rows = |legs: &[Leg]| {
+            let output = run(&script, legs).unwrap_or_else(|error| panic!("{query}: {error:#?}"));
+            counted(&output.table("found").expect("a table").folded().expect("a valid changelog")).expect("strings")
+        };
+        let expected = rows(&[Leg::to_the_end(1)]);
+        assert!(!expected.is_empty(), "{query}");
+        let legs = [Leg::killed_at(1, 4000).with_checkpoints(&[3000]), Leg::to_the_end(2)];
+        let difference = difference(&rows(&legs.map(|leg| leg.with_memory(LARGE_KEYS_MEMORY))), &expected);
+        assert!(difference.is_none(), "{query}: {}", difference.unwrap_or_default());
+    }
+}
+
+#[test]
+fn a_single_subtask_keeps_the_order_of_rows_for_a_sink_with_a_primary_key() {
+    // The checkpoint ensures that the join has the 50 wide rows before any row that matches them.
+    let script = format!(
+        "{LARGE_KEYS} CREATE TABLE found (id BIGINT, n BIGINT, has_note BOOLEAN, PRIMARY KEY (id) NOT ENFORCED) WITH ('connector' = 'print');
+         INSERT INTO found SELECT MOD(e.n, 20), e.n, CONCAT(p.note, e.note) <> ''
+         FROM (SELECT * FROM numbers WHERE n > 5400) e JOIN (SELECT n, REPEAT(note, 30) AS note FROM numbers WHERE n <= 50) p ON e.k = p.n;"
+    );
+    let leg = Leg::to_the_end(1).with_checkpoints(&[1000]).with_memory(LARGE_KEYS_MEMORY);
+    let output = run(&script, &[leg]).expect("no failure");
+    let rows = output.table("found").expect("a table").upserted(&["id"]).expect("upserts");
+    let mut rows = texts(&rows).expect("strings");
+    let mut expected: Vec<String> = (5981..=6000).map(|n| format!("{}|{n}|true|", n % 20)).collect();
+    rows.sort();
+    expected.sort();
+    assert_eq!(rows, expected);
 }

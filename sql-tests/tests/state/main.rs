@@ -6,6 +6,7 @@
 #![expect(clippy::expect_used, clippy::panic, reason = "helpers of tests fail them by panicking")]
 
 mod accounting;
+mod appends;
 mod harness;
 mod restores;
 mod spilled;

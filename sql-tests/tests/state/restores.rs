@@ -218,33 +218,3 @@ async fn a_multiset_is_restored_from_the_state_of_an_array() {
         restored = later.restore_plain(&part, &multiset).await;
     }
 }
-
-#[tokio::test]
-async fn rows_that_wait_for_the_watermark_load_large_keys_only_when_they_are_due() {
-    let query = "SELECT k, v, CHAR_LENGTH(s) AS n, SUM(v) OVER w AS total, COUNT(s) OVER w AS strings FROM a
-                 WINDOW w AS (PARTITION BY k ORDER BY t ROWS 2 PRECEDING)";
-    let subject = Subject::new("", query);
-    let machine = Machine::new(u64::MAX, 4 * MIB);
-    let mut spilling = subject.spilling(KeyRange::FULL, &machine);
-    let mut plain = subject.plain();
-    // Later rows have earlier times too, and equal times are ordered by their arrival.
-    let rows = |first, start_ms| {
-        let timed = |row: Row| Row { time_ms: start_ms + row.number % 7, ..row };
-        subject.insert(0, &Vec::from_iter(wide_rows(first..first + 100, |number| number % 5).into_iter().map(timed)))
-    };
-    for first in (0..2000).step_by(100) {
-        let step = rows(first, START_MS);
-        assert_eq!(take(&mut spilling, &step).await, take(plain.as_mut(), &step).await);
-    }
-    assert!(spilling.spill_progress().disk_bytes > 0);
-    assert_eq!(spilling.spill_progress().misses, 0);
-    let mut emitted = 0;
-    for (first, until_ms) in [(2000, START_MS + 1), (2100, START_MS + 4), (2200, i64::MAX)] {
-        for step in [rows(first, START_MS + 5), Step::Watermark(Watermark(until_ms))] {
-            let expected = take(plain.as_mut(), &step).await;
-            assert!(take(&mut spilling, &step).await == expected);
-            emitted += expected.len();
-        }
-    }
-    assert_eq!(emitted, 2300);
-}

@@ -191,3 +191,8 @@ async fn windows_of_processing_time_fire_the_same() {
 async fn spilling_does_not_change_results_of_rows_that_wait_for_the_watermark() {
     check("", &waiting()).await;
 }
+
+#[tokio::test]
+async fn spilled_rows_that_wait_for_the_watermark_outlive_the_ttl_as_in_memory() {
+    check(TTL, &waiting()).await;
+}

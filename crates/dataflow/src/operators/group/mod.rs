@@ -527,10 +527,6 @@ impl Operator for GroupAggregate {
 }
 
 impl Keyed for GroupAggregate {
-    fn accepts_reordered_keys(&self) -> bool {
-        true
-    }
-
     fn key_columns(&self, _input: usize) -> &[usize] {
         &self.plan.keys
     }

@@ -62,6 +62,7 @@ impl Join {
             self.drop_rows_of_closed_windows(ends, &hashes, partition_watermark, &mut row_slots);
         }
         let key_slots = self.look_up_keys(&keys, &hashes, &row_slots)?;
+        self.sides[input].prefetch(&values, &key_slots);
         let netted = self.net((input, &batch), (&key_slots, &values), &mut row_slots)?;
         self.update_indexes(1 - input, &key_slots)?;
 
@@ -146,6 +147,7 @@ impl Join {
             }
             let slot = self.sides[input].add(rows.values, key, row)?;
             rows.row_slots[row] = slot;
+            self.index_version(input, slot);
             // A version can arrive after the watermark, for example from an idle partition. Earlier rows were joined
             // without it, so their retractions must not see it either.
             let was_missed = input == 1 && self.plan.retracting[0] && time <= joined_until;

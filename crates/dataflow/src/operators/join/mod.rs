@@ -50,13 +50,14 @@ use weir_types::{Error, Result};
 use crate::clock::Clock;
 use crate::dead_letters::Rejections;
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing, WaitingRows};
 use crate::operators::ttl::StateTtl;
 use bounds::BoundKind;
 use paired_columns::{GatherCache, Pairs, failed};
 use pending::{Candidates, Emitted, LEFT_OUT, Listed, PAIRS_MAX, Pending};
 use plan::JoinPlan;
 use side::{NONE, Side};
+use versions::VersionIndex;
 
 /// The maximum number of probe rounds before the join yields to the task loop, even if it has no output.
 const ROUNDS_MAX: usize = 16;
@@ -69,6 +70,8 @@ pub struct Join {
     /// The keys of both inputs.
     keys: KeyTable,
     sides: [Side; 2],
+    /// Empty unless this is a temporal join.
+    versions: VersionIndex,
     pending: Option<Pending>,
     listed: Listed,
     candidates: Candidates,
@@ -96,6 +99,7 @@ impl Join {
         Ok(Self {
             keys: KeyTable::new(&plan.inputs[0].key_forms, 0),
             sides: [Side::new(&plan, 0), Side::new(&plan, 1)],
+            versions: VersionIndex::default(),
             plan,
             range,
             pending: None,
@@ -316,7 +320,7 @@ impl Operator for Join {
     }
 
     fn state_bytes(&self) -> u64 {
-        (self.keys.bytes() + self.sides.iter().map(Side::bytes).sum::<usize>()) as u64
+        (self.keys.bytes() + self.versions.bytes() + self.sides.iter().map(Side::bytes).sum::<usize>()) as u64
     }
 
     fn late_rows(&self) -> u64 {
@@ -347,10 +351,15 @@ impl Keyed for Join {
 
     fn input_tables(&self) -> Option<[(&'static str, bool); 2]> {
         let plan = &self.plan;
-        let appends = |input: usize| plan.bounds.is_none() && !plan.retracting[input] && !plan.only_keys_of(input);
+        let appends = |input: usize| !plan.has_versions() && !plan.retracting[input] && !plan.only_keys_of(input);
         // Spilled rows expire by table, so inputs with different times to live cannot share one.
         let lifetimes_differ = self.sides[0].rows.lifetime_ms() != self.sides[1].rows.lifetime_ms();
         (appends(0) || appends(1) || lifetimes_differ)
             .then(|| [0, 1].map(|input| (snapshot::TABLES[input], appends(input))))
+    }
+
+    fn waiting_rows(&mut self) -> Option<&mut dyn WaitingRows> {
+        // A retraction of a left row reads the state at once.
+        if self.plan.has_versions() && !self.plan.retracting[0] { Some(self) } else { None }
     }
 }

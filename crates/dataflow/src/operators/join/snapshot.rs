@@ -94,6 +94,7 @@ impl Join {
             self.sides[input].rows.set_time(written.as_ref().map_or(now_ms, |written| written[row]));
             let partners = partners.as_ref().map_or(0, |partners| partners[row]);
             let slot = self.sides[input].restore(&values, key, row, (numbers[row], partners))?;
+            self.index_version(input, slot);
             if let Some(ends) = &ends {
                 let passed = passed.filter(|passed| passed.is_valid(row)).map(|passed| passed.value(row));
                 self.sides[input].passed.extend(passed.map(|passed| (slot, passed)));

@@ -1,9 +1,11 @@
 //! Event-time temporal joins (`FOR SYSTEM_TIME AS OF`).
 
+use std::collections::BTreeSet;
+
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow_schema::SchemaRef;
 use hashbrown::HashMap;
-use weir_types::Result;
+use weir_types::{Error, Result};
 
 use super::Join;
 use super::paired_columns::{GatherCache, Pairs, failed};
@@ -11,10 +13,34 @@ use super::pending::{PAIRS_MAX, Pending};
 use super::plan::InputColumn;
 use super::side::NONE;
 use crate::element::Batch;
-use crate::operator::{Collector, Progress};
+use crate::operator::{Collector, Progress, WaitingRows};
 
-/// The time, sequence number and slot of a version. A version with a null time matches no row.
-type Version = (i64, i64, u32);
+/// A stored right row. Among versions with equal times, the last to arrive wins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Version {
+    key: u32,
+    /// A version with a null time has the least time, and matches no row.
+    time_ms: i64,
+    number: i64,
+    slot: u32,
+}
+
+/// The versions of all keys in order. A key can have many while the watermark lags, or if left rows can be retracted.
+#[derive(Debug, Default)]
+pub(super) struct VersionIndex(BTreeSet<Version>);
+
+impl VersionIndex {
+    /// Returns the versions of a key up to a time, the oldest first.
+    fn until(&self, key: u32, time_ms: i64) -> impl DoubleEndedIterator<Item = Version> {
+        let first = Version { key, time_ms: i64::MIN, number: i64::MIN, slot: 0 };
+        self.0.range(first..=Version { key, time_ms, number: i64::MAX, slot: u32::MAX }).copied()
+    }
+
+    /// Returns the memory usage in bytes. Versions mostly arrive in order, which leaves the nodes about half full.
+    pub(super) fn bytes(&self) -> usize {
+        2 * self.0.len() * size_of::<Version>()
+    }
+}
 
 impl Join {
     /// Joins the left rows that are due, and then removes the versions that no row can match any more. Each call does
@@ -24,14 +50,12 @@ impl Join {
         if let Some(due) = self.sides[0].ends.take(watermark_ms, rows_max) {
             let slots: Vec<u32> = due.iter().map(|(_, slot)| *slot).collect();
             let keys: Vec<u32> = slots.iter().map(|&slot| self.sides[0].rows.owner(slot)).collect();
-            let mut known = HashMap::new();
             let version = |(&(due_ms, slot), &key): (&(i64, u32), &u32)| {
-                let versions = known.entry(key).or_insert_with(|| self.versions(key));
                 let time_ms = self.time_ms(0, slot);
                 // If left rows can be retracted, all versions are kept, and a late row must use the version that its
                 // retraction will find.
                 let due_ms = if self.plan.retracting[0] { time_ms } else { due_ms };
-                self.version(versions, due_ms, time_ms)
+                self.version(key, due_ms, time_ms)
             };
             let firsts = due.iter().zip(&keys).map(version).collect();
             let batch = Batch::inserts(self.left_rows(&slots)?);
@@ -63,13 +87,14 @@ impl Join {
         }
         let mut ended = Vec::new();
         for (key, first) in firsts {
-            for (at, number, version) in self.versions(key) {
-                // If the latest due version is a delete marker, remove it too: it is equivalent to having no version.
-                let is_over = (at, number) < first || ((at, number) == first && self.sides[1].is_deleted(version));
-                if !is_over {
-                    break;
-                }
-                self.sides[1].forget(&self.keys, version)?;
+            // If the latest due version is a delete marker, remove it too: it is equivalent to having no version.
+            let is_over = |version: &Version| {
+                let place = (version.time_ms, version.number);
+                place < first || (place == first && self.sides[1].is_deleted(version.slot))
+            };
+            for version in self.versions.until(key, first.0).take_while(is_over).collect::<Vec<_>>() {
+                self.versions.0.remove(&version);
+                self.sides[1].forget(&self.keys, version.slot)?;
                 ended.push(key);
             }
         }
@@ -79,33 +104,28 @@ impl Join {
 
     /// Returns the version with which a left row of this key and time was joined.
     pub(super) fn version_at(&self, key: u32, time_ms: i64) -> u32 {
-        self.version(&self.versions(key), time_ms, time_ms)
+        self.version(key, time_ms, time_ms)
     }
 
-    /// Returns the latest of a key's `versions` for a left row that has time `time_ms` and is due at `due_ms`. Among
-    /// versions with equal times, the last to arrive wins.
-    fn version(&self, versions: &[Version], due_ms: i64, time_ms: i64) -> u32 {
+    /// Returns the latest version of a key for a left row that has time `time_ms` and is due at `due_ms`.
+    fn version(&self, key: u32, due_ms: i64, time_ms: i64) -> u32 {
         let late = &self.sides[1].passed;
         // A late version does not apply to rows that were already due at its partition's watermark.
-        let counts = |version: &&Version| late.get(&version.2).is_none_or(|passed| *passed < due_ms);
-        let until = versions.partition_point(|(at, _, _)| *at <= due_ms);
-        let last = versions[..until].iter().rfind(counts);
+        let counts = |version: &Version| late.get(&version.slot).is_none_or(|passed| *passed < due_ms);
+        let last = self.versions.until(key, due_ms).rfind(counts);
         // A late row sees the state as of its arrival, so it cannot match a version that was superseded by then.
-        let last = last.filter(|(at, _, _)| *at > i64::MIN && *at <= time_ms);
-        last.map(|(_, _, version)| *version).filter(|version| !self.sides[1].is_deleted(*version)).unwrap_or(NONE)
+        let last = last.filter(|version| version.time_ms > i64::MIN && version.time_ms <= time_ms);
+        last.map(|version| version.slot).filter(|slot| !self.sides[1].is_deleted(*slot)).unwrap_or(NONE)
     }
 
-    /// Returns the versions of a key, sorted by time and then by arrival.
-    fn versions(&self, key: u32) -> Vec<Version> {
-        let side = &self.sides[1];
-        let mut versions = Vec::new();
-        let mut version = side.first(key);
-        while version != NONE {
-            versions.push((self.time_ms(1, version), side.rows.number(version), version));
-            version = side.next(version);
+    /// Indexes a row that has been stored or restored, if it is a version.
+    pub(super) fn index_version(&mut self, input: usize, slot: u32) {
+        if input == 1 && self.plan.has_versions() {
+            let rows = &self.sides[1].rows;
+            let version =
+                Version { key: rows.owner(slot), time_ms: self.time_ms(1, slot), number: rows.number(slot), slot };
+            self.versions.0.insert(version);
         }
-        versions.sort_unstable();
-        versions
     }
 
     /// Returns the event time of a stored row in milliseconds.
@@ -127,5 +147,22 @@ impl Join {
         let columns = columns.collect::<Result<Vec<_>>>()?;
         let options = RecordBatchOptions::new().with_row_count(Some(slots.len()));
         RecordBatch::try_new_with_options(schema, columns, &options).map_err(|error| failed(&error))
+    }
+}
+
+/// Both left rows and versions take effect when the watermark reaches their time.
+impl WaitingRows for Join {
+    fn due_times(&self, input: usize, batch: &Batch) -> Result<Vec<i64>> {
+        let bounds = self.plan.bounds.as_ref();
+        let times = bounds.map(|bounds| bounds.ends(input, |column| batch.rows.column(column))).transpose()?;
+        times.flatten().ok_or_else(|| Error::internal("the rows of a temporal join have no time"))
+    }
+
+    fn next_number(&self) -> i64 {
+        self.sides[0].rows.next_number().max(self.sides[1].rows.next_number())
+    }
+
+    fn skip_numbers(&mut self, number: i64) {
+        self.sides.iter_mut().for_each(|side| side.rows.skip_numbers(number));
     }
 }

@@ -481,6 +481,7 @@ impl Operator for Ordered {
         let until = time.last_lead(watermark.0);
         let mut due = Due::default();
         let mut visited = Vec::new();
+        let mut emitting = Vec::new();
         let mut room = Room::default();
         while !room.is_full()
             && let Some(time) = &self.event_time
@@ -504,8 +505,10 @@ impl Operator for Ordered {
             }
             self.add_due(key, emitted, reached, &mut due);
             visited.push((key, reached));
+            emitting.extend((some > 0).then_some(key));
         }
         self.emit(&due, out)?;
+        self.sorted.renew_emitted(&emitting);
         for (key, reached) in visited {
             if self.sorted.lists[key as usize].is_empty() {
                 continue;
@@ -563,8 +566,7 @@ impl Keyed for Ordered {
     }
 
     fn waiting_rows(&mut self) -> Option<&mut dyn WaitingRows> {
-        // With a TTL, the arrival of a row decides whether the earlier state has expired.
-        let only_stores = self.event_time.is_some() && self.time_key.is_none() && self.lifetime_ms(None).is_none();
+        let only_stores = self.event_time.is_some() && self.time_key.is_none();
         only_stores.then_some(&mut self.sorted)
     }
 

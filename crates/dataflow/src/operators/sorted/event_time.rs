@@ -138,19 +138,31 @@ impl EventTime {
     }
 }
 
+impl Sorted {
+    /// Returns the input column by which the rows are ordered and its units per millisecond, if it is a timestamp.
+    fn time_column(&self) -> Option<(usize, i64)> {
+        let column = self.plan.values[self.plan.order.first_value()?];
+        Some((column, units_per_ms(self.plan.input.field(column).data_type())?))
+    }
+}
+
 /// Rows that are ordered by event time wait for the watermark.
 impl WaitingRows for Sorted {
-    fn due_times(&self, batch: &Batch) -> Result<Vec<i64>> {
+    fn due_times(&self, _input: usize, batch: &Batch) -> Result<Vec<i64>> {
         let unfit = || Error::internal("waiting rows are not ordered by a timestamp");
-        let times = self
-            .plan
-            .order
-            .first_value()
-            .and_then(|value| batch.rows.columns().get(self.plan.values[value]))
-            .ok_or_else(unfit)?;
-        let units_per_ms = units_per_ms(times.data_type()).ok_or_else(unfit)?;
+        let (column, units_per_ms) = self.time_column().ok_or_else(unfit)?;
+        let times = batch.rows.columns().get(column).ok_or_else(unfit)?;
         let Data::Words(words) = Values::new(times)?.data else { return Err(unfit()) };
         Ok(words.iter().map(|word| word.div_euclid(units_per_ms)).collect())
+    }
+
+    fn last_rows(&self, show: &mut dyn FnMut(u64, usize, i64)) {
+        let Some((_, units_per_ms)) = self.time_column() else { return };
+        for (key, list) in (0..).zip(&self.lists) {
+            if let Some(last) = list.last() {
+                show(self.keys.hash(key), list.len(), word_of(last.lead).div_euclid(units_per_ms));
+            }
+        }
     }
 
     fn next_number(&self) -> i64 {

@@ -157,6 +157,21 @@ impl Sorted {
         }
     }
 
+    /// Restarts the TTL of keys that have emitted rows. Snapshots have only the write times of rows, so each key's last
+    /// row counts as written.
+    pub(crate) fn renew_emitted(&mut self, keys: &[u32]) {
+        if self.idle.is_none() {
+            return;
+        }
+        self.tick();
+        for &key in keys {
+            if let Some(last) = self.lists[key as usize].last() {
+                self.rows.mark(last.row);
+                self.renew(&[key]);
+            }
+        }
+    }
+
     /// Removes a bounded number of expired keys, except those that are `busy`. Calls `gone` for each row before
     /// removing it. Returns the removed keys, or `None` if no expired keys remain.
     pub(crate) fn expire_keys(

@@ -547,10 +547,6 @@ impl Operator for WindowAggregate {
 }
 
 impl Keyed for WindowAggregate {
-    fn accepts_reordered_keys(&self) -> bool {
-        true
-    }
-
     fn key_columns(&self, _input: usize) -> &[usize] {
         &self.plan.keys
     }

@@ -457,10 +457,6 @@ impl Operator for SessionAggregate {
 }
 
 impl Keyed for SessionAggregate {
-    fn accepts_reordered_keys(&self) -> bool {
-        true
-    }
-
     fn key_columns(&self, _input: usize) -> &[usize] {
         &self.plan.keys
     }

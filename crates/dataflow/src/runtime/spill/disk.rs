@@ -215,11 +215,19 @@ impl Disk {
         self.start(share, move |_, limits| entries.flush(limits.index / ENTRY_INDEX_SHARE).map(|()| Vec::new()));
     }
 
-    /// Returns the number of leading rows whose state is in memory. `hashes` has the key hash of each row.
+    /// Returns the number of leading rows whose state is in memory. `hashes` has the key hash of each row, and
+    /// `is_needed` returns whether a row needs the state of its key.
     ///
     /// If any state is missing and loading is `allowed`, or if the first row's state is missing, starts loading the
     /// missing keys and returns 0.
-    pub(super) fn fetch(&mut self, share: &Share, input: usize, hashes: &[u64], allowed: bool) -> usize {
+    pub(super) fn fetch(
+        &mut self,
+        share: &Share,
+        input: usize,
+        hashes: &[u64],
+        is_needed: impl Fn(u64) -> bool,
+        allowed: bool,
+    ) -> usize {
         let mut ready = hashes.len();
         let mut missing = vec![Vec::new(); self.tables.len()];
         for (place, (tables, missing)) in self.tables.iter_mut().zip(&mut missing).enumerate() {
@@ -227,7 +235,7 @@ impl Disk {
                 continue;
             }
             for (row, &hash) in hashes.iter().enumerate() {
-                if (row == 0 || hash != hashes[row - 1]) && tables.is_missing(hash) {
+                if (row == 0 || hash != hashes[row - 1]) && is_needed(hash) && tables.is_missing(hash) {
                     ready = ready.min(row);
                     if !allowed && ready > 0 {
                         break;

@@ -20,6 +20,7 @@ mod restore;
 mod restoring;
 mod space;
 mod sweep;
+mod waiting_keys;
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -45,6 +46,7 @@ use restoring::{Restoring, ScanMode};
 pub use space::SpillSpace;
 use space::{LargeKeyTurn, Share};
 use sweep::Sweep;
+use waiting_keys::WaitingKeys;
 
 /// The interval at which a large operator without input checks whether it must spill to free memory for others.
 const LOOK_INTERVAL_MS: i64 = 1000;
@@ -81,8 +83,12 @@ pub struct Spilling {
     clock: Clock,
     looked_ms: i64,
     hashes: Vec<u64>,
-    /// The mean size on disk of the keys that were loaded last.
-    loaded_key_bytes: u64,
+    /// For each group of spilled tables, the mean size on disk of the keys that were loaded last.
+    loaded_key_bytes: [u64; 2],
+    /// For each input, whether the rows of different keys may change their order.
+    is_reorderable: [bool; 2],
+    /// Present if the operator's state has a TTL.
+    waiting_keys: Option<WaitingKeys>,
     late_rows: u64,
     progress: SpillProgress,
 }
@@ -99,6 +105,7 @@ impl Spilling {
         let share = Share::new(space, budget);
         Self {
             disk: Disk::new(operator.as_mut(), range, &share),
+            waiting_keys: operator.lifetime_ms(None).map(|_| WaitingKeys::default()),
             operator,
             make,
             is_used: false,
@@ -117,7 +124,8 @@ impl Spilling {
             clock: Clock::Machine,
             looked_ms: 0,
             hashes: Vec::new(),
-            loaded_key_bytes: 0,
+            loaded_key_bytes: [0; 2],
+            is_reorderable: [false; 2],
             late_rows: 0,
             progress: SpillProgress::default(),
         }
@@ -187,15 +195,8 @@ impl Spilling {
         if self.disk.is_empty() && self.restoring.is_none() {
             return Ok(batch.len());
         }
-        if let Some(waiting) = self.operator.waiting_rows().filter(|_| self.restoring.is_none()) {
-            let due_times = waiting.due_times(batch)?;
-            self.hash_rows(input, batch, batch.len())?;
-            self.disk.defer(&self.hashes, &due_times);
-            self.fetched = Fetched::KeysOfRows;
-            return Ok(batch.len());
-        }
         // The keys of a whole mini-batch need not fit in memory.
-        self.hash_rows(input, batch, 2 * BatchLimits::default().rows)?;
+        self.hash_rows(input, batch, batch.cut_within(2 * BatchLimits::default().rows))?;
         if let Some(restoring) = &mut self.restoring {
             let ready = restoring.fetch(&self.hashes);
             if ready == 0 {
@@ -204,8 +205,16 @@ impl Spilling {
             }
             self.hashes.truncate(ready);
         }
-        let ready = self.disk.fetch(&self.share, input, &self.hashes, self.fetched != Fetched::KeysOfRows);
-        self.fetched = Fetched::KeysOfRows;
+        let may_load = std::mem::replace(&mut self.fetched, Fetched::KeysOfRows) != Fetched::KeysOfRows;
+        let Some(waiting) = self.operator.waiting_rows().filter(|_| self.restoring.is_none()) else {
+            return Ok(self.disk.fetch(&self.share, input, &self.hashes, |_| true, may_load));
+        };
+        let may_have_expired = |hash| {
+            let released_ms = self.horizon.of(hash).max(self.swept_ms);
+            self.waiting_keys.as_ref().is_some_and(|keys| !keys.waits(hash, released_ms))
+        };
+        let ready = self.disk.fetch(&self.share, input, &self.hashes, may_have_expired, may_load);
+        self.disk.defer(&self.hashes, &waiting.due_times(input, &batch.slice(0, ready))?);
         Ok(ready)
     }
 
@@ -245,9 +254,9 @@ impl Spilling {
         let before = self.operator.state_bytes();
         let large_hash = all.iter().find_map(|loaded| loaded.large);
         let mut has_rows = false;
-        for loaded in all {
+        for (loaded, key_bytes) in all.into_iter().zip(&mut self.loaded_key_bytes) {
             self.progress.misses += loaded.keys;
-            self.loaded_key_bytes = loaded.row_bytes.checked_div(loaded.keys).unwrap_or(self.loaded_key_bytes);
+            *key_bytes = loaded.row_bytes.checked_div(loaded.keys).unwrap_or(*key_bytes);
             self.progress.lookups += if self.sweep.is_some() { loaded.keys } else { 0 };
             self.progress.read_bytes += loaded.read_bytes;
             for rows in loaded.into_rows(&self.horizon) {
@@ -313,6 +322,9 @@ impl Spilling {
         self.late_rows += self.operator.late_rows();
         self.operator.use_entry_stores(&mut self.disk.entries)?;
         let tables = self.operator.freeze(Since::Start, &uncounted())?.tables;
+        if let Some((keys, waiting)) = self.waiting_keys.as_mut().zip(self.operator.waiting_rows()) {
+            keys.add(waiting, self.swept_ms);
+        }
         let next_number = self.operator.waiting_rows().map(|waiting| waiting.next_number());
         self.operator = (self.make)()?;
         if let Some((waiting, number)) = self.operator.waiting_rows().zip(next_number) {

@@ -4,7 +4,8 @@
 //! its previous batch has taken. A subtask that is mostly idle therefore delays no row, whereas one with a backlog gets
 //! batches as large as debloating permits.
 //!
-//! Invariant: a watermark may fall behind later rows, but no other work changes its order.
+//! Invariant: a watermark may fall behind later rows, and the rows of a join's inputs may pass each other. No other work
+//! changes its order.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -29,6 +30,8 @@ const MEMORY_PARTS: u64 = 64;
 const COST_MIN: Duration = Duration::from_millis(1);
 /// The longest wait of rows whose results are visible at once.
 const VISIBLE_WAIT_MAX: Duration = Duration::from_millis(200);
+/// The longest wait of rows for which large keys are reloaded.
+const RELOAD_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The wait of rows whose results become visible only with a checkpoint.
 const INVISIBLE_WAIT: Duration = Duration::from_secs(1);
 
@@ -48,7 +51,12 @@ pub(super) struct MiniBatcher {
     fixed_rows: Option<usize>,
     sizer: BatchSizer,
     memory: Arc<MemoryBudget>,
-    open: Option<OpenBatch>,
+    /// At most one batch for each input.
+    open: Vec<OpenBatch>,
+    /// The time at which the open batches are due. `None` if there are none.
+    deadline: Option<Instant>,
+    /// The watermark that waits for the open batches.
+    watermark: Option<Watermark>,
     /// The rows and the bytes of the last batch, until its cost is known.
     last: Option<(usize, usize)>,
     total_load: Duration,
@@ -63,8 +71,6 @@ struct OpenBatch {
     parts: Vec<Batch>,
     rows: usize,
     bytes: usize,
-    watermark: Option<Watermark>,
-    deadline: Instant,
 }
 
 impl MiniBatcher {
@@ -101,9 +107,11 @@ impl MiniBatcher {
         Self {
             wait,
             fixed_rows,
-            sizer: BatchSizer::new(debloat, ROWS_MAX, 1),
+            sizer: BatchSizer::for_mini_batches(debloat, ROWS_MAX),
             memory: Arc::clone(memory),
-            open: None,
+            open: Vec::new(),
+            deadline: None,
+            watermark: None,
             last: None,
             total_load: Duration::ZERO,
             cost: Duration::ZERO,
@@ -124,16 +132,18 @@ impl MiniBatcher {
 
     /// Returns the time at which [`MiniBatcher::flush`] is due.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.open.as_ref().map(|open| open.deadline)
+        self.deadline
     }
 
     /// Collects `work` or appends it to `queue`. `reload_bytes` is the size of mini-batches for an operator that reloads
     /// large keys.
     pub(super) fn push(&mut self, work: Work, reload_bytes: Option<usize>, now: Instant, queue: &mut VecDeque<Work>) {
-        match (work, &mut self.open) {
-            (Work::Rows { input, batch, passed }, _) => self.push_rows(input, batch, passed, reload_bytes, now, queue),
-            (Work::Watermark(watermark), Some(open)) if watermark != Watermark::MAX => open.watermark = Some(watermark),
-            (work, _) => {
+        match work {
+            Work::Rows { input, batch, passed } => self.push_rows(input, batch, passed, reload_bytes, now, queue),
+            Work::Watermark(watermark) if !self.open.is_empty() && watermark != Watermark::MAX => {
+                self.watermark = Some(watermark);
+            }
+            work => {
                 self.flush(queue);
                 queue.push_back(work);
             }
@@ -149,7 +159,7 @@ impl MiniBatcher {
         now: Instant,
         queue: &mut VecDeque<Work>,
     ) {
-        if self.wait == Wait::Never && reload_bytes.is_none() && self.open.is_none() {
+        if self.wait == Wait::Never && reload_bytes.is_none() && self.open.is_empty() {
             self.cost = Duration::ZERO;
             return queue.push_back(Work::Rows { input, batch, passed });
         }
@@ -157,26 +167,18 @@ impl MiniBatcher {
             self.sizer.record(rows, bytes, Some(self.total_load), now);
         }
         let fits = |open: &OpenBatch| {
-            (open.input, open.passed) == (input, passed)
-                && open.parts.iter().take(1).all(|first| have_same_types(first, &batch))
+            open.passed == passed && open.parts.iter().take(1).all(|first| have_same_types(first, &batch))
         };
-        if !self.open.as_ref().is_none_or(fits) {
+        if self.open.iter().any(|open| open.input == input && !fits(open)) {
             self.flush(queue);
         }
-        let deadline = match self.wait {
-            Wait::Always(wait) => now.checked_add(wait).unwrap_or(now),
-            Wait::Never | Wait::AfterWork if self.cost < COST_MIN => now,
-            Wait::Never | Wait::AfterWork => self.worked_until + self.cost.min(VISIBLE_WAIT_MAX),
-        };
-        let open = self.open.get_or_insert_with(|| OpenBatch {
-            input,
-            passed,
-            parts: Vec::new(),
-            rows: 0,
-            bytes: 0,
-            watermark: None,
-            deadline,
+        let deadline = self.deadline.unwrap_or_else(|| self.next_deadline(reload_bytes.is_some(), now));
+        self.deadline = Some(deadline);
+        let index = self.open.iter().position(|open| open.input == input).unwrap_or_else(|| {
+            self.open.push(OpenBatch { input, passed, parts: Vec::new(), rows: 0, bytes: 0 });
+            self.open.len() - 1
         });
+        let open = &mut self.open[index];
         let bytes = batch.bytes();
         self.memory.add(bytes as u64);
         open.rows += batch.len();
@@ -190,33 +192,53 @@ impl MiniBatcher {
                     || open.bytes as u64 >= BYTES_MAX.min(self.memory.limit() / MEMORY_PARTS)
             }
         };
-        if is_full
-            || open.deadline <= now
-            || self.memory.used() > self.memory.limit() - self.memory.limit() / MEMORY_PARTS
-        {
+        let is_memory_low = self.memory.used() > self.memory.limit() - self.memory.limit() / MEMORY_PARTS;
+        if deadline <= now || is_memory_low || (is_full && self.open.len() == 1) {
             self.flush(queue);
+        } else if is_full {
+            // The rows of the slower input keep waiting, because they load the keys that the faster one has filled.
+            let open = self.open.remove(index);
+            self.queue(open, queue);
+        }
+    }
+
+    /// Returns the time until which rows are collected, if the first of them arrives now.
+    fn next_deadline(&self, is_reloading: bool, now: Instant) -> Instant {
+        let wait_max = if is_reloading { RELOAD_WAIT_MAX } else { VISIBLE_WAIT_MAX };
+        let after_work = self.worked_until + self.cost.min(wait_max);
+        match self.wait {
+            Wait::Always(wait) if is_reloading => now.checked_add(wait).unwrap_or(now).max(after_work),
+            Wait::Always(wait) => now.checked_add(wait).unwrap_or(now),
+            Wait::Never | Wait::AfterWork if self.cost < COST_MIN => now,
+            Wait::Never | Wait::AfterWork => after_work,
         }
     }
 
     /// Appends the collected work to `queue`.
     pub(super) fn flush(&mut self, queue: &mut VecDeque<Work>) {
-        let Some(OpenBatch { input, passed, mut parts, rows, bytes, watermark, .. }) = self.open.take() else { return };
+        if self.deadline.take().is_none() {
+            return;
+        }
+        std::mem::take(&mut self.open).into_iter().for_each(|open| self.queue(open, queue));
+        queue.extend(self.watermark.take().map(Work::Watermark));
+        self.cost = Duration::ZERO;
+    }
+
+    fn queue(&mut self, OpenBatch { input, passed, mut parts, rows, bytes }: OpenBatch, queue: &mut VecDeque<Work>) {
         self.memory.sub(bytes as u64);
         self.last = Some((rows, bytes));
-        self.cost = Duration::ZERO;
         let only = if parts.len() == 1 { parts.pop() } else { None };
         queue.push_back(only.map_or(Work::MiniBatch { input, parts, passed }, |batch| Work::Rows {
             input,
             batch,
             passed,
         }));
-        queue.extend(watermark.map(Work::Watermark));
     }
 }
 
 impl Drop for MiniBatcher {
     fn drop(&mut self) {
-        self.memory.sub(self.open.as_ref().map_or(0, |open| open.bytes as u64));
+        self.memory.sub(self.open.iter().map(|open| open.bytes as u64).sum());
     }
 }
 
@@ -296,6 +318,22 @@ mod tests {
         assert!(subject.push_row(0).is_empty());
         assert_eq!(subject.push_row(7), ["1 rows"]);
         assert_eq!(subject.push(Work::End), ["1 rows", "End"]);
+        assert_eq!(subject.batcher.memory.used(), 0);
+    }
+
+    #[test]
+    fn the_slower_input_and_the_watermark_wait_while_the_faster_input_fills_batches() {
+        let mut subject = Subject::new(Wait::Never, None);
+        subject.batcher.add_load(100 * MILLISECOND, subject.now);
+        let Subject { batcher, queue, now } = &mut subject;
+        let rows = |input| Work::Rows { input, batch: batch(&[(1, 1)]), passed: Watermark::MIN };
+        let two_rows = Some(2 * batch(&[(1, 1)]).bytes());
+        for work in [rows(1), rows(0), Work::Watermark(Watermark(5)), rows(0), rows(0), rows(0), rows(0)] {
+            batcher.push(work, two_rows, *now, queue);
+        }
+        assert!(queue.iter().all(|work| matches!(work, Work::MiniBatch { input: 0, .. })));
+        assert_eq!(batcher.deadline(), Some(*now + 100 * MILLISECOND));
+        assert_eq!(subject.push(Work::End), ["2 parts", "2 parts", "1 rows", "1 rows", "watermark 5", "End"]);
         assert_eq!(subject.batcher.memory.used(), 0);
     }
 }

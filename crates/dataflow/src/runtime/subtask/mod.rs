@@ -26,6 +26,7 @@ mod handover;
 mod keyed;
 mod lineage;
 mod mini_batch;
+mod row_order;
 mod run;
 mod snapshot;
 

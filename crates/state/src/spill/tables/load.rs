@@ -233,7 +233,7 @@ impl SpilledTables {
                 self.due.pop();
                 let is_due = is_due(due_ms)
                     || self.appended.is_due(hash, until_ms)
-                    || (self.layout.defers && self.has_due_entry(hash, until_ms)?);
+                    || (self.spans_runs(hash) && self.has_due_entry(hash, until_ms)?);
                 if is_due { self.load_large(hash, limits, loaded) } else { Ok(loaded) }
             }
         }

@@ -65,7 +65,7 @@ impl Fixture {
         let values = [Values::for_key(&column).unwrap()];
         let mut hashes = Vec::new();
         hash_values(&values, column.len(), &mut hashes);
-        while self.disk.fetch(&self.share, 0, &hashes, true) < hashes.len() {
+        while self.disk.fetch(&self.share, 0, &hashes, |_| true, true) < hashes.len() {
             self.finish_job();
         }
         let mut keys = KeyTable::new(&[Form::Word], 0);

@@ -1,0 +1,66 @@
+//! Decides whether the rows of different keys may change their order in front of an operator.
+//!
+//! With several subtasks they have no order anyway. A single subtask preserves it, and results can depend on that: a
+//! sink with a primary key keeps the last of several inserted rows, for example.
+
+use std::collections::BTreeSet;
+
+use weir_types::graph::{AggregateFunction, AggregateSpec, JobGraph, Operator, OperatorSpec, OverMode};
+use weir_types::key_range::KeyRange;
+
+/// Returns, for each input of the subtask with `range`, whether reordering its keys leaves all results unchanged.
+pub(super) fn reorderable_inputs(graph: &JobGraph, operator: &Operator, range: KeyRange) -> [bool; 2] {
+    if range != KeyRange::FULL || !follows_input_order(&operator.spec) {
+        return [true; 2];
+    }
+    let changelogs = graph.changelog_of_each();
+    [0, 1].map(|input| {
+        let mut edges = graph.inputs(operator.id).filter(|edge| edge.input == input);
+        let is_updating = edges.all(|edge| changelogs.get(&edge.from).is_some_and(|changes| !changes.is_inserts()));
+        !is_order_observed(graph, operator, is_updating)
+    })
+}
+
+/// Returns whether an operator's output for different keys has the order of its input.
+fn follows_input_order(spec: &OperatorSpec) -> bool {
+    match spec {
+        OperatorSpec::GroupAggregate(_) | OperatorSpec::WindowAggregate(_) => false,
+        OperatorSpec::Over(over) => over.mode != OverMode::EventTime,
+        OperatorSpec::Pattern(pattern) => pattern.time.is_none(),
+        OperatorSpec::Rank(rank) => rank.window_end.is_none(),
+        _ => true,
+    }
+}
+
+/// Returns whether a result downstream of `operator` may depend on the order of its rows. `is_updating` tells whether
+/// the reordered input retracts the rows that it replaces.
+fn is_order_observed(graph: &JobGraph, operator: &Operator, is_updating: bool) -> bool {
+    let mut visited = BTreeSet::new();
+    let mut pending = vec![operator.id];
+    while let Some(id) = pending.pop() {
+        let consumers = graph.outputs(id).filter(|edge| visited.insert(edge.to));
+        for consumer in consumers.filter_map(|edge| graph.operator(edge.to)) {
+            match &consumer.spec {
+                OperatorSpec::Sink(sink) if sink.primary_key.is_empty() => {}
+                // An upsert materializer exists to repair the order of retractions and their replacements.
+                OperatorSpec::Rank(rank) if rank.is_newest() && is_updating => {}
+                OperatorSpec::GroupAggregate(group) if are_commutative(&group.aggregates) => {}
+                OperatorSpec::WindowAggregate(window) if are_commutative(&window.aggregates) => {}
+                OperatorSpec::Calc(_)
+                | OperatorSpec::LocalAggregate(_)
+                | OperatorSpec::Join(_)
+                | OperatorSpec::LookupJoin(_)
+                | OperatorSpec::Unnest(_) => pending.push(consumer.id),
+                _ => return true,
+            }
+        }
+    }
+    false
+}
+
+fn are_commutative(calls: &[AggregateSpec]) -> bool {
+    use AggregateFunction::{Avg, Collect, Count, Max, Min, StddevPop, StddevSamp, Sum, VarPop, VarSamp};
+    calls.iter().all(|call| {
+        matches!(call.function, Count | Sum | Min | Max | Avg | StddevPop | StddevSamp | VarPop | VarSamp | Collect)
+    })
+}
