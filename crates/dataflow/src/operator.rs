@@ -15,6 +15,7 @@ use weir_types::graph::Output;
 use crate::element::{Batch, Watermark};
 use crate::operators::asynchronous::AsyncOperator;
 use crate::operators::portion::Portion;
+use crate::partial_keys::PartialKeys;
 use crate::runtime::in_flight::InFlightRows;
 
 /// Receives an operator's output and forwards it to the next operators of the chain and to the exchanges.
@@ -347,6 +348,11 @@ pub trait Keyed: Operator {
     /// needs no earlier state of the key, and accepts that state from a restore before the row is due. If state
     /// [expires](Keyed::lifetime_ms), this holds only for a key that has a waiting row already.
     fn waiting_rows(&mut self) -> Option<&mut dyn WaitingRows> {
+        None
+    }
+
+    /// Returns the operator if it can work on large keys without having all of their rows.
+    fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
         None
     }
 

@@ -22,7 +22,7 @@ use weir_state::memory::{Memory, uncounted};
 use weir_state::spill::SpillDisk;
 use weir_state::{Horizon, LocalDirectory, Runs, Since, StateReader, write_increment, write_spilled_increment};
 use weir_types::Result;
-use weir_types::graph::{JobGraph, OperatorSpec, Output};
+use weir_types::graph::{JobGraph, OperatorSpec, Output, RowChanges};
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::OperatorSnapshot;
 
@@ -76,6 +76,25 @@ impl Subject {
         let join = graph.operators.iter().position(|operator| matches!(operator.spec, OperatorSpec::Join(_)));
         let index = join.or_else(|| graph.operators.iter().position(is_keyed)).expect("state");
         Self { graph, index, now_ms: Arc::new(AtomicI64::new(START_MS)) }
+    }
+
+    /// Like [`Subject::new`], for the last stateful operator of a query.
+    pub(crate) fn last(settings: &str, query: &str) -> Self {
+        let subject = Self::new(settings, query);
+        let is_keyed = |operator| {
+            keyed_maker(&subject.graph, operator, KeyRange::FULL, &Clock::Machine).expect("a plan").is_some()
+        };
+        Self { index: subject.graph.operators.iter().rposition(is_keyed).expect("state"), ..subject }
+    }
+
+    pub(crate) fn has_updates(&self, input: usize) -> bool {
+        let mut edges = self.graph.inputs(self.graph.operators[self.index].id).filter(|edge| edge.input == input);
+        edges.any(|edge| !self.graph.changelog(edge.from).is_inserts())
+    }
+
+    /// Returns whether an update arrives without the row that it replaces.
+    pub(crate) fn has_upserts(&self) -> bool {
+        matches!(&self.graph.operators[self.index].spec, OperatorSpec::Rank(rank) if matches!(rank.input, RowChanges::Upserts(_)))
     }
 
     pub(crate) fn set_clock(&self, now_ms: i64) {
@@ -199,7 +218,7 @@ pub(crate) trait Stage: Operator {
     fn spilling(&mut self) -> Option<&mut Spilling>;
 
     fn fetch(&mut self, input: usize, batch: &Batch, out: &mut dyn Collector) -> Result<usize> {
-        self.spilling().map_or(Ok(batch.len()), |spilling| spilling.fetch(input, batch, out))
+        self.spilling().map_or(Ok(batch.len()), |spilling| spilling.fetch(input, batch, out.passed(), out))
     }
 
     fn spill_if_needed(&mut self) -> Result<Progress> {
@@ -257,6 +276,26 @@ pub(crate) async fn take(operator: &mut (impl Stage + ?Sized), step: &Step) -> V
         Step::Clock(_) => {}
     }
     out.0.sort();
+    out.0
+}
+
+/// Like [`take`], but processes each part of a batch as soon as it is ready, as a chain does.
+pub(crate) async fn take_in_parts(operator: &mut (impl Stage + ?Sized), step: &Step) -> Vec<String> {
+    let Step::Rows(input, batch, passed) = step else { return take(operator, step).await };
+    let mut out = Emitted(Vec::new(), *passed);
+    let mut rest = batch.clone();
+    while !rest.is_empty() {
+        let mut ready = 0;
+        finish(operator, |operator| {
+            ready = operator.fetch(*input, &rest, &mut out)?;
+            Ok(if ready == 0 { Progress::More } else { Progress::Done })
+        })
+        .await;
+        if operator.process_input(*input, rest.slice(0, ready), &mut out).expect("no failure") == Progress::More {
+            finish(operator, |operator| operator.resume(&mut out)).await;
+        }
+        rest = rest.slice(ready, rest.len() - ready);
+    }
     out.0
 }
 

@@ -8,6 +8,7 @@
 mod accounting;
 mod appends;
 mod harness;
+mod large_keys;
 mod restores;
 mod spilled;
 mod steady_state;

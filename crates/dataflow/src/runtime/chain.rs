@@ -163,7 +163,7 @@ impl Node {
         if let Stage::Spilling(spilling) = &mut self.stage {
             rows.batch = spilling.group_by_key(rows.input, rows.batch).map_err(|error| named(&self.name, error))?;
             let mut out = Emitter::in_time(&mut self.links, flow);
-            let fetched = guarded(|| spilling.fetch(rows.input, &rows.batch, &mut out));
+            let fetched = guarded(|| spilling.fetch(rows.input, &rows.batch, rows.passed, &mut out));
             let ready = fetched.map_err(|error| if out.failed_below { error } else { named(&self.name, error) })?;
             if ready < rows.batch.len() {
                 self.waiting.push_front(Arrival { batch: rows.batch.slice(ready, rows.batch.len() - ready), ..rows });

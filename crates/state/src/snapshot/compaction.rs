@@ -90,12 +90,17 @@ impl Compaction<'_> {
     fn merge_runs(&self, runs: &[Run], level: u32, suffix: &str, created: &mut Vec<String>) -> Result<Run> {
         let files: Vec<StateFile> = runs.iter().flat_map(Run::files).cloned().collect();
         // Older runs may have the rows that tombstones delete, so tombstones are kept. They are merged as the rows of a table of keys.
-        let gone = files.iter().filter(|file| file.deletes).map(|file| StateFile { deletes: false, ..file.clone() });
-        let gone = self.merge_files(gone.collect(), &format!("{suffix}-gone"))?;
-        created.extend(gone.iter().map(|file| file.path.clone()));
+        let mut merge_tombstones = |kind: &str, file: fn(&Run) -> &Option<StateFile>| -> Result<_> {
+            let files = runs.iter().flat_map(file).map(|file| StateFile { deletes: false, ..file.clone() });
+            let merged = self.merge_files(files.collect(), &format!("{suffix}-{kind}"))?;
+            created.extend(merged.iter().map(|file| file.path.clone()));
+            Ok(merged.map(|file| StateFile { deletes: true, ..file }))
+        };
+        let erased = merge_tombstones("erased", |run| &run.erased)?;
+        let gone = merge_tombstones("gone", |run| &run.gone)?;
         let rows = self.merge_files(files, suffix)?;
         created.extend(rows.iter().map(|file| file.path.clone()));
-        Ok(Run { level, gone: gone.map(|file| StateFile { deletes: true, ..file }), rows })
+        Ok(Run { level, erased, gone, rows })
     }
 
     /// Writes the merged view of these files, unless it is empty.

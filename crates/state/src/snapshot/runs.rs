@@ -43,6 +43,10 @@ use crate::tables::memory::Memory;
 pub const FAN_OUT: usize = 16;
 /// The maximum number of level-0 runs that a table accumulates while its merges fail.
 pub const UNMERGED_MAX: usize = 2 * FAN_OUT;
+/// The part of a file's name that marks tombstones for single rows.
+pub(crate) const GONE: &str = ".gone";
+/// The part of a file's name that marks tombstones for all rows of a key hash.
+pub(crate) const ERASED: &str = ".erased";
 /// The level of a run that is a full write of the table.
 const WHOLE: u32 = u32::MAX;
 
@@ -58,14 +62,15 @@ type Tables = BTreeMap<String, Vec<Run>>;
 pub(super) struct Run {
     /// The merge level, which is never higher than that of an older run.
     pub(super) level: u32,
-    /// The tombstones, which are applied before the rows of the same run.
+    /// The tombstones for whole key hashes and for single rows, which are applied before the rows of the same run.
+    pub(super) erased: Option<StateFile>,
     pub(super) gone: Option<StateFile>,
     pub(super) rows: Option<StateFile>,
 }
 
 impl Run {
     pub(super) fn files(&self) -> impl Iterator<Item = &StateFile> {
-        self.gone.iter().chain(&self.rows)
+        self.erased.iter().chain(&self.gone).chain(&self.rows)
     }
 
     fn len(&self) -> u64 {
@@ -73,7 +78,7 @@ impl Run {
     }
 
     fn is_empty(&self) -> bool {
-        self.gone.is_none() && self.rows.is_none()
+        self.files().next().is_none()
     }
 }
 
@@ -111,8 +116,8 @@ impl AsRef<[StateFile]> for Increment {
 /// Performs the asynchronous part of an incremental checkpoint. For each table, it either merges the runs that are due
 /// and adds a run with the changes since checkpoint `base`, or writes the table in full.
 ///
-/// Files are named `<prefix>-<table>.state.arrow`, with `.gone`, `.merged` or `.merged-gone` after the prefix for
-/// tombstones and merged runs. On success all files are durable; on failure the files written by this call are deleted.
+/// Files are named `<prefix>-<table>.state.arrow`, with `.gone` or `.erased` after the prefix for tombstones, and
+/// `.merged` for merged runs. On success all files are durable; on failure the files written by this call are deleted.
 /// `wanted` is checked before every block.
 ///
 /// # Errors
@@ -216,9 +221,9 @@ impl<'a> Writer<'a> {
         let has_rows = |name: &str| all.get(name).is_some_and(|runs| !runs.is_empty());
         spilled.write_changes(&has_rows, &mut Destination { store: *store, prefix, wanted: *wanted, written })?;
         for (name, runs) in &mut all {
-            let file = |deletes| written[first..].iter().find(|file| file.table == *name && file.deletes == deletes);
+            let file = |kind| self.written[first..].iter().find(|file| file.path == self.path(kind, name)).cloned();
             let level = if runs.is_empty() { WHOLE } else { 0 };
-            let run = Run { level, gone: file(true).cloned(), rows: file(false).cloned() };
+            let run = Run { level, erased: file(ERASED), gone: file(GONE), rows: file("") };
             runs.extend(Some(run).filter(|run| !run.is_empty()));
         }
         Ok(all)
@@ -231,7 +236,9 @@ impl<'a> Writer<'a> {
         self.written.truncate(obsolete);
         let files = write_spilled(std::slice::from_ref(spilled), self.store, self.prefix, self.wanted)?;
         self.written.extend_from_slice(&files);
-        let whole = |file: StateFile| (file.table.clone(), vec![Run { level: WHOLE, gone: None, rows: Some(file) }]);
+        let whole = |file: StateFile| {
+            (file.table.clone(), vec![Run { level: WHOLE, erased: None, gone: None, rows: Some(file) }])
+        };
         Ok(files.into_iter().map(whole).collect())
     }
 
@@ -247,18 +254,18 @@ impl<'a> Writer<'a> {
                     None => None,
                     Some((all, gone)) => {
                         let written =
-                            self.write_file(".gone", &table.name, &gone.columns, (&gone.rows, all), &table.memory)?;
+                            self.write_file(GONE, &table.name, &gone.columns, (&gone.rows, all), &table.memory)?;
                         written.map(|file| self.tombstones(file))
                     }
                 };
                 let rows = self.write_file("", &table.name, &table.columns, (&rows, changed), &table.memory)?;
-                runs.extend(Some(Run { level: 0, gone, rows }).filter(|run| !run.is_empty()));
+                runs.extend(Some(Run { level: 0, erased: None, gone, rows }).filter(|run| !run.is_empty()));
                 return Ok(runs);
             }
         }
         let rows =
             self.write_file("", &table.name, &table.columns, (&table.rows, survey(&table.rows)), &table.memory)?;
-        Ok(rows.map(|file| Run { level: WHOLE, gone: None, rows: Some(file) }).into_iter().collect())
+        Ok(rows.map(|file| Run { level: WHOLE, erased: None, gone: None, rows: Some(file) }).into_iter().collect())
     }
 
     fn write_file(
@@ -357,7 +364,7 @@ mod tests {
     use super::*;
 
     fn run(level: u32) -> Run {
-        Run { level, gone: None, rows: Some(StateFile::default()) }
+        Run { level, erased: None, gone: None, rows: Some(StateFile::default()) }
     }
 
     fn runs(levels: &[(u32, usize)]) -> Vec<Run> {
@@ -403,7 +410,7 @@ mod tests {
     fn runs_expire_with_their_last_segment() {
         let of = |first, last| {
             let file = StateFile { segments: Some(Segments { first, last }), ..StateFile::default() };
-            Run { level: 0, gone: None, rows: Some(file) }
+            Run { level: 0, erased: None, gone: None, rows: Some(file) }
         };
         let left = unexpired(vec![of(0, 10), of(5, 20), of(20, 30)], Some(20));
         let left: Vec<_> = left.iter().filter_map(|run| run.rows.as_ref()).map(|file| file.live_from).collect();

@@ -23,6 +23,7 @@ use super::frozen::{Destination, File, FrozenSpill, Granularity};
 use super::rows::{Decoder, Table, put_wide};
 use super::run::{RunFile, Stamp};
 use crate::format::file::{EXTENSION, check_wanted};
+use crate::snapshot::runs::GONE;
 use crate::tables::changes::Since;
 use crate::tables::frozen::FrozenTable;
 use crate::tables::memory::Memory;
@@ -364,6 +365,7 @@ impl EntryStore {
         FrozenSpill {
             runs: files_of(&state.runs),
             tables: vec![self.table.clone()],
+            items: Vec::new(),
             granularity: Granularity::Entry,
             base: base.map(|base| base.stamp),
             memory: Arc::clone(memory),
@@ -436,7 +438,7 @@ pub(super) fn write_entries(
         let path = format!("{prefix}{kind}-{}{EXTENSION}", table.name);
         File { store, path, table: table.name.clone(), fields, writer: None }
     };
-    let mut gone = file(".gone", fields[..identity].to_vec());
+    let mut gone = file(GONE, fields[..identity].to_vec());
     let mut rows = file("", fields);
     let mut write_gone = |_: usize, batch: RecordBatch| gone.write(&batch.columns()[..identity]);
     let mut write_rows = |_: usize, batch: RecordBatch| rows.write(batch.columns());

@@ -11,8 +11,9 @@ use std::sync::Arc;
 use crc32c::crc32c;
 use weir_types::{Code, Error, Result};
 
+use super::blocks::{Blocks, TRANSFER_BYTES};
 use super::disk::{SpillDisk, SpillFile};
-use super::run::{Blocks, RunFile, Stamp, TRANSFER_BYTES};
+use super::run::{RunFile, Stamp};
 use crate::tables::varint::{Reader, put};
 
 /// The size at which a block is closed.

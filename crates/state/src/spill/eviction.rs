@@ -9,9 +9,11 @@ use std::iter::Peekable;
 use std::ops::Range;
 use std::vec;
 
+use hashbrown::HashSet;
 use weir_types::Result;
 use weir_types::key_range::KeyRange;
 
+use super::items::{EagerRows, ITEMIZED_ROWS_MIN, Item, ItemEviction, Outline};
 use super::rows::{Table, restore_order};
 use super::run::{Entry, RunWriter, Stamp};
 use super::timers::Timer;
@@ -38,6 +40,8 @@ pub struct Evicted {
     pub tables: Vec<FrozenTable>,
     /// The times at which keys must be reloaded, in any order. Only the earliest timer of each hash is kept.
     pub timers: Vec<Timer>,
+    /// The eager rows of the item tables that have any.
+    pub eager: Vec<EagerRows>,
     /// The current wall-clock time.
     pub now_ms: i64,
 }
@@ -110,11 +114,39 @@ impl EvictedRows<'_> {
             let first = self.written - self.gathered.start;
             let rows = self.table.0.rows_to_fill(&self.columns, first..first + rows, ENTRY_BYTES_MAX - into.len());
             self.table.0.encode(self.table.1, &self.columns, first..first + rows, into);
-            self.written += rows;
-            if self.is_truncated && self.written == self.rows.len() {
-                self.list(self.stretch, self.rows.last().copied());
-            }
+            self.advance(rows);
         }
+    }
+
+    fn advance(&mut self, rows: usize) {
+        self.written += rows;
+        if self.is_truncated && self.written == self.rows.len() {
+            self.list(self.stretch, self.rows.last().copied());
+        }
+    }
+
+    /// Returns whether the next rows belong to `hash` and are numerous enough to be spilled by item.
+    fn is_large_key(&self, hash: u64) -> bool {
+        self.rows.get(self.written + ITEMIZED_ROWS_MIN - 1).is_some_and(|row| row.hash == hash)
+    }
+
+    /// Passes all rows of `hash` to an item store.
+    fn itemize(&mut self, hash: u64, items: &mut ItemEviction<'_>, outline: &mut Outline) -> Result<()> {
+        let table = self.table.0;
+        let mut encoded = [Vec::new(), Vec::new()];
+        while self.next_hash() == Some(hash) {
+            if self.written == self.gathered.end {
+                self.gather(&mut None);
+            }
+            let place = self.written - self.gathered.start;
+            let lookup =
+                items.spec().lookup_columns.iter().map(|&column| table.key_value(&self.columns, column, place));
+            let item = if items.is_eager(self.rows[self.written].row.slot) { Item::EAGER } else { Item::of(lookup) };
+            table.encode_record(&self.columns, place, &mut encoded);
+            items.add_row((hash, item), [&encoded[0], &encoded[1]], outline)?;
+            self.advance(1);
+        }
+        Ok(())
     }
 }
 
@@ -134,6 +166,8 @@ pub(super) struct Marks<'a> {
     pub(super) timers: &'a [Timer],
     /// The next sequence number. Rows that are appended to those of older runs need numbers that have not been used.
     pub(super) next_number: Option<&'a mut i64>,
+    /// The hashes of which older runs may have further rows, unless they are replaced.
+    pub(super) split: &'a HashSet<u64>,
 }
 
 impl<'t> Eviction<'t> {
@@ -157,9 +191,37 @@ impl<'t> Eviction<'t> {
         Self { parts, rows }
     }
 
-    /// Writes all entries to `run`. Returns their total size, and the size of those that have no rows.
-    pub(super) fn write(mut self, range: KeyRange, mut marks: Marks<'_>, run: &mut RunWriter) -> Result<(u64, u64)> {
+    /// Passes the rows of a key to the item stores that take them, and returns the key's outlines by table number.
+    fn itemize(
+        &mut self,
+        hash: u64,
+        is_whole: bool,
+        stores: &mut [(usize, ItemEviction<'_>)],
+    ) -> Result<Vec<(usize, Outline)>> {
+        let mut outlines = Vec::new();
+        for (table, items) in stores {
+            let part = self.parts.iter_mut().find(|part| part.table.1 == *table);
+            let is_large = part.as_ref().is_some_and(|part| part.is_large_key(hash));
+            let Some(mut outline) = items.begin_key(hash, is_large, is_whole)? else { continue };
+            part.map_or(Ok(()), |part| part.itemize(hash, items, &mut outline))?;
+            items.write_rows(hash, &mut outline)?;
+            outlines.extend((outline.rows > 0).then_some((*table, outline)));
+        }
+        Ok(outlines)
+    }
+
+    /// Writes all entries to `run`, and the items of large keys to `stores`, each of which is paired with the number of
+    /// its table. Returns the total size of the entries, and the size of those that have no rows.
+    pub(super) fn write(
+        mut self,
+        range: KeyRange,
+        mut marks: Marks<'_>,
+        run: &mut RunWriter,
+        stores: &mut [(usize, ItemEviction<'_>)],
+    ) -> Result<(u64, u64)> {
         let mut rows = Vec::new();
+        let mut outlines = Vec::new();
+        let mut last_hash = None;
         let mut bytes = 0;
         let mut empty = 0;
         for stretch in stretches(range, self.rows.div_ceil(STRETCH_ROWS).clamp(1, STRETCHES_MAX)) {
@@ -169,18 +231,27 @@ impl<'t> Eviction<'t> {
                 let Some(hash) = self.parts.iter().filter_map(EvictedRows::next_hash).chain(replaced).min() else {
                     break;
                 };
+                if last_hash.replace(hash) != Some(hash) && !stores.is_empty() {
+                    let is_whole = replaced == Some(hash) || !marks.split.contains(&hash);
+                    outlines.clear();
+                    Outline::write_all(&self.itemize(hash, is_whole, stores)?, &mut outlines);
+                }
                 rows.clear();
                 self.parts.iter_mut().for_each(|part| part.encode(hash, &mut marks.next_number, &mut rows));
                 let passed = marks.timers.iter().take_while(|timer| timer.hash < hash).count();
                 marks.timers = &marks.timers[passed..];
-                let timer = marks.timers.first().filter(|timer| timer.hash == hash && !rows.is_empty());
+                let timer = marks
+                    .timers
+                    .first()
+                    .filter(|timer| timer.hash == hash && !(rows.is_empty() && outlines.is_empty()));
                 let due_ms = timer.map(|timer| timer.due_ms);
                 // Readers stop at an entry that replaces older ones, so only the last entry of a hash may do so.
                 let is_last = self.parts.iter().all(|part| part.next_hash() != Some(hash));
                 let replaces = is_last && marks.replaced.next_if_eq(&hash).is_some();
-                let entry = Entry { hash, stamp: marks.stamp, replaces, due_ms, rows: &rows };
+                let outlines = if is_last { outlines.as_slice() } else { &[] };
+                let entry = Entry { hash, stamp: marks.stamp, replaces, due_ms, rows: &rows, outlines };
                 bytes += entry.bytes();
-                empty += if rows.is_empty() { entry.bytes() } else { 0 };
+                empty += if entry.is_empty() { entry.bytes() } else { 0 };
                 run.push(entry)?;
             }
         }

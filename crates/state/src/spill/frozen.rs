@@ -2,21 +2,24 @@
 //!
 //! The files have the same format as those of in-memory tables. Changes are tracked per key. An incremental checkpoint
 //! has all rows of every key that was evicted since the previous checkpoint, and a hash-only tombstone for each key
-//! whose older rows they replace.
+//! whose older rows they replace. Of a key that is spilled by [item](super::items), it has only the changed rows, and a
+//! tombstone for each deleted row.
 
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, UInt64Array};
-use arrow::datatypes::Field;
+use arrow::datatypes::{Field, FieldRef};
 use weir_types::Result;
 use weir_types::snapshot::{SHARED_PREFIX, StateFile};
 
 use super::entries::write_entries;
-use super::merge::visit;
+use super::items::{Change, ItemReader, read_outlines};
+use super::merge::{ASKED_EVERY, visit};
 use super::rows::{Decoder, Table, batch_bytes, hash_field};
-use super::run::{RunFile, Stamp};
-use crate::format::file::{BLOCK_ROWS, EXTENSION, delete_files};
+use super::run::{Entry, RunFile, Stamp};
+use crate::format::file::{BLOCK_ROWS, EXTENSION, check_wanted, delete_files};
 use crate::format::writer::TableWriter;
+use crate::snapshot::runs::{ERASED, GONE};
 use crate::snapshot::store::SnapshotStore;
 use crate::tables::memory::{Memory, MemoryReservation};
 
@@ -25,10 +28,18 @@ use crate::tables::memory::{Memory, MemoryReservation};
 pub struct FrozenSpill {
     pub(super) runs: Vec<Arc<RunFile>>,
     pub(super) tables: Vec<Table>,
+    pub(super) items: Vec<FrozenItems>,
     pub(super) granularity: Granularity,
     /// The stamp up to which the base checkpoint contains the entries, or `None` if everything must be written.
     pub(super) base: Option<Stamp>,
     pub(super) memory: Memory,
+}
+
+/// The runs of an item store, and the number of their table.
+#[derive(Debug)]
+pub(super) struct FrozenItems {
+    pub(super) table: usize,
+    pub(super) runs: Vec<Arc<RunFile>>,
 }
 
 /// The unit of state that a newer run replaces.
@@ -75,7 +86,7 @@ pub fn write_spilled(
 impl FrozenSpill {
     /// Returns whether reading one of the runs has failed. That state can only be recovered from a snapshot.
     pub fn is_damaged(&self) -> bool {
-        self.runs.iter().any(|run| run.file.is_damaged())
+        self.runs.iter().chain(self.items.iter().flat_map(|items| &items.runs)).any(|run| run.file.is_damaged())
     }
 
     pub(crate) fn table_names(&self) -> impl Iterator<Item = &str> {
@@ -98,48 +109,147 @@ impl FrozenSpill {
     }
 
     fn write(&self, base: Option<Stamp>, has_rows: &dyn Fn(&str) -> bool, to: &mut Destination<'_>) -> Result<()> {
-        // Reserve two blocks per table: one that is being built, and its encoding.
-        let _held = MemoryReservation::new(&self.memory, 2 * self.tables.len() * batch_bytes(self.tables.len()));
+        // Reserve two blocks per file: one that is being built, and its encoding.
+        let files = self.tables.len() + self.items.iter().filter(|items| !items.runs.is_empty()).count();
+        let _held = MemoryReservation::new(&self.memory, 2 * files * batch_bytes(self.tables.len()));
         let is_new = |stamp: Stamp| base.is_none_or(|base| stamp > base);
         let runs: Vec<_> = self.runs.iter().filter(|run| is_new(run.newest)).cloned().collect();
         if let (Granularity::Entry, [table]) = (self.granularity, self.tables.as_slice()) {
             return write_entries(table, &runs, (base, base.is_some() && has_rows(&table.name)), to);
         }
-        let store = to.store;
-        let prefix = to.prefix;
-        let file = |kind: &str, table: &'_ Table, fields: Vec<Field>| {
-            let path = format!("{prefix}{kind}-{}{EXTENSION}", table.name);
-            let table = table.name.clone();
-            File { store, path, table, fields, writer: None }
-        };
-        let fields = |table: &Table| table.schema.fields().iter().map(|field| Field::clone(field)).collect();
-        let mut rows: Vec<File<'_>> = self.tables.iter().map(|table| file("", table, fields(table))).collect();
-        let with_rows = self.tables.iter().filter(|table| base.is_some() && has_rows(&table.name));
-        let mut gone: Vec<File<'_>> = with_rows.map(|table| file(".gone", table, vec![hash_field()])).collect();
-        let mut decoder = Decoder::new(&self.tables);
-        let mut replaced = Vec::new();
-        let mut emit = |table: usize, batch: arrow::array::RecordBatch| rows[table].write(batch.columns());
-        let mut bury = |replaced: &mut Vec<u64>| {
-            let hashes: ArrayRef = Arc::new(UInt64Array::from(std::mem::take(replaced)));
-            gone.iter_mut()
-                .filter(|_| !hashes.is_empty())
-                .try_for_each(|file| file.write(std::slice::from_ref(&hashes)))
-        };
+        let mut output = Output::new(&self.tables, base, has_rows, to);
+        let tombstone_tables: Vec<Table> = self.tables.iter().map(Table::of_identities).collect();
+        let mut decoders = [Decoder::new(&self.tables), Decoder::new(&tombstone_tables)];
+        let mut items = Vec::new();
+        for FrozenItems { table, runs } in &self.items {
+            items.push((*table, ItemReader::of_files(runs.iter().filter(|run| is_new(run.newest)))?));
+        }
         visit(&runs, to.wanted, |entry| {
             if !is_new(entry.stamp) {
                 return Ok(());
             }
-            replaced.extend(entry.replaces.then_some(entry.hash));
-            if replaced.len() == BLOCK_ROWS {
-                bury(&mut replaced)?;
-            }
-            decoder.add(entry.hash, entry.rows, &mut emit)
+            output.add_items(&mut items, entry.hash, &mut decoders)?;
+            output.add_entry(entry, &mut decoders[0])
         })?;
-        bury(&mut replaced)?;
-        decoder.finish(&mut emit)?;
-        for (files, deletes) in [(gone, true), (rows, false)] {
-            for writer in files.into_iter().filter_map(|file| file.writer) {
-                to.written.push(StateFile { deletes, ..writer.finish()? });
+        output.add_items(&mut items, u64::MAX, &mut decoders)?;
+        output.finish(decoders, to.written)
+    }
+}
+
+/// The files that are being written for a group of tables.
+struct Output<'a> {
+    tables: Vec<TableFiles<'a>>,
+    base: Option<Stamp>,
+    wanted: &'a dyn Fn() -> bool,
+    /// The number of item records that have been read.
+    records: u32,
+}
+
+struct TableFiles<'a> {
+    rows: File<'a>,
+    /// Whether older files have rows of the table.
+    needs_tombstones: bool,
+    /// The tombstones for single rows.
+    gone: File<'a>,
+    /// The tombstones for all rows of a hash. `erased_hashes` has those that are not written yet.
+    erased: File<'a>,
+    erased_hashes: Vec<u64>,
+}
+
+impl TableFiles<'_> {
+    fn erase(&mut self, hash: u64) -> Result<()> {
+        if !self.needs_tombstones || self.erased_hashes.last() == Some(&hash) {
+            return Ok(());
+        }
+        if self.erased_hashes.len() == BLOCK_ROWS {
+            self.write_erased()?;
+        }
+        self.erased_hashes.push(hash);
+        Ok(())
+    }
+
+    fn write_erased(&mut self) -> Result<()> {
+        if self.erased_hashes.is_empty() {
+            return Ok(());
+        }
+        self.erased.write(&[Arc::new(UInt64Array::from(std::mem::take(&mut self.erased_hashes)))])
+    }
+}
+
+impl<'a> Output<'a> {
+    fn new(tables: &[Table], base: Option<Stamp>, has_rows: &dyn Fn(&str) -> bool, to: &Destination<'a>) -> Self {
+        let files = |table: &Table| {
+            let file = |kind: &str, fields: &[FieldRef]| File {
+                store: to.store,
+                path: format!("{}{kind}-{}{EXTENSION}", to.prefix, table.name),
+                table: table.name.clone(),
+                fields: fields.iter().map(|field| Field::clone(field)).collect(),
+                writer: None,
+            };
+            TableFiles {
+                rows: file("", table.schema.fields()),
+                needs_tombstones: base.is_some() && has_rows(&table.name),
+                gone: file(GONE, table.of_identities().schema.fields()),
+                erased: file(ERASED, &[Arc::new(hash_field())]),
+                erased_hashes: Vec::new(),
+            }
+        };
+        Self { tables: tables.iter().map(files).collect(), base, wanted: to.wanted, records: 0 }
+    }
+
+    fn add_entry(&mut self, entry: Entry<'_>, decoder: &mut Decoder<'_>) -> Result<()> {
+        if entry.replaces && self.base.is_some() {
+            // An item store has its own tombstones.
+            let outlines = read_outlines(entry.outlines)?;
+            for (number, files) in self.tables.iter_mut().enumerate() {
+                if outlines.iter().all(|(table, _)| *table != number) {
+                    files.erase(entry.hash)?;
+                }
+            }
+        }
+        decoder.add(entry.hash, entry.rows, &mut |table, batch| self.tables[table].rows.write(batch.columns()))
+    }
+
+    /// Adds the changed items of the keys up to `last_hash`. Each reader is paired with the number of its table.
+    fn add_items(
+        &mut self,
+        readers: &mut [(usize, ItemReader)],
+        last_hash: u64,
+        [rows, tombstones]: &mut [Decoder<'_>; 2],
+    ) -> Result<()> {
+        for (table, reader) in readers {
+            let files = &mut self.tables[*table];
+            reader.read_through(last_hash, |record| {
+                self.records = self.records.wrapping_add(1);
+                if self.records.is_multiple_of(ASKED_EVERY) {
+                    check_wanted(self.wanted)?;
+                }
+                match record.change {
+                    _ if self.base.is_some_and(|base| record.stamp <= base) => {}
+                    Change::Row(_) => {
+                        rows.add_record(*table, record, &mut |_, batch| files.rows.write(batch.columns()))?
+                    }
+                    Change::Delete if files.needs_tombstones => {
+                        tombstones.add_record(*table, record, &mut |_, batch| files.gone.write(batch.columns()))?;
+                    }
+                    Change::Delete => {}
+                    Change::Clear => files.erase(record.address.hash)?,
+                }
+                Ok(true)
+            })?;
+        }
+        Ok(())
+    }
+
+    fn finish(mut self, [rows, tombstones]: [Decoder<'_>; 2], written: &mut Vec<StateFile>) -> Result<()> {
+        rows.finish(&mut |table, batch| self.tables[table].rows.write(batch.columns()))?;
+        tombstones.finish(&mut |table, batch| self.tables[table].gone.write(batch.columns()))?;
+        for mut files in self.tables {
+            files.write_erased()?;
+            for (file, deletes) in [(files.erased, true), (files.gone, true), (files.rows, false)] {
+                if let Some(writer) = file.writer {
+                    written.push(StateFile { deletes, ..writer.finish()? });
+                }
             }
         }
         Ok(())

@@ -12,12 +12,25 @@ use weir_types::key_range::KeyRange;
 use super::disk::SpillDisk;
 use super::entries::EntryStores;
 use super::entry_run::HashProbe;
+use super::items::read_outlines;
 use super::run::{Entry, Expected, Run, RunFile, RunWriter, Scan, Stamp};
 use super::timers::{LiveTimers, Timer, Timers};
 use crate::format::file::check_wanted;
 
 /// The number of entries between checks for cancellation.
-const ASKED_EVERY: u32 = 4096;
+pub(super) const ASKED_EVERY: u32 = 4096;
+/// The number of runs of one level that triggers a merge. A higher value rewrites less, but a lookup checks more
+/// filters.
+pub(super) const FAN_OUT: usize = 8;
+
+/// Returns the newest runs that have the same level and number [`FAN_OUT`] or more, and the next higher level.
+pub(super) fn full_level<R>(runs: &[R], level: impl Fn(&R) -> u32) -> Option<(Range<usize>, u32)> {
+    let mut end = runs.len();
+    runs.chunk_by(|one, other| level(one) == level(other)).rev().find_map(|runs| {
+        end -= runs.len();
+        (runs.len() >= FAN_OUT).then(|| (end..end + runs.len(), level(&runs[0]) + 1))
+    })
+}
 
 /// Calls `show` for each entry that no newer one replaces, in hash order and then newest first. `runs` must be oldest
 /// first.
@@ -87,9 +100,18 @@ pub struct Merged {
     pub(super) run: Option<Run>,
     /// Whether the merge dropped expired rows, which earlier checkpoints still contain.
     pub(super) has_expired: bool,
-    /// The ascending hashes of the expired keys that have state in entry stores.
+    /// The ascending hashes of the expired keys that have state in entry stores or item stores.
     pub(super) expired_owners: Vec<u64>,
+    pub(super) expired_items: Vec<ExpiredItems>,
     pub(super) garbage: Option<u64>,
+}
+
+/// The rows that an expired key has in one item store.
+#[derive(Debug)]
+pub(super) struct ExpiredItems {
+    pub(super) hash: u64,
+    pub(super) table: usize,
+    pub(super) bytes: u64,
 }
 
 impl Merge {
@@ -107,19 +129,25 @@ impl Merge {
         let mut writer = RunWriter::new(&self.disk, self.range, self.expected)?;
         let mut has_expired = false;
         let mut expired_owners = Vec::new();
+        let mut expired_items = Vec::new();
         let has_timers = self.timers.iter().any(|timers| timers.peek().is_some());
         let newest = self.files.last().map_or(0, |file| file.newest.0);
         let mut live = LiveTimers::new(if has_timers { self.expected.keys } else { 0 }, newest);
         visit(&self.files, wanted, |entry| {
-            let is_needless = self.purge.is_some_and(|Purge { told_until, lives_from }| match entry.rows {
-                [] => entry.stamp <= told_until,
-                _ => entry.stamp < lives_from && entry.due_ms.is_none(),
+            let is_needless = self.purge.is_some_and(|Purge { told_until, lives_from }| match entry.is_empty() {
+                true => entry.stamp <= told_until,
+                false => entry.stamp < lives_from && entry.due_ms.is_none(),
             });
-            if is_needless && !entry.rows.is_empty() {
+            if is_needless && !entry.is_empty() {
                 has_expired = true;
-                if expired_owners.last() != Some(&entry.hash) && self.entry_owners.has(entry.hash)? {
-                    expired_owners.push(entry.hash);
+                let hash = entry.hash;
+                let outlines = read_outlines(entry.outlines)?;
+                if expired_owners.last() != Some(&hash) && (!outlines.is_empty() || self.entry_owners.has(hash)?) {
+                    expired_owners.push(hash);
                 }
+                let items =
+                    outlines.into_iter().map(|(table, outline)| ExpiredItems { hash, table, bytes: outline.bytes });
+                expired_items.extend(items);
             }
             if let Some(due_ms) = entry.due_ms {
                 live.insert(Timer { due_ms, hash: entry.hash });
@@ -127,7 +155,7 @@ impl Merge {
             if is_needless { Ok(()) } else { writer.push(entry) }
         })?;
         let run = writer.finish(self.level, || earliest_live(&mut self.timers, &live))?;
-        Ok(Merged { places: self.places, run, has_expired, expired_owners, garbage: self.garbage })
+        Ok(Merged { places: self.places, run, has_expired, expired_owners, expired_items, garbage: self.garbage })
     }
 }
 

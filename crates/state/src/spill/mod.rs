@@ -3,11 +3,13 @@
 //! When memory is low, an operator evicts all of its state. That state becomes a run, which is a file of entries sorted
 //! by key hash. Each entry holds the rows of all tables for the keys with one hash. A key is loaded in full when it is
 //! needed, and its updated state is written to a later run. Runs are merged as in a log-structured merge tree (O'Neil
-//! et al., 1996). The large views of accumulators are an exception: an [`EntryStore`] keeps them entry by entry.
+//! et al., 1996). There are two exceptions for large keys. An [`ItemStore`] keeps their rows individually, and an
+//! [`EntryStore`] keeps the views of accumulators entry by entry.
 //!
 //! Runs are never synced and do not outlive the process. Durability comes from snapshots, which are written from the
 //! runs.
 
+mod blocks;
 mod cache;
 mod disk;
 mod entries;
@@ -15,6 +17,7 @@ mod entry_run;
 mod eviction;
 mod filter;
 mod frozen;
+mod items;
 mod merge;
 mod rows;
 mod run;
@@ -30,6 +33,7 @@ pub use entries::{EntryStore, EntryStores, Owner};
 pub use eviction::Evicted;
 pub(crate) use frozen::Destination;
 pub use frozen::{FrozenSpill, write_spilled};
+pub use items::{Bounds, EagerRows, ITEMIZED_ROWS_MIN, Item, ItemMerge, ItemStore, ItemTable, MergedItems, Outline};
 pub use merge::{Merge, Merged};
 pub use tables::{Layout, Limits, Loaded, SpilledTables, key_too_large};
 pub use timers::Timer;

@@ -12,14 +12,17 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, NullBufferBuilder, RecordBatch, UInt64Array};
-use arrow::datatypes::{DataType, Field, SchemaRef};
+use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use weir_types::{Error, Result};
 
+use super::items::Record;
+use crate::format::columns::{self, Role};
 use crate::format::file::{BLOCK_BYTES, BLOCK_ROWS, HASH_COLUMN};
 use crate::format::schema::GROUPS;
 use crate::snapshot::gather::Gathered;
 use crate::tables::frozen::FrozenTable;
-use crate::tables::values::{Form, Values, arrow_error};
+use crate::tables::keys::KeyValue;
+use crate::tables::values::{Form, Values, arrow_error, float_key};
 use crate::tables::varint::{Reader, put, put_signed};
 
 /// A table that has been spilled.
@@ -30,12 +33,16 @@ pub(super) struct Table {
     pub(super) schema: SchemaRef,
     /// The storage form of each column after the hash.
     forms: Vec<Form>,
+    /// The number of leading columns after the hash that include all keys and map keys.
+    identity: usize,
 }
 
 impl Table {
     pub(super) fn of(table: &FrozenTable) -> Result<Self> {
-        let forms = table.columns.iter().map(|(field, _)| Form::of_key(field.data_type())).collect::<Result<_>>()?;
-        Ok(Self { name: table.name.clone(), schema: table.schema(), forms })
+        let forms = table.columns.iter().map(|(field, _)| Form::of(field.data_type())).collect::<Result<_>>()?;
+        let identifies = |field: &Field| matches!(columns::role(field), Some(Role::Key | Role::MapKey));
+        let identity = table.columns.iter().rposition(|(field, _)| identifies(field)).map_or(0, |last| last + 1);
+        Ok(Self { name: table.name.clone(), schema: table.schema(), forms, identity })
     }
 
     /// Returns how many rows from the start of `places` it takes for their strings to reach `bytes`, or all if they
@@ -56,21 +63,53 @@ impl Table {
         put(into, number as u64);
         put(into, places.len() as u64);
         for place in places {
-            let nulls = into.len();
-            into.resize(nulls + self.forms.len().div_ceil(8), 0);
-            for (column, (values, form)) in columns.iter().zip(&self.forms).enumerate() {
-                match (form, values.is_null(place)) {
-                    (Form::Word | Form::Float, false) => put_signed(into, values.words[place]),
-                    (Form::Wide, false) => put_wide(into, values.wides[place]),
-                    (Form::Bytes, _) if values.bytes[place].is_some() => {
-                        let bytes = values.bytes[place].unwrap_or_default();
-                        put(into, bytes.len() as u64);
-                        into.extend_from_slice(bytes);
-                    }
-                    _ => into[nulls + column / 8] |= 1 << (column % 8),
+            self.encode_row(0..self.forms.len(), columns, place, into);
+        }
+    }
+
+    /// Encodes the row at `place` as the identity and the values of an item record.
+    pub(super) fn encode_record(&self, columns: &[Gathered<'_>], place: usize, [identity, values]: &mut [Vec<u8>; 2]) {
+        for (chosen, into) in [(0..self.identity, identity), (self.identity..self.forms.len(), values)] {
+            into.clear();
+            self.encode_row(chosen, columns, place, into);
+        }
+    }
+
+    #[inline]
+    fn encode_row(&self, chosen: Range<usize>, columns: &[Gathered<'_>], place: usize, into: &mut Vec<u8>) {
+        let nulls = into.len();
+        into.resize(nulls + chosen.len().div_ceil(8), 0);
+        for (column, (values, form)) in columns[chosen.clone()].iter().zip(&self.forms[chosen]).enumerate() {
+            match (form, values.is_null(place)) {
+                (Form::Word | Form::Float, false) => put_signed(into, values.words[place]),
+                (Form::Wide, false) => put_wide(into, values.wides[place]),
+                (Form::Bytes, _) if values.bytes[place].is_some() => {
+                    let bytes = values.bytes[place].unwrap_or_default();
+                    put(into, bytes.len() as u64);
+                    into.extend_from_slice(bytes);
                 }
+                _ => into[nulls + column / 8] |= 1 << (column % 8),
             }
         }
+    }
+
+    /// Returns the value of a gathered column in the form in which it is hashed.
+    #[inline]
+    pub(super) fn key_value<'t>(&self, columns: &[Gathered<'t>], column: usize, place: usize) -> KeyValue<'t> {
+        let values = &columns[column];
+        match self.forms[column] {
+            Form::Bytes => values.bytes[place].map_or(KeyValue::Null, KeyValue::Bytes),
+            _ if values.is_null(place) => KeyValue::Null,
+            Form::Wide => KeyValue::Wide(values.wides[place]),
+            Form::Word => KeyValue::Word(values.words[place]),
+            Form::Float => KeyValue::Word(float_key(f64::from_bits(values.words[place].cast_unsigned()))),
+        }
+    }
+
+    /// Returns the table of the tombstones for single rows.
+    pub(super) fn of_identities(&self) -> Self {
+        let schema = Arc::new(Schema::new(self.schema.fields()[..=self.identity].to_vec()));
+        Self { name: self.name.clone(), schema, forms: self.forms[..self.identity].to_vec(), identity: self.identity }
     }
 }
 
@@ -137,19 +176,25 @@ impl<'t> Decoder<'t> {
     }
 
     pub(super) fn add(&mut self, hash: u64, rows: &[u8], emit: Emit<'_>) -> Result<()> {
-        let unreadable = || Error::internal("spilled rows do not match their tables");
         let mut bytes = Reader(rows);
         while !bytes.0.is_empty() {
             let (number, rows) = bytes.number().zip(bytes.number()).ok_or_else(unreadable)?;
             let table = self.tables.get_mut(number as usize).ok_or_else(unreadable)?;
             for _ in 0..rows {
-                table.add(hash, &mut bytes).ok_or_else(unreadable)?;
-                if table.hashes.len() == BLOCK_ROWS || table.bytes >= table.bytes_max {
-                    emit(number as usize, table.take()?)?;
-                }
+                table.add_columns(0..table.columns.len(), &mut bytes).ok_or_else(unreadable)?;
+                table.end_row(number as usize, hash, emit)?;
             }
         }
         Ok(())
+    }
+
+    /// Adds the row of an item record to the table with the index `number`.
+    pub(super) fn add_record(&mut self, number: usize, record: Record<'_>, emit: Emit<'_>) -> Result<()> {
+        let table = self.tables.get_mut(number).ok_or_else(unreadable)?;
+        let identity = table.table.identity;
+        table.add_columns(0..identity, &mut Reader(record.identity)).ok_or_else(unreadable)?;
+        table.add_columns(identity..table.columns.len(), &mut Reader(record.values())).ok_or_else(unreadable)?;
+        table.end_row(number, record.address.hash, emit)
     }
 
     pub(super) fn finish(self, emit: Emit<'_>) -> Result<()> {
@@ -158,12 +203,16 @@ impl<'t> Decoder<'t> {
     }
 }
 
+fn unreadable() -> Error {
+    Error::internal("spilled rows do not match their tables")
+}
+
 impl Growing<'_> {
     #[inline]
-    fn add(&mut self, hash: u64, bytes: &mut Reader<'_>) -> Option<()> {
+    fn add_columns(&mut self, chosen: Range<usize>, bytes: &mut Reader<'_>) -> Option<()> {
         let before = bytes.0.len();
-        let nulls = bytes.take(self.columns.len().div_ceil(8))?;
-        for (place, column) in self.columns.iter_mut().enumerate() {
+        let nulls = bytes.take(chosen.len().div_ceil(8))?;
+        for (place, column) in self.columns[chosen].iter_mut().enumerate() {
             let is_there = nulls[place / 8] >> (place % 8) & 1 == 0;
             column.nulls.append(is_there);
             match column.form {
@@ -178,9 +227,20 @@ impl Growing<'_> {
                 }
             }
         }
-        self.hashes.push(hash);
-        self.bytes += before - bytes.0.len() + self.columns.len() * size_of::<u64>();
+        self.bytes += before - bytes.0.len();
         Some(())
+    }
+
+    /// Completes a row, and emits the batch if it is full. `number` is the index of the table.
+    #[inline]
+    fn end_row(&mut self, number: usize, hash: u64, emit: Emit<'_>) -> Result<()> {
+        self.hashes.push(hash);
+        self.bytes += self.columns.len() * size_of::<u64>();
+        if self.hashes.len() == BLOCK_ROWS || self.bytes >= self.bytes_max {
+            emit(number, self.take()?)
+        } else {
+            Ok(())
+        }
     }
 
     fn take(&mut self) -> Result<RecordBatch> {

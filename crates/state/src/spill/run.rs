@@ -2,20 +2,20 @@
 //! to be read for a single key.
 //!
 //! ```text
-//! block   length: 4 bytes, CRC-32C: 4 bytes, entries or timers
-//! entry   hash: 8 bytes, stamp · 4 + replaces · 2 + has a timer, [timer], length, rows
+//! entry   hash: 8 bytes, stamp · 8 + has outlines · 4 + replaces · 2 + has a timer, [timer], [length, outlines],
+//!         length, rows
 //! ```
 //!
-//! Invariants: entries with the same hash are adjacent, with the newest first, and the entries of one eviction are in
-//! row order. No data in a block is used before its checksum has been verified.
+//! Invariant: entries with the same hash are adjacent, with the newest first, and the entries of one eviction are in
+//! row order.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use crc32c::crc32c;
+use weir_types::Result;
 use weir_types::key_range::KeyRange;
-use weir_types::{Code, Error, Result};
 
+use super::blocks::{BlockWriter, Blocks, TRANSFER_BYTES, spans};
 use super::disk::{SpillDisk, SpillFile};
 use super::filter::{Filter, false_positives};
 use super::timers::{Timer, Timers};
@@ -23,13 +23,8 @@ use crate::tables::varint::{Reader, put, put_signed};
 
 /// The size at which a block is closed.
 const BLOCK_BYTES: usize = 512;
-const HEAD_BYTES: usize = 8;
 /// The approximate size of an entry, excluding its rows.
 pub(super) const ENTRY_BYTES: usize = 12;
-/// The size of each write, and of each read during a sequential scan.
-pub(super) const TRANSFER_BYTES: usize = 128 << 10;
-/// The largest gap between blocks that are still fetched with one read.
-const GAP_BYTES: u64 = 2048;
 /// The number of bytes that cost as much as one extra read: a page, which is the smallest unit of disk I/O.
 const BYTES_AS_DEAR_AS_A_READ: f64 = 4096.0;
 
@@ -46,8 +41,10 @@ pub(super) struct Entry<'a> {
     pub(super) replaces: bool,
     /// The time at which the operator must process the key again, if any.
     pub(super) due_ms: Option<i64>,
-    /// The encoded rows; see [`super::rows`]. Empty if the key has been deleted.
+    /// The encoded rows; see [`super::rows`]. Empty if the key has been deleted, or has only items.
     pub(super) rows: &'a [u8],
+    /// The encoded outlines of the tables in which the key is spilled by [item](super::items).
+    pub(super) outlines: &'a [u8],
 }
 
 impl<'a> Entry<'a> {
@@ -56,12 +53,19 @@ impl<'a> Entry<'a> {
         let hash = bytes.word()?;
         let flags = bytes.number()?;
         let due_ms = if flags & 1 == 1 { Some(bytes.signed()?) } else { None };
-        Some(Self { hash, stamp: Stamp(flags >> 2), replaces: flags & 2 == 2, due_ms, rows: bytes.counted()? })
+        let outlines = if flags & 4 == 4 { bytes.counted()? } else { &[] };
+        let rows = bytes.counted()?;
+        Some(Self { hash, stamp: Stamp(flags >> 3), replaces: flags & 2 == 2, due_ms, rows, outlines })
+    }
+
+    /// Returns whether the entry records only that the key has been deleted.
+    pub(super) fn is_empty(&self) -> bool {
+        self.rows.is_empty() && self.outlines.is_empty()
     }
 
     /// Returns the approximate size of the entry in a run.
     pub(super) fn bytes(&self) -> u64 {
-        (ENTRY_BYTES + self.rows.len()) as u64
+        (ENTRY_BYTES + self.rows.len() + self.outlines.len()) as u64
     }
 }
 
@@ -96,52 +100,28 @@ pub(super) struct Run {
 impl Run {
     /// Calls `show` for the entries of the ascending `hashes` until it returns false. Returns the number of bytes read.
     pub(super) fn find(&self, hashes: &[u64], show: &mut dyn FnMut(Entry<'_>) -> bool) -> Result<u64> {
-        let mut scan = Scan::new(&self.file, 0..0);
-        let mut later = Vec::new();
-        let mut goes_on = true;
-        for (span, hashes) in self.spans(hashes) {
-            scan.seek(span.clone());
-            if !scan.blocks.fill_at_hand() {
-                later.push((span, hashes));
-            } else if !scan.pick(hashes, show)? {
-                goes_on = false;
-                break;
+        let mut blocks = Blocks::new(&self.file, 0..0, TRANSFER_BYTES);
+        blocks.read_spans(spans(&self.index, self.file.entries_end, hashes), |blocks, mut wanted| {
+            while let Some(block) = blocks.next()? {
+                let mut bytes = Reader(blocks.bytes(block));
+                while !bytes.0.is_empty() {
+                    let entry = Entry::read(&mut bytes).ok_or_else(|| blocks.damaged())?;
+                    wanted = &wanted[wanted.iter().take_while(|hash| **hash < entry.hash).count()..];
+                    match wanted.first() {
+                        None => return Ok(true),
+                        Some(hash) if *hash == entry.hash && !show(entry) => return Ok(false),
+                        Some(_) => {}
+                    }
+                }
             }
-        }
-        for (span, hashes) in later {
-            scan.seek(span);
-            goes_on = goes_on && scan.pick(hashes, show)?;
-        }
-        Ok(scan.blocks.read_bytes)
+            Ok(true)
+        })
     }
 
     /// Returns a scan of the part of the run that can contain entries of `hash`.
     pub(super) fn scan_around(&self, hash: u64) -> Option<Scan> {
-        let (span, _) = self.spans(&[hash]).pop()?;
+        let (span, _) = spans(&self.index, self.file.entries_end, &[hash]).pop()?;
         Some(Scan::new(&self.file, span))
-    }
-
-    /// Returns the byte ranges to read, each with the hashes that it can contain. Nearby ranges are coalesced.
-    fn spans<'h>(&self, hashes: &'h [u64]) -> Vec<(Range<u64>, &'h [u64])> {
-        let (mut spans, mut first): (Vec<(Range<u64>, &[u64])>, _) = (Vec::new(), 0);
-        for (place, &hash) in hashes.iter().enumerate() {
-            let next = self.index.partition_point(|(first, _)| *first <= hash);
-            let Some(&(_, start)) = next.checked_sub(1).and_then(|block| self.index.get(block)) else { continue };
-            let end = self.index.get(next).map_or(self.file.entries_end, |(_, end)| *end);
-            match spans.last_mut() {
-                Some((span, some))
-                    if end == span.end
-                        || (start <= span.end + GAP_BYTES && end - span.start <= TRANSFER_BYTES as u64) =>
-                {
-                    (span.end, *some) = (end, &hashes[first..=place]);
-                }
-                _ => {
-                    first = place;
-                    spans.push((start..end, &hashes[place..=place]));
-                }
-            }
-        }
-        spans
     }
 
     /// Returns the memory that the filter and the index use, in bytes.
@@ -183,95 +163,6 @@ pub(super) enum Saving {
     Index,
 }
 
-/// A sequential reader of the blocks in a byte range of a run file.
-#[derive(Debug)]
-pub(super) struct Blocks {
-    file: Arc<RunFile>,
-    /// The byte range that has not been read yet.
-    left: Range<u64>,
-    /// The minimum size of a read.
-    ahead: usize,
-    buffer: Vec<u8>,
-    /// The range of `buffer` that has been read but not yet returned.
-    unseen: Range<usize>,
-    read_bytes: u64,
-}
-
-impl Blocks {
-    pub(super) fn new(file: &Arc<RunFile>, span: Range<u64>, ahead: usize) -> Self {
-        Self { file: Arc::clone(file), left: span, ahead, buffer: Vec::new(), unseen: 0..0, read_bytes: 0 }
-    }
-
-    /// Returns the file and the byte range that has not been returned yet.
-    pub(super) fn rest(&self) -> (&Arc<RunFile>, Range<u64>) {
-        (&self.file, self.left.start - self.unseen.len() as u64..self.left.end)
-    }
-
-    pub(super) fn bytes(&self, block: Range<usize>) -> &[u8] {
-        &self.buffer[block]
-    }
-
-    pub(super) fn damaged(&self) -> Error {
-        self.file.file.mark_damaged(self.file.file.disk.damaged())
-    }
-
-    /// Prepares the buffer for reading at least `wanted` bytes, or all that remain, and returns the range to fill.
-    fn room(&mut self, wanted: usize) -> Range<usize> {
-        let kept = self.unseen.len();
-        self.buffer.copy_within(self.unseen.clone(), 0);
-        self.unseen = 0..kept;
-        let end = kept + (self.left.end - self.left.start).min(wanted.max(self.ahead) as u64) as usize;
-        self.buffer.resize(end.max(self.buffer.len()), 0);
-        kept..end
-    }
-
-    fn filled(&mut self, room: Range<usize>) {
-        self.left.start += room.len() as u64;
-        self.read_bytes += room.len() as u64;
-        self.unseen.end = room.end;
-    }
-
-    /// Reads ahead if that is possible without blocking, and returns whether it was.
-    fn fill_at_hand(&mut self) -> bool {
-        let room = self.room(0);
-        let is_read = self.file.file.read_at_hand(self.left.start, &mut self.buffer[room.clone()]);
-        if is_read {
-            self.filled(room);
-        }
-        is_read
-    }
-
-    fn need(&mut self, bytes: usize) -> Result<()> {
-        if let Some(missing) = bytes.checked_sub(self.unseen.len()).filter(|missing| *missing > 0) {
-            if missing as u64 > self.left.end - self.left.start {
-                return Err(self.damaged());
-            }
-            let room = self.room(missing);
-            self.file.file.read(self.left.start, &mut self.buffer[room.clone()])?;
-            self.filled(room);
-        }
-        Ok(())
-    }
-
-    /// Reads and verifies the next block. The returned range is valid for [`Blocks::bytes`] until the next call.
-    pub(super) fn next(&mut self) -> Result<Option<Range<usize>>> {
-        if self.unseen.is_empty() && self.left.is_empty() {
-            return Ok(None);
-        }
-        self.need(HEAD_BYTES)?;
-        let head = Reader(&self.buffer[self.unseen.clone()]).word().ok_or_else(|| self.damaged())?;
-        let length = head as u32 as usize;
-        let checksum = (head >> u32::BITS) as u32;
-        self.need(HEAD_BYTES + length)?;
-        let block = self.unseen.start + HEAD_BYTES..self.unseen.start + HEAD_BYTES + length;
-        if length == 0 || crc32c(&self.buffer[block.clone()]) != checksum {
-            return Err(self.damaged());
-        }
-        self.unseen.start = block.end;
-        Ok(Some(block))
-    }
-}
-
 /// A sequential reader of the entries in a part of a run.
 #[derive(Debug)]
 pub(super) struct Scan {
@@ -283,10 +174,6 @@ pub(super) struct Scan {
 impl Scan {
     pub(super) fn new(file: &Arc<RunFile>, span: Range<u64>) -> Self {
         Self { blocks: Blocks::new(file, span, TRANSFER_BYTES), block: 0..0 }
-    }
-
-    fn seek(&mut self, span: Range<u64>) {
-        (self.blocks.left, self.blocks.unseen, self.block) = (span, 0..0, 0..0);
     }
 
     /// Returns the hash of the entry that [`Scan::take`] returns next, or `None` at the end.
@@ -306,19 +193,6 @@ impl Scan {
         self.block.start = self.block.end - bytes.0.len();
         Ok(entry)
     }
-
-    /// Calls `show` for the entries of `hashes`, like [`Run::find`]. Returns false if `show` stopped the scan.
-    fn pick(&mut self, hashes: &[u64], show: &mut dyn FnMut(Entry<'_>) -> bool) -> Result<bool> {
-        for &wanted in hashes {
-            while self.peek()?.is_some_and(|hash| hash <= wanted) {
-                let entry = self.take()?;
-                if entry.hash == wanted && !show(entry) {
-                    return Ok(false);
-                }
-            }
-        }
-        Ok(true)
-    }
 }
 
 /// Upper bounds on the keys and bytes of a run, known before it is written.
@@ -332,11 +206,7 @@ pub(super) struct Expected {
 
 /// Writes a run: entries, then timers.
 pub(super) struct RunWriter {
-    file: SpillFile,
-    /// The completed blocks that have not been written yet, followed by the open block.
-    buffer: Vec<u8>,
-    /// The offset of the open block in `buffer`, if there is one.
-    block: Option<usize>,
+    blocks: BlockWriter,
     /// Whether the open block starts in the middle of a hash's entries.
     continues: bool,
     filter: Filter,
@@ -355,9 +225,7 @@ pub(super) struct RunWriter {
 impl RunWriter {
     pub(super) fn new(disk: &Arc<SpillDisk>, range: KeyRange, expected: Expected) -> Result<Self> {
         Ok(Self {
-            file: disk.create()?,
-            buffer: Vec::new(),
-            block: None,
+            blocks: BlockWriter::new(disk, BLOCK_BYTES)?,
             continues: false,
             filter: Filter::new(range, expected.keys, expected.memory),
             index: Vec::new(),
@@ -371,10 +239,6 @@ impl RunWriter {
         })
     }
 
-    fn offset(&self) -> u64 {
-        self.file.len() + self.buffer.len() as u64
-    }
-
     pub(super) fn push(&mut self, entry: Entry<'_>) -> Result<()> {
         let is_new = self.last.replace(entry.hash) != Some(entry.hash);
         if is_new {
@@ -383,11 +247,11 @@ impl RunWriter {
             self.key_bytes = 0;
             // Give large keys their own blocks, so that looking up a small key does not read a large one.
             if self.continues || entry.rows.len() > BLOCK_BYTES {
-                self.end_block()?;
+                self.blocks.end_block()?;
             }
         }
-        if self.block.is_none() {
-            let offset = self.offset();
+        if !self.blocks.is_in_block() {
+            let offset = self.blocks.offset();
             if is_new && self.index.last().is_none_or(|(_, last)| offset - last >= self.stride) {
                 self.index.push((entry.hash, offset));
             }
@@ -396,44 +260,23 @@ impl RunWriter {
         self.key_bytes += entry.rows.len() as u64;
         self.largest_key_bytes = self.largest_key_bytes.max(self.key_bytes);
         self.newest = self.newest.max(entry.stamp);
-        if entry.due_ms.is_none() && !entry.rows.is_empty() {
+        if entry.due_ms.is_none() && !entry.is_empty() {
             self.oldest = Some(self.oldest.map_or(entry.stamp, |oldest| oldest.min(entry.stamp)));
         }
-        self.add(|block| {
+        self.blocks.add(|block| {
             block.extend_from_slice(&entry.hash.to_le_bytes());
-            put(block, entry.stamp.0 << 2 | u64::from(entry.replaces) << 1 | u64::from(entry.due_ms.is_some()));
+            let has_outlines = !entry.outlines.is_empty();
+            let flags =
+                u64::from(has_outlines) << 2 | u64::from(entry.replaces) << 1 | u64::from(entry.due_ms.is_some());
+            put(block, entry.stamp.0 << 3 | flags);
             entry.due_ms.into_iter().for_each(|due_ms| put_signed(block, due_ms));
+            if has_outlines {
+                put(block, entry.outlines.len() as u64);
+                block.extend_from_slice(entry.outlines);
+            }
             put(block, entry.rows.len() as u64);
             block.extend_from_slice(entry.rows);
         })
-    }
-
-    #[inline]
-    fn add(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Result<()> {
-        let start = *self.block.get_or_insert_with(|| {
-            self.buffer.extend_from_slice(&[0; HEAD_BYTES]);
-            self.buffer.len() - HEAD_BYTES
-        });
-        write(&mut self.buffer);
-        if self.buffer.len() - start >= BLOCK_BYTES { self.end_block() } else { Ok(()) }
-    }
-
-    fn end_block(&mut self) -> Result<()> {
-        let Some(start) = self.block.take() else { return Ok(()) };
-        let (head, block) = self.buffer[start..].split_at_mut(HEAD_BYTES);
-        let length = u32::try_from(block.len()).map_err(|_| {
-            Error::new(
-                Code::ResourceExhausted,
-                format!("a row of the key with hash {:016x} exceeds 4 GiB", self.last.unwrap_or(0)),
-            )
-            .with_hint("A row of state is stored in one piece: group or join by more columns.")
-        })?;
-        head.copy_from_slice(&(u64::from(crc32c(block)) << u32::BITS | u64::from(length)).to_le_bytes());
-        if self.buffer.len() >= TRANSFER_BYTES {
-            self.file.append(&self.buffer)?;
-            self.buffer.clear();
-        }
-        Ok(())
     }
 
     /// Appends the timers, which must be in ascending order, and finishes the run. Returns `None` if it has no entries.
@@ -445,14 +288,13 @@ impl RunWriter {
         if self.keys == 0 {
             return Ok(None);
         }
-        self.end_block()?;
-        let entries_end = self.offset();
+        self.blocks.end_block()?;
+        let entries_end = self.blocks.offset();
         while let Some(timer) = timers()? {
-            self.add(|block| timer.write(block))?;
+            self.blocks.add(|block| timer.write(block))?;
         }
-        self.end_block()?;
-        self.file.append(&self.buffer)?;
-        let Self { file, mut filter, mut index, keys, largest_key_bytes, oldest, newest, .. } = self;
+        let Self { blocks, mut filter, mut index, keys, largest_key_bytes, oldest, newest, .. } = self;
+        let file = blocks.finish()?;
         filter.fit(keys);
         index.shrink_to_fit();
         let span = entries_end..file.len();

@@ -3,10 +3,11 @@
 //! Invariant: if a hash is resident, the operator has its complete state, and its entries in the runs are obsolete. For
 //! any other hash, the operator has no rows, with these exceptions: rows that are only [appended](Layout::appends) to
 //! those in the runs, rows that [wait](Layout::defers) for the watermark, and the last rows of a key that was
-//! [split](SpilledTables::split_key) during a restore.
+//! [split](SpilledTables::split_key) during a restore. A resident key can also be [partial](super::items).
 
 mod appended;
 mod load;
+mod partial;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,8 +20,9 @@ use weir_types::key_range::KeyRange;
 use super::disk::SpillDisk;
 use super::entry_run::HashProbe;
 use super::eviction::{Evicted, Eviction, Marks};
-use super::frozen::{FrozenSpill, Granularity};
-use super::merge::{Merge, Merged, Purge};
+use super::frozen::{FrozenItems, FrozenSpill, Granularity};
+use super::items::{ItemEviction, ItemStore};
+use super::merge::{FAN_OUT, Merge, Merged, Purge, full_level};
 use super::rows::Table;
 use super::run::{Expected, Run, RunWriter, Stamp};
 use crate::tables::changes::Since;
@@ -28,10 +30,8 @@ use crate::tables::memory::Memory;
 use appended::AppendedKeys;
 use load::KeyReader;
 pub use load::{Loaded, key_too_large};
+use partial::Completions;
 
-/// The number of runs of one level that triggers a merge. A higher value rewrites less, but a lookup checks more
-/// filters.
-const FAN_OUT: usize = 8;
 /// The false positive rate above which a filter is considered useless.
 const FALSE_POSITIVES_MAX: f64 = 0.25;
 
@@ -70,6 +70,8 @@ pub struct SpilledTables {
     tables: Vec<Table>,
     /// The runs, oldest first.
     runs: Vec<Run>,
+    items: Vec<ItemStore>,
+    completions: Completions,
     resident: HashSet<u64>,
     appended: AppendedKeys,
     /// The resident hashes that have entries in the runs. `replaced_bytes` is the size of those entries.
@@ -113,6 +115,8 @@ impl SpilledTables {
             layout,
             tables: Vec::new(),
             runs: Vec::new(),
+            items: Vec::new(),
+            completions: Completions::default(),
             resident: HashSet::new(),
             appended: AppendedKeys::default(),
             replaced: Vec::new(),
@@ -141,14 +145,20 @@ impl SpilledTables {
         self.runs.len()
     }
 
+    /// Returns the greatest number of runs in any item store.
+    pub fn item_runs(&self) -> usize {
+        self.items.iter().map(ItemStore::runs).max().unwrap_or(0)
+    }
+
     /// Returns the total size of the runs on disk.
     pub fn disk_bytes(&self) -> u64 {
-        self.runs.iter().map(|run| run.file.file.len()).sum()
+        self.runs.iter().map(|run| run.file.file.len()).chain(self.items.iter().map(ItemStore::disk_bytes)).sum()
     }
 
     /// Returns the size of the largest key in any run.
     pub fn largest_key_bytes(&self) -> u64 {
-        self.runs.iter().map(|run| run.largest_key_bytes).max().unwrap_or(0)
+        let items: u64 = self.items.iter().map(ItemStore::largest_key_bytes).sum();
+        items + self.runs.iter().map(|run| run.largest_key_bytes).max().unwrap_or(0)
     }
 
     /// Returns the name and schema of every table that has been spilled.
@@ -163,21 +173,26 @@ impl SpilledTables {
 
     /// Returns the memory that the filters and indexes use.
     pub fn index_bytes(&self) -> usize {
-        self.runs.iter().map(Run::memory).sum()
+        self.runs.iter().map(Run::memory).chain(self.items.iter().map(ItemStore::index_bytes)).sum()
     }
 
     /// Returns the memory used to track resident keys, which is freed when the operator's state is evicted.
     pub fn resident_bytes(&self) -> usize {
-        self.resident.allocation_size() + self.appended.bytes() + self.replaced.capacity() * size_of::<u64>()
+        let items: usize = self.items.iter().map(ItemStore::resident_bytes).sum();
+        items + self.resident.allocation_size() + self.appended.bytes() + self.replaced.capacity() * size_of::<u64>()
     }
 
     /// Returns whether over half of the data in the runs is obsolete.
     pub fn is_mostly_obsolete(&self) -> bool {
-        self.garbage_bytes > self.live_bytes()
+        self.garbage_bytes + self.items.iter().map(ItemStore::garbage_bytes).sum::<u64>() > self.live_bytes()
     }
 
-    /// Returns the size of the entries that are not obsolete.
+    /// Returns the size of the entries and items that are not obsolete.
     fn live_bytes(&self) -> u64 {
+        self.live_entry_bytes() + self.items.iter().map(|items| items.disk_bytes() - items.garbage_bytes()).sum::<u64>()
+    }
+
+    fn live_entry_bytes(&self) -> u64 {
         self.runs.iter().map(|run| run.file.entries_end).sum::<u64>().saturating_sub(self.garbage_bytes)
     }
 
@@ -209,10 +224,21 @@ impl SpilledTables {
         timers.dedup_by_key(|timer| timer.hash);
         let mut run = RunWriter::new(&self.disk, self.range, Expected { keys, bytes: 0, memory: limits.index })?;
         let replaced = replaced.into_iter().peekable();
+        let numbers: Vec<Option<usize>> = (0..self.items.len()).map(|store| self.table_of_store(store)).collect();
+        let mut stores = Vec::new();
+        for (store, number) in self.items.iter_mut().zip(numbers) {
+            let eager = evicted.eager.iter().position(|eager| eager.table == store.spec().name);
+            let eager = eager.map(|place| evicted.eager.swap_remove(place));
+            let items = ItemEviction::new(store, eager, (&self.disk, self.stamp), eviction.rows, limits);
+            stores.extend(number.map(|number| (number, items)));
+        }
         let next_number = Some(&mut self.next_number);
         let next_number = next_number.filter(|_| self.layout.appends);
-        let (bytes, empty) =
-            eviction.write(self.range, Marks { stamp: self.stamp, replaced, timers, next_number }, &mut run)?;
+        let marks = Marks { stamp: self.stamp, replaced, timers, next_number, split: &self.split };
+        let (bytes, empty) = eviction.write(self.range, marks, &mut run, &mut stores)?;
+        for (_, items) in stores {
+            self.evicted_bytes += items.finish()?;
+        }
         timers.sort_unstable();
         let mut timers = timers.iter().copied();
         self.runs.extend(run.finish(0, || Ok(timers.next()))?);
@@ -230,6 +256,12 @@ impl SpilledTables {
     /// thus keep their filters longest (Dayan, Athanassoulis and Idreos, "Monkey: Optimal Navigable Key-Value Store",
     /// 2017).
     fn shrink(&mut self, bytes_max: usize) {
+        let of_entries: usize = self.runs.iter().map(Run::memory).sum();
+        let of_items: usize = self.items.iter().map(ItemStore::index_bytes).sum();
+        let items_share = (bytes_max - of_entries.min(bytes_max / 2)) as f64 / of_items.max(1) as f64;
+        self.items
+            .iter_mut()
+            .for_each(|items| items.shrink((items.index_bytes() as f64 * items_share).ceil() as usize));
         let keys = self.runs.iter().map(|run| run.keys).sum::<usize>() as f64;
         while self.index_bytes() > bytes_max {
             let savings = self.runs.iter().enumerate().flat_map(|(place, run)| {
@@ -258,24 +290,16 @@ impl SpilledTables {
     ///   logarithmic.
     pub fn merge_due(&mut self, now_ms: i64, limits: Limits) -> Option<Merge> {
         let now = self.stamp_of(now_ms);
-        let lifetime_ms = self.layout.lifetime_ms.unwrap_or(u64::MAX);
         let oldest = self.runs.iter().filter_map(|run| run.oldest).min();
-        let is_stale = oldest.is_some_and(|oldest| oldest.0.saturating_add(lifetime_ms.saturating_mul(2)) < now.0);
-        let (places, level) = if is_stale || self.is_mostly_obsolete() {
+        let is_stale = oldest.is_some_and(|oldest| oldest < self.stale_before(now));
+        let (places, level) = if is_stale || self.garbage_bytes > self.live_entry_bytes() {
             (0..self.runs.len(), self.runs.first()?.level)
         } else if let Some(places) = self.unfiltered() {
             (places, self.runs[0].level)
         } else {
-            let mut end = self.runs.len();
-            self.runs.chunk_by(|one, other| one.level == other.level).rev().find_map(|runs| {
-                end -= runs.len();
-                (runs.len() >= FAN_OUT).then(|| (end..end + runs.len(), runs[0].level + 1))
-            })?
+            full_level(&self.runs, |run| run.level)?
         };
-        // Forget the checkpoints that will not serve as a base, so that no tombstones are kept for them.
-        (self.base, self.last) = (self.worth_building_on(self.base), self.worth_building_on(self.last));
-        let told_until = self.base.or(self.last).map_or(self.stamp, |checkpointed| checkpointed.stamp);
-        let purge = Purge { told_until, lives_from: Stamp(now.0.saturating_sub(lifetime_ms)) };
+        let purge = self.purge(now);
         let runs = &self.runs[places.clone()];
         let keys = runs.iter().map(|run| run.keys).sum();
         let bytes = runs.iter().map(|run| run.file.entries_end).sum();
@@ -293,7 +317,28 @@ impl SpilledTables {
         })
     }
 
-    /// Returns the hashes whose entries in entry stores must be removed when `merged` is adopted, because their keys have
+    /// Returns the stamp before which rows are older than twice their lifetime.
+    fn stale_before(&self, now: Stamp) -> Stamp {
+        Stamp(now.0.saturating_sub(self.layout.lifetime_ms.unwrap_or(u64::MAX).saturating_mul(2)))
+    }
+
+    /// Returns the thresholds for a merge that starts at `now`.
+    fn purge(&mut self, now: Stamp) -> Purge {
+        // Forget the checkpoints that will not serve as a base, so that no tombstones are kept for them.
+        self.base = self.worth_building_on(self.base);
+        self.last = self.worth_building_on(self.last);
+        let told_until = self.base.or(self.last).map_or(self.stamp, |checkpointed| checkpointed.stamp);
+        Purge { told_until, lives_from: Stamp(now.0.saturating_sub(self.layout.lifetime_ms.unwrap_or(u64::MAX))) }
+    }
+
+    /// Forces a full checkpoint after a merge has dropped expired rows. If their key reappeared, no tombstone would
+    /// remove them from older checkpoint files.
+    fn forget_checkpoints(&mut self) {
+        self.base = None;
+        self.last = None;
+    }
+
+    /// Returns the hashes whose entries and items in other stores must be removed when `merged` is adopted, because their keys have
     /// expired and have not been loaded since. Blocks.
     ///
     /// # Errors
@@ -315,9 +360,7 @@ impl SpilledTables {
     /// Replaces the inputs of a merge with its result. Blocks while the file system frees the old runs.
     pub fn adopt(&mut self, Merged { places, run, has_expired, garbage, .. }: Merged, limits: Limits) {
         if has_expired {
-            // Force a full checkpoint. If an expired key reappeared, no tombstone would remove its rows from older
-            // checkpoint files.
-            (self.base, self.last) = (None, None);
+            self.forget_checkpoints();
         }
         let after = run.as_ref().map_or(0, |run| run.file.entries_end);
         let before: u64 = self.runs.splice(places, run).map(|run| run.file.entries_end).sum();
@@ -345,9 +388,12 @@ impl SpilledTables {
         });
         let bytes = self.base.map_or(self.live_bytes(), |base| self.built_on(base));
         self.last = Some(Checkpointed { stamp: self.stamp, evicted_bytes: self.evicted_bytes, bytes });
+        let frozen_items =
+            |store| Some(FrozenItems { table: self.table_of_store(store)?, runs: self.items[store].files() });
         FrozenSpill {
             runs: self.runs.iter().map(|run| Arc::clone(&run.file)).collect(),
             tables: self.tables.clone(),
+            items: (0..self.items.len()).filter_map(frozen_items).collect(),
             granularity: Granularity::Key,
             base: self.base.map(|base| base.stamp),
             memory: Arc::clone(memory),
@@ -356,7 +402,8 @@ impl SpilledTables {
 
     /// Drops all runs and resets the instance to its initial state.
     pub fn clear(&mut self) {
-        *self = Self::new(Arc::clone(&self.disk), self.range, self.layout);
+        let item_tables = self.items.iter().map(|items| items.spec().clone());
+        *self = Self::new(Arc::clone(&self.disk), self.range, self.layout).with_item_tables(item_tables);
     }
 
     /// Returns the number of run reads that looking up these hashes would need.

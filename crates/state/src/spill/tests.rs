@@ -49,7 +49,7 @@ fn evicted(rows: &Rows, now_ms: i64) -> Evicted {
     let keys = keys.freeze(Since::Start, &uncounted());
     let fields = RowFields::new(&[0], &input, true);
     let table = table.freeze(Since::Start, &uncounted()).into_table("rows", keys, &fields).unwrap();
-    Evicted { tables: vec![table], timers: Vec::new(), now_ms }
+    Evicted { tables: vec![table], timers: Vec::new(), eager: Vec::new(), now_ms }
 }
 
 fn add(rows: &mut Rows, batch: &RecordBatch) {

@@ -10,8 +10,9 @@ use weir_types::Result;
 use weir_types::key_range::KeyRange;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::blocks::Blocks;
 use super::filter::Filter;
-use super::run::{Blocks, RunFile};
+use super::run::RunFile;
 use crate::tables::varint::{Reader, put_signed};
 
 /// The size of the read-ahead buffer for timers. Every run has one.

@@ -100,6 +100,12 @@ impl Expiry {
         (slot as usize) < self.written.len() && *self.written.get(slot) != NOTHING
     }
 
+    /// Returns whether the row in `slot` has expired at `now_ms`.
+    pub fn is_expired(&self, slot: u32, now_ms: i64) -> bool {
+        let now = now_ms.div_euclid(self.slice_ms).saturating_sub(self.origin.unwrap_or(0));
+        self.holds(slot) && i64::from(*self.written.get(slot)) + self.slices < now
+    }
+
     /// Records that the row in `slot` was removed.
     pub fn forget(&mut self, slot: u32) {
         if (slot as usize) < self.written.len() {

@@ -19,6 +19,7 @@ use arrow::datatypes::{
 use arrow::error::ArrowError;
 use weir_types::{Code, Error, Result};
 
+use crate::tables::keys::KeyValue;
 use crate::tables::nested;
 
 /// The physical form in which the values of a type are stored.
@@ -189,6 +190,18 @@ impl Values {
     #[inline]
     pub fn is_null(&self, row: usize) -> bool {
         self.nulls.as_ref().is_some_and(|nulls| nulls.is_null(row))
+    }
+
+    /// Returns a row's value in key form.
+    #[inline]
+    pub fn key_value(&self, row: usize) -> KeyValue<'_> {
+        match &self.data {
+            _ if self.is_null(row) => KeyValue::Null,
+            Data::Words(words) => KeyValue::Word(words[row]),
+            Data::Floats(floats) => KeyValue::Word(float_key(floats[row])),
+            Data::Wides(wides) => KeyValue::Wide(wides[row]),
+            Data::Bytes(bytes) => KeyValue::Bytes(bytes.value(row)),
+        }
     }
 
     /// Returns a slice that starts with the row's value and may extend past it, and the value's length. Returns `None`

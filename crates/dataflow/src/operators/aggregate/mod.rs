@@ -5,6 +5,7 @@ pub(crate) mod accumulator;
 pub(crate) mod chains;
 pub(crate) mod distinct;
 mod grown;
+pub(crate) mod items;
 pub(crate) mod list;
 pub(crate) mod names;
 pub(crate) mod partials;

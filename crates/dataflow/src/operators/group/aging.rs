@@ -14,7 +14,9 @@ use crate::operators::ttl::{FORGOTTEN_MAX, StateTtl};
 #[derive(Debug)]
 pub(super) struct Aging {
     pub(super) expiry: weir_state::expiry::Expiry,
-    clock: Clock,
+    pub(super) clock: Clock,
+    /// Whether some groups are partial, which must be completed before they expire.
+    pub(super) is_paused: bool,
 }
 
 impl GroupAggregate {
@@ -24,7 +26,7 @@ impl GroupAggregate {
     /// `INVALID_ARGUMENT` if the TTL is zero.
     pub fn with_ttl(mut self, ttl: &StateTtl) -> Result<Self> {
         let clock = ttl.clock.clone();
-        self.aging = ttl.expiry()?.map(|expiry| Aging { expiry, clock });
+        self.aging = ttl.expiry()?.map(|expiry| Aging { expiry, clock, is_paused: false });
         if self.aging.is_some() && !self.plan.retracting {
             // Chain the distinct values, so that they can be removed with their group.
             self.table.distincts = self.plan.sets.iter().map(|set| Distinct::new(set, true)).collect::<Result<_>>()?;
@@ -35,8 +37,17 @@ impl GroupAggregate {
     /// Removes a bounded number of expired groups. A group for which `waits` returns true is kept, and its TTL
     /// restarts. `waits` receives the group's key hash, the key columns, and the group's row in those columns.
     pub(crate) fn expire_state_unless(&mut self, waits: impl Fn(u64, &[Values], usize) -> bool) -> Result<Progress> {
-        let Some(Aging { expiry, clock }) = &mut self.aging else { return Ok(Progress::Done) };
-        let now_ms = clock.now_ms();
+        let Some(aging) = &self.aging else { return Ok(Progress::Done) };
+        self.expire_state_at(aging.clock.now_ms(), waits)
+    }
+
+    /// Like [`GroupAggregate::expire_state_unless`], at the given time.
+    pub(super) fn expire_state_at(
+        &mut self,
+        now_ms: i64,
+        waits: impl Fn(u64, &[Values], usize) -> bool,
+    ) -> Result<Progress> {
+        let Some(Aging { expiry, .. }) = &mut self.aging else { return Ok(Progress::Done) };
         let Some(mut gone) = expiry.take_some(now_ms, FORGOTTEN_MAX) else { return Ok(Progress::Done) };
         let keys: Vec<Values> = (0..self.plan.keys.len()).map(|column| self.table.keys.gather(column, &gone)).collect();
         let mut row = 0;
@@ -67,21 +78,21 @@ impl GroupAggregate {
 
     /// Restarts the TTL of the groups that the batch touched.
     pub(super) fn note_written(&mut self) {
-        if let Some(Aging { expiry, clock }) = &mut self.aging {
+        if let Some(Aging { expiry, clock, .. }) = &mut self.aging {
             expiry.touch(&self.touched.slots, clock.now_ms());
         }
     }
 
     /// Restarts the TTL of the groups of the most recently accumulated rows.
     pub(super) fn note_run(&mut self) {
-        if let Some(Aging { expiry, clock }) = &mut self.aging {
+        if let Some(Aging { expiry, clock, .. }) = &mut self.aging {
             expiry.touch(&self.scratch.slots, clock.now_ms());
         }
     }
 
     /// Sets the write times of restored groups from the snapshot, or to the current time if the snapshot has none.
     pub(super) fn note_restored(&mut self, slots: &[u32], written_ms: Option<&[i64]>) {
-        let Some(Aging { expiry, clock }) = &mut self.aging else { return };
+        let Some(Aging { expiry, clock, .. }) = &mut self.aging else { return };
         let now_ms = clock.now_ms();
         for (row, &slot) in slots.iter().enumerate() {
             expiry.touch(&[slot], written_ms.map_or(now_ms, |written| written[row]));

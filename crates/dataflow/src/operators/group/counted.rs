@@ -6,10 +6,10 @@
 //! group sorted; that order is not stored in snapshots.
 
 use std::collections::BTreeSet;
-use std::ops::RangeBounds;
+use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-use weir_state::keys::KeyTable;
+use weir_state::keys::{KeyTable, KeyValue};
 use weir_state::pages::Pages;
 use weir_state::values::{Data, Form, Values};
 use weir_types::graph::AggregateFunction;
@@ -234,6 +234,53 @@ impl Counted {
             }
         }
         Ok(())
+    }
+
+    /// Returns the entries of a group.
+    pub(super) fn entries_of(&self, slot: u32) -> impl Iterator<Item = u32> {
+        self.chains.of(slot)
+    }
+
+    /// Converts a value from key form to a form that compares in the order of `MIN` and `MAX`.
+    pub(super) fn sortable<'a>(&self, value: KeyValue<'a>) -> KeyValue<'a> {
+        match (value, self.orders.iter().flatten().next()) {
+            (KeyValue::Word(bits), Some(Order::Words { floats: true, .. })) => KeyValue::Word(in_order(bits)),
+            _ => value,
+        }
+    }
+
+    /// Returns the [sortable](Counted::sortable) value of an entry.
+    pub(super) fn sortable_entry(&self, entry: u32) -> KeyValue<'_> {
+        self.sortable(self.entries.key(self.entries.columns() - 2, entry))
+    }
+
+    /// Returns the [sortable](Counted::sortable) values of a group that pass a filter of `MIN` or `MAX`.
+    pub(super) fn sorted_values(
+        &self,
+        filter: usize,
+        slot: u32,
+        is_ascending: bool,
+    ) -> Box<dyn Iterator<Item = KeyValue<'_>> + '_> {
+        fn of_group<'a, T: Ord + Clone>(
+            set: &'a BTreeSet<(u32, T)>,
+            (slot, bottom): (u32, T),
+            is_ascending: bool,
+            value: fn(&'a T) -> KeyValue<'a>,
+        ) -> Box<dyn Iterator<Item = KeyValue<'a>> + 'a> {
+            let end = slot.checked_add(1).map_or(Bound::Unbounded, |next| Bound::Excluded((next, bottom.clone())));
+            let values = set.range((Bound::Included((slot, bottom)), end)).map(move |(_, stored)| value(stored));
+            if is_ascending { Box::new(values) } else { Box::new(values.rev()) }
+        }
+        match &self.orders[filter] {
+            Some(Order::Words { values, .. }) => {
+                of_group(values, (slot, i64::MIN), is_ascending, |word| KeyValue::Word(*word))
+            }
+            Some(Order::Wides(set)) => of_group(set, (slot, i128::MIN), is_ascending, |wide| KeyValue::Wide(*wide)),
+            Some(Order::Bytes(set)) => {
+                of_group(set, (slot, Arc::default()), is_ascending, |bytes| KeyValue::Bytes(bytes))
+            }
+            None => Box::new(std::iter::empty()),
+        }
     }
 
     /// Removes all values of a group. May be called before or after the group itself is removed.

@@ -13,6 +13,8 @@ mod aging;
 mod changes;
 mod closing;
 mod counted;
+mod extremes;
+mod partial;
 mod running;
 #[cfg(test)]
 mod schema_tests;
@@ -47,6 +49,7 @@ use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 use crate::operators::aggregate::user::UserAggregate;
 use crate::operators::aggregate::views::Views;
 use crate::operators::portion::{OutputSlices, Portion, Room, WIDE_BYTES};
+use crate::partial_keys::PartialKeys;
 use aging::Aging;
 use changes::{Changes, Touched, retracts};
 use closing::Closing;
@@ -449,6 +452,9 @@ impl Operator for GroupAggregate {
 
     /// Removes expired groups without emitting retractions, as in Flink.
     fn expire_state(&mut self) -> Result<Progress> {
+        if self.aging.as_ref().is_some_and(|aging| aging.is_paused) {
+            return Ok(Progress::Done);
+        }
         self.expire_state_unless(|_, _, _| false)
     }
 
@@ -529,6 +535,10 @@ impl Operator for GroupAggregate {
 impl Keyed for GroupAggregate {
     fn key_columns(&self, _input: usize) -> &[usize] {
         &self.plan.keys
+    }
+
+    fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
+        Some(self)
     }
 
     fn timing(&self) -> Timing {

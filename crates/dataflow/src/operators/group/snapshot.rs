@@ -144,7 +144,7 @@ impl GroupAggregate {
         schemas
     }
 
-    fn set_name(&self, set: usize) -> String {
+    pub(super) fn set_name(&self, set: usize) -> String {
         if self.plan.retracting { format!("values{set}") } else { format!("distinct{set}") }
     }
 

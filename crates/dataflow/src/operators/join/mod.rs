@@ -29,6 +29,7 @@ mod late;
 mod match_counts;
 mod netting;
 mod paired_columns;
+mod partial;
 mod pending;
 mod plan;
 mod ranges;
@@ -52,6 +53,7 @@ use crate::dead_letters::Rejections;
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing, WaitingRows};
 use crate::operators::ttl::StateTtl;
+use crate::partial_keys::PartialKeys;
 use bounds::BoundKind;
 use paired_columns::{GatherCache, Pairs, failed};
 use pending::{Candidates, Emitted, LEFT_OUT, Listed, PAIRS_MAX, Pending};
@@ -331,6 +333,10 @@ impl Operator for Join {
 impl Keyed for Join {
     fn key_columns(&self, input: usize) -> &[usize] {
         &self.plan.inputs[input.min(1)].keys
+    }
+
+    fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
+        if self.plan.bounds.is_none() { Some(self) } else { None }
     }
 
     fn timing(&self) -> Timing {

@@ -63,6 +63,11 @@ impl Side {
         }
     }
 
+    /// Returns the index for retractions, if the input has any.
+    pub(super) fn identity(&self) -> Option<&Identity> {
+        self.identity.as_ref()
+    }
+
     /// Allocates list heads for `keys` key slots.
     pub(super) fn reserve(&mut self, keys: usize) {
         self.first.grow(keys, &NONE);

@@ -16,6 +16,7 @@ mod at_end;
 mod deduplicate;
 mod emit;
 mod inserts;
+mod partial;
 mod ranks;
 mod windows;
 
@@ -30,6 +31,7 @@ use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
 use crate::operators::sorted::{Changing, FRESH, Input, RowPlan, Sorted, Touched};
 use crate::operators::ttl::StateTtl;
+use crate::partial_keys::PartialKeys;
 use at_end::FinalRows;
 pub use deduplicate::Deduplicate;
 use emit::Emitted;
@@ -78,6 +80,8 @@ pub struct Rank {
     gone: Vec<u32>,
     emitted: Emitted,
     pending: Option<Pending>,
+    /// Whether some keys are partial, whose known rows must not expire between a request and its batch.
+    is_expiry_paused: bool,
 }
 
 /// Creates the Top-N or deduplication operator for a specification.
@@ -132,7 +136,21 @@ impl Rank {
             gone: Vec::new(),
             emitted: Emitted::new(output, spec.rank_column),
             pending: None,
+            is_expiry_paused: false,
         })
+    }
+
+    /// Removes a bounded number of expired rows.
+    fn expire_rows(&mut self) -> Result<Progress> {
+        let changing = &mut self.changing;
+        let keys = self.sorted.expire(|row| {
+            if let Some(changing) = changing.as_mut() {
+                changing.forget(row);
+            }
+        })?;
+        let Some(keys) = keys else { return Ok(Progress::Done) };
+        keys.into_iter().for_each(|key| self.note_worst(key));
+        Ok(Progress::More)
     }
 
     /// Records a key's current result before its first change in this batch.
@@ -177,15 +195,7 @@ impl Operator for Rank {
 
     /// Removes expired rows without emitting retractions, as in Flink.
     fn expire_state(&mut self) -> Result<Progress> {
-        let changing = &mut self.changing;
-        let keys = self.sorted.expire(|row| {
-            if let Some(changing) = changing.as_mut() {
-                changing.forget(row);
-            }
-        })?;
-        let Some(keys) = keys else { return Ok(Progress::Done) };
-        keys.into_iter().for_each(|key| self.note_worst(key));
-        Ok(Progress::More)
+        if self.is_expiry_paused { Ok(Progress::Done) } else { self.expire_rows() }
     }
 
     fn process(&mut self, batch: Batch, out: &mut dyn Collector) -> Result<()> {
@@ -278,6 +288,10 @@ impl Operator for Rank {
 impl Keyed for Rank {
     fn key_columns(&self, _input: usize) -> &[usize] {
         &self.sorted.plan.keys
+    }
+
+    fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
+        if self.windows.is_none() && self.needed_places().is_some() { Some(self) } else { None }
     }
 
     fn timing(&self) -> Timing {

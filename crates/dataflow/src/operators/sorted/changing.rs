@@ -43,6 +43,16 @@ impl<T> Changing<T> {
         Self { identity, upserts, touched: Touched::default(), came: Vec::new(), gone: Vec::new(), strays: Vec::new() }
     }
 
+    /// Returns the index that finds the stored row for a change, unless the input is append-only.
+    pub(crate) fn identity(&self) -> Option<&Identity> {
+        self.identity.as_ref()
+    }
+
+    /// Returns whether a new row replaces the row with the same identity.
+    pub(crate) fn upserts(&self) -> bool {
+        self.upserts
+    }
+
     /// Applies the changes of a batch in order. A retraction of a missing row is ignored, as in Flink. Calls `before`
     /// for each key before its first change.
     pub(crate) fn apply(

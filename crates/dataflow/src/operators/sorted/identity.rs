@@ -67,6 +67,11 @@ impl Identity {
         Self { fallback, ..Self::new(plan, None) }
     }
 
+    /// Returns the value columns in which a change always equals the row that it identifies, or `None` for all.
+    pub(crate) fn stable_columns(&self) -> Option<&[usize]> {
+        self.fallback.as_deref().unwrap_or(self).columns.as_ref().map(|(columns, _)| columns.as_slice())
+    }
+
     /// Packs a row's identifying columns into `self.packed` and returns their hash.
     fn hash(&mut self, rows: &RowTable, values: &[Values], key: u32, row: usize) -> u64 {
         self.packed.clear();

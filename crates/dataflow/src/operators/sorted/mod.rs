@@ -8,6 +8,7 @@ mod changing;
 mod event_time;
 mod identity;
 pub(crate) mod list;
+mod lookup;
 pub(crate) mod order;
 mod plan;
 mod row_columns;
@@ -31,6 +32,7 @@ pub(crate) use changing::Changing;
 pub(crate) use event_time::{EventTime, timer_map_bytes, units_per_ms};
 pub(crate) use identity::Identity;
 use list::{Entry, List, Spot};
+pub(crate) use lookup::RowLookup;
 use order::{View, is_unambiguous};
 pub(crate) use plan::{ColumnLocation, RowPlan};
 pub(crate) use row_columns::Picked;
@@ -109,8 +111,8 @@ pub(crate) struct Sorted {
     /// Present if rows or keys have a state TTL.
     clock: Option<Clock>,
     now_ms: i64,
-    /// The keys whose rows are being restored and are not sorted yet.
-    restored: Vec<u32>,
+    /// The keys whose rows are being restored and are not sorted yet, each with the number of its earlier rows.
+    restored: Vec<(u32, usize)>,
 }
 
 impl Sorted {
@@ -271,6 +273,14 @@ impl Sorted {
         };
         let by_age = || if self.newest_first { age(b.row).cmp(&age(a.row)) } else { age(a.row).cmp(&age(b.row)) };
         self.compare(input, a, b).then_with(by_age)
+    }
+
+    /// Overwrites `into` with bytes that compare as [`Sorted::compare_with_age`] compares a stored row.
+    pub(crate) fn write_sort_key(&self, row: u32, into: &mut Vec<u8>) {
+        into.clear();
+        self.plan.order.write_sort_key(self.rows.get(row), into);
+        let number = self.rows.number(row).cast_unsigned();
+        into.extend_from_slice(&if self.newest_first { !number } else { number }.to_be_bytes());
     }
 
     /// Returns the position at which to insert a new row: after all equal rows, or before them with `newest_first`.

@@ -229,6 +229,35 @@ impl Order {
         }
     }
 
+    /// Appends bytes that compare as the sort columns of a stored row do. No such sequence is a prefix of another.
+    pub(crate) fn write_sort_key(&self, row: PackedRow<'_>, into: &mut Vec<u8>) {
+        for column in &self.columns {
+            if row.is_null(column.value) {
+                into.push(if column.nulls_first { 0 } else { 2 });
+                continue;
+            }
+            into.push(1);
+            let start = into.len();
+            match column.form {
+                Form::Word => into.extend(row.word(column.value).map_or(0, unsigned).to_be_bytes()),
+                Form::Float => into.extend(row.float(column.value).map_or(0, float_up).to_be_bytes()),
+                Form::Wide => into.extend((row.wide(column.value).unwrap_or(0) ^ i128::MIN).to_be_bytes()),
+                Form::Bytes => {
+                    // Two zeros end the string, so a zero within it is escaped.
+                    for part in row.bytes(column.value).unwrap_or_default().split(|byte| *byte == 0) {
+                        into.extend_from_slice(part);
+                        into.extend([0, 1]);
+                    }
+                    into.pop();
+                    into.push(0);
+                }
+            }
+            if column.descending {
+                into[start..].iter_mut().for_each(|byte| *byte = !*byte);
+            }
+        }
+    }
+
     fn compare_columns(&self, a: View<'_>, b: View<'_>) -> Ordering {
         for column in &self.columns {
             let value = column.value;

@@ -50,8 +50,8 @@ impl Sorted {
                 return Err(Error::new(Code::Unsupported, "a snapshot holds 2³¹ rows for one subtask")
                     .with_hint("Restore at a higher parallelism."));
             }
-            if self.restored.last() != Some(&key) {
-                self.restored.push(key);
+            if self.restored.last().is_none_or(|(last, _)| *last != key) {
+                self.restored.push((key, self.lists[key as usize].len()));
             }
             self.lists[key as usize].push(input.entry(row, slot));
             show(self, &input, slot, row);
@@ -63,14 +63,21 @@ impl Sorted {
     pub(crate) fn put_in_order(&mut self) -> Vec<u32> {
         let mut keys = std::mem::take(&mut self.restored);
         keys.sort_unstable();
-        keys.dedup();
+        keys.dedup_by_key(|(key, _)| *key);
         let nothing = Input::default();
-        for &key in &keys {
+        for &(key, earlier_rows) in &keys {
             let mut list = std::mem::take(&mut self.lists[key as usize]);
-            list.sort(|a, b| self.compare_with_age(&nothing, *a, *b));
+            if list.len() > 2 * earlier_rows {
+                list.sort(|a, b| self.compare_with_age(&nothing, *a, *b));
+            } else {
+                let added: Vec<_> = (earlier_rows..list.len()).filter_map(|_| list.pop()).collect();
+                for entry in added {
+                    list.insert(list.find(|other| self.compare_with_age(&nothing, other, entry).is_lt()), entry);
+                }
+            }
             self.lists[key as usize] = list;
         }
-        keys
+        keys.into_iter().map(|(key, _)| key).collect()
     }
 }
 

@@ -18,6 +18,7 @@
 mod cuts;
 pub(crate) mod groups;
 mod held;
+mod partial;
 mod plan;
 mod premerged;
 #[cfg(test)]
@@ -50,6 +51,7 @@ use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_c
 use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 use crate::operators::aggregate::user::UserAggregate;
 use crate::operators::portion::Room;
+use crate::partial_keys::PartialKeys;
 use cuts::CutTimeline;
 use groups::Groups;
 use held::OpenSlices;
@@ -390,6 +392,15 @@ impl WindowAggregate {
         end.into_iter().chain(self.held.first_end()).min()
     }
 
+    /// Returns each slice with the time at which its next window fires.
+    fn slices_by_timer(&self) -> impl Iterator<Item = (i64, &GroupTable)> {
+        let fired = self.fired_until.least_ms();
+        let slices = self.slices.iter().map(move |(&start, slice)| (self.timeline.next_end(start, fired), slice));
+        // A processing-time window fires only after the clock has passed its last instant.
+        let due_ms = |end: i64| if self.window.by_clock() { end } else { end - 1 };
+        slices.chain(self.held.by_first_end()).map(move |(end, slice)| (due_ms(end), slice))
+    }
+
     /// Returns the number of rows of fired windows that have not been emitted yet.
     fn rows_fired(&self) -> usize {
         self.fired.iter().map(|window| window.rows() - window.emitted).sum()
@@ -551,16 +562,16 @@ impl Keyed for WindowAggregate {
         &self.plan.keys
     }
 
+    fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
+        Some(self)
+    }
+
     fn timing(&self) -> Timing {
         self.window.timing()
     }
 
     fn timers(&self, show: &mut dyn FnMut(u64, i64)) {
-        let fired = self.fired_until.least_ms();
-        let slices = self.slices.iter().map(|(&start, slice)| (self.timeline.next_end(start, fired), slice));
-        for (end, slice) in slices.chain(self.held.by_first_end()) {
-            // A processing-time window fires only after the clock has passed its last instant.
-            let due_ms = if self.window.by_clock() { end } else { end - 1 };
+        for (due_ms, slice) in self.slices_by_timer() {
             slice.keys.held().for_each(|slot| show(slice.keys.hash(slot), due_ms));
         }
     }

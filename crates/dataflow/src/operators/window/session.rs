@@ -14,6 +14,7 @@
 //! - Each session has one timer. A row that extends the session does not move the timer. If the timer fires too early,
 //!   it is set again.
 
+mod partial;
 mod snapshot;
 
 use std::cmp::Reverse;
@@ -43,6 +44,7 @@ use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_c
 use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 use crate::operators::aggregate::user::UserAggregate;
 use crate::operators::portion::Room;
+use crate::partial_keys::PartialKeys;
 
 /// The sentinel for a missing session or key.
 const NONE: u32 = u32::MAX;
@@ -459,6 +461,10 @@ impl Operator for SessionAggregate {
 impl Keyed for SessionAggregate {
     fn key_columns(&self, _input: usize) -> &[usize] {
         &self.plan.keys
+    }
+
+    fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
+        Some(self)
     }
 
     fn timing(&self) -> Timing {

@@ -44,7 +44,7 @@ type RowsBySlice = Vec<((i64, i64), Vec<u32>)>;
 
 /// Returns the name of the table of groups, or of the table of one `set` of distinct values. `late` selects the tables
 /// for rows that count toward only some of their slice's windows.
-fn table_name(late: bool, set: Option<usize>) -> String {
+pub(super) fn table_name(late: bool, set: Option<usize>) -> String {
     match (late, set) {
         (false, None) => GROUPS.to_owned(),
         (true, None) => LATE.to_owned(),

@@ -10,12 +10,16 @@ use std::task::{Context, Poll};
 use arrow_schema::SchemaRef;
 use weir_state::Since;
 use weir_state::memory::Memory;
-use weir_state::spill::{EntryStores, Evicted, FrozenSpill, Layout, Limits, Loaded, Merged, SpilledTables, Timer};
+use weir_state::spill::{
+    EntryStores, Evicted, FrozenSpill, Item, ItemStore, Layout, Limits, Loaded, Merged, MergedItems, SpilledTables,
+    Timer,
+};
 use weir_types::Result;
 use weir_types::key_range::KeyRange;
 
 use super::space::{Job, Share};
 use crate::operator::Keyed;
+use crate::partial_keys::Request;
 
 /// The number of runs at which the operator waits for a merge before it writes another run.
 const RUNS_MAX: usize = 40;
@@ -28,7 +32,7 @@ pub(super) struct Disk {
     tables: Vec<SpilledTables>,
     job: Option<Job<(Vec<SpilledTables>, Vec<Loaded>)>>,
     /// The running merge. Its result includes the index of its entry in `tables`.
-    merge: Option<Job<(usize, Merged)>>,
+    merge: Option<Job<(usize, MergeResult)>>,
     /// The tables that are spilled entry by entry, and their running merge.
     pub(super) entries: EntryStores,
     entry_merge: Option<Job<()>>,
@@ -39,6 +43,12 @@ pub(super) struct Disk {
     alive: Arc<()>,
     /// The statistics as of the last time that a job returned the tables.
     pub(super) summary: Summary,
+}
+
+/// A merged run.
+enum MergeResult {
+    Keys(Merged),
+    Items(MergedItems),
 }
 
 /// Statistics of the spilled state.
@@ -52,6 +62,8 @@ pub(super) struct Summary {
     pub(super) largest_key_bytes: u64,
     /// Whether the operator has only a part of a large key.
     pub(super) is_loading_key: bool,
+    /// Whether the operator has keys whose items stay on disk.
+    pub(super) has_partial_keys: bool,
 }
 
 impl Disk {
@@ -62,7 +74,11 @@ impl Disk {
             None => vec![layout(None, false)],
             Some(tables) => tables.map(|(table, appends)| layout(Some(table), appends)).into(),
         };
-        let tables = layouts.into_iter().map(|layout| SpilledTables::new(Arc::clone(&share.space.disk), range, layout));
+        let item_tables = operator.partial_keys().map(|operator| operator.item_tables()).unwrap_or_default();
+        let tables = layouts.into_iter().map(|layout| {
+            let own = item_tables.iter().filter(|table| layout.table.is_none_or(|name| name == table.name));
+            SpilledTables::new(Arc::clone(&share.space.disk), range, layout).with_item_tables(own.cloned())
+        });
         let (job, merge, waits_for_merge, alive, summary) = Default::default();
         let entries = EntryStores::new(Arc::clone(&share.space.disk));
         Self {
@@ -104,6 +120,18 @@ impl Disk {
         self.tables.iter().flat_map(SpilledTables::schemas).chain(self.entries.schemas())
     }
 
+    /// Returns the store of each of the operator's item tables.
+    pub(super) fn item_stores(&self) -> Vec<&ItemStore> {
+        self.tables.iter().flat_map(SpilledTables::item_stores).collect()
+    }
+
+    /// Returns, for each item table, the index of its group of tables and the index of its store in that group.
+    fn store_places(&self) -> Vec<(usize, usize)> {
+        let of_group =
+            |(group, tables): (usize, &SpilledTables)| (0..tables.item_stores().len()).map(move |store| (group, store));
+        self.tables.iter().enumerate().flat_map(of_group).collect()
+    }
+
     /// See [`SpilledTables::split_key`].
     pub(super) fn split_key(&mut self, hash: u64) {
         self.tables.iter_mut().for_each(|tables| tables.split_key(hash));
@@ -129,6 +157,7 @@ impl Disk {
             due_ms: self.tables.iter().filter_map(SpilledTables::next_due_ms).min(),
             largest_key_bytes: self.tables.iter().map(SpilledTables::largest_key_bytes).max().unwrap_or(0),
             is_loading_key: self.tables.iter().any(SpilledTables::is_loading_key),
+            has_partial_keys: self.item_stores().iter().any(|store| store.has_partial_keys()),
         };
         self.start_merge(share, now_ms());
         self.start_entry_merge(share)?;
@@ -144,14 +173,23 @@ impl Disk {
             return;
         }
         let limits = share.limits(self.tables.len().max(1));
-        let mut all: Vec<_> = self.tables.iter_mut().enumerate().collect();
-        all.sort_by_key(|(_, tables)| std::cmp::Reverse(tables.runs()));
-        let due = all.into_iter().find_map(|(place, tables)| Some((place, tables.merge_due(now_ms, limits)?)));
+        let alive = Arc::downgrade(&self.alive);
+        let is_wanted = move || alive.strong_count() > 0;
+        let both_kinds = |(place, tables): (usize, &SpilledTables)| {
+            [(tables.runs(), false, place), (tables.item_runs(), true, place)]
+        };
+        let mut candidates: Vec<_> = self.tables.iter().enumerate().flat_map(both_kinds).collect();
+        candidates.sort_by_key(|(runs, ..)| std::cmp::Reverse(*runs));
         self.bytes_before_merge = self.summary.disk_bytes;
-        self.merge = due.map(|(place, merge)| {
-            let merge = merge.with_entry_stores(&self.entries);
-            let alive = Arc::downgrade(&self.alive);
-            share.space.start_merge(move || Ok((place, merge.run(&|| alive.strong_count() > 0)?)))
+        self.merge = candidates.into_iter().find_map(|(_, is_of_items, place)| {
+            let is_wanted = is_wanted.clone();
+            Some(if is_of_items {
+                let merge = self.tables[place].item_merge_due(now_ms, limits)?;
+                share.space.start_merge(move || Ok((place, MergeResult::Items(merge.run(&is_wanted)?))))
+            } else {
+                let merge = self.tables[place].merge_due(now_ms, limits)?.with_entry_stores(&self.entries);
+                share.space.start_merge(move || Ok((place, MergeResult::Keys(merge.run(&is_wanted)?))))
+            })
         });
     }
 
@@ -174,8 +212,16 @@ impl Disk {
         if let Some((place, merged)) = Job::take_if_done(&mut self.merge)? {
             let entries = self.entries.clone();
             self.start(share, move |tables, limits| {
-                entries.remove_hashes(&tables[place].orphaned(&merged)?, limits.index / ENTRY_INDEX_SHARE)?;
-                tables[place].adopt(merged, limits);
+                let tables = &mut tables[place];
+                match merged {
+                    MergeResult::Keys(merged) => {
+                        let orphaned = tables.orphaned(&merged)?;
+                        entries.remove_hashes(&orphaned, limits.index / ENTRY_INDEX_SHARE)?;
+                        tables.remove_orphaned_items(&merged, &orphaned)?;
+                        tables.adopt(merged, limits);
+                    }
+                    MergeResult::Items(merged) => tables.adopt_items(merged, limits),
+                }
                 Ok(Vec::new())
             });
         }
@@ -187,7 +233,8 @@ impl Disk {
     /// With the merge's output, such runs take four times the size of the state.
     fn is_merge_behind(&self) -> bool {
         let has_grown = self.summary.disk_bytes > self.bytes_before_merge + self.bytes_before_merge / 2;
-        self.tables.iter().any(|tables| tables.runs() >= RUNS_MAX || (has_grown && tables.is_mostly_obsolete()))
+        let has_many_runs = |tables: &SpilledTables| tables.runs().max(tables.item_runs()) >= RUNS_MAX;
+        self.tables.iter().any(|tables| has_many_runs(tables) || (has_grown && tables.is_mostly_obsolete()))
     }
 
     fn start(
@@ -251,6 +298,33 @@ impl Disk {
             tables.iter_mut().zip(missing).map(|(tables, missing)| tables.load(&missing, limits)).collect()
         });
         0
+    }
+
+    /// Starts loading the first of the requested items, and as many of the following ones as fit.
+    pub(super) fn fetch_items(&mut self, share: &Share, requests: &[Request<Item>]) {
+        let places = self.store_places();
+        let mut items: Vec<_> = self.tables.iter().map(|tables| vec![Vec::new(); tables.item_stores().len()]).collect();
+        for request in requests {
+            let (group, store) = places[request.table];
+            items[group][store].push((request.hash, request.wanted));
+        }
+        self.start(share, move |tables, limits| {
+            tables.iter_mut().zip(items).map(|(tables, items)| tables.load_items(&items, limits)).collect()
+        });
+    }
+
+    /// Starts loading all remaining rows of the first of `keys`, and of as many of the following ones as fit. Each key
+    /// hash follows the index of an item table.
+    pub(super) fn complete_keys(&mut self, share: &Share, keys: impl IntoIterator<Item = (usize, u64)>) {
+        let places = self.store_places();
+        let mut by_group = vec![Vec::new(); self.tables.len()];
+        for (table, hash) in keys {
+            let (group, store) = places[table];
+            by_group[group].push((store, hash));
+        }
+        self.start(share, move |tables, limits| {
+            tables.iter_mut().zip(by_group).map(|(tables, keys)| tables.complete_keys(&keys, limits)).collect()
+        });
     }
 
     /// Postpones the loading of the keys of rows until the rows are due.

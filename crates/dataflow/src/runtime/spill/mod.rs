@@ -9,12 +9,13 @@
 //!
 //! - The operator has the complete state of a key before it processes that key, except for its tables in entry stores
 //!   ([`Keyed::use_entry_stores`]). A row that only waits for the watermark needs its key when it is due
-//!   ([`Keyed::waiting_rows`]).
+//!   ([`Keyed::waiting_rows`]). Of a [`partial`] key, the operator has the rows that it has requested.
 //! - The operator is frozen, and keys are restored into it, only when it has no output pending.
 //! - The compute thread never blocks on disk I/O.
 
 mod disk;
 mod large_keys;
+mod partial;
 mod phases;
 mod restore;
 mod restoring;
@@ -62,6 +63,8 @@ pub struct Spilling {
     make: Make,
     /// Whether the current instance has received input or restored keys. If not, it has no state.
     is_used: bool,
+    /// Whether the operator has received spilled rows since it was last told that their keys are complete.
+    is_reloading: bool,
     large: LargeKeyTracker,
     share: Share,
     disk: Disk,
@@ -83,7 +86,7 @@ pub struct Spilling {
     clock: Clock,
     looked_ms: i64,
     hashes: Vec<u64>,
-    /// For each group of spilled tables, the mean size on disk of the keys that were loaded last.
+    /// For each group of spilled tables, the greatest mean size on disk of the keys in recent loads.
     loaded_key_bytes: [u64; 2],
     /// For each input, whether the rows of different keys may change their order.
     is_reorderable: [bool; 2],
@@ -109,6 +112,7 @@ impl Spilling {
             operator,
             make,
             is_used: false,
+            is_reloading: false,
             large: LargeKeyTracker::default(),
             share,
             eviction: Eviction::None,
@@ -184,10 +188,11 @@ impl Spilling {
 
     /// Returns the number of leading rows of a batch whose state is in memory. The chain delivers only those rows and asks
     /// again for the rest. Zero means that the state is being read; the chain then waits for [`Operator::poll_ready`].
+    /// `passed` is the rows' [`Collector::passed`].
     ///
     /// # Errors
     /// As [`Spilling::spill_if_needed`] and [`Operator::advance`].
-    pub fn fetch(&mut self, input: usize, batch: &Batch, out: &mut dyn Collector) -> Result<usize> {
+    pub fn fetch(&mut self, input: usize, batch: &Batch, passed: Watermark, out: &mut dyn Collector) -> Result<usize> {
         // Rows can arrive during a processing-time sweep, which must finish first.
         if self.sweep_on(out)? == Progress::More || self.spill_if_needed()? == Progress::More {
             return Ok(0);
@@ -205,9 +210,12 @@ impl Spilling {
             }
             self.hashes.truncate(ready);
         }
-        let may_load = std::mem::replace(&mut self.fetched, Fetched::KeysOfRows) != Fetched::KeysOfRows;
+        let may_load = self.fetched < Fetched::KeysOfRows;
+        self.fetched = self.fetched.max(Fetched::KeysOfRows);
         let Some(waiting) = self.operator.waiting_rows().filter(|_| self.restoring.is_none()) else {
-            return Ok(self.disk.fetch(&self.share, input, &self.hashes, |_| true, may_load));
+            let ready = self.disk.fetch(&self.share, input, &self.hashes, |_| true, may_load);
+            let may_lack_items = ready > 0 && self.disk.summary.has_partial_keys;
+            return if may_lack_items { self.fetch_items(input, &batch.slice(0, ready), passed) } else { Ok(ready) };
         };
         let may_have_expired = |hash| {
             let released_ms = self.horizon.of(hash).max(self.swept_ms);
@@ -253,20 +261,27 @@ impl Spilling {
     fn reload(&mut self, all: Vec<Loaded>) -> Result<()> {
         let before = self.operator.state_bytes();
         let large_hash = all.iter().find_map(|loaded| loaded.large);
-        let mut has_rows = false;
         for (loaded, key_bytes) in all.into_iter().zip(&mut self.loaded_key_bytes) {
             self.progress.misses += loaded.keys;
-            *key_bytes = loaded.row_bytes.checked_div(loaded.keys).unwrap_or(*key_bytes);
+            if let Some(mean_bytes) = loaded.row_bytes.checked_div(loaded.keys) {
+                // Loads of large keys can alternate with loads of small ones, or of items.
+                *key_bytes = mean_bytes.max(*key_bytes / 4 * 3);
+            }
             self.progress.lookups += if self.sweep.is_some() { loaded.keys } else { 0 };
             self.progress.read_bytes += loaded.read_bytes;
             for rows in loaded.into_rows(&self.horizon) {
-                has_rows = true;
+                self.is_used = true;
+                self.is_reloading = true;
                 self.operator.restore(rows)?;
             }
         }
-        self.is_used |= has_rows;
+        if let Some(operator) = self.operator.partial_keys() {
+            operator.set_has_partial_keys(self.disk.summary.has_partial_keys);
+        }
+        // The entry of a partial key is replaced even if it has brought no rows.
+        self.is_used |= self.disk.summary.has_partial_keys;
         let is_complete = !self.disk.summary.is_loading_key;
-        if has_rows && is_complete {
+        if is_complete && std::mem::take(&mut self.is_reloading) {
             self.operator.resume_from(self.horizon.clone())?;
         }
         if let Some(hash) = large_hash {
@@ -291,7 +306,7 @@ impl Spilling {
         }
         self.end_restore()?;
         self.count();
-        if self.fetched != Fetched::KeysOfRows && self.must_spill() {
+        if self.fetched < Fetched::KeysOfRows && self.must_spill() {
             return self.evict(self.swept_ms).map(|()| Progress::More);
         }
         self.turn.release();
@@ -326,7 +341,14 @@ impl Spilling {
             keys.add(waiting, self.swept_ms);
         }
         let next_number = self.operator.waiting_rows().map(|waiting| waiting.next_number());
-        self.operator = (self.make)()?;
+        let mut evicted = std::mem::replace(&mut self.operator, (self.make)()?);
+        let mut eager = Vec::new();
+        if let Some((evicted, next)) = evicted.partial_keys().zip(self.operator.partial_keys()) {
+            eager = evicted.eager_rows(&self.disk.item_stores());
+            for (evicted, next) in evicted.numbered_tables().into_iter().zip(next.numbered_tables()) {
+                next.skip_numbers(evicted.next_number());
+            }
+        }
         if let Some((waiting, number)) = self.operator.waiting_rows().zip(next_number) {
             waiting.skip_numbers(number);
         }
@@ -337,7 +359,7 @@ impl Spilling {
         self.is_used = false;
         self.large.forget();
         self.changes.replace_instance();
-        self.disk.evict(&self.share, Evicted { tables, timers, now_ms: self.clock.now_ms() });
+        self.disk.evict(&self.share, Evicted { tables, timers, eager, now_ms: self.clock.now_ms() });
         Ok(())
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! Eviction   None ──memory is low──▶ Writing ──the run is on disk──▶ Written ──the next check of memory──▶ None
-//! Fetched    Nothing ──rows arrive──▶ KeysOfRows ──they are processed──▶ Nothing
+//! Fetched    Nothing ──rows arrive──▶ KeysOfRows ──▶ ItemsOfRows ──▶ RestOfKeys ──they are processed──▶ Nothing
 //!            Nothing ──a barrier arrives, and all state fits──▶ AllForBarrier ──the state is frozen──▶ Nothing
 //! ```
 
@@ -37,13 +37,17 @@ impl Eviction {
 }
 
 /// The state that has been requested from disk for the input that waits in front of the stage.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fetched {
     Nothing,
-    /// These keys must not be evicted until their rows are processed.
-    KeysOfRows,
     /// If the state does not fit after all, it is evicted again and stays on disk.
     AllForBarrier,
+    /// From this step on, the keys must not be evicted until their rows are processed.
+    KeysOfRows,
+    /// The items of partial keys, if the rows need any.
+    ItemsOfRows,
+    /// All rows of the partial keys for which items do not suffice.
+    RestOfKeys,
 }
 
 /// A key that takes much of the operator's memory.

@@ -61,6 +61,14 @@ impl Spilling {
             if !self.collect()? {
                 return Ok(Progress::More);
             }
+            let partial_keys = sweep.until_ms.map(|until_ms| self.due_partial_keys(until_ms)).unwrap_or_default();
+            if !partial_keys.is_empty() {
+                if self.must_spill() {
+                    return self.evict(self.swept_ms).map(|()| Progress::More);
+                }
+                self.disk.complete_keys(&self.share, partial_keys);
+                return Ok(Progress::More);
+            }
             if let Some(until_ms) = self.due_on_disk(sweep).filter(|_| !self.must_spill()) {
                 self.disk.fetch_due(&self.share, (self.swept_ms, until_ms));
                 return Ok(Progress::More);

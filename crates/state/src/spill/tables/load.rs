@@ -11,9 +11,10 @@ use weir_types::{Code, Error, Result};
 use super::{Limits, SpilledTables};
 use crate::snapshot::horizon::Horizon;
 use crate::snapshot::restore::RestoredRows;
+use crate::spill::items::outlined_bytes;
 use crate::spill::merge::visit;
-use crate::spill::rows::{Decoder, restore_order};
-use crate::spill::run::{ENTRY_BYTES, Scan};
+use crate::spill::rows::{Decoder, Table, restore_order};
+use crate::spill::run::{ENTRY_BYTES, Entry, Scan};
 use crate::spill::timers::Timer;
 
 /// The maximum number of keys in one lookup.
@@ -24,7 +25,7 @@ pub(super) const KEYS_MAX: usize = 8192;
 pub struct Loaded {
     /// The rows of each table in restore order, with the groups table first.
     batches: Vec<(String, RecordBatch)>,
-    /// The number of keys that were looked up on disk.
+    /// The number of keys or items that were looked up on disk.
     pub keys: u64,
     /// The number of bytes that were read from disk.
     pub read_bytes: u64,
@@ -34,7 +35,23 @@ pub struct Loaded {
     pub large: Option<u64>,
 }
 
+/// The rows of a key that are loaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Extent {
+    /// The key may be left partial.
+    WithoutItems,
+    AllRows,
+}
+
 impl Loaded {
+    /// Returns a function that adds a decoded batch of one of `tables`.
+    pub(super) fn receiver<'a>(&'a mut self, tables: &'a [Table]) -> impl FnMut(usize, RecordBatch) -> Result<()> + 'a {
+        |table, batch| {
+            self.batches.push((tables[table].name.clone(), batch));
+            Ok(())
+        }
+    }
+
     /// Converts the rows to the form in which a restore passes them to an operator that has reached `horizon`.
     pub fn into_rows(self, horizon: &Horizon) -> impl ExactSizeIterator<Item = RestoredRows> {
         self.batches.into_iter().map(|(table, rows)| RestoredRows::uncounted(horizon.clone(), table, rows))
@@ -44,9 +61,18 @@ impl Loaded {
 /// Entries that were read from runs and are not yet decoded, newest first.
 #[derive(Default)]
 struct LoadedEntries {
-    /// Each entry's key hash, due time, and byte range in `rows`.
-    entries: Vec<(u64, Option<i64>, Range<usize>)>,
+    entries: Vec<LoadedEntry>,
     rows: Vec<u8>,
+    /// The size of the items that the entries outline.
+    item_bytes: usize,
+}
+
+/// An entry whose rows and outlines are ranges of [`LoadedEntries::rows`].
+struct LoadedEntry {
+    hash: u64,
+    due_ms: Option<i64>,
+    rows: Range<usize>,
+    outlines: Range<usize>,
 }
 
 /// The result of looking up a list of hashes.
@@ -65,6 +91,7 @@ pub(super) struct KeyReader {
     scans: Vec<Scan>,
     /// Whether older runs add to the entries of a newer one that does not replace them.
     spans_runs: bool,
+    extent: Extent,
     /// The total size of the rows that have been read so far.
     bytes: usize,
 }
@@ -82,7 +109,7 @@ impl KeyReader {
             }
             let entry = scan.take()?;
             if hash == self.hash {
-                found.add(hash, entry.due_ms, entry.rows);
+                found.add(entry);
                 self.bytes += entry.rows.len();
                 if entry.replaces || !self.spans_runs {
                     let older = self.scans.len() - 1;
@@ -136,19 +163,19 @@ impl SpilledTables {
         let mut seen = HashSet::with_capacity(hashes.len());
         let hashes: Vec<u64> = hashes.iter().copied().filter(|hash| seen.insert(*hash)).collect();
         let mut loaded = Loaded::default();
-        match self.find_some(&hashes, limits, &mut loaded)? {
+        match self.find_some(&hashes, Extent::WithoutItems, limits, &mut loaded)? {
             Lookup::Complete { keys, found } => {
                 hashes[..keys].iter().for_each(|hash| self.make_resident(*hash));
-                self.take(&found, loaded)
+                self.take(&found, Extent::WithoutItems, limits, loaded)
             }
-            Lookup::Large { hash, .. } => self.load_large(hash, limits, loaded),
+            Lookup::Large { hash, .. } => self.load_large(hash, Extent::WithoutItems, limits, loaded),
         }
     }
 
     /// Returns whether a large key is partly loaded. Until it is complete, only [`SpilledTables::load_more`] may be
     /// called.
     pub fn is_loading_key(&self) -> bool {
-        self.loading.is_some()
+        self.loading.is_some() || !self.completions.is_empty()
     }
 
     /// Loads the next part of the partly loaded large key, if there is one. Blocks.
@@ -158,15 +185,15 @@ impl SpilledTables {
     pub fn load_more(&mut self, limits: Limits) -> Result<Loaded> {
         match self.loading.take() {
             Some(reader) => self.load_part(reader, limits, Loaded::default()),
-            None => Ok(Loaded::default()),
+            None => self.continue_completions(limits, Loaded::default()),
         }
     }
 
-    fn load_large(&mut self, hash: u64, limits: Limits, loaded: Loaded) -> Result<Loaded> {
+    fn load_large(&mut self, hash: u64, extent: Extent, limits: Limits, loaded: Loaded) -> Result<Loaded> {
         self.make_resident(hash);
         let runs = self.runs.iter().filter(|run| run.filter.may_have(hash));
         let scans = runs.filter_map(|run| run.scan_around(hash)).collect();
-        self.load_part(KeyReader { hash, scans, spans_runs: self.spans_runs(hash), bytes: 0 }, limits, loaded)
+        self.load_part(KeyReader { hash, scans, spans_runs: self.spans_runs(hash), extent, bytes: 0 }, limits, loaded)
     }
 
     fn load_part(&mut self, mut reader: KeyReader, limits: Limits, mut loaded: Loaded) -> Result<Loaded> {
@@ -177,8 +204,9 @@ impl SpilledTables {
         }
         loaded.large = Some(reader.hash);
         loaded.read_bytes += found.rows.len() as u64;
+        let extent = reader.extent;
         self.loading = has_more.then_some(reader);
-        self.take(&found, loaded)
+        self.take(&found, extent, limits, loaded)
     }
 
     /// Returns whether the rows of `hash` may be spread over several runs, so that a lookup cannot stop at the newest
@@ -218,23 +246,23 @@ impl SpilledTables {
         let hashes: Vec<u64> = self.due.iter().rev().copied().collect();
         let mut loaded = Loaded::default();
         let is_due = |due_ms: Option<i64>| due_ms.is_some_and(|due_ms| due_ms <= until_ms);
-        match self.find_some(&hashes, limits, &mut loaded)? {
+        match self.find_some(&hashes, Extent::AllRows, limits, &mut loaded)? {
             Lookup::Complete { keys, mut found } => {
                 self.due.truncate(hashes.len() - keys);
                 // The entries of one key differ in their timers if rows were added to it without loading it.
-                let stored = found.entries.iter().filter(|(_, due_ms, _)| is_due(*due_ms)).map(|(hash, ..)| *hash);
+                let stored = found.entries.iter().filter(|entry| is_due(entry.due_ms)).map(|entry| entry.hash);
                 let deferred = hashes[..keys].iter().copied().filter(|hash| self.appended.is_due(*hash, until_ms));
                 let due: HashSet<u64> = stored.chain(deferred).collect();
-                found.entries.retain(|(hash, ..)| due.contains(hash));
+                found.entries.retain(|entry| due.contains(&entry.hash));
                 due.into_iter().for_each(|hash| self.make_resident(hash));
-                self.take(&found, loaded)
+                self.take(&found, Extent::AllRows, limits, loaded)
             }
             Lookup::Large { hash, due_ms } => {
                 self.due.pop();
                 let is_due = is_due(due_ms)
                     || self.appended.is_due(hash, until_ms)
                     || (self.spans_runs(hash) && self.has_due_entry(hash, until_ms)?);
-                if is_due { self.load_large(hash, limits, loaded) } else { Ok(loaded) }
+                if is_due { self.load_large(hash, Extent::AllRows, limits, loaded) } else { Ok(loaded) }
             }
         }
     }
@@ -264,36 +292,38 @@ impl SpilledTables {
         let files: Vec<_> = self.runs.iter().map(|run| std::sync::Arc::clone(&run.file)).collect();
         let mut found = LoadedEntries::default();
         visit(&files, &|| true, |entry| {
-            found.add(entry.hash, None, entry.rows);
+            found.add(entry);
             Ok(())
         })?;
-        let loaded = self.take(&found, Loaded { read_bytes: self.disk_bytes(), ..Loaded::default() });
+        let limits = Limits { index: usize::MAX, load: usize::MAX, key: usize::MAX };
+        let read_bytes = files.iter().map(|file| file.entries_end).sum();
+        let loaded = self.take(&found, Extent::AllRows, limits, Loaded { read_bytes, ..Loaded::default() });
         self.clear();
         loaded
     }
 
     /// Reads the entries of a prefix of `hashes` that fits within the load limit.
-    fn find_some(&mut self, hashes: &[u64], limits: Limits, loaded: &mut Loaded) -> Result<Lookup> {
+    fn find_some(&mut self, hashes: &[u64], extent: Extent, limits: Limits, loaded: &mut Loaded) -> Result<Lookup> {
         loop {
             let mut some = hashes[..hashes.len().min(self.keys_at_once)].to_vec();
             some.sort_unstable();
-            let found = self.find(&some, limits.load, &mut loaded.read_bytes)?;
+            let found = self.find(&some, extent, limits.load, &mut loaded.read_bytes)?;
             loaded.keys = some.len() as u64;
-            if found.rows.len() <= limits.load {
-                if found.rows.len() <= limits.load / 4 {
+            if found.bytes(extent) <= limits.load {
+                if found.bytes(extent) <= limits.load / 4 {
                     self.keys_at_once = KEYS_MAX.min(2 * self.keys_at_once);
                 }
                 return Ok(Lookup::Complete { keys: some.len(), found });
             }
             if let [hash] = some[..] {
-                return Ok(Lookup::Large { hash, due_ms: found.entries.first().and_then(|(_, due_ms, _)| *due_ms) });
+                return Ok(Lookup::Large { hash, due_ms: found.entries.first().and_then(|entry| entry.due_ms) });
             }
             self.keys_at_once = some.len().div_ceil(4);
         }
     }
 
     /// Reads the entries of `hashes`, which must be ascending. Stops when their rows exceed `bytes_max`.
-    fn find(&self, hashes: &[u64], bytes_max: usize, read_bytes: &mut u64) -> Result<LoadedEntries> {
+    fn find(&self, hashes: &[u64], extent: Extent, bytes_max: usize, read_bytes: &mut u64) -> Result<LoadedEntries> {
         let mut found = LoadedEntries::default();
         let mut open = hashes.to_vec();
         let mut asked = Vec::new();
@@ -305,10 +335,10 @@ impl SpilledTables {
                 if entry.replaces || !self.spans_runs(entry.hash) {
                     closed.push(entry.hash);
                 }
-                found.add(entry.hash, entry.due_ms, entry.rows);
-                found.rows.len() <= bytes_max
+                found.add(entry);
+                found.bytes(extent) <= bytes_max
             })?;
-            if found.rows.len() > bytes_max {
+            if found.bytes(extent) > bytes_max {
                 break;
             }
             closed.sort_unstable();
@@ -320,28 +350,36 @@ impl SpilledTables {
     }
 
     /// Decodes entries into rows, and records that the next run replaces these entries.
-    fn take(&mut self, found: &LoadedEntries, mut loaded: Loaded) -> Result<Loaded> {
+    fn take(&mut self, found: &LoadedEntries, extent: Extent, limits: Limits, mut loaded: Loaded) -> Result<Loaded> {
         let mut decoder = Decoder::new(&self.tables);
-        let mut emit = |table: usize, batch| {
-            loaded.batches.push((self.tables[table].name.clone(), batch));
-            Ok(())
-        };
-        for (hash, _, rows) in found.entries.iter().rev() {
-            decoder.add(*hash, &found.rows[rows.clone()], &mut emit)?;
+        for entry in found.entries.iter().rev() {
+            decoder.add(entry.hash, &found.rows[entry.rows.clone()], &mut loaded.receiver(&self.tables))?;
         }
-        decoder.finish(&mut emit)?;
+        decoder.finish(&mut loaded.receiver(&self.tables))?;
         loaded.batches.sort_by(|(one, _), (other, _)| restore_order(one).cmp(&restore_order(other)));
         loaded.row_bytes = found.rows.len() as u64;
-        self.replaced.extend(found.entries.iter().map(|(hash, ..)| *hash));
+        self.replaced.extend(found.entries.iter().map(|entry| entry.hash));
         self.replaced_bytes += (found.rows.len() + found.entries.len() * ENTRY_BYTES) as u64;
-        Ok(loaded)
+        for entry in found.entries.iter().filter(|entry| !entry.outlines.is_empty()) {
+            self.add_outlines(entry.hash, &found.rows[entry.outlines.clone()], extent, limits)?;
+        }
+        if self.loading.is_some() { Ok(loaded) } else { self.continue_completions(limits, loaded) }
     }
 }
 
 impl LoadedEntries {
-    fn add(&mut self, hash: u64, due_ms: Option<i64>, rows: &[u8]) {
-        self.entries.push((hash, due_ms, self.rows.len()..self.rows.len() + rows.len()));
-        self.rows.extend_from_slice(rows);
+    fn add(&mut self, entry: Entry<'_>) {
+        let [rows, outlines] = [entry.rows, entry.outlines].map(|bytes| {
+            self.rows.extend_from_slice(bytes);
+            self.rows.len() - bytes.len()..self.rows.len()
+        });
+        self.entries.push(LoadedEntry { hash: entry.hash, due_ms: entry.due_ms, rows, outlines });
+        self.item_bytes += outlined_bytes(entry.outlines) as usize;
+    }
+
+    /// Returns the size of all rows that these entries make the operator receive.
+    fn bytes(&self, extent: Extent) -> usize {
+        self.rows.len() + if extent == Extent::AllRows { self.item_bytes } else { 0 }
     }
 }
 

@@ -174,7 +174,7 @@ pub(super) fn put<T: Cell>(pages: &mut Pages<T>, slot: u32, fresh: bool, value: 
 }
 
 /// One value of a key column.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum KeyValue<'a> {
     /// A null.
     Null,

@@ -13,7 +13,8 @@
 
 use weir_types::copy::append;
 
-use crate::tables::values::{Data, Form, Values};
+use crate::tables::keys::KeyValue;
+use crate::tables::values::{Data, Form, Values, float_key};
 
 /// The number of bits that encode a number's width.
 const WIDTH_BITS: usize = 4;
@@ -266,6 +267,18 @@ impl<'a> PackedRow<'a> {
         let number = self.layout.columns[column].number;
         let (at, width) = self.find(number);
         (width > 0).then(|| &self.bytes[self.strings()..][self.end_before(number, at)..self.read(at, width) as usize])
+    }
+
+    /// Returns the value of a column of the given form, in key form.
+    #[inline]
+    pub fn key_value(&self, column: usize, form: Form) -> KeyValue<'a> {
+        let value = match form {
+            Form::Word => self.word(column).map(KeyValue::Word),
+            Form::Float => self.float(column).map(float_key).map(KeyValue::Word),
+            Form::Wide => self.wide(column).map(KeyValue::Wide),
+            Form::Bytes => self.bytes(column).map(KeyValue::Bytes),
+        };
+        value.unwrap_or(KeyValue::Null)
     }
 
     /// Returns the row's encoded bytes. Rows with equal values have equal bytes.

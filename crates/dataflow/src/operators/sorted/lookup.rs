@@ -1,0 +1,49 @@
+//! Determines the spilled items in which the rows that changes refer to are stored.
+
+use weir_state::keys::KeyValue;
+use weir_state::rows::PackedRow;
+use weir_state::spill::{Item, ItemTable};
+use weir_state::values::Values;
+use weir_types::Result;
+
+use super::{Identity, RowPlan};
+use crate::element::{Batch, RowOp};
+
+/// The columns in which a change always equals the stored row that it removes.
+pub(crate) struct RowLookup<'a> {
+    plan: &'a RowPlan,
+    /// Indexes among the value columns.
+    columns: Vec<usize>,
+}
+
+impl<'a> RowLookup<'a> {
+    pub(crate) fn new(plan: &'a RowPlan, identity: &Identity) -> Self {
+        let columns = identity.stable_columns().map_or_else(|| (0..plan.values.len()).collect(), <[usize]>::to_vec);
+        Self { plan, columns }
+    }
+
+    /// Describes the state table `name`, in which the keys and the sequence number precede the values.
+    pub(crate) fn item_table(&self, name: &str) -> ItemTable {
+        let lookup_columns = self.columns.iter().map(|column| self.plan.keys.len() + 1 + column).collect();
+        ItemTable { name: name.to_owned(), lookup_columns, do_rows_expire: true }
+    }
+
+    /// Returns those of `rows` that may remove a stored row, each with the item of that row. With `upserts`, an insert
+    /// replaces the row with the same identity.
+    pub(crate) fn removed_items(&self, batch: &Batch, rows: &[usize], upserts: bool) -> Result<Vec<(usize, Item)>> {
+        let is_retraction = |op| op == RowOp::UpdateBefore as u8 || op == RowOp::Delete as u8;
+        let removes = |row: &usize| upserts || batch.ops.as_ref().is_some_and(|ops| is_retraction(ops[*row]));
+        if !rows.iter().any(removes) {
+            return Ok(Vec::new());
+        }
+        let columns = self.columns.iter().map(|column| Values::new(batch.rows.column(self.plan.values[*column])));
+        let columns = columns.collect::<Result<Vec<_>>>()?;
+        let item = |row| (row, Item::of(columns.iter().map(|values| values.key_value(row))));
+        Ok(rows.iter().copied().filter(removes).map(item).collect())
+    }
+
+    pub(crate) fn stored_item(&self, row: PackedRow<'_>) -> Item {
+        let value = |column: &usize| -> KeyValue<'_> { row.key_value(*column, self.plan.value_forms[*column]) };
+        Item::of(self.columns.iter().map(value))
+    }
+}

@@ -1,0 +1,126 @@
+//! The interface through which a keyed operator works on large spilled keys without having all of their rows.
+//!
+//! The rows that such a key has in an [`ItemTable`] stay on disk, and the key is *partial*. Before each batch, the
+//! operator requests the items that the batch concerns, or all rows of a key if items do not suffice.
+
+use weir_state::rows::RowTable;
+use weir_state::spill::{EagerRows, Item, ItemStore, ItemTable, Outline};
+use weir_types::Result;
+
+use crate::element::{Batch, Watermark};
+
+/// A [`crate::operator::Keyed`] operator that can work on partial keys. Tables are identified by their index in
+/// [`PartialKeys::item_tables`]. Requested rows arrive through [`crate::operator::Operator::restore`].
+pub trait PartialKeys {
+    /// Returns the tables whose large keys are spilled by item, in the order of the inputs to which they belong.
+    fn item_tables(&self) -> Vec<ItemTable>;
+
+    /// Requests the rows that the operator needs to process a batch. The call is repeated after every load, and the
+    /// operator receives only the rows that precede its first unfulfilled request.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`crate::operator::Operator::process`].
+    fn request_rows(&mut self, input: usize, batch: &Batch, requests: &mut Requests<'_>) -> Result<()>;
+
+    /// Calls `show` with the hash of each key that has a timer at or before `until_ms`. Those keys are completed before
+    /// time advances.
+    fn due_keys(&mut self, _until_ms: i64, _show: &mut dyn FnMut(u64)) {}
+
+    /// Returns the rows that are loaded with every request for their key. Called after the last freeze of an instance.
+    fn eager_rows(&self, _stores: &[&ItemStore]) -> Vec<EagerRows> {
+        Vec::new()
+    }
+
+    /// Declares whether any key is partial. If so, state that the requests rely on may expire only in
+    /// [`PartialKeys::request_rows`].
+    fn set_has_partial_keys(&mut self, _has_partial_keys: bool) {}
+
+    /// Returns the tables whose sequence numbers must continue across instances.
+    fn numbered_tables(&mut self) -> Vec<&mut RowTable> {
+        Vec::new()
+    }
+}
+
+/// A request for rows of one key in one table, which the input needs from `row` on.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Request<T> {
+    pub(crate) row: usize,
+    pub(crate) table: usize,
+    pub(crate) hash: u64,
+    pub(crate) wanted: T,
+}
+
+/// All rows of a key that the operator lacks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RemainingRows;
+
+/// The rows that an operator lacks for a batch.
+#[derive(Debug)]
+pub struct Requests<'a> {
+    stores: &'a [&'a ItemStore],
+    hashes: &'a [u64],
+    passed: Watermark,
+    pub(crate) items: Vec<Request<Item>>,
+    pub(crate) keys: Vec<Request<RemainingRows>>,
+}
+
+impl<'a> Requests<'a> {
+    /// Starts the requests for rows with these key hashes. See [`crate::operator::Collector::passed`] for `passed`.
+    pub(crate) fn new(stores: &'a [&'a ItemStore], hashes: &'a [u64], passed: Watermark) -> Self {
+        Self { stores, hashes, passed, items: Vec::new(), keys: Vec::new() }
+    }
+
+    /// Returns the key hash of each row of the batch.
+    pub(crate) fn hashes(&self) -> &'a [u64] {
+        self.hashes
+    }
+
+    pub(crate) fn passed(&self) -> Watermark {
+        self.passed
+    }
+
+    /// Returns the outline of a key that is partial in `table`.
+    pub(crate) fn outline(&self, table: usize, hash: u64) -> Option<&'a Outline> {
+        self.stores[table].outline(hash)
+    }
+
+    /// Returns whether a key is partial in any table.
+    pub(crate) fn is_partial(&self, hash: u64) -> bool {
+        self.stores.iter().any(|store| store.outline(hash).is_some())
+    }
+
+    /// Returns the rows of the batch whose keys are partial in `table`, and requests the eager rows of those keys.
+    pub(crate) fn partial_rows(&mut self, table: usize) -> Vec<usize> {
+        let store = self.stores[table];
+        let mut rows = Vec::new();
+        for (row, &hash) in self.hashes.iter().enumerate().filter(|_| store.has_partial_keys()) {
+            let Some(lacks_eager_rows) = store.lacks_eager_rows(hash) else { continue };
+            rows.push(row);
+            if lacks_eager_rows {
+                self.items.push(Request { row, table, hash, wanted: Item::EAGER });
+            }
+        }
+        rows
+    }
+
+    /// Requests an item of the key of `row`, which must be partial in `table`.
+    #[inline]
+    pub(crate) fn item(&mut self, table: usize, row: usize, item: Item) {
+        let hash = self.hashes[row];
+        if self.stores[table].may_lack(hash, item) {
+            self.items.push(Request { row, table, hash, wanted: item });
+        }
+    }
+
+    /// Requests all rows that a key has in `table`, before the input from `row` on is processed.
+    pub(crate) fn all_rows(&mut self, table: usize, row: usize, hash: u64) {
+        if self.outline(table, hash).is_some() {
+            self.keys.push(Request { row, table, hash, wanted: RemainingRows });
+        }
+    }
+
+    /// Like [`Requests::all_rows`], for every table.
+    pub(crate) fn whole_key(&mut self, row: usize, hash: u64) {
+        (0..self.stores.len()).for_each(|table| self.all_rows(table, row, hash));
+    }
+}

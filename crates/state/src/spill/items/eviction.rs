@@ -1,0 +1,195 @@
+//! Writes the rows of the large keys of an eviction to an item store.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use hashbrown::{HashMap, HashSet};
+use weir_types::Result;
+
+use super::records::Records;
+use super::run::{Address, Change, ItemRunWriter, Record};
+use super::{EagerRows, Item, ItemStore, ItemTable, Outline};
+use crate::spill::disk::SpillDisk;
+use crate::spill::run::{Expected, Stamp};
+use crate::spill::tables::Limits;
+
+/// The rows of a key are sorted in chunks of this many times [`Limits::load`]. Each further chunk starts a new run.
+const CHUNK_LOADS: usize = 4;
+
+/// Receives the keys of an eviction in the order of their hashes.
+pub(in crate::spill) struct ItemEviction<'s> {
+    store: &'s mut ItemStore,
+    /// Present if the operator decides which keys are spilled by item.
+    eager: Option<EagerRows>,
+    output: Output<'s>,
+    chunk_bytes: usize,
+    /// The unwritten rows of the current key.
+    rows: Records,
+    /// The records that were loaded, and the index of the first one that has not been compared with `rows`.
+    loaded: Records,
+    next_loaded: usize,
+}
+
+/// The run that is being written. It is created with its first record.
+struct Output<'s> {
+    disk: &'s Arc<SpillDisk>,
+    stamp: Stamp,
+    expected: Expected,
+    writer: Option<ItemRunWriter>,
+    largest_key_bytes: u64,
+    bytes: u64,
+}
+
+impl Output<'_> {
+    fn push(&mut self, record: Record<'_>) -> Result<()> {
+        let writer = match &mut self.writer {
+            Some(writer) => writer,
+            none => none.insert(ItemRunWriter::new(self.disk, self.expected)?),
+        };
+        self.bytes += record.bytes();
+        writer.push(Record { stamp: self.stamp, ..record })
+    }
+}
+
+impl<'s> ItemEviction<'s> {
+    /// Starts an eviction of up to `rows` rows.
+    pub(in crate::spill) fn new(
+        store: &'s mut ItemStore,
+        eager: Option<EagerRows>,
+        (disk, stamp): (&'s Arc<SpillDisk>, Stamp),
+        rows: usize,
+        limits: Limits,
+    ) -> Self {
+        let mut loaded = std::mem::take(&mut store.loaded_records);
+        loaded.keep_first_versions();
+        store.loaded = HashSet::new();
+        let expected = Expected { keys: rows + loaded.len() + store.completed.len(), bytes: 0, memory: limits.index };
+        let output = Output { disk, stamp, expected, writer: None, largest_key_bytes: 0, bytes: 0 };
+        let chunk_bytes = limits.load.saturating_mul(CHUNK_LOADS);
+        Self { store, eager, output, chunk_bytes, rows: Records::default(), loaded, next_loaded: 0 }
+    }
+
+    pub(in crate::spill) fn spec(&self) -> &ItemTable {
+        &self.store.spec
+    }
+
+    /// Starts a key, and returns its outline if it is spilled by item. `is_large` tells whether the key has many rows.
+    /// `is_whole` is false if the ordinary runs have further rows of the key.
+    pub(in crate::spill) fn begin_key(&mut self, hash: u64, is_large: bool, is_whole: bool) -> Result<Option<Outline>> {
+        let bounds = self.eager.as_mut().map(|eager| eager.bounds.remove(&hash));
+        if let Some(key) = self.store.partial.remove(&hash) {
+            return Ok(Some(Outline { bounds: bounds.flatten().unwrap_or(key.outline.bounds), ..key.outline }));
+        }
+        let bounds = bounds.unwrap_or_else(|| is_large.then(Vec::new)).filter(|_| is_whole);
+        let since = self.output.stamp;
+        let outline =
+            bounds.map(|bounds| Outline { since, rows: 0, bytes: 0, spare_rows: self.store.spare_rows(hash), bounds });
+        let completed = self.store.completed.remove(&hash);
+        if outline.is_some() || completed.is_some() {
+            let clearing = Record::clearing(hash, since);
+            self.store.garbage_bytes += completed.map_or(0, |outline| outline.bytes + clearing.bytes());
+            self.output.push(clearing)?;
+            while self.loaded.get(self.next_loaded).is_some_and(|record| record.address.hash <= hash) {
+                self.next_loaded += 1;
+            }
+        }
+        Ok(outline)
+    }
+
+    /// Returns whether the operator needs the row in `slot` for every change of its key.
+    pub(in crate::spill) fn is_eager(&self, slot: u32) -> bool {
+        self.eager.as_ref().is_some_and(|eager| eager.slots.contains(&slot))
+    }
+
+    /// Adds a row to the current key.
+    pub(in crate::spill) fn add_row(
+        &mut self,
+        (hash, item): (u64, Item),
+        [identity, values]: [&[u8]; 2],
+        outline: &mut Outline,
+    ) -> Result<()> {
+        let record =
+            Record { address: Address { hash, item }, stamp: Stamp::default(), identity, change: Change::Row(values) };
+        outline.rows += 1;
+        outline.bytes += record.bytes();
+        self.rows.push(record);
+        if self.rows.bytes() < self.chunk_bytes {
+            return Ok(());
+        }
+        self.write_rows(hash, outline)?;
+        self.end_run()
+    }
+
+    /// Writes the differences between the added rows and the loaded records of the current key.
+    pub(in crate::spill) fn write_rows(&mut self, hash: u64, outline: &mut Outline) -> Result<()> {
+        self.rows.keep_first_versions();
+        let mut next_row = 0;
+        loop {
+            let row = self.rows.get(next_row);
+            let loaded = self.loaded.get(self.next_loaded).filter(|record| record.address.hash == hash);
+            let order = match (&row, &loaded) {
+                (None, None) => break,
+                (Some(row), Some(loaded)) => row.cmp_position(loaded),
+                (Some(_), None) => Ordering::Less,
+                (None, Some(_)) => Ordering::Greater,
+            };
+            let row = row.filter(|_| order != Ordering::Greater);
+            let loaded = loaded.filter(|_| order != Ordering::Less);
+            next_row += usize::from(row.is_some());
+            if let Some(loaded) = loaded {
+                self.next_loaded += 1;
+                outline.rows = outline.rows.saturating_sub(1);
+                outline.bytes = outline.bytes.saturating_sub(loaded.bytes());
+                if row.is_some_and(|row| row.change == loaded.change) {
+                    continue;
+                }
+                self.store.garbage_bytes += loaded.bytes();
+                if row.is_none() {
+                    let tombstone = Record { change: Change::Delete, ..loaded };
+                    self.store.garbage_bytes += tombstone.bytes();
+                    self.output.push(tombstone)?;
+                }
+            }
+            row.map_or(Ok(()), |row| self.output.push(row))?;
+        }
+        self.rows.clear();
+        self.output.largest_key_bytes = self.output.largest_key_bytes.max(outline.bytes);
+        Ok(())
+    }
+
+    fn end_run(&mut self) -> Result<()> {
+        if let Some(writer) = self.output.writer.take() {
+            self.store.runs.extend(writer.finish(0, self.output.largest_key_bytes)?);
+        }
+        Ok(())
+    }
+
+    /// Adds the written runs to the store, and returns their size.
+    pub(in crate::spill) fn finish(mut self) -> Result<u64> {
+        self.end_run()?;
+        self.store.partial = HashMap::new();
+        self.store.completed = HashMap::new();
+        Ok(self.output.bytes)
+    }
+}
+
+impl ItemStore {
+    /// Removes keys that have expired on disk. `keys` has their ascending hashes and their sizes. Blocks.
+    pub(in crate::spill) fn remove_keys(
+        &mut self,
+        keys: &[(u64, u64)],
+        (disk, stamp): (&Arc<SpillDisk>, Stamp),
+    ) -> Result<()> {
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let mut writer = ItemRunWriter::new(disk, Expected { keys: keys.len(), bytes: 0, memory: usize::MAX })?;
+        for &(hash, bytes) in keys {
+            let clearing = Record::clearing(hash, stamp);
+            self.garbage_bytes += bytes + clearing.bytes();
+            writer.push(clearing)?;
+        }
+        self.runs.extend(writer.finish(0, 0)?);
+        Ok(())
+    }
+}

@@ -1,0 +1,305 @@
+//! Spills the rows of large keys individually, so that a change loads only the rows that it concerns.
+//!
+//! An *item* is the set of a key's rows that are equal in the table's lookup columns, such as one distinct value. When a
+//! key with many rows in an [`ItemTable`] is evicted, those rows go to the table's [`ItemStore`], and the key's entry in
+//! the [ordinary runs](super::run) has only their [`Outline`]. Loading that entry makes the key *partial*: the operator
+//! has the other tables of the key, and asks for items as it needs them. It can also ask for all remaining rows, which
+//! *completes* the key.
+//!
+//! Invariants:
+//!
+//! - Each row of a partial key is either in the operator or in an item that has not been loaded.
+//! - An eviction writes only the differences between the loaded items and the operator's rows, unless the key is
+//!   complete. It then invalidates all earlier records of the key.
+
+mod eviction;
+mod merge;
+mod outline;
+mod records;
+mod run;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use hashbrown::{HashMap, HashSet};
+use weir_types::Result;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::run::{RunFile, Stamp};
+use crate::tables::keys::KeyValue;
+pub(super) use eviction::ItemEviction;
+pub use merge::{ItemMerge, MergedItems};
+pub use outline::{Bounds, Outline};
+pub(super) use outline::{outlined_bytes, read_outlines};
+use records::Records;
+use run::ItemRun;
+pub(super) use run::{Address, Change, ItemReader, Record};
+
+/// The number of rows from which a key is spilled by item. A smaller key is loaded faster as a whole.
+pub const ITEMIZED_ROWS_MIN: usize = 32;
+/// The maximum number of items in one lookup.
+const ITEMS_MAX: usize = 32 << 10;
+/// The initial value of [`ItemStore::spare_rows`].
+const SPARE_ROWS_MIN: usize = 8;
+/// The factor by which the spare rows of a key grow when they have not sufficed.
+const SPARE_ROWS_GROWTH: usize = 4;
+/// The spare rows are at most one part in this many of a key's rows.
+const SPARE_ROWS_PARTS: usize = 16;
+
+/// The hash of the lookup columns of a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Item(u64);
+
+impl Item {
+    /// The item that has the [`EagerRows`] of a key.
+    pub const EAGER: Self = Self(0);
+
+    /// Returns the item of a row with these values in its lookup columns.
+    #[inline]
+    pub fn of<'a>(values: impl IntoIterator<Item = KeyValue<'a>>) -> Self {
+        let hash = values.into_iter().fold(0, |seed, value| match value {
+            KeyValue::Null => xxh3_64_with_seed(&[0], seed),
+            KeyValue::Word(word) => xxh3_64_with_seed(&word.to_le_bytes(), seed),
+            KeyValue::Wide(wide) => xxh3_64_with_seed(&wide.to_le_bytes(), seed),
+            KeyValue::Bytes(bytes) => xxh3_64_with_seed(bytes, seed),
+        });
+        Self(hash.max(1))
+    }
+}
+
+/// A state table whose large keys are spilled by item.
+#[derive(Clone, Debug)]
+pub struct ItemTable {
+    /// The name of the table.
+    pub name: String,
+    /// The indexes of the columns by which rows are looked up, not counting the key hash.
+    pub lookup_columns: Vec<usize>,
+    /// Whether each row expires by the time of its own last write. Otherwise, rows expire with their key.
+    pub do_rows_expire: bool,
+}
+
+/// The rows that an operator needs for every change of their key, such as the first rows of a sort order.
+#[derive(Debug, Default)]
+pub struct EagerRows {
+    /// The name of the table.
+    pub table: String,
+    /// The slots of the rows.
+    pub slots: HashSet<u32>,
+    /// The keys to spill by item, each with the limits of its eager rows. A partial key that is omitted keeps its limits.
+    pub bounds: HashMap<u64, Bounds>,
+}
+
+/// The spilled items of one table, and the keys that the operator has in part.
+#[derive(Debug)]
+pub struct ItemStore {
+    spec: ItemTable,
+    /// The runs, oldest first.
+    runs: Vec<ItemRun>,
+    partial: HashMap<u64, PartialKey>,
+    /// The outlines that the keys had when they were completed.
+    completed: HashMap<u64, Outline>,
+    /// The items that have been looked up on disk. `loaded_records` has the records that were found.
+    loaded: HashSet<Address>,
+    loaded_records: Records,
+    /// The number of items to load at once, based on how many fitted into memory before.
+    items_at_once: usize,
+    /// The size of the obsolete records in the runs.
+    garbage_bytes: u64,
+}
+
+#[derive(Debug)]
+struct PartialKey {
+    outline: Outline,
+    lacks_eager_rows: bool,
+}
+
+impl ItemStore {
+    pub(super) fn new(spec: ItemTable) -> Self {
+        Self {
+            spec,
+            runs: Vec::new(),
+            partial: HashMap::new(),
+            completed: HashMap::new(),
+            loaded: HashSet::new(),
+            loaded_records: Records::default(),
+            items_at_once: ITEMS_MAX,
+            garbage_bytes: 0,
+        }
+    }
+
+    /// Returns the description of the table.
+    pub fn spec(&self) -> &ItemTable {
+        &self.spec
+    }
+
+    /// Returns whether the operator has any key in part.
+    pub fn has_partial_keys(&self) -> bool {
+        !self.partial.is_empty()
+    }
+
+    /// Returns the outline of a key if the operator has that key in part.
+    #[inline]
+    pub fn outline(&self, hash: u64) -> Option<&Outline> {
+        self.partial.get(&hash).map(|key| &key.outline)
+    }
+
+    /// Returns whether the eager rows of a partial key have yet to be loaded, or `None` if the key is not partial.
+    #[inline]
+    pub fn lacks_eager_rows(&self, hash: u64) -> Option<bool> {
+        self.partial.get(&hash).map(|key| key.lacks_eager_rows)
+    }
+
+    /// Returns whether an item of a partial key may have rows that the operator lacks.
+    #[inline]
+    pub fn may_lack(&self, hash: u64, item: Item) -> bool {
+        let address = Address { hash, item };
+        // Probe all filters without short-circuiting, so that their cache misses overlap.
+        self.runs.iter().fold(false, |any, run| any | run.may_have(address)) && !self.loaded.contains(&address)
+    }
+
+    /// Returns how many eager rows a key should have beyond those that the operator needs now. They replace needed rows
+    /// that are retracted, and their number grows each time that the key has to be completed.
+    pub fn spare_rows(&self, hash: u64) -> usize {
+        if let Some(outline) = self.outline(hash) {
+            return outline.spare_rows;
+        }
+        let grown = |outline: &Outline| (outline.spare_rows * SPARE_ROWS_GROWTH).min(outline.rows / SPARE_ROWS_PARTS);
+        self.completed.get(&hash).map_or(0, grown).max(SPARE_ROWS_MIN)
+    }
+
+    /// Records that the operator has received the other tables of a key.
+    pub(super) fn add_partial(&mut self, hash: u64, outline: Outline) {
+        let lacks_eager_rows = !outline.bounds.is_empty() && self.may_lack(hash, Item::EAGER);
+        self.partial.insert(hash, PartialKey { outline, lacks_eager_rows });
+    }
+
+    /// Calls `show` with the rows of the first of `items`, and of as many of the following ones as fit in `bytes_max`.
+    /// Returns the numbers of items and of bytes that were read. Blocks.
+    pub(super) fn load(
+        &mut self,
+        items: &[(u64, Item)],
+        bytes_max: usize,
+        mut show: impl FnMut(Record<'_>) -> Result<()>,
+    ) -> Result<(usize, u64)> {
+        let mut read_bytes = 0;
+        let (addresses, mut found) = loop {
+            let some = items.iter().take(self.items_at_once).map(|&(hash, item)| Address { hash, item });
+            let mut addresses: Vec<Address> = some.collect();
+            addresses.sort_unstable();
+            addresses.dedup();
+            let limit = if addresses.len() == 1 { usize::MAX } else { bytes_max };
+            let found = self.find(&addresses, limit, &mut read_bytes)?;
+            if found.bytes() <= limit {
+                break (addresses, found);
+            }
+            self.items_at_once = items.len().min(self.items_at_once).div_ceil(4);
+        };
+        if found.bytes() <= bytes_max / 4 {
+            self.items_at_once = ITEMS_MAX.min(2 * self.items_at_once);
+        }
+        found.keep_first_versions();
+        for record in found.iter() {
+            let is_valid = self.outline(record.address.hash).is_some_and(|outline| record.stamp >= outline.since);
+            if is_valid && matches!(record.change, Change::Row(_)) {
+                show(record)?;
+                self.loaded_records.push(record);
+            }
+        }
+        for address in addresses.iter().filter(|address| address.item == Item::EAGER) {
+            self.partial.entry(address.hash).and_modify(|key| key.lacks_eager_rows = false);
+        }
+        self.loaded.extend(&addresses);
+        Ok((addresses.len(), read_bytes))
+    }
+
+    /// Reads all versions of the records at the ascending `addresses`, newest first. Stops when they exceed `bytes_max`.
+    fn find(&self, addresses: &[Address], bytes_max: usize, read_bytes: &mut u64) -> Result<Records> {
+        let mut found = Records::default();
+        let mut probable = Vec::new();
+        for run in self.runs.iter().rev() {
+            probable.clear();
+            probable.extend(addresses.iter().copied().filter(|address| run.may_have(*address)));
+            *read_bytes += run.find(&probable, &mut |record| {
+                found.push(record);
+                found.bytes() <= bytes_max
+            })?;
+            if found.bytes() > bytes_max {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    /// Declares a partial key complete, and returns a reader of the rows that the operator lacks. Blocks.
+    pub(super) fn complete(&mut self, hash: u64) -> Result<Option<RemainingRows>> {
+        let Some(PartialKey { outline, .. }) = self.partial.remove(&hash) else { return Ok(None) };
+        let since = outline.since;
+        self.completed.insert(hash, outline);
+        let runs = self.runs.iter().filter(|run| run.file.newest >= since);
+        let reader = ItemReader::new(runs.filter_map(|run| run.span_of_key(hash)))?;
+        Ok(Some(RemainingRows { hash, since, reader }))
+    }
+
+    /// Calls `show` with the next of `rows` until it returns false. Returns whether more rows may follow. Blocks.
+    pub(super) fn read_remaining(
+        &self,
+        rows: &mut RemainingRows,
+        mut show: impl FnMut(Record<'_>) -> Result<bool>,
+    ) -> Result<bool> {
+        rows.reader.read_through(rows.hash, |record| {
+            let is_valid = record.address.hash == rows.hash && record.stamp >= rows.since;
+            let is_lacking =
+                is_valid && matches!(record.change, Change::Row(_)) && !self.loaded.contains(&record.address);
+            if is_lacking { show(record) } else { Ok(true) }
+        })
+    }
+
+    pub(super) fn runs(&self) -> usize {
+        self.runs.len()
+    }
+
+    pub(super) fn files(&self) -> Vec<Arc<RunFile>> {
+        self.runs.iter().map(|run| Arc::clone(&run.file)).collect()
+    }
+
+    pub(super) fn disk_bytes(&self) -> u64 {
+        self.runs.iter().map(|run| run.file.entries_end).sum()
+    }
+
+    pub(super) fn garbage_bytes(&self) -> u64 {
+        self.garbage_bytes.min(self.disk_bytes())
+    }
+
+    pub(super) fn largest_key_bytes(&self) -> u64 {
+        self.runs.iter().map(|run| run.largest_key_bytes).max().unwrap_or(0)
+    }
+
+    /// Returns the memory of the filters and indexes.
+    pub(super) fn index_bytes(&self) -> usize {
+        self.runs.iter().map(ItemRun::memory).sum()
+    }
+
+    /// Returns the memory that an eviction frees.
+    pub(super) fn resident_bytes(&self) -> usize {
+        let keys = self.partial.allocation_size() + self.completed.allocation_size();
+        keys + self.loaded.allocation_size() + self.loaded_records.memory()
+    }
+
+    /// Shrinks the largest filters and indexes until all of them fit in `bytes_max`.
+    pub(super) fn shrink(&mut self, bytes_max: usize) {
+        while self.index_bytes() > bytes_max {
+            if !self.runs.iter_mut().max_by_key(|run| run.memory()).is_some_and(ItemRun::save_memory) {
+                return;
+            }
+        }
+    }
+}
+
+/// The rows of a completed key that have not been passed to the operator yet.
+#[derive(Debug)]
+pub(super) struct RemainingRows {
+    pub(super) hash: u64,
+    since: Stamp,
+    reader: ItemReader,
+}

@@ -1,0 +1,296 @@
+//! Tests that operators give the same results for large spilled keys of which they load only some rows.
+//!
+//! Spilling cuts batches, which changes the intermediate updates. The net changes of each step are therefore compared.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, Int64Array, RecordBatch};
+use arrow::compute::cast;
+use arrow_schema::{DataType, Field};
+use weir_dataflow::element::{Batch, RowOp, Watermark};
+use weir_dataflow::operator::Timing;
+use weir_state::memory::uncounted;
+use weir_types::key_range::KeyRange;
+
+use crate::harness::{Checkpoints, Machine, Random, START_MS, Stage, Step, Subject, take_in_parts};
+
+const STEPS: usize = 80;
+const TTL: &str = "SET 'table.exec.state.ttl' = '1500 ms';";
+const CHANGES: &str = "CREATE TABLE x (id BIGINT, k BIGINT, v BIGINT, s STRING, d DECIMAL(30, 2), f DOUBLE)
+        WITH ('connector' = 'filesystem', 'path' = '/changes', 'format' = 'debezium-json');
+    CREATE TABLE y LIKE x;";
+const DISTINCT_CALLS: &str = "COUNT(*) AS n, COUNT(DISTINCT v) AS kinds, SUM(DISTINCT v) FILTER (WHERE f > 0) AS total,
+    COUNT(DISTINCT s) AS strings, COUNT(DISTINCT f) AS floats, COUNT(DISTINCT d) AS decimals";
+
+type Values = Vec<Option<i64>>;
+
+/// Generates the changes of an operator's inputs.
+struct Changes<'s> {
+    subject: &'s Subject,
+    random: Random,
+    keys: i64,
+    /// The number of distinct values per column.
+    values: i64,
+    /// The current rows of each input, oldest first.
+    rows: [Vec<Values>; 2],
+    next_id: i64,
+}
+
+impl<'s> Changes<'s> {
+    fn new(subject: &'s Subject, seed: u64, keys: i64, values: i64) -> Self {
+        Self { subject, random: Random(seed), keys, values, rows: Default::default(), next_id: 0 }
+    }
+
+    fn row(&mut self, input: usize, now_ms: i64) -> Values {
+        self.next_id += 1;
+        let value = |field: &Arc<Field>| match (field.data_type(), field.name().as_str()) {
+            (DataType::Timestamp(..), _) => Some(now_ms - 100 + self.random.below(400)),
+            (DataType::Boolean, _) => Some(self.random.below(2)),
+            (_, "id") => Some(self.next_id),
+            (_, "k") => Some(self.random.below(self.keys)),
+            _ => Some(self.random.below(self.values) - self.values / 2)
+                .filter(|value| *value != 0 || !field.is_nullable()),
+        };
+        self.subject.inputs()[input].fields().iter().map(value).collect()
+    }
+
+    /// Removes any row, the oldest one, or one with an extreme value in some column.
+    fn remove(&mut self, input: usize, pattern: i64) -> Option<Values> {
+        let rows = &mut self.rows[input];
+        let column = pattern as usize % rows.first()?.len();
+        let index = match pattern % 4 {
+            0 => self.random.below(rows.len() as i64) as usize,
+            1 => 0,
+            2 => (0..rows.len()).min_by_key(|row| rows[*row][column])?,
+            _ => (0..rows.len()).max_by_key(|row| rows[*row][column])?,
+        };
+        Some(rows.remove(index))
+    }
+
+    /// Returns a batch in which about `removals` of ten changes delete or update a row.
+    fn batch(&mut self, input: usize, count: i64, (removals, pattern): (i64, i64), now_ms: i64) -> Batch {
+        let schema = self.subject.inputs()[input];
+        let mut changes = Vec::new();
+        for _ in 0..count {
+            let mut new = self.row(input, now_ms);
+            let removes = self.subject.has_updates(input) && self.random.below(10) < removals;
+            match removes.then(|| self.remove(input, pattern)).flatten() {
+                None => changes.push((RowOp::Insert, new.clone())),
+                Some(old) if self.random.below(3) > 0 => {
+                    changes.push((RowOp::Delete, old));
+                    continue;
+                }
+                Some(old) => {
+                    let kept = schema
+                        .fields()
+                        .iter()
+                        .enumerate()
+                        .filter(|(_, field)| ["id", "k"].contains(&field.name().as_str()));
+                    kept.for_each(|(column, _)| new[column] = old[column]);
+                    changes.extend((!self.subject.has_upserts()).then_some((RowOp::UpdateBefore, old)));
+                    changes.push((RowOp::UpdateAfter, new.clone()));
+                }
+            }
+            self.rows[input].push(new);
+        }
+        let column = |(index, field): (usize, &Arc<Field>)| {
+            let values: ArrayRef = Arc::new(changes.iter().map(|(_, row)| row[index]).collect::<Int64Array>());
+            cast(&values, field.data_type()).expect("a type that numbers can be")
+        };
+        let rows = RecordBatch::try_new(Arc::clone(schema), schema.fields().iter().enumerate().map(column).collect());
+        let ops = self.subject.has_updates(input).then(|| changes.iter().map(|(op, _)| *op as u8).collect());
+        Batch { rows: rows.expect("rows"), ops }
+    }
+}
+
+/// Returns by how much a step changes the number of each output row.
+async fn net_changes(operator: &mut (impl Stage + ?Sized), step: &Step) -> BTreeMap<String, i64> {
+    let mut counts = BTreeMap::new();
+    for change in take_in_parts(operator, step).await {
+        let (op, row) = change.split_once(' ').expect("an op and a row");
+        *counts.entry(row.to_owned()).or_default() += if ["Insert", "UpdateAfter"].contains(&op) { 1 } else { -1 };
+    }
+    counts.retain(|_, count| *count != 0);
+    counts
+}
+
+/// Runs an operator with and without spilling and from its checkpoints. Returns the number of changed rows.
+async fn compare(subject: &Subject, query: &str, seed: u64) -> usize {
+    let mut random = Random(seed);
+    let mut changes =
+        Changes::new(subject, seed + 1000, 1 + random.below(3), [60, 400, 5000][random.below(3) as usize]);
+    let memory = [0, 0, 150_000][seed as usize % 3];
+    let mut now_ms = START_MS;
+    let mut watermark = Watermark::MIN;
+    subject.set_clock(now_ms);
+    let machines = [(); 2].map(|()| Machine::new(u64::MAX, memory));
+    let mut plain = subject.plain();
+    let mut restored = subject.plain();
+    let mut spilling = subject.spilling(KeyRange::FULL, &machines[0]);
+    let mut lazy = subject.spilling(KeyRange::FULL, &machines[1]);
+    let mut checkpoints = Checkpoints::new();
+    let mut changed = 0;
+    for number in 0..=STEPS {
+        let step = match random.below(10) {
+            _ if number == STEPS => Step::Watermark(Watermark::MAX),
+            0..7 => {
+                // The second input is sparse, so that a join has few matches.
+                let input = usize::from(subject.inputs().len() > 1 && random.below(5) == 0);
+                let count = 1 + random.below(if input == 0 { 80 } else { 6 });
+                let removals = if number % 40 < 28 { 2 } else { 10 };
+                let batch = changes.batch(input, count, (removals, random.below(60)), now_ms);
+                Step::Rows(input, batch, watermark.max(Watermark(now_ms - random.below(300))))
+            }
+            7..9 => {
+                now_ms += 1 + if random.below(8) == 0 { random.below(2500) } else { random.below(250) };
+                subject.set_clock(now_ms);
+                Step::Clock(now_ms)
+            }
+            _ => {
+                watermark = Watermark((watermark.0 + 1).max(now_ms - random.below(300)));
+                Step::Watermark(watermark)
+            }
+        };
+        let expected = net_changes(plain.as_mut(), &step).await;
+        let how = format!("{query}, seed {seed}, step {number}");
+        assert_eq!(net_changes(&mut spilling, &step).await, expected, "spilled: {how}");
+        assert_eq!(net_changes(restored.as_mut(), &step).await, expected, "restored: {how}");
+        assert_eq!(net_changes(&mut lazy, &step).await, expected, "restored lazily: {how}");
+        changed += expected.len();
+        if random.below(4) == 0 && number < STEPS {
+            let part = checkpoints.take(&mut spilling, random.below(4) > 0).await;
+            restored = checkpoints.restore_plain(&part, subject).await;
+            if matches!(plain.timing(), Timing::Never | Timing::EventTime) {
+                lazy = subject.spilling(KeyRange::FULL, &machines[1]);
+                checkpoints.restore_lazily(&part, &mut lazy, uncounted()).await;
+            }
+        }
+    }
+    changed
+}
+
+async fn check(settings: &str, queries: &[String]) {
+    let seeds: u64 = std::env::var("WEIR_SPILL_SEEDS").map_or(3, |seeds| seeds.parse().expect("a number"));
+    for query in queries {
+        let subject = Subject::last(&format!("{CHANGES} {settings}"), query);
+        let mut changed = 0;
+        for seed in 0..seeds {
+            changed += compare(&subject, query, seed).await;
+        }
+        assert!(changed > 0, "{query}");
+    }
+}
+
+fn aggregates() -> Vec<String> {
+    vec![
+        format!("SELECT k, {DISTINCT_CALLS} FROM a GROUP BY k"),
+        format!("SELECT k, {DISTINCT_CALLS} FROM x GROUP BY k"),
+        "SELECT k, MAX(v) AS most FROM x GROUP BY k".to_owned(),
+        "SELECT k, MIN(v) AS a, MAX(v) FILTER (WHERE d > 0) AS b, COUNT(DISTINCT v) AS n, MIN(s) AS c, MAX(s) AS e,
+            MIN(f) AS g, MAX(d) AS h FROM x GROUP BY k"
+            .to_owned(),
+    ]
+}
+
+fn ranks() -> Vec<String> {
+    let ranked = |function, order, input, ranks| {
+        format!(
+            "SELECT * FROM (SELECT *, {function}() OVER (PARTITION BY k ORDER BY {order}) AS n FROM {input}) WHERE n {ranks}"
+        )
+    };
+    let upserts = "(SELECT k, id, MAX(v) AS v, MAX(s) AS s FROM x GROUP BY k, id)";
+    vec![
+        ranked("ROW_NUMBER", "v DESC", "x", "<= 3"),
+        ranked("ROW_NUMBER", "s, f DESC", "x", "BETWEEN 2 AND 4"),
+        ranked("RANK", "d", "x", "<= 2"),
+        ranked("DENSE_RANK", "s DESC", "x", "<= 2"),
+        ranked("ROW_NUMBER", "v", upserts, "<= 3"),
+    ]
+}
+
+fn joins() -> Vec<String> {
+    let queries = [
+        "SELECT x.id, x.s, y.id AS other FROM x JOIN y ON x.k = y.k AND x.v < y.v",
+        "SELECT x.s, y.f FROM x FULL JOIN y ON x.k = y.k AND x.v < y.v",
+        "SELECT x.id, x.f, a.s FROM x LEFT JOIN a ON x.k = a.k AND x.v < a.v",
+        "SELECT id, d FROM x WHERE NOT EXISTS (SELECT 1 FROM y WHERE y.k = x.k AND y.v > x.v)",
+    ];
+    queries.map(str::to_owned).into()
+}
+
+fn windows(time: &str) -> Vec<String> {
+    let short = "INTERVAL '1' SECOND";
+    let long = "INTERVAL '2' SECOND";
+    let windows = [
+        format!("TUMBLE(TABLE a, DESCRIPTOR({time}), {long})"),
+        format!("HOP(TABLE a, DESCRIPTOR({time}), {short}, {long})"),
+        format!("CUMULATE(TABLE a, DESCRIPTOR({time}), {short}, {long})"),
+        format!("SESSION(TABLE a PARTITION BY k, DESCRIPTOR({time}), INTERVAL '0.06' SECOND)"),
+        format!("SESSION(TABLE a PARTITION BY k, DESCRIPTOR({time}), INTERVAL '0.4' SECOND)"),
+    ];
+    let calls = "COUNT(DISTINCT v) AS kinds, COUNT(DISTINCT s) FILTER (WHERE f > 0) AS strings";
+    let query =
+        |window| format!("SELECT k, window_end, {calls} FROM TABLE({window}) GROUP BY k, window_start, window_end");
+    windows.map(query).into()
+}
+
+#[tokio::test]
+async fn distinct_and_extreme_values_are_the_same() {
+    check("", &aggregates()).await;
+}
+
+#[tokio::test]
+async fn groups_expire_with_all_of_their_values() {
+    check(TTL, &aggregates()).await;
+}
+
+#[tokio::test]
+async fn ranks_are_the_same() {
+    check("", &ranks()).await;
+}
+
+#[tokio::test]
+async fn ranked_rows_expire_individually() {
+    check(TTL, &ranks()).await;
+}
+
+#[tokio::test]
+async fn joins_are_the_same() {
+    check("", &joins()).await;
+}
+
+#[tokio::test]
+async fn joined_rows_expire_individually() {
+    check(TTL, &joins()).await;
+}
+
+#[tokio::test]
+async fn windows_of_event_time_are_the_same() {
+    check("", &windows("t")).await;
+}
+
+#[tokio::test]
+async fn windows_of_processing_time_are_the_same() {
+    check("", &windows("p")).await;
+}
+
+#[tokio::test]
+async fn changes_read_a_small_part_of_large_keys() {
+    let ranks = ranks();
+    for query in
+        [&aggregates()[..3], &ranks[..1], &ranks[4..], &joins()[..1], &windows("t")[..1], &windows("t")[4..]].concat()
+    {
+        let subject = Subject::last(CHANGES, &query);
+        let machine = Machine::new(u64::MAX, 0);
+        let mut spilling = subject.spilling(KeyRange::FULL, &machine);
+        let mut plain = subject.plain();
+        let mut changes = Changes::new(&subject, 1, 2, 1 << 40);
+        for (count, removals) in [(20_000, 0)].into_iter().chain([(4, 5); 5]) {
+            let step = Step::Rows(0, changes.batch(0, count, (removals, 0), START_MS), Watermark::MIN);
+            assert_eq!(net_changes(&mut spilling, &step).await, net_changes(plain.as_mut(), &step).await, "{query}");
+        }
+        let progress = spilling.spill_progress();
+        assert!(progress.misses > 0 && progress.read_bytes < progress.disk_bytes / 10, "{query}: {progress:?}");
+    }
+}
