@@ -41,6 +41,10 @@ pub trait Collector {
 
     /// Sets [`Collector::passed`] for the rows that this call emits, because they are the results of an earlier batch.
     fn set_passed(&mut self, _passed: Watermark) {}
+
+    /// Declares the origins of the rows that are emitted next. `origins` returns, for each of them, the row of the input
+    /// batch that has caused it. See [`Keyed::reports_origins`].
+    fn set_origins(&mut self, _origins: &dyn Fn() -> Vec<u32>) {}
 }
 
 /// Whether an operator has more output for the current watermark or the current batch.
@@ -349,6 +353,12 @@ pub trait Keyed: Operator {
     /// [expires](Keyed::lifetime_ms), this holds only for a key that has a waiting row already.
     fn waiting_rows(&mut self) -> Option<&mut dyn WaitingRows> {
         None
+    }
+
+    /// Returns whether the operator calls [`Collector::set_origins`] before it emits the results of input rows. The
+    /// runtime can then process a batch in another order, and restore the order of the results.
+    fn reports_origins(&self) -> bool {
+        false
     }
 
     /// Returns the operator if it can work on large keys without having all of their rows.

@@ -283,18 +283,23 @@ pub(crate) async fn take(operator: &mut (impl Stage + ?Sized), step: &Step) -> V
 pub(crate) async fn take_in_parts(operator: &mut (impl Stage + ?Sized), step: &Step) -> Vec<String> {
     let Step::Rows(input, batch, passed) = step else { return take(operator, step).await };
     let mut out = Emitted(Vec::new(), *passed);
-    let mut rest = batch.clone();
-    while !rest.is_empty() {
+    let mut waiting = vec![batch.clone()];
+    while let Some(mut batch) = waiting.pop() {
+        if let Some(spilling) = operator.spilling() {
+            let (grouped, rest) = spilling.group_by_key(*input, batch).expect("no failure");
+            batch = grouped;
+            waiting.extend(rest);
+        }
         let mut ready = 0;
         finish(operator, |operator| {
-            ready = operator.fetch(*input, &rest, &mut out)?;
+            ready = operator.fetch(*input, &batch, &mut out)?;
             Ok(if ready == 0 { Progress::More } else { Progress::Done })
         })
         .await;
-        if operator.process_input(*input, rest.slice(0, ready), &mut out).expect("no failure") == Progress::More {
+        waiting.extend((ready < batch.len()).then(|| batch.slice(ready, batch.len() - ready)));
+        if operator.process_input(*input, batch.slice(0, ready), &mut out).expect("no failure") == Progress::More {
             finish(operator, |operator| operator.resume(&mut out)).await;
         }
-        rest = rest.slice(ready, rest.len() - ready);
     }
     out.0
 }

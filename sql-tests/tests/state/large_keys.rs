@@ -13,7 +13,7 @@ use weir_dataflow::operator::Timing;
 use weir_state::memory::uncounted;
 use weir_types::key_range::KeyRange;
 
-use crate::harness::{Checkpoints, Machine, Random, START_MS, Stage, Step, Subject, take_in_parts};
+use crate::harness::{Checkpoints, Machine, Random, Row, START_MS, Stage, Step, Subject, take_in_parts};
 
 const STEPS: usize = 80;
 const TTL: &str = "SET 'table.exec.state.ttl' = '1500 ms';";
@@ -187,6 +187,7 @@ fn aggregates() -> Vec<String> {
         format!("SELECT k, {DISTINCT_CALLS} FROM a GROUP BY k"),
         format!("SELECT k, {DISTINCT_CALLS} FROM x GROUP BY k"),
         "SELECT k, MAX(v) AS most FROM x GROUP BY k".to_owned(),
+        "SELECT k, v, COUNT(DISTINCT s) OVER (PARTITION BY k ORDER BY p) AS n FROM a".to_owned(),
         "SELECT k, MIN(v) AS a, MAX(v) FILTER (WHERE d > 0) AS b, COUNT(DISTINCT v) AS n, MIN(s) AS c, MAX(s) AS e,
             MIN(f) AS g, MAX(d) AS h FROM x GROUP BY k"
             .to_owned(),
@@ -279,7 +280,7 @@ async fn windows_of_processing_time_are_the_same() {
 async fn changes_read_a_small_part_of_large_keys() {
     let ranks = ranks();
     for query in
-        [&aggregates()[..3], &ranks[..1], &ranks[4..], &joins()[..1], &windows("t")[..1], &windows("t")[4..]].concat()
+        [&aggregates()[..4], &ranks[..1], &ranks[4..], &joins()[..1], &windows("t")[..1], &windows("t")[4..]].concat()
     {
         let subject = Subject::last(CHANGES, &query);
         let machine = Machine::new(u64::MAX, 0);
@@ -292,5 +293,50 @@ async fn changes_read_a_small_part_of_large_keys() {
         }
         let progress = spilling.spill_progress();
         assert!(progress.misses > 0 && progress.read_bytes < progress.disk_bytes / 10, "{query}: {progress:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_join_that_probes_key_by_key_emits_in_the_order_of_its_input() {
+    // The last query has far more output than fits in memory, and therefore processes fewer rows together.
+    for (query, misses_max) in [
+        ("SELECT a.v, c.s FROM a JOIN c ON a.k = c.k AND MOD(a.v + c.v, 97) = 0", 600),
+        ("SELECT a.v, c.s FROM a LEFT JOIN c ON a.k = c.k AND MOD(a.v + c.v, 97) = 0", 600),
+        (
+            "SELECT v FROM a WHERE NOT EXISTS (SELECT 1 FROM c WHERE c.k = a.k AND MOD(a.v + CHAR_LENGTH(c.s) + c.v, 97) = 0)",
+            600,
+        ),
+        ("SELECT a.v, c.s FROM a JOIN c ON a.k = c.k AND MOD(a.v + c.v, 3) = 0", 2000),
+    ] {
+        let subject = Subject::new("", query);
+        let machine = Machine::new(u64::MAX, 300_000);
+        let mut spilling = subject.spilling(KeyRange::FULL, &machine);
+        let mut plain = subject.plain();
+        let mut random = Random(1);
+        for (input, count, length) in [(1, 2000, 500), (0, 10, 0), (0, 3000, 0)] {
+            let row = |number| Row { key: random.below(40), time_ms: START_MS, number, string: random.string(length) };
+            let step = subject.insert(input, &(0..count).map(row).collect::<Vec<_>>());
+            let expected = take_in_parts(plain.as_mut(), &step).await;
+            // The rows are too many to be printed.
+            assert!(take_in_parts(&mut spilling, &step).await == expected, "{query}");
+        }
+        let misses = spilling.spill_progress().misses;
+        assert!((40..misses_max).contains(&misses), "{query}: {misses}");
+    }
+}
+
+#[tokio::test]
+async fn a_rank_that_works_key_by_key_emits_in_the_order_of_its_input() {
+    let subject = Subject::last(CHANGES, &ranks()[0]);
+    let machine = Machine::new(u64::MAX, 100_000);
+    let mut spilling = subject.spilling(KeyRange::FULL, &machine);
+    let mut plain = subject.plain();
+    let mut changes = Changes::new(&subject, 1, 200, 1 << 40);
+    let step = Step::Rows(0, changes.batch(0, 20_000, (0, 0), START_MS), Watermark::MIN);
+    assert_eq!(net_changes(&mut spilling, &step).await, net_changes(plain.as_mut(), &step).await);
+    for _ in 0..20 {
+        // A key with several changes can have more intermediate results if its rows are split.
+        let step = Step::Rows(0, changes.batch(0, 5, (10, 3), START_MS), Watermark::MIN);
+        assert_eq!(take_in_parts(&mut spilling, &step).await, take_in_parts(plain.as_mut(), &step).await);
     }
 }

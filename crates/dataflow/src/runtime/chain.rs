@@ -161,7 +161,12 @@ impl Node {
     /// their state is read from disk, or while expired state takes further steps to remove.
     fn give(&mut self, mut rows: Arrival, flow: &mut Flow<'_>) -> Result<()> {
         if let Stage::Spilling(spilling) = &mut self.stage {
-            rows.batch = spilling.group_by_key(rows.input, rows.batch).map_err(|error| named(&self.name, error))?;
+            let (batch, rest) =
+                spilling.group_by_key(rows.input, rows.batch).map_err(|error| named(&self.name, error))?;
+            rows.batch = batch;
+            if let Some(batch) = rest {
+                self.waiting.push_front(Arrival { batch, ..rows });
+            }
             let mut out = Emitter::in_time(&mut self.links, flow);
             let fetched = guarded(|| spilling.fetch(rows.input, &rows.batch, rows.passed, &mut out));
             let ready = fetched.map_err(|error| if out.failed_below { error } else { named(&self.name, error) })?;

@@ -9,6 +9,7 @@
 //! Runs are never synced and do not outlive the process. Durability comes from snapshots, which are written from the
 //! runs.
 
+mod batches;
 mod blocks;
 mod cache;
 mod disk;
@@ -27,6 +28,7 @@ mod tests;
 mod timers;
 mod unrestored;
 
+pub use batches::{BatchFile, StoredBatch};
 pub use cache::RestoreStores;
 pub use disk::SpillDisk;
 pub use entries::{EntryStore, EntryStores, Owner};

@@ -37,7 +37,7 @@ impl GroupAggregate {
     /// Removes a bounded number of expired groups. A group for which `waits` returns true is kept, and its TTL
     /// restarts. `waits` receives the group's key hash, the key columns, and the group's row in those columns.
     pub(crate) fn expire_state_unless(&mut self, waits: impl Fn(u64, &[Values], usize) -> bool) -> Result<Progress> {
-        let Some(aging) = &self.aging else { return Ok(Progress::Done) };
+        let Some(aging) = self.aging.as_ref().filter(|aging| !aging.is_paused) else { return Ok(Progress::Done) };
         self.expire_state_at(aging.clock.now_ms(), waits)
     }
 

@@ -452,9 +452,6 @@ impl Operator for GroupAggregate {
 
     /// Removes expired groups without emitting retractions, as in Flink.
     fn expire_state(&mut self) -> Result<Progress> {
-        if self.aging.as_ref().is_some_and(|aging| aging.is_paused) {
-            return Ok(Progress::Done);
-        }
         self.expire_state_unless(|_, _, _| false)
     }
 

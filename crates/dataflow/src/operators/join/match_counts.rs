@@ -11,6 +11,7 @@ impl Join {
     pub(super) fn track_matches(&mut self, pending: &mut Pending, pairs: &Candidates) {
         for (index, (&row, &slot)) in pairs.rows.iter().zip(&pairs.slots).enumerate() {
             self.finish_rows_before(pending, row as usize);
+            self.emitted.origin = row;
             pending.partners = pending.partners.saturating_add(1);
             // Retract the null-padded row before emitting the pair that replaces it.
             if self.plan.kind.pads(pending.input)
@@ -24,9 +25,12 @@ impl Join {
         }
         self.finish_rows_before(pending, pending.open_row);
         if pending.is_done() {
-            let mut orphans: Vec<u32> = pending.netted.orphans.drain().collect();
+            let mut orphans: Vec<(u32, u32)> = pending.netted.orphans.drain().collect();
             orphans.sort_unstable();
-            orphans.into_iter().for_each(|slot| self.emitted.push(self.plan.kind != JoinKind::Semi, NONE, slot));
+            for (slot, row) in orphans {
+                self.emitted.origin = row;
+                self.emitted.push(self.plan.kind != JoinKind::Semi, NONE, slot);
+            }
         }
     }
 
@@ -57,8 +61,8 @@ impl Join {
         }
         let netted = &mut pending.netted;
         let is_orphan = match adds {
-            true => alone && !netted.orphans.is_empty() && netted.orphans.remove(&slot),
-            false => alone && netted.is_followed(row as usize) && netted.orphans.insert(slot),
+            true => alone && !netted.orphans.is_empty() && netted.orphans.remove(&slot).is_some(),
+            false => alone && netted.is_followed(row as usize) && netted.orphans.insert(slot, row).is_none(),
         };
         let alone = alone && !is_orphan;
         if plan.kind.is_filter() {
@@ -108,6 +112,7 @@ impl Join {
                 _ => partners == 0 && (plan.bounds.is_none() || kept == NONE),
             };
             let adds = pending.adds(settled);
+            emitted.origin = settled as u32;
             match (emits, pending.netted.take_owed(settled), pending.netted.twin(settled).filter(|_| !adds)) {
                 (true, None, None) => emitted.push(adds, settled as u32, NONE),
                 (true, None, Some(new)) => pending.netted.owe(new),

@@ -186,13 +186,14 @@ impl Join {
         let plan = &self.plan;
         let keys = &self.keys;
         let side = &self.sides[kept];
-        let Emitted { ops, rows, slots, sent } = &self.emitted;
+        let Emitted { ops, rows, slots, origins, sent, .. } = &self.emitted;
         let bytes = pending.map_or(&[][..], |pending| &pending.bytes);
         let some = *sent..sent + side.batch_len(bytes, &rows[*sent..], &slots[*sent..]);
         if !some.is_empty() {
             let rows = &rows[some.clone()];
             let slots = &slots[some.clone()];
             let ops = &ops[some.clone()];
+            out.set_origins(&|| origins.get(some.clone()).unwrap_or(rows).to_vec());
             let batch = pending.map(|pending| &pending.batch.rows);
             let pairs = Pairs { plan, keys, kept, side, batch, rows, slots };
             let found = GatherCache::default();
@@ -333,6 +334,10 @@ impl Operator for Join {
 impl Keyed for Join {
     fn key_columns(&self, input: usize) -> &[usize] {
         &self.plan.inputs[input.min(1)].keys
+    }
+
+    fn reports_origins(&self) -> bool {
+        !self.plan.has_versions()
     }
 
     fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {

@@ -24,8 +24,8 @@ pub(super) struct Netted {
     rows: Vec<Row>,
     /// Whether some row has a twin.
     pub(super) has_twins: bool,
-    /// The slots of the stored rows that are currently orphans.
-    pub(super) orphans: HashSet<u32>,
+    /// The slots of the stored rows that are currently orphans, each with the input row that took its last match.
+    pub(super) orphans: HashMap<u32, u32>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]

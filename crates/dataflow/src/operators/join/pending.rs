@@ -113,6 +113,10 @@ pub(super) struct Emitted {
     pub(super) ops: Vec<u8>,
     pub(super) rows: Vec<u32>,
     pub(super) slots: Vec<u32>,
+    /// The input row that has caused each output row, unless that is always the one in `rows`.
+    pub(super) origins: Vec<u32>,
+    /// The input row that causes the rows that are pushed next.
+    pub(super) origin: u32,
     /// The number of rows already emitted.
     pub(super) sent: usize,
 }
@@ -127,12 +131,14 @@ impl Emitted {
         self.ops.push(if adds { RowOp::Insert } else { RowOp::Delete } as u8);
         self.rows.push(row);
         self.slots.push(slot);
+        self.origins.push(self.origin);
     }
 
     pub(super) fn clear(&mut self) {
         self.ops.clear();
         self.rows.clear();
         self.slots.clear();
+        self.origins.clear();
         self.sent = 0;
     }
 }

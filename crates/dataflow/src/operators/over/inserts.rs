@@ -24,6 +24,7 @@ use crate::operators::portion::{Portion, Room};
 use crate::operators::sorted::list::{Entry, List};
 use crate::operators::sorted::{EventTime, Input, Picked, ROWS, RowPlan, Sorted, keep, units_per_ms};
 use crate::operators::ttl::StateTtl;
+use crate::partial_keys::PartialKeys;
 
 /// How long a key is kept beyond its processing-time frame. Rows get their processing time upstream and may be delayed
 /// before they arrive.
@@ -568,6 +569,11 @@ impl Keyed for Ordered {
     fn waiting_rows(&mut self) -> Option<&mut dyn WaitingRows> {
         let only_stores = self.event_time.is_some() && self.time_key.is_none();
         only_stores.then_some(&mut self.sorted)
+    }
+
+    fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
+        // In event time, rows reach the totals with a watermark, for which nothing can be requested.
+        self.totals.as_mut().filter(|_| self.event_time.is_none())?.partial_keys()
     }
 
     fn use_entry_stores(&mut self, stores: &mut EntryStores) -> Result<()> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::{Int64Array, RecordBatch, RecordBatchOptions};
 use arrow::buffer::ScalarBuffer;
 use arrow_schema::SchemaRef;
-use hashbrown::HashSet;
+use hashbrown::{HashMap, HashSet};
 use weir_types::graph::Output;
 use weir_types::{Error, Result};
 
@@ -86,6 +86,7 @@ impl Emitted {
             let ops = &self.ops[some.clone()];
             let inserts = ops.iter().all(|&op| op == RowOp::Insert as u8);
             let ops = (!inserts).then(|| ScalarBuffer::from(ops.to_vec()));
+            out.set_origins(&|| first_rows_of_keys(sorted, input, rows));
             out.emit(Output::Main, Batch { rows: batch, ops })?;
         }
         self.sent = some.end;
@@ -97,6 +98,16 @@ impl Emitted {
         }
         Ok(())
     }
+}
+
+/// Returns, for each of `rows`, the first row of the input that has the same key hash.
+fn first_rows_of_keys(sorted: &Sorted, input: &Input, rows: &[u32]) -> Vec<u32> {
+    let first_rows: HashMap<u64, u32> = input.hashes.iter().copied().zip(0..input.rows as u32).rev().collect();
+    let hash = |&row: &u32| match row.checked_sub(FRESH) {
+        Some(row) => input.hashes[row as usize],
+        None => sorted.keys.hash(sorted.rows.owner(row)),
+    };
+    rows.iter().map(|row| first_rows.get(&hash(row)).copied().unwrap_or(0)).collect()
 }
 
 impl Rank {

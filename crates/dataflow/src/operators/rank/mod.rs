@@ -290,6 +290,11 @@ impl Keyed for Rank {
         &self.sorted.plan.keys
     }
 
+    fn reports_origins(&self) -> bool {
+        // Only these ranks emit the results of a batch in the order of each key's first row.
+        self.windows.is_none() && !self.emits_all
+    }
+
     fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
         if self.windows.is_none() && self.needed_places().is_some() { Some(self) } else { None }
     }

@@ -1,13 +1,14 @@
 //! Limits how often large keys are loaded. If rows alternate between more such keys than fit in memory, each row would
-//! load its key again. The stage therefore asks for large batches, and orders their rows by key if
-//! no result depends on their order. A large batch also combines the watermarks that would each load keys.
+//! load its key again. The stage therefore asks for large batches, and orders their rows by key. If a result
+//! depends on their order, the output is [held](super::held_output) and put back into that order. A large batch also combines the watermarks that would each load keys.
 
 use weir_state::key_hash::hash_keys;
 use weir_types::Result;
 
 use super::Spilling;
+use super::held_output::HeldOutput;
 use crate::element::Batch;
-use crate::operator::Timing;
+use crate::operator::{Collector, Progress, Timing};
 use crate::operators::portion::take_rows;
 use crate::runtime::exchange::BatchLimits;
 
@@ -18,41 +19,112 @@ const STATE_PARTS: u64 = 2;
 /// A batch exists twice while it is being ordered, and may use one part in this many of the TaskManager's memory.
 const BUDGET_PARTS: u64 = 16;
 const BATCH_BYTES_MAX: u64 = 256 << 20;
+/// The number of rows whose output is held at first, when nothing is known about its size.
+const WINDOW_ROWS_MIN: usize = 64;
+/// The factor by which that number can grow from one window to the next.
+const WINDOW_GROWTH: usize = 4;
+/// The number of times that the output of a window should fill its memory. A larger window loads each key less often.
+const WINDOW_FILLS: usize = 4;
+
+/// The state of processing rows key by key.
+#[derive(Default)]
+pub(super) struct Reordering {
+    /// For each input, whether the rows of different keys may change their order.
+    is_allowed: [bool; 2],
+    /// For each input, the number of rows whose output is held together.
+    window_rows: [usize; 2],
+    pub(super) window: Option<Window>,
+}
+
+/// Rows that are being processed key by key, although their output must keep its order.
+pub(super) struct Window {
+    input: usize,
+    pub(super) output: HeldOutput,
+    bytes_max: usize,
+    /// Whether the operator has more output for the rows that it has received.
+    has_more: bool,
+}
 
 impl Spilling {
     /// Sets, for each input, whether the rows of different keys may change their order.
     #[must_use]
-    pub(crate) fn with_reorderable_inputs(self, is_reorderable: [bool; 2]) -> Self {
-        Self { is_reorderable, ..self }
+    pub(crate) fn with_reorderable_inputs(self, is_allowed: [bool; 2]) -> Self {
+        Self { reordering: Reordering { is_allowed, ..Reordering::default() }, ..self }
     }
 
     /// Returns the size in bytes that batches should have, if the operator reloads large keys.
     pub(crate) fn reload_batch_bytes(&self) -> Option<usize> {
-        let has_large_keys = self.disk.summary.largest_key_bytes >= LARGE_KEY_BYTES
+        let loads_large_keys = self.disk.summary.largest_key_bytes >= LARGE_KEY_BYTES
             && self.loaded_key_bytes.iter().any(|bytes| *bytes >= LARGE_KEY_BYTES);
-        let has_benefit = self.is_reorderable.contains(&true) || self.operator.timing() == Timing::EventTime;
+        let has_large_keys = loads_large_keys || self.loads_eager_rows;
+        let has_benefit = self.reordering.is_allowed.contains(&true)
+            || self.operator.reports_origins()
+            || self.operator.timing() == Timing::EventTime;
         (has_large_keys && has_benefit && !self.disk.is_empty()).then(|| {
             let bytes = self.share.memory_per_spilled_operator() / STATE_PARTS;
             bytes.min(self.share.budget_limit() / BUDGET_PARTS).min(BATCH_BYTES_MAX) as usize
         })
     }
 
-    /// Makes the rows of each key adjacent, in their original order, if the operator reloads large keys.
+    /// Makes the rows of each key adjacent, in their original order, if the operator reloads large keys. May split off the
+    /// last rows of the batch, which the caller must deliver after the others.
     ///
     /// # Errors
     /// `INTERNAL` if the batch does not have the planned schema.
-    pub(crate) fn group_by_key(&mut self, input: usize, batch: Batch) -> Result<Batch> {
-        if self.reload_batch_bytes().is_none() || self.is_reorderable.get(input) != Some(&true) {
-            return Ok(batch);
-        }
+    pub fn group_by_key(&mut self, input: usize, mut batch: Batch) -> Result<(Batch, Option<Batch>)> {
+        let must_keep_order = self.reordering.is_allowed.get(input) != Some(&true);
+        let is_possible = self.reordering.window.is_none() && (!must_keep_order || self.operator.reports_origins());
+        let Some(batch_bytes) = self.reload_batch_bytes().filter(|_| is_possible) else { return Ok((batch, None)) };
         self.hash_rows(input, &batch, BatchLimits::default().rows)?;
         if self.hashes.is_sorted() {
-            return Ok(batch);
+            return Ok((batch, None));
+        }
+        let mut rest = None;
+        if must_keep_order {
+            let rows = batch.cut_within(self.reordering.window_rows[input].max(WINDOW_ROWS_MIN));
+            rest = (rows < batch.len()).then(|| batch.slice(rows, batch.len() - rows));
+            batch = batch.slice(0, rows);
         }
         self.hash_rows(input, &batch, batch.len())?;
         let mut rows: Vec<u32> = (0..batch.len() as u32).collect();
         rows.sort_by_key(|&row| self.hashes[row as usize]);
-        take_rows(&batch, rows)
+        if must_keep_order {
+            let bytes_max = batch_bytes / 2;
+            let output = HeldOutput::new(rows.clone(), bytes_max);
+            self.reordering.window = Some(Window { input, output, bytes_max, has_more: false });
+        }
+        Ok((take_rows(&batch, rows)?, rest))
+    }
+
+    /// Passes rows to the operator, and holds their output if they belong to a window.
+    pub(super) fn process_rows(&mut self, input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
+        let Some(window) = &mut self.reordering.window else { return self.operator.process_input(input, batch, out) };
+        window.output.start_rows(batch.len());
+        window.has_more = self.operator.process_input(input, batch, &mut window.output.holder(out))? == Progress::More;
+        self.resume_rows(out)
+    }
+
+    /// Continues with the output of the rows that the operator has received.
+    pub(super) fn resume_rows(&mut self, out: &mut dyn Collector) -> Result<Progress> {
+        let Some(window) = &mut self.reordering.window else { return self.operator.resume(out) };
+        if window.has_more || !window.output.has_all_input() {
+            if !window.output.make_room(&self.share.space)? {
+                return Ok(Progress::More);
+            }
+            if !window.has_more {
+                return Ok(Progress::Done);
+            }
+            window.has_more = self.operator.resume(&mut window.output.holder(out))? == Progress::More;
+            return Ok(Progress::More);
+        }
+        if window.output.emit_next(&self.share.space, out)? == Progress::More {
+            return Ok(Progress::More);
+        }
+        let rows = &mut self.reordering.window_rows[window.input];
+        let grown = (*rows).max(WINDOW_ROWS_MIN).min(window.output.input_rows()) * WINDOW_GROWTH;
+        *rows = window.output.rows_for(window.bytes_max * WINDOW_FILLS).min(grown.max(*rows));
+        self.reordering.window = None;
+        Ok(Progress::Done)
     }
 
     /// Computes the key hashes of up to `rows_max` leading rows.

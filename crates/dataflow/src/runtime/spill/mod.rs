@@ -14,6 +14,7 @@
 //! - The compute thread never blocks on disk I/O.
 
 mod disk;
+mod held_output;
 mod large_keys;
 mod partial;
 mod phases;
@@ -40,6 +41,7 @@ use crate::operators::portion::Portion;
 use crate::runtime::exchange::BatchLimits;
 use crate::runtime::memory::MemoryBudget;
 use disk::Disk;
+use large_keys::Reordering;
 use phases::{ChangeTracker, Eviction, Fetched, LargeKeyTracker};
 use restore::IncompleteKeys;
 pub use restoring::StoredState;
@@ -88,8 +90,9 @@ pub struct Spilling {
     hashes: Vec<u64>,
     /// For each group of spilled tables, the greatest mean size on disk of the keys in recent loads.
     loaded_key_bytes: [u64; 2],
-    /// For each input, whether the rows of different keys may change their order.
-    is_reorderable: [bool; 2],
+    /// Whether the operator has needed the eager rows of partial keys, which cost as much to load as a large key.
+    loads_eager_rows: bool,
+    reordering: Reordering,
     /// Present if the operator's state has a TTL.
     waiting_keys: Option<WaitingKeys>,
     late_rows: u64,
@@ -129,7 +132,8 @@ impl Spilling {
             looked_ms: 0,
             hashes: Vec::new(),
             loaded_key_bytes: [0; 2],
-            is_reorderable: [false; 2],
+            loads_eager_rows: false,
+            reordering: Reordering::default(),
             late_rows: 0,
             progress: SpillProgress::default(),
         }
@@ -383,6 +387,9 @@ impl Operator for Spilling {
         ready!(self.operator.poll_ready(cx));
         ready!(self.disk.poll_ready(cx));
         ready!(self.turn.poll_ready(cx));
+        if let Some(window) = &mut self.reordering.window {
+            ready!(window.output.poll_ready(cx));
+        }
         self.restoring.as_mut().map_or(Poll::Ready(()), |restoring| restoring.poll_ready(cx))
     }
 
@@ -403,13 +410,13 @@ impl Operator for Spilling {
         self.is_used = true;
         self.fetched = Fetched::Nothing;
         self.progress.lookups += if self.disk.is_empty() { 0 } else { batch.len() as u64 };
-        let progress = self.operator.process_input(input, batch, out);
+        let progress = self.process_rows(input, batch, out);
         self.count();
         progress
     }
 
     fn resume(&mut self, out: &mut dyn Collector) -> Result<Progress> {
-        self.operator.resume(out)
+        self.resume_rows(out)
     }
 
     fn advance(&mut self, watermark: Watermark, out: &mut dyn Collector) -> Result<Progress> {
@@ -461,7 +468,8 @@ impl Operator for Spilling {
     }
 
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
-        if self.disk.is_lent() || self.incomplete.is_some() || (self.is_used && !self.disk.is_empty()) {
+        let is_working = self.disk.is_lent() || self.incomplete.is_some() || self.reordering.window.is_some();
+        if is_working || (self.is_used && !self.disk.is_empty()) {
             return Err(Error::internal("a barrier arrived while state was being spilled or reloaded"));
         }
         self.fetched = Fetched::Nothing;
@@ -475,7 +483,11 @@ impl Operator for Spilling {
     }
 
     fn state_bytes(&self) -> u64 {
-        self.operator.state_bytes() + self.eviction.bytes() + self.disk.resident_bytes() + self.disk.summary.index_bytes
+        let held = self.reordering.window.as_ref().map_or(0, |window| window.output.memory());
+        held + self.operator.state_bytes()
+            + self.eviction.bytes()
+            + self.disk.resident_bytes()
+            + self.disk.summary.index_bytes
     }
 
     fn late_rows(&self) -> u64 {

@@ -2,6 +2,7 @@
 //!
 //! Items are loaded first, because the operator needs the eager rows of a key to decide whether it must have the others.
 
+use weir_state::spill::Item;
 use weir_types::Result;
 
 use super::Spilling;
@@ -22,6 +23,7 @@ impl Spilling {
         let with_items = first_row(&items, batch).unwrap_or(batch.len());
         if with_items == 0 || (!items.is_empty() && self.fetched < Fetched::ItemsOfRows) {
             self.fetched = self.fetched.max(Fetched::ItemsOfRows);
+            self.loads_eager_rows |= items.iter().any(|request| request.wanted == Item::EAGER);
             items.sort_by_key(|request| request.row);
             self.disk.fetch_items(&self.share, &items);
             return Ok(0);

@@ -87,7 +87,8 @@ impl MiniBatcher {
         let has_ttl = graph.options.state_ttl_ms(head.uid.as_deref().unwrap_or_default()).is_some();
         let mut fixed_rows = None;
         let wait = match graph.options.mini_batching() {
-            _ if head.spec.uses_clock() => return None,
+            // A frame needs its key for every row. Its rows already have their processing time.
+            _ if head.spec.uses_clock() && !matches!(head.spec, OperatorSpec::Over(_)) => return None,
             MiniBatching::Automatic | MiniBatching::Disabled if !is_aligned => return None,
             _ if !merges_updates(graph, head) => Wait::Never,
             MiniBatching::Disabled => Wait::Never,

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use weir_types::graph::{AggregateFunction, AggregateSpec, JobGraph, Operator, OperatorSpec, OverMode};
+use weir_types::graph::{AggregateFunction, AggregateSpec, JobGraph, Operator, OperatorSpec, OverMode, RowChanges};
 use weir_types::key_range::KeyRange;
 
 /// Returns, for each input of the subtask with `range`, whether reordering its keys leaves all results unchanged.
@@ -21,11 +21,17 @@ pub(super) fn reorderable_inputs(graph: &JobGraph, operator: &Operator, range: K
     })
 }
 
-/// Returns whether an operator's output for different keys has the order of its input.
+/// Returns whether an operator's output for different keys has the order of its input. An `OVER` with a bounded
+/// frame emits the results of a batch key by key. With updating input, it still emits a row that moves to another key in
+/// order if its batch has no other rows.
 fn follows_input_order(spec: &OperatorSpec) -> bool {
     match spec {
         OperatorSpec::GroupAggregate(_) | OperatorSpec::WindowAggregate(_) => false,
-        OperatorSpec::Over(over) => over.mode != OverMode::EventTime,
+        OperatorSpec::Over(over) => match &over.mode {
+            OverMode::EventTime => false,
+            OverMode::ProcessingTime => over.frame.is_cumulative(),
+            OverMode::Updates { input, .. } => *input != RowChanges::Inserts,
+        },
         OperatorSpec::Pattern(pattern) => pattern.time.is_none(),
         OperatorSpec::Rank(rank) => rank.window_end.is_none(),
         _ => true,
