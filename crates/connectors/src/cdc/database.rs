@@ -173,6 +173,11 @@ pub(crate) trait Snapshot: Send + Sync {
         Vec::new()
     }
 
+    /// Returns an error once the view must be given up, because it has kept another client waiting for a lock.
+    async fn await_lock_conflict(&self) -> Error {
+        std::future::pending().await
+    }
+
     /// Returns the number of chunks that can be read at the same time.
     fn connections(&self) -> usize;
 

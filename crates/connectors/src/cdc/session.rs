@@ -141,6 +141,15 @@ async fn read<D: Database>(feeds: &[Arc<Feed>], members: usize) -> Result<()> {
     }
 }
 
+fn is_copied_in_background(feed: &Feed) -> bool {
+    feed.needs.role == CopyRole::Background && !feed.is_bounded()
+}
+
+/// Returns whether a table's copy can start at any position of the log, while the other tables follow the log.
+fn is_copied_independently(feed: &Feed) -> bool {
+    is_copied_in_background(feed) && feed.log_point().is_none()
+}
+
 async fn in_time<T>(request: impl Future<Output = Result<T>>) -> Result<T> {
     timeout(RESPONSE_TIMEOUT, request).await.map_err(|_| Error::unavailable("the database does not respond"))?
 }
@@ -255,17 +264,30 @@ impl<D: Database> Session<'_, D> {
             // The snapshot reflects all earlier changes, whether they are logged or not.
             self.check_definition(table, &[]).await.map_err(blame)?;
         }
-        let is_background = feed.needs.role == CopyRole::Background && !feed.is_bounded();
-        let is_independent = is_background && feed.log_point().is_none();
+        let is_independent = is_copied_independently(feed);
         // A snapshot can wait for other transactions.
         let snapshot = self.database.snapshot(table);
         let snapshot = if is_independent { self.beside_others(table, snapshot).await } else { snapshot.await };
+        let Some(held) = snapshot.as_ref().ok().filter(|_| !feed.is_bounded()).map(Arc::clone) else {
+            return self.copy_snapshot(table, snapshot).await;
+        };
+        // The session's other queries can queue behind a statement that waits for the snapshot. The server cannot detect
+        // that deadlock.
+        tokio::select! {
+            result = self.copy_snapshot(table, snapshot) => result,
+            error = held.await_lock_conflict() => Err(error),
+        }
+    }
+
+    async fn copy_snapshot(&self, table: usize, snapshot: Result<Arc<dyn Snapshot>>) -> Result<()> {
+        let feed = &self.feeds[table];
+        let blame = |error| self.blame(table, error);
         // The error of a snapshot that lacks a column would fail the job.
         in_time(planned_types::check(&feed.spec)).await.map_err(blame)?;
         let snapshot = snapshot.map_err(blame)?;
         snapshot.unlogged_changes().into_iter().try_for_each(|change| feed.report(change)).map_err(blame)?;
         feed.set_rows_to_copy(snapshot.estimated_rows());
-        let log = if feed.is_bounded() || is_independent {
+        let log = if feed.is_bounded() || is_copied_independently(feed) {
             snapshot.position()
         } else {
             self.advance_to(table, snapshot.position()).await?
@@ -274,7 +296,7 @@ impl<D: Database> Session<'_, D> {
         if position.copy == CopyProgress::NotStarted {
             position.schema = snapshot.schema();
         }
-        if !is_background {
+        if !is_copied_in_background(feed) {
             return self.copy_rows(feed, snapshot, position).await.map_err(blame);
         }
         position.scope.is_detached = true;

@@ -5,6 +5,7 @@
 //! once all connections have imported it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use async_trait::async_trait;
@@ -36,6 +37,13 @@ const PARAMETERS: [(&str, &str); 4] = [
     // One connection can queue behind DDL that waits for another. The server cannot detect that deadlock.
     ("lock_timeout", "10s"),
 ];
+
+/// The interval at which a snapshot checks whether a statement waits for its locks.
+const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The number of consecutive checks after which it gives way. All other users of the table queue behind that statement.
+const LOCK_CHECKS_MAX: u32 = 3;
+const IS_BLOCKING: &str = "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND locktype = 'relation' \
+    AND pg_backend_pid() = ANY (pg_blocking_pids(pid)))";
 
 pub(super) struct TableSnapshot {
     scan: Arc<TableScan>,
@@ -109,6 +117,21 @@ impl TableSnapshot {
 impl Snapshot for TableSnapshot {
     fn position(&self) -> LogPosition {
         self.position.clone()
+    }
+
+    async fn await_lock_conflict(&self) -> Error {
+        let mut checks = 0;
+        while checks < LOCK_CHECKS_MAX {
+            tokio::time::sleep(LOCK_CHECK_INTERVAL).await;
+            match self.splitter.lock().await.query_row(IS_BLOCKING).await {
+                Ok(row) => checks = if row == ["t"] { checks + 1 } else { 0 },
+                Err(error) if error.code == Code::PermissionDenied => return std::future::pending().await,
+                Err(error) => return error,
+            }
+        }
+        let table = &self.scan.spec.table;
+        Error::unavailable(format!("the copy of table {table} was interrupted for a statement that waits for its lock"))
+            .with_hint("The copy resumes at the last checkpointed key when that statement has finished.")
     }
 
     fn connections(&self) -> usize {

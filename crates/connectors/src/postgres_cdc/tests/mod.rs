@@ -69,6 +69,19 @@ async fn an_interrupted_snapshot_resumes_with_collated_keys_without_a_key_and_ac
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_gives_way_to_a_statement_that_waits_for_its_lock() {
+    let Some(server) = DatabaseServer::start(Product::Postgres) else { return };
+    create(&server, "t");
+    server.sql("INSERT INTO t SELECT n, 'b' FROM generate_series(2, 3000) n");
+    let mut capture = Capture::submit(&server, "t", COLUMNS, &[]).await.unwrap();
+    capture.read_until(|capture| !capture.changes.is_empty()).await.unwrap();
+    // Nothing reads the source meanwhile, so the copy cannot finish.
+    server.sql("SET lock_timeout = '60s'; ALTER TABLE t ADD unused int; UPDATE t SET v = 'c' WHERE id % 1000 = 1");
+    capture.catch_up().await.unwrap();
+    capture.assert_equals("SELECT id, v FROM t");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_commit_that_is_logged_but_not_visible_is_read_once() {
     let options = Options { settings: &["synchronous_standby_names=absent", "synchronous_commit=local"], tls: false };
     let Some(server) = DatabaseServer::start_with(Product::Postgres, options) else { return };
