@@ -129,6 +129,18 @@ fn queries_over_large_spilled_keys_have_the_same_results_as_in_memory() {
 }
 
 #[test]
+fn a_single_subtask_keeps_the_order_of_changes_for_an_upsert_materializer() {
+    // The aggregate makes the input updating, and emits its groups in the order of their first rows.
+    let script = format!(
+        "{LARGE_KEYS} CREATE TABLE found (id BIGINT, n BIGINT, has_note BOOLEAN, PRIMARY KEY (id) NOT ENFORCED) WITH ('connector' = 'print');
+         INSERT INTO found SELECT MOD(e.n, 20), e.n, CONCAT(p.note, e.note) <> ''
+         FROM (SELECT n, MIN(k) AS k, MIN(note) AS note FROM numbers WHERE n > 5400 GROUP BY n) e
+         JOIN (SELECT n, REPEAT(note, 30) AS note FROM numbers WHERE n <= 50) p ON e.k = p.n;"
+    );
+    assert_last_rows_win(&script);
+}
+
+#[test]
 fn a_single_subtask_keeps_the_order_of_rows_for_a_sink_with_a_primary_key() {
     // The checkpoint ensures that the join has the 50 wide rows before any row that matches them.
     let script = format!(
@@ -136,8 +148,12 @@ fn a_single_subtask_keeps_the_order_of_rows_for_a_sink_with_a_primary_key() {
          INSERT INTO found SELECT MOD(e.n, 20), e.n, CONCAT(p.note, e.note) <> ''
          FROM (SELECT * FROM numbers WHERE n > 5400) e JOIN (SELECT n, REPEAT(note, 30) AS note FROM numbers WHERE n <= 50) p ON e.k = p.n;"
     );
+    assert_last_rows_win(&script);
+}
+
+fn assert_last_rows_win(script: &str) {
     let leg = Leg::to_the_end(1).with_checkpoints(&[1000]).with_memory(LARGE_KEYS_MEMORY);
-    let output = run(&script, &[leg]).expect("no failure");
+    let output = run(script, &[leg]).expect("no failure");
     let rows = output.table("found").expect("a table").upserted(&["id"]).expect("upserts");
     let mut rows = texts(&rows).expect("strings");
     let mut expected: Vec<String> = (5981..=6000).map(|n| format!("{}|{n}|true|", n % 20)).collect();

@@ -29,8 +29,8 @@ const WINDOW_FILLS: usize = 4;
 /// The state of processing rows key by key.
 #[derive(Default)]
 pub(super) struct Reordering {
-    /// For each input, whether the rows of different keys may change their order.
-    is_allowed: [bool; 2],
+    /// Whether the rows of different keys may change their order.
+    is_allowed: bool,
     /// For each input, the number of rows whose output is held together.
     window_rows: [usize; 2],
     pub(super) window: Option<Window>,
@@ -46,9 +46,9 @@ pub(super) struct Window {
 }
 
 impl Spilling {
-    /// Sets, for each input, whether the rows of different keys may change their order.
+    /// Sets whether the rows of different keys may change their order.
     #[must_use]
-    pub(crate) fn with_reorderable_inputs(self, is_allowed: [bool; 2]) -> Self {
+    pub(crate) fn with_reordering(self, is_allowed: bool) -> Self {
         Self { reordering: Reordering { is_allowed, ..Reordering::default() }, ..self }
     }
 
@@ -57,7 +57,7 @@ impl Spilling {
         let loads_large_keys = self.disk.summary.largest_key_bytes >= LARGE_KEY_BYTES
             && self.loaded_key_bytes.iter().any(|bytes| *bytes >= LARGE_KEY_BYTES);
         let has_large_keys = loads_large_keys || self.loads_eager_rows;
-        let has_benefit = self.reordering.is_allowed.contains(&true)
+        let has_benefit = self.reordering.is_allowed
             || self.operator.reports_origins()
             || self.operator.timing() == Timing::EventTime;
         (has_large_keys && has_benefit && !self.disk.is_empty()).then(|| {
@@ -72,7 +72,7 @@ impl Spilling {
     /// # Errors
     /// `INTERNAL` if the batch does not have the planned schema.
     pub fn group_by_key(&mut self, input: usize, mut batch: Batch) -> Result<(Batch, Option<Batch>)> {
-        let must_keep_order = self.reordering.is_allowed.get(input) != Some(&true);
+        let must_keep_order = !self.reordering.is_allowed;
         let is_possible = self.reordering.window.is_none() && (!must_keep_order || self.operator.reports_origins());
         let Some(batch_bytes) = self.reload_batch_bytes().filter(|_| is_possible) else { return Ok((batch, None)) };
         self.hash_rows(input, &batch, BatchLimits::default().rows)?;

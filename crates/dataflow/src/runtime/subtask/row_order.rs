@@ -8,17 +8,9 @@ use std::collections::BTreeSet;
 use weir_types::graph::{AggregateFunction, AggregateSpec, JobGraph, Operator, OperatorSpec, OverMode, RowChanges};
 use weir_types::key_range::KeyRange;
 
-/// Returns, for each input of the subtask with `range`, whether reordering its keys leaves all results unchanged.
-pub(super) fn reorderable_inputs(graph: &JobGraph, operator: &Operator, range: KeyRange) -> [bool; 2] {
-    if range != KeyRange::FULL || !follows_input_order(&operator.spec) {
-        return [true; 2];
-    }
-    let changelogs = graph.changelog_of_each();
-    [0, 1].map(|input| {
-        let mut edges = graph.inputs(operator.id).filter(|edge| edge.input == input);
-        let is_updating = edges.all(|edge| changelogs.get(&edge.from).is_some_and(|changes| !changes.is_inserts()));
-        !is_order_observed(graph, operator, is_updating)
-    })
+/// Returns whether reordering the keys of the subtask with `range` leaves all results unchanged.
+pub(super) fn is_reorderable(graph: &JobGraph, operator: &Operator, range: KeyRange) -> bool {
+    range != KeyRange::FULL || !follows_input_order(&operator.spec) || !is_order_observed(graph, operator)
 }
 
 /// Returns whether an operator's output for different keys has the order of its input. An `OVER` with a bounded
@@ -38,9 +30,9 @@ fn follows_input_order(spec: &OperatorSpec) -> bool {
     }
 }
 
-/// Returns whether a result downstream of `operator` may depend on the order of its rows. `is_updating` tells whether
-/// the reordered input retracts the rows that it replaces.
-fn is_order_observed(graph: &JobGraph, operator: &Operator, is_updating: bool) -> bool {
+/// Returns whether a result downstream of `operator` may depend on the order of its rows. An upsert materializer
+/// does too, because it shows the newest of several rows with the same primary key.
+fn is_order_observed(graph: &JobGraph, operator: &Operator) -> bool {
     let mut visited = BTreeSet::new();
     let mut pending = vec![operator.id];
     while let Some(id) = pending.pop() {
@@ -48,8 +40,6 @@ fn is_order_observed(graph: &JobGraph, operator: &Operator, is_updating: bool) -
         for consumer in consumers.filter_map(|edge| graph.operator(edge.to)) {
             match &consumer.spec {
                 OperatorSpec::Sink(sink) if sink.primary_key.is_empty() => {}
-                // An upsert materializer exists to repair the order of retractions and their replacements.
-                OperatorSpec::Rank(rank) if rank.is_newest() && is_updating => {}
                 OperatorSpec::GroupAggregate(group) if are_commutative(&group.aggregates) => {}
                 OperatorSpec::WindowAggregate(window) if are_commutative(&window.aggregates) => {}
                 OperatorSpec::Calc(_)
