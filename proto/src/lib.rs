@@ -32,7 +32,6 @@ pub mod pb {
     package!(control, "weir.control.v1");
     package!(client, "weir.client.v1");
     package!(members, "weir.members.v1");
-    package!(metadata, "weir.metadata.v1");
     package!(store, "weir.store.v1");
     package!(data, "weir.data.v1");
     package!(diagnostics, "weir.diagnostics.v1");
@@ -41,6 +40,3 @@ pub mod pb {
 }
 
 pub use convert::error::{from_status, to_status};
-
-#[cfg(test)]
-mod protocol_number;

@@ -4,8 +4,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use weir_coordination::metadata::{self, Reply, State};
-use weir_proto::convert::metadata::{decode_command, decode_reply, encode_command, encode_reply};
-use weir_proto::convert::metadata_state::{decode_state, encode_state};
+use weir_metadata_proto::commands::{decode_command, decode_reply, encode_command, encode_reply};
+use weir_metadata_proto::state::{decode_state, encode_state};
 use weir_replication::{Command, Node, StateMachine};
 use weir_types::Result;
 use weir_types::time::Millis;

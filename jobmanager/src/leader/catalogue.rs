@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use chrono::{DateTime, SecondsFormat, Utc};
 use weir_coordination::leader::Event as CoreEvent;
 use weir_coordination::metadata::{Command, Deleter, Deletion, Reply, SnapshotEntry, State};
+use weir_metadata_proto::client as to_client;
 use weir_proto::pb::client::v1 as pb;
 use weir_service::failpoint;
 use weir_types::access::Rights;
@@ -68,7 +69,7 @@ impl Deletions {
         }
         failpoint::reach("delete.mark");
         tracing::info!(%snapshot, by = ?entry.deletion.as_ref().map(|deletion| &deletion.by), "marked for deletion");
-        let view = pb::Snapshot::from(&entry);
+        let view = to_client::snapshot(&entry);
         let reply = pb::DeleteSnapshotReply { bytes_freed: view.exclusive_bytes, snapshot: Some(view) };
         self.replies.entry(snapshot.clone()).or_insert(reply);
         self.clients.add(snapshot.clone(), to);
@@ -143,7 +144,7 @@ pub(super) fn deleted_view(cx: &Context, request: &pb::ListDeletedRequest) -> Re
     let snapshots = cx.state(|state| {
         let records = state.deleted_of(request.job.as_deref()).into_iter();
         let records = records.filter(|record| namespace.is_none_or(|namespace| record.namespace == namespace));
-        records.map(Into::into).collect()
+        records.map(to_client::deleted_snapshot).collect()
     });
     Ok(pb::ListDeletedReply { snapshots })
 }
@@ -237,7 +238,7 @@ fn deleted_before(cx: &Context, snapshot: &SnapshotId) -> Result<pb::DeleteSnaps
             directory: record.directory.clone(),
             bytes: record.bytes,
             name: record.name.clone().unwrap_or_default(),
-            deletion: Some((&record.deletion).into()),
+            deletion: Some(to_client::deletion(&record.deletion)),
             ..pb::Snapshot::default()
         };
         Ok(pb::DeleteSnapshotReply { bytes_freed: record.bytes, snapshot: Some(view) })
@@ -246,8 +247,13 @@ fn deleted_before(cx: &Context, snapshot: &SnapshotId) -> Result<pb::DeleteSnaps
 
 /// Returns the snapshots that were evicted for `savepoint`, both deleted and still being deleted.
 pub(super) fn evicted_for(state: &State, savepoint: &SnapshotId) -> Vec<pb::DeletedSnapshot> {
-    let gone = state.retention.deleted.iter().filter(|record| record.deletion.is_for(savepoint)).map(Into::into);
-    gone.chain(state.evicted_for(savepoint).map(Into::into)).collect()
+    let gone = state
+        .retention
+        .deleted
+        .iter()
+        .filter(|record| record.deletion.is_for(savepoint))
+        .map(to_client::deleted_snapshot);
+    gone.chain(state.evicted_for(savepoint).map(to_client::deleting_snapshot)).collect()
 }
 
 /// Rejects the deletion of a snapshot whose directory is a symbolic link.

@@ -11,7 +11,7 @@ use std::pin::Pin;
 use bytes::Bytes;
 use weir_coordination::leader;
 use weir_coordination::metadata::{Command, Reply};
-use weir_proto::convert::metadata::{decode_reply, encode_command};
+use weir_metadata_proto::commands::{decode_reply, encode_command};
 use weir_replication::{Node, Result as LogResult};
 use weir_types::{Error, Result};
 

@@ -8,6 +8,7 @@ use weir_coordination::diagnosis::{
 };
 use weir_coordination::leader::JobCounters;
 use weir_coordination::metadata::{CheckpointProblem, JobRecord, State};
+use weir_metadata_proto::client as to_client;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::ids::JobId;
 use weir_types::job::JobState;
@@ -64,9 +65,9 @@ impl Samples {
     /// Returns the latest sample of a job. An ended job has one only if it has had late or bad rows.
     pub(super) fn activity_view(&self, cx: &Context, state: &State, job: &JobRecord) -> Option<pb::JobActivity> {
         if job.state.is_terminal() {
-            return cx.core().has_row_counts(job).then(|| pb::JobActivity::from(&diagnose_job(cx, state, job)));
+            return cx.core().has_row_counts(job).then(|| to_client::activity(&diagnose_job(cx, state, job)));
         }
-        self.samples.get(&job.id).map(|samples| pb::JobActivity::from(&*samples.latest))
+        self.samples.get(&job.id).map(|samples| to_client::activity(&samples.latest))
     }
 
     /// Returns a diagnosis for clients, with the samples that are newer than `history_since_ms` if that is set.
@@ -88,17 +89,17 @@ impl Samples {
             kind: node.kind.as_str().to_owned(),
             uid: job.graph.operator(node.id).and_then(|operator| operator.uid.clone()),
             parallelism: node.parallelism,
-            measurements: Some(measurements.into()),
-            totals: Some(totals.into()),
-            history: history.of_operator(index, since).map(Into::into).collect(),
+            measurements: Some(to_client::measurements(measurements)),
+            totals: Some(to_client::row_totals(totals)),
+            history: history.of_operator(index, since).map(to_client::history_sample).collect(),
         };
         pb::JobDiagnosis {
-            measurements: Some(diagnosis.measurements.into()),
-            totals: Some(diagnosis.totals.into()),
-            findings: diagnosis.findings.iter().map(Into::into).collect(),
+            measurements: Some(to_client::measurements(diagnosis.measurements)),
+            totals: Some(to_client::row_totals(diagnosis.totals)),
+            findings: diagnosis.findings.iter().map(to_client::finding).collect(),
             operators: diagnosis.operators.into_iter().enumerate().map(operator).collect(),
             edges: job.graph.edges.iter().map(Into::into).collect(),
-            history: history.of_job(since).map(Into::into).collect(),
+            history: history.of_job(since).map(to_client::history_sample).collect(),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use weir_coordination::leader::Event as CoreEvent;
 use weir_coordination::metadata::{Command, PolicyRecord, Reply};
-use weir_proto::convert::catalogue::policy_to_client;
+use weir_metadata_proto::client as to_client;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::ids::{NAME_BYTES_MAX, RequestId, check_length};
 use weir_types::quota::QuotaLevel;
@@ -51,7 +51,7 @@ fn try_policy(cx: &Context, request: pb::SetPolicyRequest) -> Result<pb::Policy>
     Ok(cx.state(|state| {
         let would_delete = state.would_delete(now(), &level, policy.clone());
         let would_delete = would_delete.into_iter().map(|entry| views::view(cx, state, entry)).collect();
-        let view = policy_to_client(&level, &PolicyRecord { policy, set_at: now(), set_by });
+        let view = to_client::policy(&level, &PolicyRecord { policy, set_at: now(), set_by });
         pb::Policy { would_delete, ..view }
     }))
 }
@@ -117,7 +117,7 @@ fn policy_view(cx: &Context, level: &QuotaLevel) -> Result<pb::Policy> {
             Error::not_found(format!("there is no policy for {level}"))
                 .with_hint("`weir policy list` shows all policies.")
         })?;
-        let mut view = policy_to_client(level, record);
+        let mut view = to_client::policy(level, record);
         for job in state.jobs.values().filter(|job| !job.state.is_terminal()) {
             let governs = state.policy_of(&job.namespace, &job.name).is_some_and(|(found, _)| found == level);
             if let Some((record, since)) = state.scheduled_since(job, now()).filter(|_| governs)

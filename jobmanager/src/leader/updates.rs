@@ -3,6 +3,7 @@
 use weir_coordination::leader::Event as CoreEvent;
 use weir_coordination::metadata::{Command, Deleter, JobRecord, Reply, State, UpdateChange, UpdateState};
 use weir_coordination::update::{output_history, progress};
+use weir_metadata_proto::client as to_client;
 use weir_proto::pb::client::v1 as pb;
 use weir_service::failpoint;
 use weir_types::ids::JobId;
@@ -39,7 +40,7 @@ pub(super) fn update(cx: &mut Context, request: pb::UpdateJobRequest, caller: Up
                 job_id: update.job.to_string(),
                 number: update.number,
                 state: "PLANNED".to_owned(),
-                steps: update.steps.iter().map(Into::into).collect(),
+                steps: update.steps.iter().map(to_client::update_step).collect(),
                 warnings,
                 ..pb::JobUpdate::default()
             }),
@@ -145,7 +146,7 @@ pub(super) fn update_view(cx: &Context, job: &JobId) -> Result<pb::JobUpdate> {
             state: update.state.as_str().to_owned(),
             savepoint: savepoint.map(|entry| entry.id.to_string()),
             savepoint_expires_at_ms: savepoint.and_then(|entry| state.savepoint_expiry(now(), entry)).map(|at| at.0),
-            steps: update.steps.iter().map(Into::into).collect(),
+            steps: update.steps.iter().map(to_client::update_step).collect(),
             records_read,
             records_total,
             failure: update.failure.as_ref().map(Into::into),

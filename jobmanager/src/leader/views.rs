@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use weir_coordination::checkpoint::Coordinator;
 use weir_coordination::diagnosis::{Diagnosis, FindingKind};
 use weir_coordination::metadata::{JobRecord, SnapshotEntry, State};
+use weir_metadata_proto::client as to_client;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::graph::OperatorSpec;
 use weir_types::ids::{JobId, Parallelism, SnapshotId, SubtaskId, SubtaskIndex};
@@ -170,7 +171,7 @@ pub(super) fn job_view(
             recent_snapshots: recent.iter().rev().take(RECENT_SNAPSHOTS).map(|entry| view(cx, state, entry)).collect(),
             plan: weir_sql::with_current_parallelism(&record.plan, &record.graph),
             waiting_for: waiting_for(cx, record),
-            fallback: record.fallback.as_ref().map(Into::into),
+            fallback: record.fallback.as_ref().map(to_client::fallback),
             failures: failures_view(record, &chains),
             output_error: cx.core().output_error(&record.id).map(Into::into),
             remedy: super::suspension::remedy_view(state, record),
@@ -215,7 +216,7 @@ fn chains_view(cx: &Context, record: &JobRecord, diagnosis: &Diagnosis) -> Vec<p
                 state_bytes: progress.map_or(0, |progress| progress.state_bytes),
                 spill: progress.map(|progress| progress.spill.into()),
                 lag: progress.and_then(|progress| progress.lag),
-                measurements: diagnosis.subtasks.get(&(chain.id, index)).copied().map(Into::into),
+                measurements: diagnosis.subtasks.get(&(chain.id, index)).copied().map(to_client::measurements),
                 busy_us: load.map_or(0, |load| load.busy_us),
                 backpressured_us: load.map_or(0, SubtaskLoad::backpressured_us),
                 splits: progress.iter().flat_map(|progress| &progress.splits).map(Into::into).collect(),
@@ -239,7 +240,7 @@ fn chains_view(cx: &Context, record: &JobRecord, diagnosis: &Diagnosis) -> Vec<p
 }
 
 pub(super) fn view(cx: &Context, state: &State, entry: &SnapshotEntry) -> pb::Snapshot {
-    let mut view = pb::Snapshot::from(entry);
+    let mut view = to_client::snapshot(entry);
     cx.services().inputs.snapshot_status(state, entry).clone_into(&mut view.state);
     view.inputs = super::input_views::snapshot_inputs(&cx.services().inputs, entry);
     view.exclusive_bytes = view.exclusive_bytes.saturating_add(state.shared.exclusive_bytes(&entry.job, &entry.id));

@@ -5,8 +5,8 @@ use weir_types::Result;
 use weir_types::time::Millis;
 
 use super::required;
-use crate::pb::metadata::v1 as pb;
-use crate::pb::metadata::v1::artifact_change::{Change, Remove, Upload};
+use crate::pb;
+use crate::pb::artifact_change::{Change, Remove, Upload};
 
 pub(super) fn record_to_pb((key, record): (&ArtifactKey, &ArtifactRecord)) -> pb::Artifact {
     let ArtifactKey { namespace, hash } = key.clone();

@@ -1,4 +1,4 @@
-//! Converts the claims and origins of snapshots to and from their persisted and client forms.
+//! Converts the claims and origins of snapshots to and from their replicated forms.
 
 use weir_coordination::checkpoint::Trigger;
 use weir_coordination::metadata::{Claim, Evict, Import, Origin, Reserve, RestoreRecord, Taken};
@@ -8,10 +8,9 @@ use weir_types::snapshot::SnapshotKind;
 use weir_types::time::Millis;
 use weir_types::{Error, Result};
 
-use super::metadata::{nonempty, optional};
+use super::commands::{nonempty, optional};
 use super::required;
-use crate::pb::client::v1 as client;
-use crate::pb::metadata::v1 as pb;
+use crate::pb;
 
 impl From<&Claim> for pb::Claim {
     fn from(claim: &Claim) -> Self {
@@ -26,13 +25,6 @@ impl TryFrom<pb::Claim> for Claim {
     fn try_from(claim: pb::Claim) -> Result<Self> {
         let pb::Claim { job, job_name, at_ms } = claim;
         Ok(Self { job: JobId::new(job)?, job_name, at: Millis(at_ms) })
-    }
-}
-
-impl From<&Claim> for client::SnapshotClaim {
-    fn from(claim: &Claim) -> Self {
-        let Claim { job, job_name, at } = claim;
-        Self { job: job.to_string(), job_name: job_name.clone(), at_ms: at.0 }
     }
 }
 
@@ -61,13 +53,6 @@ impl TryFrom<pb::Origin> for Origin {
             taken_at: Millis(taken_at_ms),
             directory,
         })
-    }
-}
-
-impl From<&Origin> for client::SnapshotOrigin {
-    fn from(origin: &Origin) -> Self {
-        let pb::Origin { cluster, snapshot, job, taken_at_ms, directory } = origin.into();
-        Self { cluster, snapshot, job, taken_at_ms, directory }
     }
 }
 

@@ -17,9 +17,9 @@ use weir_types::snapshot::{Annotations, SnapshotKind, SourcePositions, StopMode}
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
-use super::metadata_quota::quota_defaults;
+use super::quota::quota_defaults;
 use super::{all, catalogue, failure, required, update};
-use crate::pb::metadata::v1 as pb;
+use crate::pb;
 
 /// The version of commands and of the state that this build writes.
 pub const VERSION: u32 = 1;

@@ -7,7 +7,7 @@ use weir_types::ids::{Attempt, Nonce, OperatorId, SnapshotId};
 use weir_types::load::BadRows;
 use weir_types::{Error, Result};
 
-use crate::pb::metadata::v1 as pb;
+use crate::pb;
 
 impl From<&Completion> for pb::Complete {
     fn from(completion: &Completion) -> Self {

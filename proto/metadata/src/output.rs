@@ -5,8 +5,8 @@ use weir_types::Result;
 use weir_types::ids::{Attempt, BarrierId, ChainId, SubtaskIndex};
 use weir_types::output::{CommitMark, Settlement, Writers};
 
-use super::metadata::{change_from_pb, change_to_pb};
-use crate::pb::metadata::v1 as pb;
+use super::commands::{change_from_pb, change_to_pb};
+use crate::pb;
 
 /// Returns the attempt number, and the subtasks that the attempt took over from earlier attempts.
 fn writers_to_pb(Writers { attempt, taken_over }: Writers) -> (u32, Vec<pb::TakenOver>) {

@@ -29,7 +29,7 @@ fn proto_files(root: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn the_protocol_number_changes_with_the_protocol() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = &Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let read = |file: &PathBuf| std::fs::read_to_string(file).unwrap();
     let messages: String = proto_files(root).iter().map(|file| definitions(&read(file))).collect();
     let current = format!("{:016x} {RULES}", digest(&messages));

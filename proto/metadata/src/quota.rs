@@ -8,7 +8,7 @@ use weir_types::ids::{JobId, SnapshotId};
 use weir_types::quota::{QuotaDefaults, QuotaLevel, QuotaLimits};
 use weir_types::snapshot::SharedFile;
 
-use crate::pb::metadata::v1 as pb;
+use crate::pb;
 
 impl From<&QuotaLimits> for pb::QuotaLimits {
     fn from(limits: &QuotaLimits) -> Self {

@@ -5,7 +5,7 @@ use weir_types::ids::Attempt;
 use weir_types::snapshot::{Verification, Verifier};
 use weir_types::time::Millis;
 
-use crate::pb::metadata::v1 as pb;
+use crate::pb;
 
 impl From<Verifier> for pb::Verifier {
     fn from(by: Verifier) -> Self {

@@ -10,14 +10,14 @@ use weir_types::snapshot::SnapshotState;
 use weir_types::time::Millis;
 use weir_types::{Error, Result};
 
+use super::commands::{Answer, VERSION, check_version, decode, nonempty, optional, sources_to_pb};
 use super::declared::Named;
 use super::job_history::{history_to_json, versions_from_pb};
-use super::metadata::{Answer, VERSION, check_version, decode, nonempty, optional, sources_to_pb};
-use super::metadata_output::{output_from_pb, output_to_pb};
-use super::metadata_quota::{quota_defaults, quotas_from_pb, quotas_to_pb, shared_from_pb, shared_to_pb};
+use super::output::{output_from_pb, output_to_pb};
+use super::quota::{quota_defaults, quotas_from_pb, quotas_to_pb, shared_from_pb, shared_to_pb};
 use super::{all, failure, required};
-use crate::pb::client::v1 as client;
-use crate::pb::metadata::v1 as pb;
+use crate::pb;
+use weir_proto::pb::client::v1 as client;
 
 /// Encodes the whole replicated state.
 pub fn encode_state(state: &State) -> Vec<u8> {

@@ -12,7 +12,7 @@ use super::has_word;
 use crate::run;
 
 /// Which of the workspace's own crates each one may link. Lower layers first; binaries never link each other.
-const MAY_LINK: [(&str, &[&str]); 39] = [
+const MAY_LINK: [(&str, &[&str]); 40] = [
     ("weir-time-zones", &[]),
     ("weir-types", &["weir-time-zones"]),
     ("weir-durable", &["weir-types"]),
@@ -27,7 +27,8 @@ const MAY_LINK: [(&str, &[&str]); 39] = [
     ("weir-service", &["weir-types", "weir-net"]),
     ("weir-testkit", &["weir-types"]),
     ("weir-simulation", &[]),
-    ("weir-proto", &["weir-types", "weir-net", "weir-connector-kinds", "weir-coordination", "weir-stored"]),
+    ("weir-proto", &["weir-types", "weir-net", "weir-connector-kinds", "weir-stored"]),
+    ("weir-metadata-proto", &["weir-types", "weir-coordination", "weir-proto"]),
     ("weir-access", &["weir-types", "weir-net", "weir-proto", "weir-service"]),
     ("weir-workers", &["weir-types", "weir-functions", "weir-service", "weir-storage"]),
     ("weir-sql", &["weir-types", "weir-connector-kinds", "weir-functions"]),
@@ -98,6 +99,7 @@ const MAY_LINK: [(&str, &[&str]); 39] = [
             "weir-access",
             "weir-net",
             "weir-proto",
+            "weir-metadata-proto",
             "weir-service",
             "weir-coordination",
             "weir-connector-kinds",

@@ -12,9 +12,9 @@ use weir_coordination::metadata::{
     AccessChange, Command, Completion, Declare, Deleter, Evict, Import, NewJob, Origin, Output, PassedOver,
     ReaderGroup, Reserve, RestoreRecord, SourceRecord, StartAttempt, State, Taken,
 };
-use weir_proto::convert::metadata::{decode_command, decode_reply, encode_command, encode_reply};
-use weir_proto::convert::metadata_state::{decode_state, encode_state};
-use weir_proto::pb::metadata::v1 as pb;
+use weir_metadata_proto::commands::{decode_command, decode_reply, encode_command, encode_reply};
+use weir_metadata_proto::pb;
+use weir_metadata_proto::state::{decode_state, encode_state};
 use weir_types::access::{AuditRecord, Outcome, Secret, Token, TokenHash};
 use weir_types::annotations::AnnotationChange;
 use weir_types::declared::{Declaration, DeclarationChange, ObjectKind};

@@ -23,7 +23,7 @@ use weir_coordination::leader::{
 };
 use weir_coordination::metadata::{Command, Deleter, RULES, Reply, State};
 use weir_coordination::scheduler;
-use weir_proto::convert::metadata::{decode_reply, encode_command};
+use weir_metadata_proto::commands::{decode_reply, encode_command};
 use weir_replication::Status;
 use weir_replication::stepwise::Request;
 use weir_state::manifest::{ABORT_MARKER_BYTES_MAX, Manifest};
