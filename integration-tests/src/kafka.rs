@@ -97,6 +97,11 @@ impl Topics {
 
     /// Returns the committed records of a topic.
     pub async fn read(&self, topic: &str) -> Vec<Value> {
+        self.read_with_keys(topic).await.into_iter().map(|(_, value)| value.expect("a value")).collect()
+    }
+
+    /// Returns the keys and the values of the committed records of a topic. A tombstone has no value.
+    pub async fn read_with_keys(&self, topic: &str) -> Vec<(Option<Vec<u8>>, Option<Value>)> {
         let topics = self.client.describe(&[topic]).await.expect("the topic");
         let partitions: Vec<_> = topics.iter().flat_map(Topic::partitions).collect();
         let mut ends = self.client.offsets(&partitions, OffsetAt::Latest).await.expect("its end");
@@ -106,8 +111,8 @@ impl Topics {
         let mut rows = Vec::new();
         while !ends.is_empty() {
             let batch = tokio::time::timeout(DEADLINE, reader.next()).await.expect("in time").expect("records");
-            let values = batch.records().map(|record| record.value.expect("a value"));
-            rows.extend(values.map(|value| serde_json::from_slice::<Value>(value).expect("JSON")));
+            let parse = |value| serde_json::from_slice::<Value>(value).expect("JSON");
+            rows.extend(batch.records().map(|record| (record.key.map(<[u8]>::to_vec), record.value.map(parse))));
             if ends.get(&batch.partition).is_some_and(|end| batch.next_offset >= *end) {
                 ends.remove(&batch.partition);
             }

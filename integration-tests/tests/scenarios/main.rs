@@ -4,6 +4,7 @@
 #![expect(clippy::expect_used, clippy::panic, reason = "helpers of tests fail them by panicking")]
 
 mod campaign;
+mod conformance;
 mod coverage;
 mod known_faults;
 mod model;

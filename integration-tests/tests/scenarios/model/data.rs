@@ -86,6 +86,7 @@ impl Dataset {
             Volume::Small => 20 + self.random.below(80),
             Volume::Medium => 200 + self.random.below(400),
             Volume::Large => 8_500,
+            Volume::Huge => 85_000,
         };
         for _ in 0..count {
             let partition = *self.random.one_of(&[0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 2]) % self.partitions;

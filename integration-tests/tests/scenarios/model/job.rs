@@ -4,6 +4,9 @@ use super::choice::{Choice, choices};
 use super::query::{COLUMNS, Clauses, Dialect, views};
 use super::setup::{Function, Input, Operation, Setup, Sink, SinkMode, Source, Summary, Ttl};
 
+/// Two names of the machine on which all servers run.
+const HOSTS: [&str; 2] = ["127.0.0.1", "localhost"];
+
 choices! {
     /// A change of the script. Edits that apply to few jobs have large weights.
     Edit {
@@ -49,6 +52,7 @@ pub(crate) struct Job {
     pub(crate) integer_type: &'static str,
     /// The names of the external tables that receive the results.
     pub(crate) destinations: Vec<&'static str>,
+    pub(crate) source_host: &'static str,
     pub(crate) sink_host: &'static str,
     pub(crate) has_second_topic: bool,
     /// The id from which a filter applies to the rows of the first table.
@@ -64,10 +68,17 @@ impl Job {
             table_prefix: "table_",
             integer_type: "INT",
             destinations: vec!["results"],
-            sink_host: "127.0.0.1",
+            source_host: HOSTS[0],
+            sink_host: HOSTS[0],
             has_second_topic: false,
             filtered_from: None,
         }
+    }
+
+    /// Addresses all servers by their other name.
+    pub(crate) fn rename_hosts(&mut self) {
+        self.source_host = toggled(self.source_host, HOSTS);
+        self.sink_host = toggled(self.sink_host, HOSTS);
     }
 
     /// Applies edits, each with a selector for its details. Returns `None` if an edit does not apply to the job, or if
@@ -128,7 +139,7 @@ impl Job {
             Edit::AddSink if self.destinations.len() == 1 => new.destinations.push("copies"),
             Edit::MoveSink => new.destinations[0] = toggled(self.destinations[0], ["results", "moved"]),
             Edit::RenameSinkHost if !matches!(setup.sink, Sink::Stream | Sink::Directory) => {
-                new.sink_host = toggled(self.sink_host, ["127.0.0.1", "localhost"]);
+                new.sink_host = toggled(self.sink_host, HOSTS);
             }
             // The new topic stays empty, and would hold back the watermark.
             Edit::AddTopic if setup.source == Source::Kafka && !setup.uses_event_time() => new.has_second_topic = true,

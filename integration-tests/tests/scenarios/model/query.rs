@@ -27,6 +27,8 @@ const CALLS: &[&str] = &[
     "COUNT(DISTINCT v)",
     "COUNT(DISTINCT g)",
     "COUNT(DISTINCT v) FILTER (WHERE g > 1)",
+    // Only this set becomes large enough to be spilled value by value.
+    "COUNT(DISTINCT MOD(id, 500))",
 ];
 /// The equivalents of [`CALLS`] with user-defined functions. `viewed_count` has views that become large.
 const PYTHON_CALLS: &[&str] = &[
@@ -39,6 +41,7 @@ const PYTHON_CALLS: &[&str] = &[
     "plain_count(DISTINCT v)",
     "COUNT(DISTINCT g)",
     "viewed_count(DISTINCT v) FILTER (WHERE g > 1)",
+    "COUNT(DISTINCT MOD(id, 500))",
 ];
 /// The number of leading [`CALLS`] that are also used with `OVER`.
 const OVER_CALLS: usize = 6;

@@ -1,6 +1,7 @@
 //! The dimensions in which jobs differ, and the combinations for which the oracle can predict the output.
 //!
 //! A dimension is an enum in `choices!` and a field in `setup!`. Generation, shrinking and coverage follow from these.
+//! A value with the weight 0 is never drawn, and is used by edits or by the conformance suite.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +18,9 @@ choices! {
         ChangeStream: 2,
         PostgresCdc: 4,
         MySqlCdc: 2,
+        UpsertKafka: 0,
+        /// A monitored directory in S3.
+        Bucket: 0,
     }
     Layout {
         OnePartition: 3,
@@ -60,7 +64,7 @@ choices! {
     /// With `Python`, user-defined aggregates replace most built-in ones.
     Aggregates { BuiltIn: 5, Python: 1, }
     SinkMode { Changelog: 1, Upsert: 3, Append: 5, }
-    Sink { Stream: 4, Directory: 4, Kafka: 2, Postgres: 4, MySql: 1, }
+    Sink { Stream: 4, Directory: 4, Kafka: 2, Postgres: 4, MySql: 1, UpsertKafka: 0, Search: 0, Bucket: 0, }
     /// With `Spanning`, a part file continues across checkpoints. With `Compacted`, one subtask writes all files.
     PartFiles { PerCheckpoint: 1, Spanning: 2, Compacted: 1, }
     Delivery { ExactlyOnce: 3, AtLeastOnce: 1, }
@@ -171,7 +175,7 @@ impl Setup {
         };
         let sink_fits = match self.sink_mode {
             SinkMode::Changelog => matches!(self.sink, Sink::Stream | Sink::Kafka),
-            SinkMode::Upsert => self.has_key() && matches!(self.sink, Sink::Stream | Sink::Postgres | Sink::MySql),
+            SinkMode::Upsert => self.has_key() && !matches!(self.sink, Sink::Directory | Sink::Bucket | Sink::Kafka),
             SinkMode::Append => self.is_append_only(),
         };
         let delivery_fits = match self.sink {
@@ -233,7 +237,7 @@ impl Source {
     }
 
     pub(crate) fn has_updates(self) -> bool {
-        self.is_database() || self == Self::ChangeStream
+        self.is_database() || matches!(self, Self::ChangeStream | Self::UpsertKafka)
     }
 }
 

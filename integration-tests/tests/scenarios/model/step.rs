@@ -15,6 +15,8 @@ choices! {
         /// More rows than a batch, a flush of a sink or a chunk of an initial snapshot.
         Large: 1,
         None: 1,
+        /// Ten times as many rows as `Large`.
+        Huge: 0,
     }
     /// The part of the input that falls behind until the next feed.
     Lag { None: 3, FirstTable: 1, SecondTable: 2, Partition: 2, }
@@ -69,6 +71,10 @@ pub(crate) enum Step {
     RollingRestart,
     /// Makes PostgreSQL close the job's connections.
     Disconnect,
+    /// Kills the stream store and all external servers for a while. No other scenario may be using those servers.
+    Outage,
+    /// Stops the job, and restores it with other names of its servers and with other passwords.
+    ChangeAccess,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -121,7 +127,12 @@ impl Step {
             Self::Feed(_, Lag::Partition) => {
                 setup.layout == Layout::UnevenPartitions && setup.source != Source::Directory
             }
-            Self::Feed(_, Lag::None) | Self::Check | Self::Savepoint | Self::PinCheckpoint | Self::Restore(_) => true,
+            Self::Feed(_, Lag::None)
+            | Self::Check
+            | Self::Savepoint
+            | Self::PinCheckpoint
+            | Self::Restore(_)
+            | Self::ChangeAccess => true,
             Self::Update(edits, fault) => {
                 job.edited(edits).is_some() && (fault.is_none() || (is_exactly_once && tolerates_faults))
             }
@@ -136,7 +147,7 @@ impl Step {
             Self::Resync(kill) => setup.source.is_database() && (kill.is_none() || tolerates_faults),
             Self::Migrate(_) => setup.source.is_database(),
             Self::Resume | Self::Rescale(_) | Self::RollingRestart => tolerates_replay,
-            Self::Kill(_) | Self::Crash(_) => tolerates_faults,
+            Self::Kill(_) | Self::Crash(_) | Self::Outage => tolerates_faults,
             Self::Disconnect => {
                 tolerates_faults && (setup.source == Source::PostgresCdc || setup.sink == Sink::Postgres)
             }

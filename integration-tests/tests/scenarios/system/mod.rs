@@ -1,5 +1,6 @@
 //! Runs a scenario on real processes, through the interfaces that a user has.
 
+pub(crate) mod bounded;
 mod deployment;
 pub(crate) mod run;
 mod script;

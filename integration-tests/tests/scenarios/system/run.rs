@@ -11,14 +11,14 @@ use serde_json::json;
 
 use super::deployment::{Deployment, TASK_MANAGERS, id_of, items};
 use super::script::{DEAD_LETTERS, DERIVED_TABLE, MATERIALIZED_TABLE, script};
-use super::servers::Servers;
+use super::servers::{OUTAGE, Servers};
 use super::sinks::{self, Destination};
 use super::sources::{self, Origin};
 use super::{Failure, Result, Symptom};
 use crate::model::Scenario;
 use crate::model::data::{Change, Dataset};
 use crate::model::job::Job;
-use crate::model::setup::{BadInput, Delivery, Ending, Materialized, Memory, Setup, Watermarks};
+use crate::model::setup::{BadInput, Delivery, Ending, Materialized, Memory, Setup, Source, Watermarks};
 use crate::model::step::{Lag, Process, Step, Volume};
 use crate::oracle::{Expectation, FormerVersion};
 
@@ -205,6 +205,26 @@ impl<'a> Run<'a> {
                     self.deployment.cluster.terminate(name);
                     self.deployment.cluster.restart(name);
                 }
+            }
+            Step::Outage => {
+                self.servers.set_available(false);
+                // A sink notices the outage only if it has rows to write.
+                if matches!(self.job.setup.source, Source::Stream | Source::ChangeStream) {
+                    self.feed(Volume::Small, Lag::None);
+                }
+                std::thread::sleep(OUTAGE);
+                self.deployment.kill(Process::Store);
+                self.servers.set_available(true);
+                self.deployment.restart(Process::Store);
+            }
+            Step::ChangeAccess => {
+                let savepoint = id_of(&self.deployment.operate(&["stop"])?);
+                self.feed(Volume::Small, Lag::None);
+                self.job.rename_hosts();
+                self.origin.change_password();
+                self.destinations.values_mut().for_each(|destination| destination.change_password());
+                let sql = self.prepare(&self.job.clone());
+                self.deployment.submit(&sql, self.job.setup.parallelism, &["-s", &savepoint])?;
             }
             Step::Disconnect => self.servers.disconnect(&self.prefix),
         }

@@ -2,23 +2,31 @@
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use tokio::runtime::Runtime;
 use weir_integration_tests::kafka::Topics;
 use weir_testkit::database::{DatabaseServer, PASSWORD, Product};
 use weir_testkit::duckdb::DuckDb;
 use weir_testkit::functions::has_python;
+use weir_testkit::object_store::{Fault, ObjectServer};
 use weir_testkit::programs::installed;
+use weir_testkit::search::SearchServer;
 
 use crate::model::Scenario;
 use crate::model::job::Edit;
 use crate::model::setup::{Aggregates, Function, Setup, Sink, Source};
+
+/// The time for which an outage lasts at least.
+pub(super) const OUTAGE: Duration = Duration::from_secs(5);
 
 pub(crate) struct Servers {
     pub(super) duckdb: DuckDb,
     kafka: OnceLock<Topics>,
     postgres: OnceLock<DatabaseServer>,
     mysql: OnceLock<DatabaseServer>,
+    search: OnceLock<SearchServer>,
+    bucket: OnceLock<ObjectServer>,
     pub(super) runtime: Runtime,
     runs: AtomicU64,
 }
@@ -31,6 +39,8 @@ impl Servers {
             kafka: OnceLock::new(),
             postgres: OnceLock::new(),
             mysql: OnceLock::new(),
+            search: OnceLock::new(),
+            bucket: OnceLock::new(),
             runtime: Runtime::new().expect("a runtime"),
             runs: AtomicU64::new(0),
         })
@@ -39,8 +49,16 @@ impl Servers {
     /// Returns whether the programs that a scenario needs are installed, and reports a skip otherwise.
     pub(crate) fn can_run(scenario: &Scenario) -> bool {
         let Setup { source, sink, function, aggregates, .. } = scenario.setup;
+        let has_bucket = source == Source::Bucket || sink == Sink::Bucket;
         let servers = [
-            ("kafka", source == Source::Kafka || sink == Sink::Kafka),
+            (
+                "kafka",
+                matches!(source, Source::Kafka | Source::UpsertKafka)
+                    || matches!(sink, Sink::Kafka | Sink::UpsertKafka),
+            ),
+            ("opensearch", sink == Sink::Search),
+            ("minio", has_bucket),
+            ("pyarrow", has_bucket),
             ("postgres", source == Source::PostgresCdc || sink == Sink::Postgres),
             ("mysql9", source == Source::MySqlCdc || sink == Sink::MySql),
         ];
@@ -59,11 +77,50 @@ impl Servers {
         self.kafka.get_or_init(|| self.runtime.block_on(Topics::start(&[])).expect("Kafka"))
     }
 
+    pub(super) fn search(&self) -> &SearchServer {
+        self.search.get_or_init(|| SearchServer::start().expect("OpenSearch"))
+    }
+
+    pub(super) fn bucket(&self) -> &ObjectServer {
+        self.bucket.get_or_init(|| ObjectServer::minio().expect("MinIO"))
+    }
+
+    /// Returns the options of a table for a directory in the bucket, whose server is addressed as `host`.
+    pub(super) fn bucket_options(&self, directory: &str, host: &str) -> String {
+        let access = self.bucket().table_options().replace("127.0.0.1", host);
+        format!("'connector' = 'filesystem', 'path' = '{}', 'format' = 'json', {access}", self.bucket().url(directory))
+    }
+
+    /// Returns the options of an `upsert-kafka` table, whose broker is addressed as `host`.
+    pub(super) fn upsert_kafka_options(&self, topic: &str, host: &str) -> String {
+        let brokers = self.kafka().brokers.replace("127.0.0.1", host);
+        format!(
+            "'connector' = 'upsert-kafka', 'properties.bootstrap.servers' = '{brokers}', 'topic' = '{topic}', \
+             'key.format' = 'json', 'value.format' = 'json'"
+        )
+    }
+
+    /// Kills all servers that have been started, or starts them again. The bucket's proxy rejects requests instead.
+    pub(super) fn set_available(&self, is_available: bool) {
+        for server in [&self.postgres, &self.mysql].into_iter().filter_map(OnceLock::get) {
+            if is_available { server.restart() } else { server.kill() }
+        }
+        if let Some(Topics { kafka, .. }) = self.kafka.get() {
+            (1..=kafka.nodes()).for_each(|node| if is_available { kafka.restart(node) } else { kafka.kill(node) });
+        }
+        if let Some(server) = self.search.get() {
+            if is_available { server.restart() } else { server.kill() }
+        }
+        if let Some(proxy) = self.bucket.get().map(ObjectServer::proxy) {
+            if is_available { proxy.clear() } else { proxy.inject_every(1, Fault::Status(503)) }
+        }
+    }
+
     pub(super) fn create_database(&self, product: Product, name: String) -> Database<'_> {
         let server = if product == Product::Postgres { &self.postgres } else { &self.mysql };
         let server = server.get_or_init(|| DatabaseServer::start(product).expect("a database server"));
         server.sql(&format!("CREATE DATABASE {name}"));
-        Database { server, name }
+        Database { server, name, password_changes: 0 }
     }
 
     /// Closes all connections to the PostgreSQL databases of one run.
@@ -77,6 +134,8 @@ impl Servers {
 pub(super) struct Database<'a> {
     pub(super) server: &'a DatabaseServer,
     pub(super) name: String,
+    /// From the first change on, jobs log in as a user who has the name of the database.
+    password_changes: u32,
 }
 
 impl Database<'_> {
@@ -90,7 +149,27 @@ impl Database<'_> {
     }
 
     pub(super) fn login_options(&self) -> String {
-        format!("'username' = '{}', 'password' = '{PASSWORD}'", self.server.user())
+        match self.password_changes {
+            0 => format!("'username' = '{}', 'password' = '{PASSWORD}'", self.server.user()),
+            changes => format!("'username' = '{}', 'password' = '{PASSWORD}{changes}'", self.name),
+        }
+    }
+
+    pub(super) fn jdbc_options(&self, host: &str, table: &str) -> String {
+        let scheme = if self.is_postgres() { "postgresql" } else { "mysql" };
+        let url = format!("jdbc:{scheme}://{host}:{}/{}", self.server.port(), self.name);
+        format!("'connector' = 'jdbc', 'url' = '{url}', 'table-name' = '{table}', {}", self.login_options())
+    }
+
+    pub(super) fn change_password(&mut self) {
+        self.password_changes += 1;
+        let user = &self.name;
+        let password = format!("{PASSWORD}{}", self.password_changes);
+        let command = if self.password_changes == 1 { "CREATE" } else { "ALTER" };
+        self.sql(&match self.is_postgres() {
+            true => format!("{command} USER {user} SUPERUSER PASSWORD '{password}'"),
+            false => format!("{command} USER {user} IDENTIFIED BY '{password}'; GRANT ALL ON *.* TO {user}"),
+        });
     }
 }
 

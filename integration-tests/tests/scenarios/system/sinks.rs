@@ -30,6 +30,9 @@ pub(super) trait Destination {
     /// Returns the results, including those that have become dead letters.
     fn read(&self, cluster: &Cluster) -> Table;
 
+    /// Changes the password with which jobs log in, if the system has one.
+    fn change_password(&mut self) {}
+
     /// Lists the resources that Weir still has in the system.
     fn leftovers(&self) -> Vec<String> {
         Vec::new()
@@ -63,6 +66,16 @@ pub(super) fn create<'a>(
             servers.runtime.block_on(servers.kafka().create(name, 2));
             Box::new(Topic { servers, name: name.to_owned(), mode })
         }
+        Sink::UpsertKafka => {
+            servers.runtime.block_on(servers.kafka().create(name, 2));
+            Box::new(UpsertTopic { servers, name: name.to_owned() })
+        }
+        Sink::Search => {
+            let settings = r#"{"settings": {"number_of_replicas": 0, "max_result_window": 1000000}}"#;
+            servers.search().request("PUT", &format!("/{name}"), settings).expect("a new index");
+            Box::new(SearchIndex { servers, name: name.to_owned() })
+        }
+        Sink::Bucket => Box::new(BucketDirectory { servers, name: name.to_owned() }),
         Sink::Postgres => table(Product::Postgres),
         Sink::MySql => table(Product::MySql),
     }
@@ -176,14 +189,72 @@ impl Destination for Topic<'_> {
     }
 }
 
+struct UpsertTopic<'a> {
+    servers: &'a Servers,
+    name: String,
+}
+
+impl Destination for UpsertTopic<'_> {
+    fn options(&self, job: &Job) -> String {
+        format!("{}, {}", self.servers.upsert_kafka_options(&self.name, job.sink_host), delivery_option(job))
+    }
+
+    fn read(&self, _: &Cluster) -> Table {
+        let records = self.servers.runtime.block_on(self.servers.kafka().read_with_keys(&self.name));
+        let latest: BTreeMap<_, _> = records.into_iter().collect();
+        materialize(&latest.into_values().flatten().collect::<Vec<_>>(), SinkMode::Append)
+    }
+}
+
+struct SearchIndex<'a> {
+    servers: &'a Servers,
+    name: String,
+}
+
+impl Destination for SearchIndex<'_> {
+    fn options(&self, job: &Job) -> String {
+        let hosts = self.servers.search().url().replace("127.0.0.1", job.sink_host);
+        format!("'connector' = 'opensearch-2', 'hosts' = '{hosts}', 'index' = '{}'", self.name)
+    }
+
+    fn read(&self, _: &Cluster) -> Table {
+        let request =
+            |action| self.servers.search().request("POST", &format!("/{}/{action}", self.name), "").expect(action);
+        request("_refresh");
+        let found = request("_search?size=1000000&filter_path=hits.hits._source");
+        let hits = found["hits"]["hits"].as_array().into_iter().flatten();
+        materialize(&hits.map(|hit| hit["_source"].clone()).collect::<Vec<_>>(), SinkMode::Append)
+    }
+}
+
+struct BucketDirectory<'a> {
+    servers: &'a Servers,
+    name: String,
+}
+
+impl Destination for BucketDirectory<'_> {
+    fn options(&self, job: &Job) -> String {
+        self.servers.bucket_options(&self.name, job.sink_host)
+    }
+
+    fn read(&self, _: &Cluster) -> Table {
+        let keys = self.servers.bucket().keys(&format!("{}/part-", self.name)).expect("a listing");
+        let download =
+            format!("for key in {keys:?}: sys.stdout.buffer.write(s3.open_input_stream('weir/' + key).read())");
+        materialize(&parse_lines(&self.servers.bucket().pyarrow(&download).expect("a download")), SinkMode::Append)
+    }
+
+    fn leftovers(&self) -> Vec<String> {
+        let uploads = self.servers.bucket().unfinished_uploads().expect("a listing");
+        (uploads > 0).then(|| format!("{uploads} uploads")).into_iter().collect()
+    }
+}
+
 struct DatabaseTable<'a>(Database<'a>);
 
 impl DatabaseTable<'_> {
     fn connector(&self, job: &Job, table: &str) -> String {
-        let scheme = if self.0.is_postgres() { "postgresql" } else { "mysql" };
-        let url = format!("jdbc:{scheme}://{}:{}/{}", job.sink_host, self.0.server.port(), self.0.name);
-        let login = self.0.login_options();
-        format!("'connector' = 'jdbc', 'url' = '{url}', 'table-name' = '{table}', {login}, {}", delivery_option(job))
+        format!("{}, {}", self.0.jdbc_options(job.sink_host, table), delivery_option(job))
     }
 }
 
@@ -208,6 +279,10 @@ impl Destination for DatabaseTable<'_> {
         let (letters, rows): (Vec<String>, Vec<String>) = lines.into_iter().partition(|line| line.starts_with('{'));
         let rejected = materialize(&parse_lines(&letters.join("\n")), SinkMode::Append);
         sum_changes(parse_table(&rows, '|').into_iter().chain(rejected))
+    }
+
+    fn change_password(&mut self) {
+        self.0.change_password();
     }
 
     fn leftovers(&self) -> Vec<String> {

@@ -48,6 +48,9 @@ pub(super) trait Origin {
         panic!("{migration:?} needs a database");
     }
 
+    /// Changes the password with which jobs log in, if the system has one.
+    fn change_password(&mut self) {}
+
     /// Lists the resources that Weir still has in the system.
     fn leftovers(&self) -> Vec<String> {
         Vec::new()
@@ -70,6 +73,8 @@ pub(super) fn open<'a>(setup: &Setup, servers: &'a Servers, cluster: &Cluster, p
             let partitions = if setup.partitions == Partitions::Growing { 1 } else { partitions };
             Box::new(KafkaTopics { servers, prefix: prefix.to_owned(), partitions })
         }
+        Source::UpsertKafka => Box::new(UpsertTopics { servers, prefix: prefix.to_owned(), partitions }),
+        Source::Bucket => Box::new(BucketDirectories { servers, prefix: prefix.to_owned() }),
         Source::PostgresCdc => Box::new(captured(Product::Postgres)),
         Source::MySqlCdc => Box::new(captured(Product::MySql)),
     }
@@ -189,7 +194,7 @@ impl Origin for KafkaTopics<'_> {
         format!(
             "{}, 'topic' = '{topics}', 'format' = 'json', 'properties.group.id' = '{name}', \
              'properties.auto.offset.reset' = 'earliest'",
-            self.servers.kafka().connector()
+            self.servers.kafka().connector().replace("127.0.0.1", job.source_host)
         )
     }
 
@@ -230,6 +235,62 @@ impl Origin for KafkaTopics<'_> {
     }
 }
 
+struct UpsertTopics<'a> {
+    servers: &'a Servers,
+    prefix: String,
+    partitions: usize,
+}
+
+impl Origin for UpsertTopics<'_> {
+    fn create(&self, _: &Cluster, table: &str) {
+        let Self { servers, prefix, partitions } = self;
+        servers.runtime.block_on(servers.kafka().create(&format!("{prefix}{table}"), *partitions as i32));
+    }
+
+    fn options(&self, table: &str, job: &Job) -> String {
+        self.servers.upsert_kafka_options(&format!("{}{table}", self.prefix), job.source_host)
+    }
+
+    fn write(&self, _: &Cluster, table: &str, changes: &[Change]) {
+        let topic = &format!("{}{table}", self.prefix);
+        let client = &self.servers.kafka().client;
+        self.servers.runtime.block_on(async {
+            let mut producer = Producer::open(client).await.expect("a producer");
+            for change in changes {
+                let key = json!({"id": change.row().id}).to_string();
+                let row = json!(change.row()).to_string();
+                let value = (!matches!(change, Change::Delete(_))).then_some(row.as_bytes());
+                let partition = Some(change.row().partition as i32);
+                let record = NewRecord { topic, partition, key: Some(key.as_bytes()), value, ..NewRecord::default() };
+                producer.send(&record).await.expect("a record");
+            }
+            producer.flush().await.expect("all records");
+        });
+    }
+}
+
+struct BucketDirectories<'a> {
+    servers: &'a Servers,
+    prefix: String,
+}
+
+impl Origin for BucketDirectories<'_> {
+    fn create(&self, _: &Cluster, _table: &str) {}
+
+    fn options(&self, table: &str, job: &Job) -> String {
+        let options = self.servers.bucket_options(&format!("{}{table}", self.prefix), job.source_host);
+        format!("{options}, 'source.monitor-interval' = '200 ms'")
+    }
+
+    fn write(&self, cluster: &Cluster, table: &str, changes: &[Change]) {
+        let file = cluster.write("rows.jsonl", &lines(&rows_of(0, changes)));
+        let key = format!("weir/{}{table}/{:07}.json", self.prefix, changes[0].row().id);
+        let upload =
+            format!("with s3.open_output_stream('{key}') as object: object.write(open('{file}', 'rb').read())");
+        self.servers.bucket().pyarrow(&upload).expect("an upload");
+    }
+}
+
 struct CapturedTables<'a> {
     database: Database<'a>,
     key: &'static str,
@@ -245,15 +306,16 @@ impl Origin for CapturedTables<'_> {
         }
     }
 
-    fn options(&self, table: &str, _: &Job) -> String {
-        let Database { server, name } = &self.database;
+    fn options(&self, table: &str, job: &Job) -> String {
+        let Database { server, name, .. } = &self.database;
         let connector = match server.product() {
             Product::Postgres => format!("'postgres-cdc', 'slot.name' = '{name}'"),
             _ => "'mysql-cdc'".to_owned(),
         };
         format!(
-            "'connector' = {connector}, 'hostname' = '127.0.0.1', 'port' = '{}', {}, 'database-name' = '{name}', \
+            "'connector' = {connector}, 'hostname' = '{}', 'port' = '{}', {}, 'database-name' = '{name}', \
              'table-name' = '{table}'",
+            job.source_host,
             server.port(),
             self.database.login_options()
         )
@@ -291,6 +353,10 @@ impl Origin for CapturedTables<'_> {
             ),
             (Migration::Truncate, _) => "TRUNCATE a".to_owned(),
         });
+    }
+
+    fn change_password(&mut self) {
+        self.database.change_password();
     }
 
     fn leftovers(&self) -> Vec<String> {
