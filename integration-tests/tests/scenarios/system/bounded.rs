@@ -25,6 +25,12 @@ pub(crate) enum BoundedSource {
     MySqlScan,
 }
 
+impl BoundedSource {
+    fn is_replayable(self) -> bool {
+        !matches!(self, Self::Datagen | Self::Faker)
+    }
+}
+
 struct Input<'a> {
     source: BoundedSource,
     database: Option<Database<'a>>,
@@ -119,8 +125,19 @@ pub(crate) fn check(source: BoundedSource, servers: &Servers) -> Result {
     deployment.operate(&["rescale", "-p", "3"])?;
     deployment.operate(&["checkpoint"])?;
     let file = deployment.cluster.write("new.sql", &input.script(&streams[1..]));
-    deployment.weir(&["update", &deployment.job_id, &file])?;
-    for stream in &streams[1..] {
+    let update = |flags: &[&str]| deployment.weir(&[&["update", &deployment.job_id, &file], flags].concat());
+    let complete_streams = if source.is_replayable() {
+        update(&[])?;
+        &streams[1..]
+    } else {
+        // The new stream cannot receive the past rows, so the user must accept that it is partial.
+        if !update(&[]).is_err_and(|failure| failure.detail.contains("must be read again")) {
+            return Err(Symptom::CommandFailed.with("an update that needs past rows was not rejected"));
+        }
+        update(&["--from-now"])?;
+        &streams[1..2]
+    };
+    for stream in complete_streams {
         if all_rows(&deployment, stream)? != expected {
             return Err(Symptom::WrongRows.with(format!("{stream} differs from the output of an uninterrupted job")));
         }
