@@ -85,7 +85,10 @@ fn long_run() {
     let required = flag::<String>("WITH").unwrap_or_default();
     let has_features = |scenario: &Scenario| {
         let features = scenario.features();
-        required.split(',').all(|wanted| features.iter().any(|feature| feature.starts_with(wanted)))
+        let has = |prefix: &str| features.iter().any(|feature| feature.starts_with(prefix));
+        required
+            .split(',')
+            .all(|wanted| wanted.strip_prefix('!').map_or_else(|| has(wanted), |excluded| !has(excluded)))
     };
     assert!((0..50_000).map(Scenario::generate).any(|it| has_features(&it)), "no scenario has the features {required}");
     let seeds = (flag("SEED").unwrap_or(0)..).take_while(|_| Instant::now() < deadline);
