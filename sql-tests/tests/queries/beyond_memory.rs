@@ -113,6 +113,11 @@ fn queries_over_large_spilled_keys_have_the_same_results_as_in_memory() {
          AND MOD(a.n + b.n, 11) = 0",
         "SELECT a.n, b.id, b.note FROM rare a LEFT JOIN latest b ON a.k = b.k AND MOD(a.n + b.n, 11) = 0",
         "SELECT k, id, note FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY note, id) AS r FROM latest) WHERE r <= 3",
+        "SELECT k, window_end, COUNT(DISTINCT note) AS notes
+         FROM TABLE(CUMULATE(TABLE numbers, DESCRIPTOR(t), INTERVAL '1' MINUTE, INTERVAL '2' HOUR)) GROUP BY k, window_start, window_end",
+        "SELECT k, window_end, COUNT(DISTINCT note) AS notes
+         FROM TABLE(HOP(TABLE numbers, DESCRIPTOR(t), INTERVAL '2' MINUTE, INTERVAL '1' HOUR)) GROUP BY k, window_start, window_end",
+        "SELECT n, MAX(note) OVER (PARTITION BY k ORDER BY t RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND CURRENT ROW) AS note FROM numbers",
     ];
     for query in queries {
         let script = format!("{LARGE_KEYS} CREATE TABLE found WITH ('connector' = 'print') AS {query};");

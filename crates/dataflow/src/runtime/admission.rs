@@ -30,6 +30,8 @@ pub(crate) enum Obstacle {
     Backlog,
     /// A watermark waits for the end of a lazy restore.
     DeferredWatermark,
+    /// A watermark waits for more rows, because it would load spilled keys.
+    PacedWatermark,
     /// Asynchronous calls have not returned.
     PendingCalls,
     /// A sink has not reported which of its rows the destination rejects.
@@ -57,6 +59,7 @@ pub(crate) fn admit(purpose: BarrierPurpose, obstacle: Obstacle) -> Admission {
     match obstacle {
         // Only the same plan can restore stored rows, so neither a savepoint nor the switch of an update may have any.
         Obstacle::Backlog | Obstacle::PendingCalls if is_checkpoint => Admission::Overtake,
+        Obstacle::PacedWatermark if is_checkpoint => Admission::Overtake,
         // Waiting would block the input after the barrier, and the leader repeats a checkpoint.
         Obstacle::Corrections if is_checkpoint => Admission::Decline(
             Error::new(Code::Cancelled, "a sink is still receiving the corrections of an update")
@@ -80,6 +83,7 @@ pub(crate) fn admit(purpose: BarrierPurpose, obstacle: Obstacle) -> Admission {
         | Obstacle::SourceTransaction
         | Obstacle::Backlog
         | Obstacle::DeferredWatermark
+        | Obstacle::PacedWatermark
         | Obstacle::PendingCalls
         | Obstacle::SinkRejections
         | Obstacle::StateMaintenance => Admission::Wait,
@@ -101,6 +105,7 @@ impl Obstacle {
             Self::SourceTransaction => "the end of a source transaction or listing",
             Self::Stopping => "the end of the job",
             Self::DeferredWatermark => "the end of a restore",
+            Self::PacedWatermark => "the timers of spilled keys",
             Self::PendingCalls => "the results of asynchronous calls",
             Self::SinkRejections => "the response of a sink",
             Self::StateMaintenance => "state to be expired or spilled",
@@ -128,6 +133,7 @@ mod tests {
     fn only_a_plain_checkpoint_stores_rows_and_no_work_is_left_when_the_input_stops() {
         assert_eq!([Obstacle::Backlog, Obstacle::PendingCalls].map(outcomes), ["owwww"; 2]);
         assert_eq!([Obstacle::Replay, Obstacle::DeferredWatermark].map(outcomes), ["oowww"; 2]);
+        assert_eq!(outcomes(Obstacle::PacedWatermark), "owwww");
         assert_eq!(outcomes(Obstacle::UnretractedRow), "ooddd");
         assert_eq!(outcomes(Obstacle::Corrections), "dwwww");
         assert_eq!([Obstacle::SourceTransaction, Obstacle::PartialBatch].map(outcomes), ["wwwww"; 2]);

@@ -13,6 +13,7 @@ use super::{Link, Node, OperatorChain, Stage, Visited, named};
 use crate::element::Watermark;
 use crate::operator::{Frozen, Operator, Progress, Settled};
 use crate::runtime::memory::SnapshotAccount;
+use crate::runtime::spill::Deferral;
 use crate::runtime::spill::Spilling;
 use crate::runtime::written_keys::WrittenKeys;
 use crate::sink::Prepared;
@@ -67,9 +68,12 @@ impl Node {
         self.account_state()
     }
 
-    fn defers_watermarks(&self) -> bool {
-        self.stage.spilling().is_some_and(Spilling::defers_watermarks)
-            || self.links.iter().any(|(_, link)| matches!(link, Link::Node(node) if node.defers_watermarks()))
+    fn watermark_deferral(&self) -> Option<Deferral> {
+        let downstream = self.links.iter().map(|(_, link)| match link {
+            Link::Node(node) => node.watermark_deferral(),
+            _ => None,
+        });
+        downstream.fold(self.stage.spilling().and_then(Spilling::watermark_deferral), Option::max)
     }
 
     /// Performs one step of preparing this node and its downstream nodes for a barrier.
@@ -111,9 +115,9 @@ impl Node {
 }
 
 impl OperatorChain {
-    /// See [`Spilling::defers_watermarks`].
-    pub fn defers_watermarks(&self) -> bool {
-        self.root.defers_watermarks()
+    /// See [`Spilling::watermark_deferral`].
+    pub fn watermark_deferral(&self) -> Option<Deferral> {
+        self.root.watermark_deferral()
     }
 
     /// See [`Spilling::reload_batch_bytes`].

@@ -16,6 +16,7 @@
 mod disk;
 mod held_output;
 mod large_keys;
+mod pacing;
 mod partial;
 mod phases;
 mod restore;
@@ -42,6 +43,7 @@ use crate::runtime::exchange::BatchLimits;
 use crate::runtime::memory::MemoryBudget;
 use disk::Disk;
 use large_keys::Reordering;
+use pacing::SweepPacer;
 use phases::{ChangeTracker, Eviction, Fetched, LargeKeyTracker};
 use restore::IncompleteKeys;
 pub use restoring::StoredState;
@@ -59,6 +61,15 @@ const EXPANSION: u64 = 8;
 /// A factory for empty instances of a keyed operator.
 pub type Make = Box<dyn Fn() -> Result<Box<dyn Keyed>>>;
 
+/// A reason to postpone watermarks, so that they do not block the rows that follow them. The greater one prevails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Deferral {
+    /// The last watermark has loaded spilled keys.
+    Pacing,
+    /// [`Operator::advance`] would wait for the end of a lazy restore.
+    Restore,
+}
+
 /// The stage of a chain that spills a keyed operator's state to disk and reloads keys on demand.
 pub struct Spilling {
     operator: Box<dyn Keyed>,
@@ -75,6 +86,7 @@ pub struct Spilling {
     /// The time up to which the timers of all keys have fired, whether in memory or on disk.
     horizon: Horizon,
     sweep: Option<Sweep>,
+    pacer: SweepPacer,
     /// No timer of a key on the disk is at or before this time.
     swept_ms: i64,
     /// The snapshot's horizon. It is set when rows are restored, and cleared when the operator is told that their keys
@@ -122,6 +134,7 @@ impl Spilling {
             fetched: Fetched::Nothing,
             horizon: Horizon::new(range),
             sweep: None,
+            pacer: SweepPacer::Ready,
             swept_ms: i64::MIN,
             restored_from: None,
             incomplete: None,
@@ -230,10 +243,12 @@ impl Spilling {
         Ok(ready)
     }
 
-    /// Returns whether [`Operator::advance`] would wait for the end of a lazy restore. The caller then postpones
-    /// watermarks, so that they do not block the rows that follow them.
-    pub fn defers_watermarks(&self) -> bool {
-        self.restoring.is_some() && self.operator.timing() != Timing::Never
+    /// Returns the reason why the caller should postpone the next watermark, if there is one.
+    pub fn watermark_deferral(&self) -> Option<Deferral> {
+        if self.restoring.is_some() && self.operator.timing() != Timing::Never {
+            return Some(Deferral::Restore);
+        }
+        self.pacer.pause_end_ms().map(|_| Deferral::Pacing)
     }
 
     /// Returns the part of [`Operator::state_bytes`] that can be spilled.
@@ -288,8 +303,10 @@ impl Spilling {
         if is_complete && std::mem::take(&mut self.is_reloading) {
             self.operator.resume_from(self.horizon.clone())?;
         }
+        let loaded_bytes = self.operator.state_bytes().saturating_sub(before);
+        self.pacer.add_loaded(loaded_bytes);
         if let Some(hash) = large_hash {
-            self.large.add_loaded(hash, self.operator.state_bytes().saturating_sub(before));
+            self.large.add_loaded(hash, loaded_bytes);
         }
         if is_complete {
             self.large.end_loading();
@@ -410,7 +427,11 @@ impl Operator for Spilling {
         self.is_used = true;
         self.fetched = Fetched::Nothing;
         self.progress.lookups += if self.disk.is_empty() { 0 } else { batch.len() as u64 };
+        let before = self.pacer.pause_end_ms().map(|_| self.operator.state_bytes());
         let progress = self.process_rows(input, batch, out);
+        if let Some(before) = before {
+            self.pacer.add_growth(self.operator.state_bytes().saturating_sub(before));
+        }
         self.count();
         progress
     }
@@ -444,11 +465,13 @@ impl Operator for Spilling {
             None => (self.share.is_large(self.state_bytes()) || self.disk.is_merging()).then_some(LOOK_INTERVAL_MS),
         };
         let on_disk = self.disk.summary.due_ms.filter(|_| self.goes_by_clock());
-        [self.operator.timer_ms(), on_disk, interval_ms.map(|ms| self.looked_ms + ms)].into_iter().flatten().min()
+        let look_ms = interval_ms.map(|ms| self.looked_ms + ms);
+        [self.operator.timer_ms(), on_disk, look_ms, self.pacer.pause_end_ms()].into_iter().flatten().min()
     }
 
     fn on_clock(&mut self, now_ms: i64, out: &mut dyn Collector) -> Result<Progress> {
         self.looked_ms = now_ms;
+        self.pacer.on_clock(now_ms);
         if self.goes_by_clock() {
             return self.sweep_to(Sweep::to_clock(now_ms), out);
         }

@@ -8,6 +8,7 @@
 use weir_types::Result;
 
 use super::Spilling;
+use super::pacing::SweepPacer;
 use crate::element::Watermark;
 use crate::operator::{Collector, Progress, Timing};
 
@@ -50,6 +51,9 @@ impl Spilling {
                 return Ok(Progress::More);
             }
             self.sweep = Some(sweep);
+            if self.operator.timing() == Timing::EventTime && !self.disk.is_empty() {
+                self.pacer.start_sweep(self.clock.now_ms());
+            }
         }
         self.sweep_on(out)
     }
@@ -91,6 +95,9 @@ impl Spilling {
             return self.evict(until_ms).map(|()| Progress::More);
         }
         self.sweep = None;
+        if matches!(self.pacer, SweepPacer::Sweeping { .. }) {
+            self.pacer.finish_sweep(self.clock.now_ms());
+        }
         // The final watermark does not advance processing time, and leaves no timers pending.
         self.swept_ms =
             sweep.until_ms.filter(|until_ms| *until_ms < i64::MAX).map_or(self.swept_ms, |ms| ms.max(self.swept_ms));

@@ -115,7 +115,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
     let is_held = matches!(input, Input::Source(_)) && handover::must_hold_sources(&plan);
     let key_sampler = KeySampler::of(&plan, head.id);
     let is_keyed = matches!(input, Input::Gate(_)) && head.uid.is_some() && head.spec.table().is_none();
-    let mini_batcher = is_keyed.then(|| MiniBatcher::of(&plan.graph, head, factory, debloat, &memory)).flatten();
+    let mini_batcher = is_keyed.then(|| MiniBatcher::of(&plan.graph, head, factory, debloat, &memory));
     let incremental = plan.graph.options.checkpoints_incremental;
     let snapshots =
         Snapshots::new(plan.id.clone(), files, grants, events, incremental).with_copies(copies).within(plan.roots);

@@ -80,16 +80,14 @@ impl MiniBatcher {
         factory: &dyn ConnectorFactory,
         debloat: DebloatTarget,
         memory: &Arc<MemoryBudget>,
-    ) -> Option<Self> {
+    ) -> Self {
         let is_prompt = |operator: &Operator| matches!(&operator.spec, OperatorSpec::Sink(sink) if factory.publishes_between_checkpoints(sink));
-        // A barrier cannot overtake a mini-batch, and processing time is assigned when a row is processed.
+        // A barrier cannot overtake a mini-batch.
         let is_aligned = graph.options.unaligned_after_ms().is_none();
         let has_ttl = graph.options.state_ttl_ms(head.uid.as_deref().unwrap_or_default()).is_some();
         let mut fixed_rows = None;
         let wait = match graph.options.mini_batching() {
-            // A frame needs its key for every row. Its rows already have their processing time.
-            _ if head.spec.uses_clock() && !matches!(head.spec, OperatorSpec::Over(_)) => return None,
-            MiniBatching::Automatic | MiniBatching::Disabled if !is_aligned => return None,
+            MiniBatching::Automatic if !is_aligned => Wait::Never,
             _ if !merges_updates(graph, head) => Wait::Never,
             MiniBatching::Disabled => Wait::Never,
             MiniBatching::Fixed { latency_ms, rows } => {
@@ -101,7 +99,7 @@ impl MiniBatcher {
             MiniBatching::Automatic if has_ttl => Wait::AfterWork,
             MiniBatching::Automatic => Wait::Always(INVISIBLE_WAIT),
         };
-        Some(Self::new(wait, fixed_rows, debloat, memory))
+        Self::new(wait, fixed_rows, debloat, memory)
     }
 
     fn new(wait: Wait, fixed_rows: Option<usize>, debloat: DebloatTarget, memory: &Arc<MemoryBudget>) -> Self {

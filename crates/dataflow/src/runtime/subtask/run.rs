@@ -318,7 +318,8 @@ impl Subtask {
 
     /// Performs one step of the first queued work item.
     fn step(&mut self, now: Instant) -> Result<Turn> {
-        let Some(work) = self.deferred_watermark.next_work(&mut self.work, &self.chain) else { return Ok(Turn::On) };
+        let deferral = self.chain.watermark_deferral();
+        let Some(work) = self.deferred_watermark.next_work(&mut self.work, deferral) else { return Ok(Turn::On) };
         let Some(work) = self.during_handover(work) else { return Ok(Turn::On) };
         if let Some(first) = self.work_before(&work)? {
             self.work.push_front(work);
@@ -379,7 +380,7 @@ impl Subtask {
             }
             Work::End => return Ok(Turn::Finish),
         }
-        self.deferred_watermark.release(&mut self.work, &self.chain);
+        self.deferred_watermark.release(&mut self.work, self.chain.watermark_deferral());
         Ok(Turn::On)
     }
 
