@@ -156,6 +156,18 @@ fn a_single_subtask_keeps_the_order_of_rows_for_a_sink_with_a_primary_key() {
     assert_last_rows_win(&script);
 }
 
+#[test]
+fn a_single_subtask_keeps_the_order_of_wide_distinct_rows() {
+    // Every third row repeats one that has been spilled.
+    let script = format!(
+        "{LARGE_KEYS} CREATE TABLE found (id BIGINT, n BIGINT, has_note BOOLEAN, PRIMARY KEY (id) NOT ENFORCED) WITH ('connector' = 'print');
+         CREATE VIEW repeated AS SELECT IF(MOD(n, 3) = 0 AND n <= 5980, n - 601, n) AS n FROM numbers WHERE n > 4000;
+         INSERT INTO found SELECT MOD(n, 20), n, note <> ''
+         FROM (SELECT DISTINCT n, REPEAT(MD5(CAST(n AS STRING)), 200) AS note FROM repeated);"
+    );
+    assert_last_rows_win(&script);
+}
+
 fn assert_last_rows_win(script: &str) {
     let leg = Leg::to_the_end(1).with_checkpoints(&[1000]).with_memory(LARGE_KEYS_MEMORY);
     let output = run(script, &[leg]).expect("no failure");

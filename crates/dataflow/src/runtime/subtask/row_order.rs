@@ -18,7 +18,9 @@ pub(super) fn is_reorderable(graph: &JobGraph, operator: &Operator, range: KeyRa
 /// order if its batch has no other rows.
 fn follows_input_order(spec: &OperatorSpec) -> bool {
     match spec {
-        OperatorSpec::GroupAggregate(_) | OperatorSpec::WindowAggregate(_) => false,
+        // `SELECT DISTINCT` passes on each new row, whereas other groups emit their net change per batch.
+        OperatorSpec::GroupAggregate(group) => group.aggregates.is_empty() && group.window_end.is_none(),
+        OperatorSpec::WindowAggregate(_) => false,
         OperatorSpec::Over(over) => match &over.mode {
             OverMode::EventTime => false,
             OverMode::ProcessingTime => over.frame.is_cumulative(),
