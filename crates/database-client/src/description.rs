@@ -20,6 +20,8 @@ pub struct TableDescription {
     pub estimated_rows: Option<u64>,
     /// Whether this is a view, whose keys and defaults are unknown.
     pub is_view: bool,
+    /// The OID of a PostgreSQL table, which a rename keeps.
+    pub oid: Option<u32>,
 }
 
 /// A column of a table in a database.

@@ -16,6 +16,7 @@ use weir_types::{Code, Error, Result};
 
 use super::apply::apply;
 use super::rejected_rows::{RejectedRows, successors};
+use super::restored_ranges::{addressed_to, check_stranded};
 use super::staged_changes::StagedChanges;
 use super::staging::{DISCARDED, OWN_COLUMNS, PREFIX, StagedRange, family, parse_number};
 use super::{Jdbc, connect, login};
@@ -79,14 +80,17 @@ impl OutputCommitter for Jdbc {
         let Some((first, _)) = sinks.first() else { return Ok(()) };
         let handles = Handles::decode(sinks.iter().flat_map(|(_, transactions)| transactions));
         let Handles { mut ranges, corrupt: mut lost, foreign: mut untraceable } = handles;
+        let mut stranded = Ok(());
         if !ranges.is_empty() {
             let mut session = open(first).await?;
             if is_restored {
                 let mut targets = Vec::new();
                 for (sink, _) in sinks {
-                    targets.push(session.describe_declared(&sink.table).await?.name);
+                    targets.push(session.describe_declared(&sink.table).await?);
                 }
-                ranges.retain(|range| targets.contains(&range.target_table()));
+                // The other ranges are committed first, because the job may be allowed to start without these.
+                stranded = check_stranded(&mut session, &ranges, &targets).await;
+                ranges = ranges.iter().filter_map(|range| addressed_to(range, &targets)).collect();
             }
             let rejected_rows = rejected_rows(&mut session, sinks, is_restored.then_some(ranges.as_slice())).await?;
             let outcome = commit(&mut session, &ranges, &rejected_rows, "COMMIT").await?;
@@ -97,7 +101,7 @@ impl OutputCommitter for Jdbc {
         if !is_restored {
             lost.extend(untraceable);
         }
-        check_lost(first, lost)
+        check_lost(first, lost).and(stranded)
     }
 
     async fn try_commit(&self, sinks: &[(&CommittedSink, Vec<PreparedTransaction>)]) -> Result<()> {
@@ -130,11 +134,12 @@ impl OutputCommitter for Jdbc {
             return None;
         }
         let mut session = connect(&sink.table).await.ok()?;
-        let target = session.describe_declared(&sink.table).await.ok()?.name;
+        let target = [session.describe_declared(&sink.table).await.ok()?];
         let columns = staged_columns(&mut session, &ranges).await.ok()?;
         session.close();
-        let unknown =
-            ranges.iter().filter(|range| range.target_table() != target || columns[&range.staging_table()].is_empty());
+        let unknown = ranges
+            .iter()
+            .filter(|range| addressed_to(range, &target).is_none() || columns[&range.staging_table()].is_empty());
         let changes = unknown.fold(0_u64, |sum, range| sum.saturating_add(range.last - range.after));
         (changes > 0).then(|| {
             format!(

@@ -7,6 +7,7 @@ mod commit;
 mod identity;
 pub mod rejected_rows;
 mod related;
+mod restored_ranges;
 pub mod spelling;
 mod staged_changes;
 pub mod staging;

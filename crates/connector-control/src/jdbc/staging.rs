@@ -39,6 +39,12 @@ pub struct StagedRange {
     pub staging: String,
     /// The name of the target.
     pub target: String,
+    /// The OID of a PostgreSQL target, by which a restored job recognises it after a rename.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target_oid: Option<u32>,
+    /// The name under which a restored job has recognised the target.
+    #[serde(skip)]
+    pub renamed_target: Option<TableName>,
     /// The handling of rows that exist in the target.
     pub conflict: Conflict,
     /// The attempt in the upper 32 bits, and the subtask in the lower ones.
@@ -72,6 +78,8 @@ impl StagedRange {
             schema: target.name.schema.clone(),
             staging: format!("{}{:08x}", family(job, uid), xxh3_64(column_definitions(target).as_bytes()) as u32),
             target: target.name.name.clone(),
+            target_oid: target.oid,
+            renamed_target: None,
             conflict: target.conflict.clone(),
             writer: u64::from(attempt) << 32 | u64::from(subtask),
             after: 0,
@@ -96,7 +104,8 @@ impl StagedRange {
     }
 
     pub(super) fn target_table(&self) -> TableName {
-        TableName { schema: self.schema.clone(), name: self.target.clone() }
+        let staged_for = || TableName { schema: self.schema.clone(), name: self.target.clone() };
+        self.renamed_target.clone().unwrap_or_else(staged_for)
     }
 
     /// Returns the statements that create the staging table and the writer's row 0, unless they exist.

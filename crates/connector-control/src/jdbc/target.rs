@@ -31,6 +31,8 @@ pub struct Target {
     pub dialect: Dialect,
     /// The qualified name.
     pub name: TableName,
+    /// The OID of a PostgreSQL table.
+    pub oid: Option<u32>,
     /// The written columns, each with its index in the sink's rows. Generated columns are omitted.
     pub columns: Vec<(usize, ColumnDescription)>,
     /// The indexes into `columns` of the declared primary key.
@@ -93,7 +95,7 @@ impl Target {
             return Err(Error::invalid(format!("database table {name} has no unique key on ({})", names.join(", ")))
                 .with_hint("Upserts need a primary key or a unique index that equals the declared PRIMARY KEY and is not deferrable."));
         };
-        Ok(Self { dialect: first.dialect, name, columns, key, conflict, other_keys })
+        Ok(Self { dialect: first.dialect, name, oid: table.oid, columns, key, conflict, other_keys })
     }
 
     /// Returns whether a column may round a value of the sink, whose rows have `schema`.

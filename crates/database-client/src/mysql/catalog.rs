@@ -65,6 +65,7 @@ pub async fn describe(connection: &mut Conn, table: &TableName) -> Result<TableD
         unique_keys,
         estimated_rows,
         is_view,
+        oid: None,
     })
 }
 

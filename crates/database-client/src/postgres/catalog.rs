@@ -11,7 +11,7 @@ use crate::{ColumnDescription, Dialect, TableDescription, TableName};
 /// One query, so that it sees one state of the catalog. It returns a row for the table, for each column, and for each part
 /// of a unique key. The recursion replaces a domain, or an array of a domain, with its base type.
 const DESCRIPTION: &str = "
-    SELECT 'table' AS kind, 0::oid AS id, 0 AS place, c.relname::text AS name, n.nspname::text,
+    SELECT 'table' AS kind, c.oid AS id, 0 AS place, c.relname::text AS name, n.nspname::text,
         c.reltuples::int8::text, c.relkind = 'v', false, false
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = $table
     UNION ALL
@@ -39,7 +39,7 @@ const DESCRIPTION: &str = "
 /// A row of [`DESCRIPTION`].
 struct Entry {
     kind: String,
-    /// The OID of a column's type or of a key's index.
+    /// The OID of the table, of a column's type or of a key's index.
     id: u32,
     place: u32,
     name: String,
@@ -83,6 +83,7 @@ impl StatelessClient {
             unique_keys: Vec::new(),
             estimated_rows: None,
             is_view: true,
+            oid: None,
         })
     }
 }
@@ -105,6 +106,7 @@ fn parse(table: &TableName, rows: Vec<Vec<Option<String>>>) -> Result<TableDescr
         unique_keys: Vec::new(),
         estimated_rows: estimated_rows.as_ref().and_then(|rows| rows.parse().ok()),
         is_view: found.flags[0],
+        oid: Some(found.id),
     };
     for parts in of_kind("key").chunk_by(|one, next| one.id == next.id) {
         let [is_primary, is_immediate, _] = parts[0].flags;

@@ -1,11 +1,12 @@
 //! Tests scans, lookups and sinks while the database hangs and processes die.
 
+use serde_json::json;
 use weir_testkit::database::Product;
 
 use super::Site;
 use crate::support::capture::becomes;
 use crate::support::jobmanagers::asked;
-use crate::support::{rows_covered, submit};
+use crate::support::{append, rows_covered, submit};
 
 /// More rows than a lookup join accepts while it waits.
 const ROWS: u64 = 50_000;
@@ -82,4 +83,53 @@ fn a_scan_without_a_key_and_its_output_recover_exactly() {
 #[test]
 fn a_scan_by_a_collated_key_and_its_output_recover_exactly() {
     recovers_exactly(Product::MariaDb, ", PRIMARY KEY (tag, id)");
+}
+
+/// Renames a target while a commit waits for it, and resumes the job with the new name.
+fn staged_changes_outlive_a_rename_of_their_target(product: Product) {
+    let Some(site) = Site::start(product) else { return };
+    site.server.sql("CREATE TABLE results (sensor INT)");
+    let script = |target: &str| {
+        format!(
+            "CREATE TABLE readings (sensor INT) WITH ('connector' = 'stream-store', 'stream' = 'test/readings');
+             {} INSERT INTO {target} SELECT * FROM readings",
+            site.table(target, "sensor INT", ", 'sink.delivery-guarantee' = 'exactly-once'")
+        )
+    };
+    let feed = |sensor: u32| append(&site.cluster, "test/readings", &[json!({ "sensor": sensor })]);
+    let rows = |table: &str| site.server.sql(&format!("SELECT sensor FROM {table} ORDER BY 1"));
+    let resume = |target: &str| {
+        let file = site.cluster.write("resumed.sql", &script(target));
+        asked(&site.cluster, &["resume", "copy", &file])["id"].as_str().expect("an id").to_owned()
+    };
+    feed(1);
+    submit(&site.cluster, &script("results"), &["--name", "copy"]);
+    becomes(["1"], || rows("results"));
+
+    let mut session = site.lock("results");
+    feed(2);
+    site.await_blocked("INSERT%results");
+    session.execute(&format!("ALTER TABLE results RENAME TO renamed; {}", site.either("COMMIT", "UNLOCK TABLES")));
+    asked(&site.cluster, &["suspend", "copy"]);
+    let job = resume("renamed");
+    feed(3);
+    if product == Product::Postgres {
+        return becomes(["1", "2", "3"], || rows("renamed"));
+    }
+    becomes("FAILED", || site.show(&job)["state"].take());
+    let failure = site.show(&job)["failure"].to_string();
+    assert!(failure.contains("does not exist, but has uncommitted changes"), "{failure}");
+    site.server.sql("ALTER TABLE renamed RENAME TO results");
+    resume("results");
+    becomes(["1", "2", "3"], || rows("results"));
+}
+
+#[test]
+fn staged_changes_follow_a_renamed_postgres_table() {
+    staged_changes_outlive_a_rename_of_their_target(Product::Postgres);
+}
+
+#[test]
+fn staged_changes_of_a_renamed_mariadb_table_stop_the_resumed_job() {
+    staged_changes_outlive_a_rename_of_their_target(Product::MariaDb);
 }
