@@ -27,8 +27,10 @@ pub fn report_known_fault(description: &str) {
 }
 
 fn write(kind: &str, reason: &str) {
-    // The harness names each thread after its test.
-    let line = format!("{kind}\t{}\t{reason}\n", thread::current().name().unwrap_or("an unnamed thread"));
+    // The harness names each thread after its test. Tests of different programs can have the same name.
+    let path = env::current_exe().unwrap_or_default();
+    let program = path.file_name().unwrap_or_default().display();
+    let line = format!("{kind}\t{program} {}\t{reason}\n", thread::current().name().unwrap_or("an unnamed thread"));
     let written = match env::var_os("WEIR_TEST_SKIPS") {
         Some(path) => {
             OpenOptions::new().create(true).append(true).open(path).and_then(|mut file| file.write_all(line.as_bytes()))

@@ -19,7 +19,7 @@ pub(crate) struct Campaign {
 
 #[derive(Default)]
 pub(crate) struct Report {
-    passed: usize,
+    pub(crate) passed: usize,
     /// The number of scenarios that a permitted rejection has ended.
     rejected: usize,
     known_failures: usize,

@@ -101,6 +101,7 @@ fn long_run() {
         println!("{file} lists all pairs, of which {} are untested", report.coverage.count(Status::Untested));
     }
     report.conclude();
+    assert!(report.passed > 0, "no scenario has run to its end; a server may be missing");
 }
 
 /// Returns the value of a flag of `cargo xtask scenarios`.
