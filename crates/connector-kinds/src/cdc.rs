@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use regex::RegexBuilder;
 use weir_types::connector::KEY_FIELDS;
 use weir_types::error::Facts;
 use weir_types::graph::{ConnectorSpec, SourceSpec};
@@ -61,6 +62,23 @@ pub fn prefer_upserts(table: &mut ConnectorSpec) {
     if descriptor.captures_changes && descriptor.option(CHANGELOG_MODE).is_some() && !table.brings().is_inserts() {
         table.options.entry(CHANGELOG_MODE.to_owned()).or_insert_with(|| "upsert".to_owned());
     }
+}
+
+/// Implements [`Connector::may_overlap`](weir_types::connector::Connector::may_overlap). Two patterns are assumed to
+/// have a common match, because a table that is created later could be one.
+pub(crate) fn may_overlap(table: &ConnectorSpec, other: &ConnectorSpec) -> bool {
+    let descriptor = table.kind.descriptor();
+    let is_pattern = |name: &str| name.contains(['.', '*', '+', '?', '|', '[', '(', '{', '\\']);
+    let matches = |pattern: &str, name: &str| {
+        let regex = RegexBuilder::new(&format!("^(?:{pattern})$")).case_insensitive(true).build();
+        // The database may know a syntax that this library lacks.
+        regex.ok().is_none_or(|regex| regex.is_match(name))
+    };
+    descriptor.identity.iter().all(|key| {
+        let default = descriptor.option(key).and_then(|option| option.default);
+        let [own, other] = [table, other].map(|table| table.text(key).or(default).unwrap_or_default());
+        own == other || (is_pattern(own) && is_pattern(other)) || matches(own, other) || matches(other, own)
+    })
 }
 
 /// The metadata columns that describe a change instead of its row.

@@ -106,6 +106,9 @@ mod tests {
     use std::fs;
     use std::path::Path;
 
+    use weir_types::connector::OptionEffect;
+    use weir_types::graph::ConnectorSpec;
+
     use super::*;
 
     #[test]
@@ -117,6 +120,65 @@ mod tests {
             }
         }
         assert_eq!(find("no-such"), None);
+    }
+
+    fn table(connector: &str, options: &[(&str, &str)]) -> ConnectorSpec {
+        let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        ConnectorSpec { kind: find(connector).unwrap(), options }
+    }
+
+    #[test]
+    fn a_declared_default_is_valid_and_changes_neither_a_table_nor_its_identity() {
+        for kind in ALL {
+            for option in kind.descriptor().options {
+                let Some(default) = option.default else { continue };
+                option.check(option.key, default).unwrap();
+                let omitted = table(kind.as_str(), &[]);
+                let given = table(kind.as_str(), &[(option.key, default)]);
+                assert_eq!(omitted.changed_option(&given, option.effect), None, "{kind}");
+                assert_eq!(kind.identity(&omitted), kind.identity(&given), "{kind}: {}", option.key);
+            }
+        }
+    }
+
+    #[test]
+    fn the_partitioner_belongs_to_the_key_only_of_a_keyed_changelog() {
+        for (format, changed) in [("debezium-json", Some("sink.partitioner")), ("json", None)] {
+            let [old, new] = ["default", "fixed"]
+                .map(|name| table("kafka", &[("format", format), ("key.format", "json"), ("sink.partitioner", name)]));
+            assert_eq!(old.changed_option(&new, OptionEffect::Key), changed);
+        }
+    }
+
+    #[test]
+    fn the_time_zone_of_a_mysql_url_affects_the_rows_even_after_a_relocation() {
+        let old = table("jdbc", &[("url", "jdbc:mysql://a/shop")]);
+        for (url, is_changed) in [
+            ("jdbc:mysql://b/shop?serverTimezone=UTC&useSSL=false", false),
+            ("jdbc:mysql://a/shop?connectionTimeZone=Asia/Shanghai", true),
+        ] {
+            let new = table("jdbc", &[("url", url)]);
+            assert_eq!(old.changed_option(&new, OptionEffect::Rows).is_some(), is_changed, "{url}");
+            let mut relocated = old.clone();
+            relocated.relocate(&new, new.options_affecting(&[OptionEffect::Location]));
+            assert_eq!(relocated.changed_option(&new, OptionEffect::Rows).is_some(), is_changed, "{url}");
+        }
+    }
+
+    #[test]
+    fn captured_tables_overlap_if_a_pattern_can_match_the_other_name() {
+        for (names, overlap) in [
+            (["t1", "t1|t2"], true),
+            (["t.*", "T2"], true),
+            (["t[0-4]", "t[4-9]"], true),
+            (["t1", "t2|t3"], false),
+            (["t-1", "t-2"], false),
+        ] {
+            for connector in ["mysql-cdc", "postgres-cdc"] {
+                let [old, new] = names.map(|name| table(connector, &[("database-name", "shop"), ("table-name", name)]));
+                assert_eq!(new.kind.may_overlap(&old, &new), overlap, "{connector}: {names:?}");
+            }
+        }
     }
 
     #[test]

@@ -38,7 +38,9 @@ const fn ignored(key: &'static str, kind: OptionKind) -> OptionSpec {
 
 static OPTIONS: &[OptionSpec] = &[
     OptionSpec::required("hostname", Text, "the host of the MySQL server").affects(Location),
-    OptionSpec::optional("port", Integer, "the port of the server; 3306 by default").affects(Location),
+    OptionSpec::optional("port", Integer, "the port of the server; 3306 by default")
+        .affects(Location)
+        .defaults_to("3306"),
     OptionSpec::required("username", Text, "a user who may read the tables and the binlog").affects(Operation),
     OptionSpec::secret("password", "the user's password"),
     OptionSpec::required("database-name", Text, "the database, or a regular expression").affects(Location),
@@ -49,7 +51,8 @@ static OPTIONS: &[OptionSpec] = &[
         Choice(&["initial", "earliest-offset", "latest-offset", "specific-offset", "timestamp", "snapshot"]),
         "where a new job starts",
     )
-    .affects(Range),
+    .affects(Range)
+    .defaults_to("initial"),
     OptionSpec::optional(START_FILE, Text, "the binlog file in which a new job starts").affects(Range),
     OptionSpec::optional(START_POSITION, Integer, "the position of a transaction in that file").affects(Range),
     OptionSpec::optional(START_GTIDS, Text, "the transactions after which a new job starts").affects(Range),
@@ -58,7 +61,7 @@ static OPTIONS: &[OptionSpec] = &[
     OptionSpec::optional("scan.startup.specific-offset.skip-rows", Choice(&["0"]), "only 0 is supported")
         .affects(Range),
     OptionSpec::optional(START_TIME, Integer, "the commit time at which a new job starts").affects(Range),
-    OptionSpec::optional(APPEND_ONLY, Boolean, "whether every change is read as an insert"),
+    OptionSpec::optional(APPEND_ONLY, Boolean, "whether every change is read as an insert").defaults_to("false"),
     OptionSpec::optional(CHUNK_SIZE, Integer, "the number of rows that one query of the initial snapshot reads")
         .affects(Operation),
     OptionSpec::optional(SNAPSHOT_CONNECTIONS, Integer, "the number of connections that read the initial snapshot")
@@ -115,6 +118,10 @@ struct MySqlCdc;
 impl Connector for MySqlCdc {
     fn descriptor(&self) -> &'static Descriptor {
         &DESCRIPTOR
+    }
+
+    fn may_overlap(&self, table: &ConnectorSpec, other: &ConnectorSpec) -> bool {
+        crate::cdc::may_overlap(table, other)
     }
 
     fn brings(&self, table: &ConnectorSpec) -> Changelog {

@@ -37,12 +37,15 @@ const fn ignored(key: &'static str, kind: OptionKind) -> OptionSpec {
 
 static OPTIONS: &[OptionSpec] = &[
     OptionSpec::required("hostname", Text, "the host of the PostgreSQL server").affects(Location),
-    OptionSpec::optional("port", Integer, "the port of the server; 5432 by default").affects(Location),
+    OptionSpec::optional("port", Integer, "the port of the server; 5432 by default")
+        .affects(Location)
+        .defaults_to("5432"),
     OptionSpec::required("username", Text, "a user with the REPLICATION attribute").affects(Operation),
     OptionSpec::secret("password", "the user's password"),
     OptionSpec::required("database-name", Text, "the database").affects(Location),
     OptionSpec::optional("schema-name", Text, "the schema, or a regular expression; public by default")
-        .affects(Location),
+        .affects(Location)
+        .defaults_to("public"),
     OptionSpec::required("table-name", Text, "the table, or a regular expression").affects(Location),
     OptionSpec::optional(SLOT_NAME, Text, "the replication slot, which the tables of a job can share"),
     OptionSpec::optional(
@@ -55,8 +58,9 @@ static OPTIONS: &[OptionSpec] = &[
         Choice(&["initial", "latest-offset", "committed-offset", "snapshot"]),
         "where a new job starts",
     )
-    .affects(Range),
-    OptionSpec::optional(APPEND_ONLY, Boolean, "whether every change is read as an insert"),
+    .affects(Range)
+    .defaults_to("initial"),
+    OptionSpec::optional(APPEND_ONLY, Boolean, "whether every change is read as an insert").defaults_to("false"),
     OptionSpec::optional(CHUNK_SIZE, Integer, "the number of rows that one query of the initial snapshot reads")
         .affects(Operation),
     OptionSpec::optional(SNAPSHOT_CONNECTIONS, Integer, "the number of connections that read the initial snapshot")
@@ -68,8 +72,10 @@ static OPTIONS: &[OptionSpec] = &[
         AUTOCREATE_MODE,
         Choice(&["filtered", "all_tables", "disabled"]),
         "whether the table is added to the publication",
-    ),
-    OptionSpec::optional(SLOT_FAILOVER, Boolean, "whether a new slot is synchronised to standby servers"),
+    )
+    .affects(Operation),
+    OptionSpec::optional(SLOT_FAILOVER, Boolean, "whether a new slot is synchronised to standby servers")
+        .affects(Operation),
     OptionSpec::optional("debezium.slot.name", Text, "an alias of slot.name"),
     OptionSpec::optional(
         SNAPSHOT_MODE,
@@ -122,6 +128,10 @@ struct PostgresCdc;
 impl Connector for PostgresCdc {
     fn descriptor(&self) -> &'static Descriptor {
         &DESCRIPTOR
+    }
+
+    fn may_overlap(&self, table: &ConnectorSpec, other: &ConnectorSpec) -> bool {
+        crate::cdc::may_overlap(table, other)
     }
 
     fn brings(&self, table: &ConnectorSpec) -> Changelog {

@@ -91,7 +91,13 @@ const OPTIONS: &[OptionSpec] = &[
 ];
 
 const fn descriptor(name: &'static str) -> Descriptor {
-    Descriptor { sink: true, formats: const { &[&JSON] }, ..Descriptor::new(name, OPTIONS, &["index"]) }
+    Descriptor {
+        sink: true,
+        formats: const { &[&JSON] },
+        upsert_hint: Some("Declare a PRIMARY KEY for the table, and do not use the current time in its index name."),
+        time_zone_option: Some(TIME_ZONE),
+        ..Descriptor::new(name, OPTIONS, &["index"])
+    }
 }
 
 struct SearchConnector(&'static Descriptor);

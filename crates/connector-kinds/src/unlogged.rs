@@ -1,6 +1,6 @@
 //! The operations that change a captured table without logging its rows, and how a CDC source responds to them.
 
-use weir_types::connector::{OptionKind, OptionSpec};
+use weir_types::connector::{OptionEffect, OptionKind, OptionSpec};
 use weir_types::error::Facts;
 use weir_types::graph::{ConnectorSpec, SourceSpec};
 use weir_types::{Code, Error, Result};
@@ -14,7 +14,8 @@ pub(crate) const OPTION: OptionSpec = OptionSpec::optional(
     UNLOGGED_CHANGES,
     OptionKind::Choice(&["auto", "warn", "fail", "ignore"]),
     "the response to an operation that can change rows without logging them",
-);
+)
+.affects(OptionEffect::Operation);
 
 /// Returns whether Weir copies a table again by itself.
 pub fn resyncs_automatically(table: &ConnectorSpec) -> bool {

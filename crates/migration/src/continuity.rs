@@ -105,9 +105,7 @@ pub fn relocated(old: &JobGraph, new: &JobGraph, identities: &TableIdentities) -
         let Some(successor) = namesakes.filter_map(|operator| Some(operator.spec.table()?.1)).find(is_successor) else {
             continue;
         };
-        let location = successor.options_affecting(&[OptionEffect::Location]);
-        table.options.retain(|key, _| successor.effect(key) != OptionEffect::Location);
-        table.options.extend(location.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())));
+        table.relocate(successor, successor.options_affecting(&[OptionEffect::Location]));
     }
     without_secrets(&old)
 }

@@ -26,8 +26,7 @@ pub fn relocate_for_restore(old: &mut JobGraph, new: &JobGraph) {
     for operator in &mut old.operators {
         let successor = operator.uid.as_ref().and_then(|uid| successors.get(uid));
         let Some((successor, table)) = successor.zip(operator.spec.table_mut()) else { continue };
-        table.options.retain(|key, _| successor.effect(key) != OptionEffect::Location);
-        table.options.extend(location(successor).into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())));
+        table.relocate(successor, location(successor));
     }
 }
 

@@ -139,7 +139,8 @@ fn lookup(terms: &mut Terms, rows: &mut Branch, spec: &LookupJoinSpec) -> Result
         spec;
     let connector = &table.connector;
     let shown = connector.shown();
-    let address: Vec<_> = connector.kind.descriptor().identity.iter().map(|key| shown.get(key)).collect();
+    let address: Vec<_> =
+        connector.kind.descriptor().identity.iter().map(|key| connector.non_default(key).and(shown.get(key))).collect();
     let definition = (address, significant_options(connector), required_columns(table), &table.pushed_filters);
     let origin = match TableChangelog::table_of(connector) {
         // Its stream changes with its columns.

@@ -25,6 +25,7 @@ const IGNORE_PARSE_ERRORS: &str = "ignore-parse-errors";
 pub(crate) fn significant_options(table: &ConnectorSpec) -> BTreeMap<&str, &str> {
     let mut options = table.shown();
     options.retain(|key, _| !matches!(table.effect(key), OptionEffect::Address | OptionEffect::Operation));
+    options.retain(|key, _| table.non_default(key).is_some());
     options
 }
 

@@ -6,8 +6,10 @@
 //! are planned and graphs are decoded.
 
 mod identity;
+mod option_spec;
 mod properties;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::ops::Deref;
@@ -23,6 +25,7 @@ use crate::output::OutputTarget;
 use crate::snapshot::{OffsetContext, SplitPosition};
 use crate::time::Millis;
 pub use identity::{Dataset, RECORDED_IDENTITY, TableIdentities, TableIdentity, TableRelation};
+pub use option_spec::{OptionKind, OptionSpec};
 pub use properties::{OptionEffect, Replay, SinkStorage};
 
 /// Describes a connector and its tables for planning. All methods are pure: they use no files, sockets or clocks.
@@ -123,6 +126,17 @@ pub trait Connector: Send + Sync {
         Ok(None)
     }
 
+    /// Returns the effect of an option on this table, which may depend on its other options.
+    fn effect(&self, _table: &ConnectorSpec, option: &OptionSpec) -> OptionEffect {
+        option.effect
+    }
+
+    /// Returns the settings within a table's location, such as the properties of a URL, that affect the encoding of its
+    /// rows and keys. A setting is absent only if its value is unknown.
+    fn embedded_options(&self, _table: &ConnectorSpec) -> BTreeMap<&'static str, String> {
+        BTreeMap::new()
+    }
+
     /// Returns the table's data as its options name it. By default, that is one dataset for each combination of the
     /// [identity options](Descriptor::identity).
     fn identity(&self, table: &ConnectorSpec) -> TableIdentity {
@@ -130,8 +144,14 @@ pub trait Connector: Send + Sync {
         if identity.is_empty() {
             return TableIdentity::default();
         }
-        let values: Vec<&str> = identity.iter().filter_map(|key| table.text(key)).collect();
+        let values: Vec<&str> = identity.iter().filter_map(|key| table.non_default(key)).collect();
         Dataset::new(format!("{name} table {}", values.join(".")), []).into()
+    }
+
+    /// Returns whether two tables with different identities may read some of the same data if their server is the same,
+    /// because their options are patterns.
+    fn may_overlap(&self, _table: &ConnectorSpec, _other: &ConnectorSpec) -> bool {
+        false
     }
 
     /// Returns the split generator if the source's splits depend only on its options. Other sources must discover their
@@ -271,6 +291,14 @@ pub struct Descriptor {
     pub storage: SinkStorage,
     /// Whether tables can be used in lookup joins.
     pub lookup: bool,
+    /// Whether scans and lookups are queries to a database, which can evaluate conditions and describe its tables.
+    pub queries_database: bool,
+    /// Whether a table is a set of files, whose columns can be inferred, and which a batch job can replace as a whole.
+    pub has_files: bool,
+    /// The hint for a sink that is given updates and accepts only inserts, if the general one does not apply.
+    pub upsert_hint: Option<&'static str>,
+    /// The internal option in which a sink needs the session's time zone.
+    pub time_zone_option: Option<&'static str>,
     /// Whether the source produces only the columns and nested fields that the query reads.
     pub projection_push_down: bool,
     /// Top-level integer columns on which `IN` filters are pushed into the source.
@@ -323,6 +351,10 @@ impl Descriptor {
             captures_changes: false,
             storage: SinkStorage::Stored,
             lookup: false,
+            queries_database: false,
+            has_files: false,
+            upsert_hint: None,
+            time_zone_option: None,
             projection_push_down: false,
             filter_push_down: &[],
             metadata: &[],
@@ -416,76 +448,6 @@ impl Format {
     pub fn option(&self, key: &str) -> Option<&'static OptionSpec> {
         self.options.iter().find(|option| option.is_named(key))
     }
-}
-
-/// One option of a connector.
-#[derive(Clone, Copy, Debug)]
-pub struct OptionSpec {
-    /// The key in `WITH (…)`. A `#` is a wildcard for a column name or any other name.
-    pub key: &'static str,
-    /// The type of the option's value.
-    pub kind: OptionKind,
-    /// Whether the option is mandatory.
-    pub required: bool,
-    /// The user-facing description.
-    pub doc: &'static str,
-    /// Whether the value is a credential, which is never displayed. It can also be given by reference, as
-    /// `'secret:env:NAME'` or `'secret:file:PATH'`.
-    pub secret: bool,
-    /// The consequence of changing the value.
-    pub effect: OptionEffect,
-}
-
-impl OptionSpec {
-    /// Defines an option that may be omitted.
-    pub const fn optional(key: &'static str, kind: OptionKind, doc: &'static str) -> Self {
-        Self { key, kind, required: false, doc, secret: false, effect: OptionEffect::Rows }
-    }
-
-    /// Defines a mandatory option.
-    pub const fn required(key: &'static str, kind: OptionKind, doc: &'static str) -> Self {
-        Self { key, kind, required: true, doc, secret: false, effect: OptionEffect::Rows }
-    }
-
-    /// Defines an optional string option whose value is a secret.
-    pub const fn secret(key: &'static str, doc: &'static str) -> Self {
-        Self { key, kind: OptionKind::Text, required: false, doc, secret: true, effect: OptionEffect::Operation }
-    }
-
-    /// States the option's effect. Without this, every option but a secret is assumed to affect the rows.
-    #[must_use]
-    pub const fn affects(self, effect: OptionEffect) -> Self {
-        Self { effect, ..self }
-    }
-
-    /// Returns whether `key` matches this option.
-    pub fn is_named(&self, key: &str) -> bool {
-        match self.key.split_once('#') {
-            None => self.key == key,
-            Some((before, after)) => {
-                key.strip_prefix(before).and_then(|rest| rest.strip_suffix(after)).is_some_and(|name| !name.is_empty())
-            }
-        }
-    }
-}
-
-/// The type of an option's value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OptionKind {
-    /// Any string.
-    Text,
-    /// One of the listed values.
-    Choice(&'static [&'static str]),
-    /// A non-negative integer.
-    Integer,
-    /// `true` or `false`.
-    Boolean,
-    /// A duration such as `10 s` or `500 ms`.
-    Duration,
-    /// A size such as `64 mb`.
-    Size,
-    /// The name of a table of the script.
-    Table,
 }
 
 /// A table as a script declares it, for [`Connector::check`].

@@ -36,7 +36,8 @@ pub(super) fn repeat_start(predecessor: &JobRecord, graph: &JobGraph, sources: &
         let Some(new_table) = table(graph, &source.uid) else { continue };
         let olds = predecessor.sources.iter().filter_map(|old| Some((old, table(&predecessor.graph, &old.uid)?)));
         // A table that has been renamed in the script has another uid.
-        let same = olds.filter(|(old, old_table)| old.uid == source.uid || has_same_identity(old_table, new_table));
+        let same =
+            olds.filter(|(old, old_table)| old.uid == source.uid || old_table.has_identity_options_of(new_table));
         let Some((old, old_table)) = same.max_by_key(|(old, _)| old.uid == source.uid) else { continue };
         let table = new_table;
         let is_log = table.kind.descriptor().replay == Replay::ToOffset && table.kind.generator().is_none();
@@ -56,12 +57,8 @@ fn table<'a>(graph: &'a JobGraph, uid: &str) -> Option<&'a ConnectorSpec> {
     if let OperatorSpec::Source(source) = &operator.spec { Some(&source.connector) } else { None }
 }
 
-fn has_same_identity(old: &ConnectorSpec, new: &ConnectorSpec) -> bool {
-    old.kind == new.kind && new.kind.descriptor().identity.iter().all(|key| old.text(key) == new.text(key))
-}
-
 fn range_options(table: &ConnectorSpec) -> impl Iterator<Item = (&String, &String)> {
-    table.options.iter().filter(|(key, _)| table.effect(key) == OptionEffect::Range)
+    table.options.iter().filter(|(key, _)| table.effect(key) == OptionEffect::Range && table.non_default(key).is_some())
 }
 
 /// Rejects a script whose state cannot be restored, or whose results would differ from those of a run from the start.

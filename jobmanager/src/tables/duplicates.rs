@@ -28,7 +28,7 @@ pub(crate) fn similar_jobs(state: &State, namespace: &str, graph: &JobGraph) -> 
     let namespace = or_default(namespace.to_owned());
     let is_similar = |other: &JobGraph| {
         sinks(graph).any(|sink| sinks(other).any(|it| is_same_destination(&sink.connector, &it.connector)))
-            && sources(graph).any(|source| sources(other).any(|it| is_same_table(source, it)))
+            && sources(graph).any(|source| sources(other).any(|it| source.has_identity_options_of(it)))
     };
     let similar = state.jobs.values().filter(|job| job.namespace == namespace && is_similar(&job.graph));
     similar.map(|job| job.name.clone()).collect::<BTreeSet<_>>().into_iter().collect()
@@ -50,11 +50,5 @@ fn sinks(graph: &JobGraph) -> impl Iterator<Item = &SinkSpec> {
 
 /// Compares two sinks. A connector without identifying options stores nothing.
 fn is_same_destination(left: &ConnectorSpec, right: &ConnectorSpec) -> bool {
-    !left.kind.descriptor().identity.is_empty() && is_same_table(left, right)
-}
-
-/// Compares the options that identify a table's data.
-fn is_same_table(left: &ConnectorSpec, right: &ConnectorSpec) -> bool {
-    let identity = left.kind.descriptor().identity;
-    left.kind == right.kind && identity.iter().all(|key| left.options.get(*key) == right.options.get(*key))
+    !left.kind.descriptor().identity.is_empty() && left.has_identity_options_of(right)
 }

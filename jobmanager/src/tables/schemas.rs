@@ -12,7 +12,6 @@ use weir_connector_control::jdbc::catalog;
 use weir_connector_control::replication::discover;
 use weir_connector_kinds::file_schema::FileSchema;
 use weir_connector_kinds::replication::Discovery;
-use weir_connector_kinds::{filesystem, jdbc};
 use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec};
 use weir_types::{Code, Error, Result};
 
@@ -43,7 +42,7 @@ impl FileSampler {
             let found = tokio::time::timeout_at(deadline.into(), Box::pin(discover(&table, &discovery, &[]))).await;
             return found.map_err(is_late)??.into_schema().map(Arc::new);
         }
-        if table.kind == jdbc::KIND {
+        if table.kind.descriptor().queries_database {
             let read = tokio::time::timeout_at(deadline.into(), Box::pin(catalog::read(&table))).await;
             return read.map_err(is_late)?.map(Arc::new);
         }
@@ -59,7 +58,7 @@ impl FileSampler {
             OperatorSpec::LookupJoin(join) => Some(&join.table),
             _ => None,
         });
-        let sources: Vec<_> = sources.filter(|source| source.connector.kind == filesystem::KIND).collect();
+        let sources: Vec<_> = sources.filter(|source| source.connector.kind.descriptor().has_files).collect();
         let mut warnings = Vec::new();
         for source in sources {
             let fields = source.scan_schema.fields().iter().enumerate();

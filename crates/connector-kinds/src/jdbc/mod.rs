@@ -4,6 +4,7 @@ mod dialect;
 pub mod pushdown;
 mod url;
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use weir_types::snapshot::SplitPosition;
 use weir_types::{Error, Result};
 
 pub use self::dialect::{Dialect, TableName};
-pub use self::url::{JdbcUrl, certificate_files, driver_property};
+pub use self::url::{JdbcUrl, certificate_files, driver_property, time_zone_property};
 
 /// The connector.
 pub const KIND: ConnectorKind = ConnectorKind::new(&Jdbc);
@@ -135,6 +136,8 @@ static DESCRIPTOR: Descriptor = Descriptor {
     source: true,
     sink: true,
     lookup: true,
+    queries_database: true,
+    upsert_hint: Some("Declare a PRIMARY KEY for the table, so that its rows can be updated."),
     replay: Replay::CurrentRows,
     projection_push_down: true,
     ..Descriptor::new("jdbc", OPTIONS, &[TABLE_NAME])
@@ -155,6 +158,12 @@ impl Connector for Jdbc {
         let schema = driver_property(table, &["currentSchema"]).unwrap_or_default();
         let address = format!("{}:{}/{}/{schema}/{written}", url.host, url.port, url.database);
         Dataset::new(format!("database table {}", name.to_lowercase()), [address]).into()
+    }
+
+    fn embedded_options(&self, table: &ConnectorSpec) -> BTreeMap<&'static str, String> {
+        let url = table.required(URL).and_then(JdbcUrl::parse).ok().filter(|url| url.dialect == Dialect::MySql);
+        let zone = url.map(|_| time_zone_property(table).unwrap_or("UTC").replace("%2F", "/"));
+        zone.map(|zone| ("serverTimezone", zone)).into_iter().collect()
     }
 
     fn takes(&self, table: &ConnectorSpec) -> Takes {

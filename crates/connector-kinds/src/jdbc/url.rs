@@ -98,6 +98,12 @@ pub fn driver_property<'a>(table: &'a ConnectorSpec, names: &[&str]) -> Option<&
     properties.find(|(key, _)| names.iter().any(|name| name.eq_ignore_ascii_case(key))).map(|(_, value)| value)
 }
 
+/// Returns the time zone that a table names, still percent-encoded. `LOCAL` and `SERVER` name no particular zone.
+pub fn time_zone_property(table: &ConnectorSpec) -> Option<&str> {
+    let name = driver_property(table, &["connectionTimeZone", "serverTimezone"]);
+    name.filter(|name| !["LOCAL", "SERVER"].iter().any(|other| other.eq_ignore_ascii_case(name)))
+}
+
 /// Returns the paths of the trusted certificates, the client's certificate and the client's key.
 pub fn certificate_files(table: &ConnectorSpec) -> [Option<&str>; 3] {
     [

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use weir_types::changelog::Takes;
 use weir_types::connector::{
-    Connector, ConnectorKind, DEBEZIUM_JSON, Dataset, Declared, Descriptor, KEY_FIELDS, OptionSpec, Refusal, Replay,
-    TableIdentity,
+    Connector, ConnectorKind, DEBEZIUM_JSON, Dataset, Declared, Descriptor, KEY_FIELDS, OptionEffect, OptionSpec,
+    Refusal, Replay, TableIdentity,
 };
 use weir_types::graph::ConnectorSpec;
 use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE, OutputTarget};
@@ -110,6 +110,12 @@ impl Connector for Kafka {
     fn identity(&self, table: &ConnectorSpec) -> TableIdentity {
         let topics = table.text(PATTERN).map_or_else(|| names(table.text(TOPIC)), |pattern| vec![pattern.to_owned()]);
         TableIdentity(topics.iter().map(|topic| dataset(table, topic)).collect())
+    }
+
+    fn effect(&self, table: &ConnectorSpec, option: &OptionSpec) -> OptionEffect {
+        // The changes of a key have an order only while they are in one partition.
+        let has_keyed_changes = || table.text(KEY_FORMAT).is_some() && self.takes(table) != Takes::Inserts;
+        if option.key == PARTITIONER && has_keyed_changes() { OptionEffect::Key } else { option.effect }
     }
 
     fn takes(&self, table: &ConnectorSpec) -> Takes {

@@ -166,7 +166,8 @@ pub(super) const RECORDS: &[OptionSpec] = &[
         "sink: `default`, as in Kafka's own clients; `fixed`: one partition per subtask; `round-robin`; default \
          `default`",
     )
-    .affects(Operation),
+    .affects(Operation)
+    .defaults_to("default"),
     SINK_PARALLELISM,
     GUARANTEE,
     OptionSpec::optional(

@@ -170,11 +170,13 @@ pub(super) fn shares_data(input: &UpdateInput<'_>, old: &SourceRecord, new: &Sou
         return true;
     }
     // All tables of a database have the same log.
-    let is_in_database = tables.is_some_and(|(_, new)| new.kind.descriptor().replay == Replay::CurrentRows);
+    let is_other_table = tables.is_some_and(|(old, new)| {
+        new.kind.descriptor().replay == Replay::CurrentRows && !(old.kind == new.kind && new.kind.may_overlap(old, new))
+    });
     let is_shared = |split: &SplitPosition| {
         old.splits.iter().any(|old| is_same(old, split) || listings::may_share_files(old, split))
     };
-    !is_in_database && new.splits.iter().any(is_shared)
+    !is_other_table && new.splits.iter().any(is_shared)
 }
 
 pub(super) fn reads(graph: &JobGraph, operator: &Operator, source: &SourceRecord) -> bool {

@@ -141,9 +141,10 @@ impl<'a> SinkTable<'a> {
         let table = &new.spec.connector;
         for old in &self.old {
             // Without a format of its own, a key is encoded with the options of the values.
-            let has_other_format = table.format().is_some()
-                && table.text("key.format").is_none()
-                && old.changed_option(new, OptionEffect::Rows).is_some();
+            let has_other_format = old.spec.connector.changed_embedded_option(table).is_some()
+                || (table.format().is_some()
+                    && table.text("key.format").is_none()
+                    && old.changed_option(new, OptionEffect::Rows).is_some());
             let is_same = |((old_name, from), (name, to)): ((&String, &DataType), (&String, &DataType))| {
                 let is_plain = to.is_integer() || *to == DataType::Utf8;
                 old_name == name && (from == to || is_widened_text(table, from, to)) && (is_plain || !has_other_format)

@@ -21,7 +21,7 @@ const DEPTH_MAX: usize = 16;
 /// Returns a condition that holds for the rows that any of `readers` needs.
 pub(super) fn filter<'n>(table: &Table, scan: &Scan, readers: impl Iterator<Item = &'n Node>) -> Option<Predicate> {
     // Rows that no consumer needs still advance the watermark.
-    if table.kind() != jdbc::KIND
+    if !table.kind().descriptor().queries_database
         || table.connector.text(jdbc::FILTER_POLICY) == Some("never")
         || scan.watermark.is_some()
     {
@@ -39,7 +39,7 @@ pub(super) fn filter<'n>(table: &Table, scan: &Scan, readers: impl Iterator<Item
 
 /// Returns the keys of a lookup join by which the database can be queried.
 pub(super) fn lookup_keys(table: &Table, keys: &[(usize, Expr)]) -> Result<Vec<(usize, String)>> {
-    if table.kind() != jdbc::KIND {
+    if !table.kind().descriptor().queries_database {
         return Ok(Vec::new());
     }
     let usable = keys.iter().enumerate().filter_map(|(key, (_, expr))| {

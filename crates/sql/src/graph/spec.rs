@@ -4,7 +4,7 @@ use arrow::datatypes::SchemaRef;
 use datafusion::common::Column as DfColumn;
 use datafusion::prelude::Expr;
 use weir_connector_kinds::formats::{DECLARED_FIELDS, JSON_STRICT, PRIMARY_KEY};
-use weir_connector_kinds::{row_group_filter, search};
+use weir_connector_kinds::row_group_filter;
 use weir_functions::encode_expr;
 use weir_functions::shape::Shape;
 use weir_types::connector::KEY_FIELDS;
@@ -233,8 +233,8 @@ pub(super) fn sink_spec(table: &Table, ignores_update_before: bool) -> Result<Op
         Origin::Physical | Origin::Computed(_) => None,
     });
     let mut connector = table.connector.clone();
-    if search::KINDS.contains(&connector.kind) {
-        connector.options.insert(search::TIME_ZONE.to_owned(), table.time_zone.clone());
+    if let Some(option) = connector.kind.descriptor().time_zone_option {
+        connector.options.insert(option.to_owned(), table.time_zone.clone());
     }
     Ok(OperatorSpec::Sink(SinkSpec {
         table: table.name.clone(),

@@ -15,7 +15,6 @@ mod replay;
 mod volatile;
 
 use sqlparser::tokenizer::Location;
-use weir_connector_kinds::{jdbc, search};
 use weir_types::changelog::Takes;
 use weir_types::dead_letters::ErrorMode;
 use weir_types::graph::{JobOptions, JoinKind, Output, OverMode, OverSpec, RankSpec, RowChanges, TimeBounds};
@@ -385,7 +384,7 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
 /// Returns the error for a lookup join that does not support its updating input.
 pub(super) fn updating_lookup(table: &Table) -> Error {
     let what = format!("a lookup join with table {} for rows that are updated or deleted", table.name);
-    let hint = if table.kind() == jdbc::KIND {
+    let hint = if table.kind().descriptor().queries_database {
         "Declare the table's PRIMARY KEY and join on all of its columns, or join without FOR SYSTEM_TIME AS OF."
     } else {
         "Do the lookup before aggregating, or join the table without FOR SYSTEM_TIME AS OF."
@@ -407,14 +406,10 @@ fn refuse(nodes: &[Node], input: &Produced, sink: &SinkNode) -> Result<()> {
         sink.table.name,
         name(nodes, origin)
     );
-    let hint = if sink.table.kind() == jdbc::KIND {
-        "Declare a PRIMARY KEY for the table, so that its rows can be updated."
-    } else if search::KINDS.contains(&sink.table.kind()) {
-        "Declare a PRIMARY KEY for the table, and do not use the current time in its index name."
-    } else {
+    let hint = sink.table.kind().descriptor().upsert_hint.unwrap_or(
         "Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = \
-         'upsert' on a stream), or use 'format' = 'debezium-json'."
-    };
+         'upsert' on a stream), or use 'format' = 'debezium-json'.",
+    );
     let error = invalid(sink.at, message).with_hint(hint);
     let is_stream =
         |node: &Node| matches!(&node.kind, NodeKind::Source(table) if !table.kind().is_bounded(&table.connector));

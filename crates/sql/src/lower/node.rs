@@ -226,7 +226,7 @@ impl EachNode {
         let EachKind::Lookup { table, keys, .. } = &self.what else { return false };
         let is_compared =
             |column: &usize| keys.iter().any(|(_, key)| lossless_column(key, &table.columns) == Some(*column));
-        table.kind() == weir_connector_kinds::jdbc::KIND
+        table.kind().descriptor().queries_database
             && !table.primary_key.is_empty()
             && table.primary_key.iter().all(is_compared)
     }

@@ -51,7 +51,7 @@ impl Planner<'_> {
             let hint = "SET 'execution.runtime-mode' = 'batch' first, or write INSERT INTO.";
             return Err(unsupported(at, "INSERT OVERWRITE in streaming mode", hint));
         }
-        if table.kind() != filesystem::KIND {
+        if !table.kind().descriptor().has_files {
             let what = format!("INSERT OVERWRITE with connector '{}'", table.kind());
             return Err(unsupported(at, what, "Write INSERT INTO. Only files can be overwritten."));
         }
@@ -136,7 +136,7 @@ pub(super) fn adjust_options(options: &mut JobOptions, settings: &Settings, writ
     if !settings.has_restart_strategy() {
         options.restart = RESTART_STRATEGY;
     }
-    if writes.iter().any(|write| write.table.kind() == filesystem::KIND) {
+    if writes.iter().any(|write| write.table.kind().descriptor().has_files) {
         options.checkpoint_interval_ms = None;
         options.other.insert(PUBLISHES_AT_END.to_owned(), true.to_string());
     }

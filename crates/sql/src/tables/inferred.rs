@@ -64,10 +64,11 @@ pub(crate) struct FileTable {
 
 /// Returns whether a definition describes files, but none of the columns in them.
 pub(crate) fn lacks_file_columns(definition: &CreateTable) -> bool {
-    let is_filesystem = |(option, value): &(TableOption, Secret)| {
-        option.key == "connector" && value.reveal() == filesystem::KIND.as_str()
+    let has_files = |(option, value): &(TableOption, Secret)| {
+        option.key == "connector"
+            && weir_connector_kinds::find(value.reveal()).is_some_and(|kind| kind.descriptor().has_files)
     };
-    definition.options.iter().any(is_filesystem)
+    definition.options.iter().any(has_files)
         && !definition.columns.iter().any(|column| matches!(column.kind, ColumnKind::Physical(_)))
 }
 

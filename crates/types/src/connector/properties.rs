@@ -74,7 +74,7 @@ impl ConnectorSpec {
     pub fn effect(&self, key: &str) -> OptionEffect {
         let descriptor = self.kind.descriptor();
         let is_of_key_format = descriptor.of_format(key).is_some_and(|(prefix, _)| prefix == "key.");
-        match descriptor.option(key).map(|option| option.effect) {
+        match descriptor.option(key).map(|option| self.kind.effect(self, option)) {
             Some(OptionEffect::Rows) if is_of_key_format => OptionEffect::Key,
             Some(effect) => effect,
             None if [HALTED, RETRACTS_BY_KEY, crate::graph::SinkSpec::DROPPED_NULLS].contains(&key)
@@ -125,9 +125,41 @@ impl ConnectorSpec {
         (!table.is_declared_like(self)).then_some(table)
     }
 
+    /// Returns the value of an option, unless it is the declared default.
+    pub fn non_default(&self, key: &str) -> Option<&str> {
+        let default = self.kind.descriptor().option(key).and_then(|option| option.default);
+        self.text(key).filter(|value| Some(*value) != default)
+    }
+
+    /// Returns whether two tables have the same connector and the same identity options.
+    pub fn has_identity_options_of(&self, other: &Self) -> bool {
+        let is_same = |key: &&str| self.non_default(key) == other.non_default(key);
+        self.kind == other.kind && self.kind.descriptor().identity.iter().all(is_same)
+    }
+
+    /// Returns the first [embedded option](super::Connector::embedded_options) in which two tables are known to differ.
+    pub fn changed_embedded_option(&self, other: &Self) -> Option<&'static str> {
+        let [own, other] = [self, other].map(|table| table.kind.embedded_options(table));
+        own.iter().find(|(key, value)| other.get(*key).is_some_and(|other| other != *value)).map(|(key, _)| *key)
+    }
+
+    /// Prepares a table for a comparison with `successor`, which has the same data, by giving it the options `location`
+    /// of that table. An internal option preserves the difference of an embedded one.
+    pub fn relocate(&mut self, successor: &Self, location: BTreeMap<&str, &str>) {
+        let changed = self.changed_embedded_option(successor);
+        self.options.retain(|key, _| successor.effect(key) != OptionEffect::Location);
+        self.options.extend(location.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())));
+        self.options.extend(changed.map(|key| (format!("${key}"), String::new())));
+    }
+
     /// Returns the first option with this effect in which two tables differ.
     pub fn changed_option<'a>(&'a self, other: &'a Self, effect: OptionEffect) -> Option<&'a str> {
-        let [own, other] = [self, other].map(|table| table.options_affecting(&[effect]));
-        own.keys().chain(other.keys()).copied().find(|key| own.get(key) != other.get(key))
+        let embedded = self.changed_embedded_option(other).filter(|_| effect == OptionEffect::Rows);
+        let [own, other] = [self, other].map(|table| {
+            let mut options = table.options_affecting(&[effect]);
+            options.retain(|key, _| table.non_default(key).is_some());
+            options
+        });
+        own.keys().chain(other.keys()).copied().find(|key| own.get(key) != other.get(key)).or(embedded)
     }
 }

@@ -219,3 +219,27 @@ fn a_scanned_table_is_read_again_and_a_first_slot_comes_and_goes() {
     asked(&site.cluster, &["snapshots", "delete", rollback["savepoint"].as_str().expect("a savepoint")]);
     becomes(vec!["0".to_owned()], slots);
 }
+
+#[test]
+fn another_spelling_of_a_captured_table_does_not_copy_it_again() {
+    let Some(site) = Site::start(Product::Postgres) else { return };
+    let tables = table_pair(&site, "rates", "rate INT", "rate INT") + &site.table("log", "id INT", "");
+    site.server.sql("CREATE TABLE log (id INT); INSERT INTO rates VALUES (1, 2)");
+    let script = |options: &str| {
+        let source = format!("'postgres-cdc', 'scan.read-changelog-as-append-only.enabled' = 'true'{options}");
+        tables.replace("'postgres-cdc'", &source) + "INSERT INTO log SELECT id FROM rates"
+    };
+    let job = submit(&site.cluster, &script(""), &[]);
+    let logged = || site.server.sql("SELECT id FROM log ORDER BY id");
+    becomes(["1"], logged);
+
+    let wider = script("").replacen("'rates'", "'rates|fees'", 1);
+    let error = rejection(&site, &job, &wider);
+    assert!(error.contains("would be read again"), "{error}");
+
+    let defaults = script(", 'schema-name' = 'public', 'scan.startup.mode' = 'initial'");
+    let update = asked(&site.cluster, &["update", &job, &site.cluster.write("new.sql", &defaults)]);
+    assert!(update["steps"].as_array().expect("steps").iter().all(|step| step["action"] == "kept"), "{update:#}");
+    site.server.sql("INSERT INTO rates VALUES (2, 3)");
+    becomes(["1", "2"], logged);
+}
