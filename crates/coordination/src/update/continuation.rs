@@ -80,6 +80,7 @@ fn continued_splits(input: &UpdateInput<'_>, old: Source<'_>, new: Source<'_>) -
     let [before, after] = [old, new].map(|source| {
         let mut range = source.spec.connector.options_affecting(&[OptionEffect::Range]);
         range.retain(|key, _| !(input.is_from_now() && key.starts_with(START_OPTIONS)));
+        range.retain(|key, _| source.spec.connector.non_default(key).is_some());
         range
     });
     if before != after {
