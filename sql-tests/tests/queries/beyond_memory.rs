@@ -168,6 +168,34 @@ fn a_single_subtask_keeps_the_order_of_wide_distinct_rows() {
     assert_last_rows_win(&script);
 }
 
+#[test]
+fn a_single_subtask_emits_spilled_windows_in_time_order() {
+    // Each window has one group for each primary key, and a watermark closes many windows.
+    let script = format!(
+        "{LARGE_KEYS} CREATE TABLE found (id BIGINT, n BIGINT, has_note BOOLEAN, PRIMARY KEY (id) NOT ENFORCED) WITH ('connector' = 'print');
+         INSERT INTO found SELECT MOD(n, 20), n, MAX(REPEAT(note, 10)) <> ''
+         FROM TABLE(TUMBLE(TABLE numbers, DESCRIPTOR(t), INTERVAL '20' SECOND)) GROUP BY window_start, window_end, n;"
+    );
+    assert_last_rows_win(&script);
+}
+
+#[test]
+fn spilled_sliding_windows_that_fire_in_time_order_are_each_emitted_once() {
+    // The primary key is unique, but it is computed, so the order of the windows seems to matter.
+    let script = format!(
+        "{LARGE_KEYS} CREATE TABLE found (id STRING, notes BIGINT, PRIMARY KEY (id) NOT ENFORCED) WITH ('connector' = 'print');
+         INSERT INTO found SELECT CONCAT(CAST(k AS STRING), ' ', CAST(window_end AS STRING)), COUNT(DISTINCT note)
+         FROM TABLE(HOP(TABLE numbers, DESCRIPTOR(t), INTERVAL '5' MINUTE, INTERVAL '1' HOUR)) GROUP BY k, window_start, window_end;"
+    );
+    let rows = |legs: &[Leg]| {
+        let output = run(&script, legs).expect("no failure");
+        counted(&output.table("found").expect("a table").folded().expect("a valid changelog")).expect("strings")
+    };
+    let legs = [Leg::killed_at(1, 4000).with_checkpoints(&[3000]), Leg::to_the_end(1)];
+    let spilled = rows(&legs.map(|leg| leg.with_memory(LARGE_KEYS_MEMORY)));
+    assert_eq!(difference(&spilled, &rows(&[Leg::to_the_end(1)])), None);
+}
+
 fn assert_last_rows_win(script: &str) {
     let leg = Leg::to_the_end(1).with_checkpoints(&[1000]).with_memory(LARGE_KEYS_MEMORY);
     let output = run(script, &[leg]).expect("no failure");

@@ -67,6 +67,11 @@ impl Expr {
         Ok(Self::new(weir_functions::decode_expr(expr, input)?, expr.text.clone()))
     }
 
+    /// Returns the input column, if the expression does nothing but read one.
+    pub(crate) fn plain_column(&self) -> Option<usize> {
+        plain_column(&self.physical)
+    }
+
     /// Evaluates over all rows.
     ///
     /// # Errors

@@ -87,6 +87,7 @@ pub struct Spilling {
     horizon: Horizon,
     sweep: Option<Sweep>,
     pacer: SweepPacer,
+    keeps_timer_order: bool,
     /// No timer of a key on the disk is at or before this time.
     swept_ms: i64,
     /// The snapshot's horizon. It is set when rows are restored, and cleared when the operator is told that their keys
@@ -135,6 +136,7 @@ impl Spilling {
             horizon: Horizon::new(range),
             sweep: None,
             pacer: SweepPacer::Ready,
+            keeps_timer_order: false,
             swept_ms: i64::MIN,
             restored_from: None,
             incomplete: None,

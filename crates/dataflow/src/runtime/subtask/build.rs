@@ -23,7 +23,7 @@ use weir_types::{Error, Result};
 use super::deferred_watermark::DeferredWatermark;
 use super::handover::PendingHandover;
 use super::mini_batch::MiniBatcher;
-use super::row_order::is_reorderable;
+use super::row_order::{is_reorderable, needs_window_order};
 use super::snapshot::Snapshots;
 use super::{Input, Phase, Subtask, SubtaskContext, keyed};
 use crate::ConnectorFactory;
@@ -387,7 +387,8 @@ impl<'a> Builder<'a> {
             Some(space) => {
                 let range = self.plan.key_range;
                 let mut spilling = Spilling::new(first, make, range, space, self.memory)
-                    .with_reordering(is_reorderable(&self.plan.graph, operator, range));
+                    .with_reordering(is_reorderable(&self.plan.graph, operator, range))
+                    .with_timer_order(needs_window_order(&self.plan.graph, operator, range));
                 // Do not restore lazily with local copies: it would be too late to fall back from a copy that turns out
                 // to be damaged.
                 if let Some(stored) =

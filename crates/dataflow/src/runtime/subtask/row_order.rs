@@ -5,12 +5,67 @@
 
 use std::collections::BTreeSet;
 
-use weir_types::graph::{AggregateFunction, AggregateSpec, JobGraph, Operator, OperatorSpec, OverMode, RowChanges};
+use weir_types::graph::{
+    AggregateFunction, AggregateSpec, JobGraph, Operator, OperatorSpec, OverMode, RowChanges, WindowColumn,
+};
 use weir_types::key_range::KeyRange;
+
+use crate::operators::calc::Expr;
 
 /// Returns whether reordering the keys of the subtask with `range` leaves all results unchanged.
 pub(super) fn is_reorderable(graph: &JobGraph, operator: &Operator, range: KeyRange) -> bool {
     range != KeyRange::FULL || !follows_input_order(&operator.spec) || !is_order_observed(graph, operator)
+}
+
+/// Returns whether a result depends on the order in which an aggregation emits the fixed event-time windows of different
+/// keys. Keeping that order loads a spilled key once for each of its windows.
+pub(super) fn needs_window_order(graph: &JobGraph, operator: &Operator, range: KeyRange) -> bool {
+    let OperatorSpec::WindowAggregate(spec) = &operator.spec else { return false };
+    let keys = (0..spec.keys.len()).map(ColumnRole::Key);
+    let results = spec.aggregates.iter().map(|_| ColumnRole::Other);
+    let bounds = spec.window_columns.iter().map(|column| match column {
+        WindowColumn::Start => ColumnRole::Other,
+        WindowColumn::End | WindowColumn::Time => ColumnRole::WindowEnd,
+    });
+    let roles: Vec<_> = keys.chain(results).chain(bounds).collect();
+    range == KeyRange::FULL
+        && spec.time_column.is_some()
+        && spec.window.slices_ms().is_some()
+        && may_merge_windows(graph, operator, &roles, spec.keys.len())
+}
+
+/// The meaning of a column downstream of a window aggregation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ColumnRole {
+    /// The grouping key with this index.
+    Key(usize),
+    WindowEnd,
+    Other,
+}
+
+/// Returns whether a consumer of `producer` that observes the order of its rows may put the results of different keys
+/// and different windows under one key of its own.
+fn may_merge_windows(graph: &JobGraph, producer: &Operator, roles: &[ColumnRole], key_count: usize) -> bool {
+    let merges = |columns: &[usize]| {
+        let has = |role| columns.iter().any(|column| roles.get(*column) == Some(&role));
+        !has(ColumnRole::WindowEnd) && !(0..key_count).map(ColumnRole::Key).all(has)
+    };
+    let mut consumers = graph.outputs(producer.id).filter_map(|edge| graph.operator(edge.to));
+    is_order_observed(graph, producer)
+        && consumers.any(|consumer| match &consumer.spec {
+            OperatorSpec::Calc(calc) => {
+                let columns =
+                    calc.projection.iter().map(|expr| Expr::decode(expr, &producer.schema).ok()?.plain_column());
+                let roles: Vec<_> = columns
+                    .map(|column| column.and_then(|column| roles.get(column)).map_or(ColumnRole::Other, |role| *role))
+                    .collect();
+                may_merge_windows(graph, consumer, &roles, key_count)
+            }
+            OperatorSpec::Sink(sink) => !sink.primary_key.is_empty() && merges(&sink.primary_key),
+            OperatorSpec::GroupAggregate(group) => merges(&group.keys),
+            OperatorSpec::Rank(rank) => merges(&rank.keys),
+            _ => true,
+        })
 }
 
 /// Returns whether an operator's output for different keys has the order of its input. An `OVER` with a bounded
