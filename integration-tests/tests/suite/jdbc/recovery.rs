@@ -99,10 +99,14 @@ fn staged_changes_outlive_a_rename_of_their_target(product: Product) {
     let feed = |sensor: u32| append(&site.cluster, "test/readings", &[json!({ "sensor": sensor })]);
     let rows = |table: &str| site.server.sql(&format!("SELECT sensor FROM {table} ORDER BY 1"));
     let resume = |target: &str| {
-        let file = site.cluster.write("resumed.sql", &script(target));
+        let file =
+            site.cluster.write("resumed.sql", &format!("SET 'restart-strategy.type' = 'none'; {}", script(target)));
         // A MySQL table with another name is not known to have the earlier rows.
         let flags: &[&str] = site.either(&[], &["--from-now"]);
-        asked(&site.cluster, &[&["resume", "copy", &file], flags].concat())["id"].as_str().expect("an id").to_owned()
+        asked(&site.cluster, &[&["resume", "-d", "copy", &file], flags].concat())["id"]
+            .as_str()
+            .expect("an id")
+            .to_owned()
     };
     feed(1);
     submit(&site.cluster, &script("results"), &["--name", "copy"]);
