@@ -45,6 +45,19 @@ pub trait Collector {
     /// Declares the origins of the rows that are emitted next. `origins` returns, for each of them, the row of the input
     /// batch that has caused it. See [`Keyed::reports_origins`].
     fn set_origins(&mut self, _origins: &dyn Fn() -> Vec<u32>) {}
+
+    /// Declares the times of the rows that this call emits from now on. If a result downstream depends on their order,
+    /// the runtime sorts the rows of a watermark, clock tick or batch by these times. See [`Operator::emits_key_by_key`].
+    fn set_times(&mut self, _times: RowTimes<'_>) {}
+}
+
+/// The times at which an operator's results have become due, in any unit.
+#[derive(Clone, Copy)]
+pub enum RowTimes<'a> {
+    /// The times are in this output column.
+    Column(usize),
+    /// The function returns the time of each row. The rows may be emitted in several batches.
+    Listed(&'a dyn Fn() -> Vec<i64>),
 }
 
 /// Whether an operator has more output for the current watermark or the current batch.
@@ -222,6 +235,11 @@ pub trait Operator {
     /// # Errors
     /// Returns the same errors as [`Operator::process`].
     fn advance(&mut self, watermark: Watermark, out: &mut dyn Collector) -> Result<Progress>;
+
+    /// Returns whether the results of different keys may be out of the order of their [times](Collector::set_times).
+    fn emits_key_by_key(&self) -> bool {
+        false
+    }
 
     /// Returns the time of the next processing-time timer in milliseconds since the epoch, or `None` if there is no
     /// timer.

@@ -180,6 +180,45 @@ fn a_single_subtask_emits_spilled_windows_in_time_order() {
 }
 
 #[test]
+fn a_single_subtask_emits_the_results_of_different_keys_in_time_order() {
+    let frame = |time| {
+        format!("SELECT n, MAX(note) OVER (PARTITION BY k ORDER BY {time} ROWS 50 PRECEDING) AS note FROM timed")
+    };
+    let pattern = |time| {
+        format!(
+            "SELECT n, note FROM timed MATCH_RECOGNIZE (PARTITION BY k ORDER BY {time} MEASURES b.n AS n, b.note AS note
+             AFTER MATCH SKIP TO NEXT ROW PATTERN (a b) DEFINE b AS b.n > a.n)"
+        )
+    };
+    let queries = [
+        &frame("t"),
+        &frame("p"),
+        &pattern("t"),
+        &pattern("p"),
+        "SELECT n, MAX(note) AS note FROM TABLE(SESSION(TABLE timed PARTITION BY n, DESCRIPTOR(t), INTERVAL '5' SECOND))
+         GROUP BY window_start, window_end, n",
+        "SELECT n, note FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY window_start, window_end, n ORDER BY k) AS place
+         FROM TABLE(TUMBLE(TABLE timed, DESCRIPTOR(t), INTERVAL '20' SECOND))) WHERE place <= 2",
+        "SELECT a.n, COALESCE(b.note, a.note) AS note FROM timed a LEFT JOIN versions FOR SYSTEM_TIME AS OF a.t b ON a.k = b.k",
+        "SELECT a.n, COALESCE(b.note, a.note) AS note FROM timed a
+         LEFT JOIN rare b ON a.n = b.n + 10000 AND b.t BETWEEN a.t AND a.t + INTERVAL '5' MINUTE",
+    ];
+    // The final watermark releases half of all results.
+    let tables = LARGE_KEYS.replace("INTERVAL '1' MINUTE", "INTERVAL '50' MINUTE");
+    for query in queries {
+        let script = format!(
+            "{tables} CREATE VIEW timed AS SELECT *, PROCTIME() AS p FROM numbers;
+             CREATE VIEW versions AS SELECT k, note, t
+             FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY t DESC) AS place FROM rare) WHERE place = 1;
+             CREATE TABLE found (id BIGINT, n BIGINT, has_note BOOLEAN, PRIMARY KEY (id) NOT ENFORCED) WITH ('connector' = 'print');
+             INSERT INTO found SELECT MOD(n, 20), n, note <> '' FROM ({query});"
+        );
+        assert_last_rows_win_in(&script, u64::MAX);
+        assert_last_rows_win(&script);
+    }
+}
+
+#[test]
 fn spilled_sliding_windows_that_fire_in_time_order_are_each_emitted_once() {
     // The primary key is unique, but it is computed, so the order of the windows seems to matter.
     let script = format!(
@@ -197,12 +236,16 @@ fn spilled_sliding_windows_that_fire_in_time_order_are_each_emitted_once() {
 }
 
 fn assert_last_rows_win(script: &str) {
-    let leg = Leg::to_the_end(1).with_checkpoints(&[1000]).with_memory(LARGE_KEYS_MEMORY);
-    let output = run(script, &[leg]).expect("no failure");
+    assert_last_rows_win_in(script, LARGE_KEYS_MEMORY);
+}
+
+fn assert_last_rows_win_in(script: &str, memory: u64) {
+    let leg = Leg::to_the_end(1).with_checkpoints(&[1000]).with_memory(memory);
+    let output = run(script, &[leg]).unwrap_or_else(|error| panic!("{script}: {error:#?}"));
     let rows = output.table("found").expect("a table").upserted(&["id"]).expect("upserts");
     let mut rows = texts(&rows).expect("strings");
     let mut expected: Vec<String> = (5981..=6000).map(|n| format!("{}|{n}|true|", n % 20)).collect();
     rows.sort();
     expected.sort();
-    assert_eq!(rows, expected);
+    assert_eq!(rows, expected, "{script}, with {memory} bytes");
 }

@@ -13,9 +13,11 @@
 
 mod asynchronous;
 mod counters;
+mod firing;
 mod injection;
 mod rejections;
 mod snapshot;
+mod time_order;
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -41,9 +43,11 @@ use crate::runtime::written_keys::WrittenKeys;
 use crate::sink::Sink;
 pub use counters::ChainTotals;
 use counters::{CallCounters, NodeCounters};
+use firing::Tick;
 pub(crate) use rejections::SinkBarrier;
 use rejections::{RejectionState, emit_letters};
 pub use snapshot::FrozenOperator;
+use time_order::TimeOrder;
 
 /// The role of a node in the chain.
 pub enum Stage {
@@ -109,6 +113,10 @@ pub struct Node {
     written_keys: Option<WrittenKeys>,
     /// Set while a sink receives corrections together with the results of new input.
     newer_keys: Option<NewerKeys>,
+    /// Present if a result downstream depends on the order of the operator's results.
+    time_order: Option<TimeOrder>,
+    /// The tick for which `time_order` may hold results.
+    unfinished_tick: Option<Tick>,
 }
 
 impl Node {
@@ -132,6 +140,8 @@ impl Node {
             rejecting: None,
             written_keys: None,
             newer_keys: None,
+            time_order: None,
+            unfinished_tick: None,
         }
     }
 
@@ -160,6 +170,11 @@ impl Node {
     /// Delivers as many rows as the operator accepts in one call, and queues the rest. Rows also stay queued while
     /// their state is read from disk, or while expired state takes further steps to remove.
     fn give(&mut self, mut rows: Arrival, flow: &mut Flow<'_>) -> Result<()> {
+        // An upstream timer can emit rows while this operator's timers fire.
+        if let Some(tick) = self.unfinished_tick {
+            self.waiting.push_front(rows);
+            return self.fire(tick, flow).map(drop);
+        }
         if let Stage::Spilling(spilling) = &mut self.stage {
             let (batch, rest) =
                 spilling.group_by_key(rows.input, rows.batch).map_err(|error| named(&self.name, error))?;
@@ -235,6 +250,9 @@ impl Node {
         if let Some(operator) = self.stage.operator_mut() {
             ready!(operator.poll_ready(cx));
         }
+        if let Some(order) = &mut self.time_order {
+            ready!(order.poll_ready(cx));
+        }
         for (_, link) in &mut self.links {
             if let Link::Node(node) = link {
                 ready!(node.poll_ready(cx));
@@ -248,8 +266,8 @@ impl Node {
         let mut out = Emitter { links: &mut self.links, flow, passed: self.passed, delay_ms, failed_below: false };
         let result = match (&mut self.stage, task) {
             (Stage::Head, Task::Rows(Arrival { batch, .. })) => return out.emit(Output::Main, batch),
-            (Stage::Operator(operator), task) => task.run(operator.as_mut(), &mut out),
-            (Stage::Spilling(spilling), task) => task.run(spilling.as_mut(), &mut out),
+            (Stage::Operator(operator), task) => task.run(operator.as_mut(), self.time_order.as_mut(), &mut out),
+            (Stage::Spilling(spilling), task) => task.run(spilling.as_mut(), self.time_order.as_mut(), &mut out),
             (Stage::Sink(sink), Task::Rows(Arrival { input, batch, .. })) => {
                 out.flow.rows_out += batch.len() as u64;
                 out.flow.call.rows_out += batch.len() as u64;
@@ -275,8 +293,8 @@ impl Node {
 
     fn account_state(&mut self) -> Result<()> {
         let Some(operator) = self.stage.operator() else { return Ok(()) };
-        self.account
-            .set_spillable(operator.state_bytes(), self.stage.spilling().map(Spilling::spillable).unwrap_or_default())
+        let bytes = operator.state_bytes() + self.time_order.as_ref().map_or(0, TimeOrder::memory);
+        self.account.set_spillable(bytes, self.stage.spilling().map(Spilling::spillable).unwrap_or_default())
     }
 
     fn advance(&mut self, watermark: Watermark, flow: &mut Flow<'_>) -> Result<Progress> {
@@ -284,18 +302,8 @@ impl Node {
             return Ok(Progress::More);
         }
         if watermark > self.watermark {
-            if let Some(operator) = self.stage.operator_mut() {
-                let span = flow.call.enter();
-                let mut out = Emitter::in_time(&mut self.links, flow);
-                let result = guarded(|| operator.advance(watermark, &mut out))
-                    .and_then(|progress| emit_letters(self.rejecting.as_ref(), &mut out).map(|()| progress));
-                let failed_below = out.failed_below;
-                flow.call.leave(span, &mut self.counters);
-                let progress = result.map_err(|error| if failed_below { error } else { named(&self.name, error) })?;
-                self.account_state()?;
-                if progress == Progress::More {
-                    return Ok(Progress::More);
-                }
+            if self.stage.operator().is_some() && self.fire_counted(Tick::Event(watermark), flow)? == Progress::More {
+                return Ok(Progress::More);
             }
             if let Stage::Sink(sink) = &mut self.stage {
                 sink.advance(watermark);
@@ -321,19 +329,10 @@ impl Node {
         if self.lags() {
             return Ok(Progress::More);
         }
-        if let Some(operator) = self.stage.operator_mut()
-            && operator.timer_ms().is_some_and(|timer| timer <= now_ms)
+        if self.own_timer_ms().is_some_and(|timer| timer <= now_ms)
+            && self.fire_counted(Tick::Clock(now_ms), flow)? == Progress::More
         {
-            let span = flow.call.enter();
-            let mut out = Emitter::in_time(&mut self.links, flow);
-            let result = guarded(|| operator.on_clock(now_ms, &mut out));
-            let failed_below = out.failed_below;
-            flow.call.leave(span, &mut self.counters);
-            let progress = result.map_err(|error| if failed_below { error } else { named(&self.name, error) })?;
-            self.account_state()?;
-            if progress == Progress::More {
-                return Ok(Progress::More);
-            }
+            return Ok(Progress::More);
         }
         for (_, link) in &mut self.links {
             if let Link::Node(node) = link
@@ -347,7 +346,7 @@ impl Node {
 
     /// Returns the earliest processing-time timer of this node and its downstream nodes.
     fn timer_ms(&self) -> Option<i64> {
-        let own = self.stage.operator().and_then(Operator::timer_ms);
+        let own = self.own_timer_ms();
         let below = self.links.iter().filter_map(|(_, link)| match link {
             Link::Node(node) => node.timer_ms(),
             Link::Edge(_) => None,
@@ -386,10 +385,19 @@ enum Task {
 }
 
 impl Task {
-    fn run(self, operator: &mut dyn Operator, out: &mut dyn Collector) -> Result<Progress> {
-        guarded(|| match self {
+    fn run(
+        self,
+        operator: &mut dyn Operator,
+        order: Option<&mut TimeOrder>,
+        out: &mut dyn Collector,
+    ) -> Result<Progress> {
+        let call = |operator: &mut dyn Operator, out: &mut dyn Collector| match self {
             Self::Rows(Arrival { input, batch, .. }) => operator.process_input(input, batch, out),
             Self::More => operator.resume(out),
+        };
+        guarded(|| match order {
+            Some(order) => order.step(operator, out, call),
+            None => call(operator, out),
         })
     }
 }

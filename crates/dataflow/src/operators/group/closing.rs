@@ -15,7 +15,7 @@ use weir_types::key_range::KeyRange;
 use super::GroupAggregate;
 use super::changes::Changes;
 use crate::element::Watermark;
-use crate::operator::{Collector, Progress};
+use crate::operator::{Collector, Progress, RowTimes};
 use crate::operators::aggregate::table::Input;
 use crate::operators::portion::Room;
 
@@ -125,6 +125,9 @@ impl GroupAggregate {
 
     /// Emits and removes the touched groups.
     pub(super) fn emit_closed(&mut self, out: &mut dyn Collector) -> Result<()> {
+        if let Some(closing) = &self.closing {
+            out.set_times(RowTimes::Column(closing.key));
+        }
         self.emit(None, None, out)?;
         self.drop_groups(&self.touched.slots.clone())
     }

@@ -51,7 +51,7 @@ use weir_types::{Error, Result};
 use crate::clock::Clock;
 use crate::dead_letters::Rejections;
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing, WaitingRows};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RowTimes, Timing, WaitingRows};
 use crate::operators::ttl::StateTtl;
 use crate::partial_keys::PartialKeys;
 use bounds::BoundKind;
@@ -234,13 +234,16 @@ impl Join {
             let Some(rows) = self.sides[input].ends.take(watermark_ms, rows_max) else { continue };
             let emits = self.plan.kind.pads(input) || (self.plan.kind == JoinKind::Anti && input == 0);
             let mut keys = Vec::with_capacity(rows.len());
-            for &(_, slot) in &rows {
+            let mut ends = Vec::new();
+            for &(end_ms, slot) in &rows {
                 let side = &self.sides[input];
                 keys.push(side.rows.owner(slot));
                 if emits && side.partners.as_ref().is_some_and(|partners| *partners.get(slot) == 0) {
                     self.emitted.push(true, NONE, slot);
+                    ends.push(end_ms);
                 }
             }
+            out.set_times(RowTimes::Listed(&|| ends.clone()));
             self.emit_all(input, None, out)?;
             rows.into_iter().try_for_each(|(_, slot)| self.sides[input].forget(&self.keys, slot))?;
             self.forget_keys(keys)?;

@@ -13,7 +13,7 @@ use super::pending::{PAIRS_MAX, Pending};
 use super::plan::InputColumn;
 use super::side::NONE;
 use crate::element::Batch;
-use crate::operator::{Collector, Progress, WaitingRows};
+use crate::operator::{Collector, Progress, RowTimes, WaitingRows};
 
 /// A stored right row. Among versions with equal times, the last to arrive wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +63,7 @@ impl Join {
             while !pending.is_done() {
                 self.pair(&mut pending)?;
             }
+            out.set_times(RowTimes::Listed(&|| self.emitted.rows.iter().map(|&row| due[row as usize].0).collect()));
             self.emit_all(1, Some(&pending), out)?;
             slots.into_iter().try_for_each(|slot| self.sides[0].forget(&self.keys, slot))?;
             self.forget_keys(pending.keys)?;

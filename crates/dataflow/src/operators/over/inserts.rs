@@ -14,10 +14,11 @@ use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
 use super::accumulators::{FrameAccumulators, FrameMoves};
+use super::arrival::ArrivedRows;
 use super::frames::{Calls, add_frames};
 use super::running::{Running, Stretch};
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing, WaitingRows};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RowTimes, Timing, WaitingRows};
 use crate::operators::aggregate::user::UserAggregate;
 use crate::operators::group::{GroupAggregate, PendingRun};
 use crate::operators::portion::{Portion, Room};
@@ -51,6 +52,8 @@ pub(super) struct Ordered {
     accumulators: FrameAccumulators,
     /// The output columns that are known of the rows that wait for workers, and the run of `totals` if there is one.
     pending: Option<(Vec<ArrayRef>, Option<PendingRun>)>,
+    /// The batch of the pending rows, if frames are bounded in processing time.
+    arrived: Option<ArrivedRows>,
     /// `None` in processing-time mode.
     event_time: Option<EventTime>,
 }
@@ -146,6 +149,7 @@ impl Ordered {
             totals,
             accumulators: FrameAccumulators::default(),
             pending: None,
+            arrived: None,
             event_time,
         })
     }
@@ -174,6 +178,13 @@ impl Ordered {
             Some(_) if columns.is_empty() => return Ok(Progress::Done),
             Some(results) if run.is_some() => columns.extend(results),
             Some(results) => self.accumulators.insert_results(&mut columns, self.width, results),
+        }
+        if let Some(arrived) = self.arrived.take() {
+            arrived.reorder(&mut columns[self.width..])?;
+        }
+        match &self.event_time {
+            Some(time) => out.set_times(RowTimes::Column(self.time_key.unwrap_or(time.column(&self.sorted.plan)))),
+            None => out.set_origins(&|| (0..columns[0].len() as u32).collect()),
         }
         emit_columns(&self.output, columns, out).map(|()| Progress::Done)
     }
@@ -294,7 +305,10 @@ impl Ordered {
         if due.rows.is_empty() {
             return Ok(());
         }
-        let mut all = columns(&due.rows, &mut (0..self.width))?;
+        let mut all = match &self.arrived {
+            Some(arrived) => arrived.columns.clone(),
+            None => columns(&due.rows, &mut (0..self.width))?,
+        };
         if let Some(totals) = &mut self.totals {
             let run = totals.start_run(&all, &due.steps)?;
             self.pending = Some((all, Some(run)));
@@ -346,7 +360,7 @@ impl Ordered {
     }
 
     /// Processes rows in processing-time mode, in which their results are emitted immediately.
-    fn pass(&mut self, input: &Input, out: &mut dyn Collector) -> Result<()> {
+    fn pass(&mut self, batch: &Batch, input: &Input, out: &mut dyn Collector) -> Result<()> {
         let first_number = self.sorted.rows.next_number();
         let rows: Vec<u32> = (0..input.rows as u32).collect();
         let mut keys = self.take(input, &rows)?;
@@ -359,6 +373,8 @@ impl Ordered {
             let emitted = list.rank(list.find(|entry| self.sorted.rows.number(entry.row) < first_number));
             self.add_due(key, emitted, list.last().map_or(0, |last| last.lead), &mut due);
         }
+        let indexes = due.rows.iter().map(|&row| (self.sorted.rows.number(row) - first_number) as usize);
+        self.arrived = Some(ArrivedRows::new(batch.rows.columns().to_vec(), indexes));
         self.emit(&due, out)?;
         for key in keys {
             let last = self.sorted.lists[key as usize].last().map_or(0, |last| last.lead);
@@ -446,7 +462,7 @@ impl Operator for Ordered {
             self.pending = Some((columns.to_vec(), Some(totals.start_run_in_order(columns, batch.len())?)));
             return self.emit_pending(out).map(drop);
         }
-        let input = Input::new(&self.sorted.plan, &self.kept(batch)?, self.range)?;
+        let input = Input::new(&self.sorted.plan, &self.kept(batch.clone())?, self.range)?;
         match &mut self.event_time {
             Some(time) => {
                 let rows = time.in_time(&input, out.passed())?;
@@ -454,7 +470,7 @@ impl Operator for Ordered {
                 self.sorted.renew(&keys);
                 Ok(())
             }
-            None => self.pass(&input, out),
+            None => self.pass(&batch, &input, out),
         }
     }
 
@@ -528,6 +544,10 @@ impl Operator for Ordered {
         Ok(Progress::Done)
     }
 
+    fn emits_key_by_key(&self) -> bool {
+        self.event_time.is_some()
+    }
+
     fn horizon(&self) -> Option<Horizon> {
         self.event_time.as_ref().map(|time| time.emitted_until.clone())
     }
@@ -564,6 +584,10 @@ impl Keyed for Ordered {
 
     fn timers(&self, show: &mut dyn FnMut(u64, i64)) {
         self.event_time.iter().for_each(|time| time.timers(&self.sorted, show));
+    }
+
+    fn reports_origins(&self) -> bool {
+        self.event_time.is_none()
     }
 
     fn waiting_rows(&mut self) -> Option<&mut dyn WaitingRows> {

@@ -16,6 +16,7 @@
 //! - A user-defined aggregate receives only the rows that enter and leave its frame ([`accumulators`]).
 
 mod accumulators;
+mod arrival;
 mod balanced;
 mod compared;
 mod distinct;

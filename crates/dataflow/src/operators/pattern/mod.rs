@@ -21,7 +21,7 @@ use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing, WaitingRows};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RowTimes, Timing, WaitingRows};
 use crate::operators::sorted::{EventTime, Input, RowPlan, Sorted, keep};
 use paths::Paths;
 use search::{Limit, PatternMatches, Scratch, Search};
@@ -55,6 +55,8 @@ struct Begun {
     paths: Paths,
     /// The time at which the start row expires, if a timer is registered for it.
     expires_ms: Option<i64>,
+    /// The latest row that the search has examined: its event time, or its number if rows are in arrival order.
+    examined: Option<i64>,
 }
 
 impl Matches {
@@ -126,16 +128,16 @@ impl Matches {
             if found.is_full() {
                 break;
             }
-            let Begun { paths, expires_ms } = &mut self.begun[key as usize];
+            let begun = &mut self.begun[key as usize];
             let kept = (&self.sorted, self.time.as_ref());
-            let before = paths.bytes();
-            let reached = self.search.resume(kept, key, paths, limit, &mut self.scratch, &mut found)?;
-            self.paths_bytes = self.paths_bytes + paths.bytes() - before;
+            let before = begun.paths.bytes();
+            let reached = self.search.resume(kept, key, begun, limit, &mut self.scratch, &mut found)?;
+            self.paths_bytes = self.paths_bytes + begun.paths.bytes() - before;
             if reached.gone > 0 {
                 gone.push((key, self.sorted.lists[key as usize].take_first(reached.gone)));
             }
             if let (Some(time), Some(at_ms)) = (&mut self.time, reached.expires_ms)
-                && expires_ms.replace(at_ms) != Some(at_ms)
+                && begun.expires_ms.replace(at_ms) != Some(at_ms)
             {
                 // An event-time timer can fire 1 ms early, because all rows after a watermark have later times.
                 time.visit(key, at_ms.saturating_sub(i64::from(self.by_event_time)));
@@ -169,6 +171,7 @@ impl Matches {
         let options = RecordBatchOptions::new().with_row_count(Some(found.first_rows.len()));
         let rows = RecordBatch::try_new_with_options(SchemaRef::clone(&self.output), columns, &options)
             .map_err(|error| Error::internal("matches do not fit their schema").with_detail(error.to_string()))?;
+        out.set_times(RowTimes::Listed(&|| found.times.clone()));
         out.emit(Output::Main, Batch::inserts(rows))
     }
 
@@ -246,6 +249,10 @@ impl Operator for Matches {
             time.emitted_until.advance(watermark.0);
         }
         Ok(progress)
+    }
+
+    fn emits_key_by_key(&self) -> bool {
+        true
     }
 
     fn timer_ms(&self) -> Option<i64> {

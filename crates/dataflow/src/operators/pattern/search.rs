@@ -8,6 +8,7 @@ use weir_state::values::Form;
 use weir_types::graph::{PatternSpec, PatternVariable, SkipTo};
 use weir_types::{Code, Error, Result};
 
+use super::Begun;
 use super::paths::{Next, Path, Paths, Rules};
 use super::values::{Condition, Taken};
 use crate::operators::portion::Room;
@@ -40,6 +41,7 @@ pub(super) struct Search {
     takers: Vec<Taker>,
     skip: SkipTo,
     within_ms: Option<i64>,
+    by_event_time: bool,
 }
 
 /// The point up to which a search may proceed.
@@ -69,6 +71,8 @@ pub(super) struct PatternMatches {
     pub(super) rows: Vec<u32>,
     /// The first row of each match.
     pub(super) first_rows: Vec<u32>,
+    /// For each match, the value of [`Begun::examined`] at which it was certain.
+    pub(super) times: Vec<i64>,
     pub(super) taken: Taken,
     pub(super) room: Room,
     looked_at: usize,
@@ -79,10 +83,11 @@ impl PatternMatches {
         let rows = Vec::new();
         let first_rows = Vec::new();
         let taken = Taken::new(search.rules.len());
-        Self { rows, first_rows, taken, room: Room::default(), looked_at: 0 }
+        Self { rows, first_rows, times: Vec::new(), taken, room: Room::default(), looked_at: 0 }
     }
 
-    fn add(&mut self, rows: Rows<'_>, ends: &[u32]) {
+    fn add(&mut self, rows: Rows<'_>, ends: &[u32], time: i64) {
+        self.times.push(time);
         let first = self.rows.len();
         let length = ends.last().copied().unwrap_or(0) as usize;
         self.taken.push(first, ends.iter().copied());
@@ -168,6 +173,7 @@ impl Search {
             takers: spec.variables.iter().map(taker).collect::<Result<_>>()?,
             skip: spec.skip,
             within_ms: spec.within_ms,
+            by_event_time: !spec.order.is_empty(),
         })
     }
 
@@ -176,7 +182,7 @@ impl Search {
         &self,
         (kept, time): (&Sorted, Option<&EventTime>),
         key: u32,
-        paths: &mut Paths,
+        Begun { paths, examined, .. }: &mut Begun,
         limit: Limit,
         scratch: &mut Scratch,
         found: &mut PatternMatches,
@@ -202,10 +208,12 @@ impl Search {
             }
             let Some(next) = next else { return Ok(Reached { gone: rows.start, done: true, expires_ms }) };
             found.looked_at += 1;
+            let row_time = if self.by_event_time { next_ms } else { kept.rows.number(next.row) };
+            let latest = *examined.insert(examined.map_or(row_time, |latest| latest.max(row_time)));
             let lines = &mut scratch.lines;
             let test = |path: Path<'_>, taker| self.takes(rows, next, path, taker, lines);
             if let Some(ends) = self.rules.step(paths, &mut scratch.next, test)? {
-                found.add(rows, &ends);
+                found.add(rows, &ends, latest);
                 let by = self.skipped(&ends)?;
                 again(&mut rows, paths, &mut scratch.lines, by);
             } else if paths.is_new() {

@@ -11,7 +11,7 @@ use weir_types::{Error, Result};
 
 use super::Rank;
 use crate::element::{RowOp, Watermark};
-use crate::operator::{Collector, Progress};
+use crate::operator::{Collector, Progress, RowTimes};
 use crate::operators::sorted::{Input, RowPlan};
 
 /// The windows that have rows, and whether they have fired.
@@ -99,6 +99,7 @@ impl Rank {
             ranked.iter().for_each(|row| self.emitted.push(RowOp::Insert, row));
             windows.emitting.push(key);
         }
+        out.set_times(RowTimes::Column(self.sorted.plan.keys[windows.key]));
         self.emitted.flush(&self.sorted, &nothing, out)?;
         if !self.emitted.is_empty() {
             return Ok(Progress::More);

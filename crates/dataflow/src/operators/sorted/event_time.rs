@@ -71,6 +71,11 @@ impl EventTime {
         Ok(rows)
     }
 
+    /// Returns the index of the time column in the input.
+    pub(crate) fn column(&self, plan: &RowPlan) -> usize {
+        plan.values[self.value]
+    }
+
     /// Returns the time of a stored row in milliseconds.
     pub(crate) fn of(&self, row: PackedRow<'_>) -> i64 {
         row.word(self.value).map_or(i64::MIN, |word| word.div_euclid(self.units_per_ms))

@@ -44,7 +44,7 @@ use weir_types::{Error, Result};
 
 use crate::clock::Clock;
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RowTimes, Timing};
 use crate::operators::aggregate::partials::Partials;
 use crate::operators::aggregate::plan::Plan;
 use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column, key_column};
@@ -58,7 +58,7 @@ use held::OpenSlices;
 use plan::{WindowPlan, slice_field};
 use premerged::{Premerged, Slices};
 use sliding_distinct::SlidingDistinct;
-use start_end_columns::{Rows, window_column};
+use start_end_columns::{Rows, window_column, window_ends};
 
 /// The maximum initial key capacity of a new slice.
 const CAPACITY_MAX: usize = 1 << 20;
@@ -361,6 +361,7 @@ impl WindowAggregate {
                 self.grown = Some(GrownWindow { start, end, slice: fired.slice });
             }
         }
+        out.set_times(RowTimes::Listed(&|| window_ends(&windows)));
         out.emit(Output::Main, Batch::inserts(rows))
     }
 

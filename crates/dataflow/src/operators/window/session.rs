@@ -34,10 +34,10 @@ use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
 use super::plan::WindowPlan;
-use super::start_end_columns::{Rows, window_column};
+use super::start_end_columns::{Rows, window_column, window_ends};
 use crate::clock::Clock;
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RowTimes, Timing};
 use crate::operators::aggregate::partials::Partials;
 use crate::operators::aggregate::plan::Plan;
 use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column, key_column};
@@ -340,6 +340,7 @@ impl SessionAggregate {
         }
         let rows = RecordBatch::try_new(SchemaRef::clone(&self.output), columns)
             .map_err(|error| Error::internal("results do not fit the schema").with_detail(error.to_string()))?;
+        out.set_times(RowTimes::Listed(&|| window_ends(&windows)));
         out.emit(Output::Main, Batch::inserts(rows))
     }
 

@@ -31,6 +31,11 @@ pub(crate) fn window_column(parts: &[Rows], column: WindowColumn, data_type: &Da
     Values::words_to_array(data_type, times, None)
 }
 
+/// Returns the end of each row's window in milliseconds.
+pub(super) fn window_ends(parts: &[Rows]) -> Vec<i64> {
+    parts.iter().flat_map(|part| std::iter::repeat_n(part.window.1, part.count)).collect()
+}
+
 /// Returns the timestamp one unit before the window's end.
 fn last_instant(end: i64, unit: TimeUnit) -> Result<i64> {
     in_unit(end, unit).map(|end| end - 1)

@@ -90,7 +90,7 @@ impl Spilling {
         rows.sort_by_key(|&row| self.hashes[row as usize]);
         if must_keep_order {
             let bytes_max = batch_bytes / 2;
-            let output = HeldOutput::new(rows.clone(), bytes_max);
+            let output = HeldOutput::new(rows.clone(), &self.share.space, bytes_max);
             self.reordering.window = Some(Window { input, output, bytes_max, has_more: false });
         }
         Ok((take_rows(&batch, rows)?, rest))
@@ -108,7 +108,7 @@ impl Spilling {
     pub(super) fn resume_rows(&mut self, out: &mut dyn Collector) -> Result<Progress> {
         let Some(window) = &mut self.reordering.window else { return self.operator.resume(out) };
         if window.has_more || !window.output.has_all_input() {
-            if !window.output.make_room(&self.share.space)? {
+            if !window.output.rows.has_capacity()? {
                 return Ok(Progress::More);
             }
             if !window.has_more {
@@ -117,7 +117,7 @@ impl Spilling {
             window.has_more = self.operator.resume(&mut window.output.holder(out))? == Progress::More;
             return Ok(Progress::More);
         }
-        if window.output.emit_next(&self.share.space, out)? == Progress::More {
+        if window.output.emit_next(out)? == Progress::More {
             return Ok(Progress::More);
         }
         let rows = &mut self.reordering.window_rows[window.input];

@@ -21,6 +21,7 @@ mod partial;
 mod phases;
 mod restore;
 mod restoring;
+mod sorted_output;
 mod space;
 mod sweep;
 mod waiting_keys;
@@ -48,6 +49,7 @@ use phases::{ChangeTracker, Eviction, Fetched, LargeKeyTracker};
 use restore::IncompleteKeys;
 pub use restoring::StoredState;
 use restoring::{Restoring, ScanMode};
+pub(crate) use sorted_output::{NextRows, SortedOutput};
 pub use space::SpillSpace;
 use space::{LargeKeyTurn, Share};
 use sweep::Sweep;
@@ -87,7 +89,6 @@ pub struct Spilling {
     horizon: Horizon,
     sweep: Option<Sweep>,
     pacer: SweepPacer,
-    keeps_timer_order: bool,
     /// No timer of a key on the disk is at or before this time.
     swept_ms: i64,
     /// The snapshot's horizon. It is set when rows are restored, and cleared when the operator is told that their keys
@@ -136,7 +137,6 @@ impl Spilling {
             horizon: Horizon::new(range),
             sweep: None,
             pacer: SweepPacer::Ready,
-            keeps_timer_order: false,
             swept_ms: i64::MIN,
             restored_from: None,
             incomplete: None,
@@ -407,7 +407,7 @@ impl Operator for Spilling {
         ready!(self.disk.poll_ready(cx));
         ready!(self.turn.poll_ready(cx));
         if let Some(window) = &mut self.reordering.window {
-            ready!(window.output.poll_ready(cx));
+            ready!(window.output.rows.poll_ready(cx));
         }
         self.restoring.as_mut().map_or(Poll::Ready(()), |restoring| restoring.poll_ready(cx))
     }
@@ -455,6 +455,11 @@ impl Operator for Spilling {
             return Ok(Progress::Done);
         }
         self.sweep_to(Sweep::to_watermark(watermark, self.operator.timing()), out)
+    }
+
+    fn emits_key_by_key(&self) -> bool {
+        // A sweep fires all timers of the keys that fit in memory before it loads the next keys.
+        self.operator.emits_key_by_key() || !self.disk.is_empty() || self.disk.is_lent()
     }
 
     fn timer_ms(&self) -> Option<i64> {
@@ -508,7 +513,7 @@ impl Operator for Spilling {
     }
 
     fn state_bytes(&self) -> u64 {
-        let held = self.reordering.window.as_ref().map_or(0, |window| window.output.memory());
+        let held = self.reordering.window.as_ref().map_or(0, |window| window.output.rows.memory());
         held + self.operator.state_bytes()
             + self.eviction.bytes()
             + self.disk.resident_bytes()

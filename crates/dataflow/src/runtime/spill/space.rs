@@ -58,6 +58,11 @@ impl SpillSpace {
         Self { memory, disk, threads, merges, large_keys, held, holders, spilled }
     }
 
+    /// Returns the configured limit for the memory of keyed state.
+    pub(crate) fn state_memory(&self) -> u64 {
+        self.memory
+    }
+
     pub(super) fn start<T: Send + 'static>(&self, work: impl FnOnce() -> Result<T> + Send + 'static) -> Job<T> {
         Job(maybe_done(self.threads.spawn_blocking(work)))
     }

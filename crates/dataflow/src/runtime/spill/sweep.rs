@@ -3,8 +3,7 @@
 //! Keys whose timers are due are restored into the operator before its time advances. If they do not all fit into
 //! memory, the operator advances with the keys that fit and is then spilled. A new instance starts again from the old
 //! time with the next keys. Every key therefore sees the same sequence of times as if it were in memory, but the
-//! results of different keys may be emitted in a different order. If a later result depends on the order of windows, a
-//! sweep ends at the earliest timer on disk, and further sweeps reach the watermark.
+//! results of different keys may be emitted in a different order.
 
 use weir_types::Result;
 
@@ -21,10 +20,6 @@ pub(super) struct Sweep {
     until_ms: Option<i64>,
     /// Whether the operator has received the new time and still has output pending.
     is_firing: bool,
-    /// Whether any instance of the operator has received the new time.
-    has_fired: bool,
-    /// Whether the sweep ends before the watermark that has started it.
-    is_shortened: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -36,25 +31,15 @@ enum Time {
 impl Sweep {
     pub(super) fn to_watermark(watermark: Watermark, timing: Timing) -> Self {
         let fires = timing == Timing::EventTime || (timing == Timing::ClockOrEnd && watermark == Watermark::MAX);
-        Self::new(Time::Event(watermark), fires.then_some(watermark.0))
+        Self { time: Time::Event(watermark), until_ms: fires.then_some(watermark.0), is_firing: false }
     }
 
     pub(super) fn to_clock(now_ms: i64) -> Self {
-        Self::new(Time::Clock(now_ms), Some(now_ms))
-    }
-
-    fn new(time: Time, until_ms: Option<i64>) -> Self {
-        Self { time, until_ms, is_firing: false, has_fired: false, is_shortened: false }
+        Self { time: Time::Clock(now_ms), until_ms: Some(now_ms), is_firing: false }
     }
 }
 
 impl Spilling {
-    /// Sets whether the event-time timers of all keys must fire in the order of their times.
-    #[must_use]
-    pub(crate) fn with_timer_order(self, keeps_timer_order: bool) -> Self {
-        Self { keeps_timer_order, ..self }
-    }
-
     pub(super) fn goes_by_clock(&self) -> bool {
         matches!(self.operator.timing(), Timing::Clock | Timing::ClockOrEnd)
     }
@@ -75,13 +60,11 @@ impl Spilling {
 
     /// Performs one step of the sweep in progress, if any.
     pub(super) fn sweep_on(&mut self, out: &mut dyn Collector) -> Result<Progress> {
-        let Some(mut sweep) = self.sweep else { return Ok(Progress::Done) };
+        let Some(sweep) = self.sweep else { return Ok(Progress::Done) };
         if !sweep.is_firing {
             if !self.collect()? {
                 return Ok(Progress::More);
             }
-            sweep = self.shortened(sweep);
-            self.sweep = Some(sweep);
             let partial_keys = sweep.until_ms.map(|until_ms| self.due_partial_keys(until_ms)).unwrap_or_default();
             if !partial_keys.is_empty() {
                 if self.must_spill() {
@@ -103,7 +86,7 @@ impl Spilling {
             Time::Event(watermark) => self.operator.advance(watermark, out)?,
             Time::Clock(now_ms) => self.operator.on_clock(now_ms, out)?,
         };
-        self.sweep = Some(Sweep { is_firing: progress == Progress::More, has_fired: true, ..sweep });
+        self.sweep = Some(Sweep { is_firing: progress == Progress::More, ..sweep });
         self.count();
         if progress == Progress::More {
             return Ok(Progress::More);
@@ -121,20 +104,7 @@ impl Spilling {
         if let Some(released) = self.operator.released() {
             self.horizon.advance(released.least_ms());
         }
-        Ok(if sweep.is_shortened { Progress::More } else { Progress::Done })
-    }
-
-    /// Ends a sweep at the earliest timer on disk, if timers must fire in order.
-    fn shortened(&self, sweep: Sweep) -> Sweep {
-        // The disk reports the least time while it is loading the keys that are due.
-        let due_ms = self.disk.summary.due_ms.filter(|due_ms| *due_ms > i64::MIN && Some(*due_ms) < sweep.until_ms);
-        let end_ms = match due_ms.filter(|_| self.keeps_timer_order && !sweep.has_fired) {
-            Some(due_ms) if due_ms > self.swept_ms => due_ms,
-            // A merge brings back timers that have fired. They hide the earliest one until a sweep has discarded them.
-            Some(_) if !sweep.is_shortened => self.swept_ms,
-            _ => return sweep,
-        };
-        Sweep { is_shortened: true, ..Sweep::to_watermark(Watermark(end_ms), Timing::EventTime) }
+        Ok(Progress::Done)
     }
 
     /// Returns the time up to which the sweep fires timers, if any spilled key has a timer due by then.

@@ -23,7 +23,7 @@ use weir_types::{Error, Result};
 use super::deferred_watermark::DeferredWatermark;
 use super::handover::PendingHandover;
 use super::mini_batch::MiniBatcher;
-use super::row_order::{is_reorderable, needs_window_order};
+use super::row_order::{is_reorderable, needs_time_order};
 use super::snapshot::Snapshots;
 use super::{Input, Phase, Subtask, SubtaskContext, keyed};
 use crate::ConnectorFactory;
@@ -374,7 +374,11 @@ impl<'a> Builder<'a> {
 
     /// Builds the node of a keyed operator and restores its state.
     async fn keyed_node(&self, operator: &Operator, make: Make) -> Result<Node> {
-        let node = |stage| Node::new(&operator.name, operator.uid.clone(), stage, self.memory);
+        let is_ordered = needs_time_order(&self.plan.graph, operator, self.plan.key_range);
+        let node = |stage| {
+            let node = Node::new(&operator.name, operator.uid.clone(), stage, self.memory);
+            if is_ordered { node.with_time_order(self.memory) } else { node }
+        };
         let first = make().map_err(|error| named(&operator.name, error))?;
         let migration = self.plan.restore.as_ref().and_then(|restore| restore.migrations.get(operator.uid.as_ref()?));
         let mut stored = self.stored(migration.map_or(&operator.uid, |migration| &migration.from).clone()).await?;
@@ -387,8 +391,7 @@ impl<'a> Builder<'a> {
             Some(space) => {
                 let range = self.plan.key_range;
                 let mut spilling = Spilling::new(first, make, range, space, self.memory)
-                    .with_reordering(is_reorderable(&self.plan.graph, operator, range))
-                    .with_timer_order(needs_window_order(&self.plan.graph, operator, range));
+                    .with_reordering(is_reorderable(&self.plan.graph, operator, range));
                 // Do not restore lazily with local copies: it would be too late to fall back from a copy that turns out
                 // to be damaged.
                 if let Some(stored) =

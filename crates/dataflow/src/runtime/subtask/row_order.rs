@@ -1,4 +1,4 @@
-//! Decides whether the rows of different keys may change their order in front of an operator.
+//! Decides whether the rows of different keys may change their order in front of an operator or after it.
 //!
 //! With several subtasks they have no order anyway. A single subtask preserves it, and results can depend on that: a
 //! sink with a primary key keeps the last of several inserted rows, for example.
@@ -17,60 +17,89 @@ pub(super) fn is_reorderable(graph: &JobGraph, operator: &Operator, range: KeyRa
     range != KeyRange::FULL || !follows_input_order(&operator.spec) || !is_order_observed(graph, operator)
 }
 
-/// Returns whether a result depends on the order in which an aggregation emits the fixed event-time windows of different
-/// keys. Keeping that order loads a spilled key once for each of its windows.
-pub(super) fn needs_window_order(graph: &JobGraph, operator: &Operator, range: KeyRange) -> bool {
-    let OperatorSpec::WindowAggregate(spec) = &operator.spec else { return false };
-    let keys = (0..spec.keys.len()).map(ColumnRole::Key);
-    let results = spec.aggregates.iter().map(|_| ColumnRole::Other);
-    let bounds = spec.window_columns.iter().map(|column| match column {
-        WindowColumn::Start => ColumnRole::Other,
-        WindowColumn::End | WindowColumn::Time => ColumnRole::WindowEnd,
-    });
-    let roles: Vec<_> = keys.chain(results).chain(bounds).collect();
+/// Returns whether a result depends on the order in which an operator emits the results that its keys have at different
+/// times. Keeping that order costs a sort of the operator's output.
+pub(super) fn needs_time_order(graph: &JobGraph, operator: &Operator, range: KeyRange) -> bool {
     range == KeyRange::FULL
-        && spec.time_column.is_some()
-        && spec.window.slices_ms().is_some()
-        && may_merge_windows(graph, operator, &roles, spec.keys.len())
+        && TimedColumns::of(operator).is_some_and(|columns| may_merge_keys(graph, operator, &columns))
 }
 
-/// The meaning of a column downstream of a window aggregation.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ColumnRole {
-    /// The grouping key with this index.
-    Key(usize),
-    WindowEnd,
-    Other,
+/// The columns that identify the key and the time of a result, in the output of an operator or downstream of it.
+struct TimedColumns {
+    /// For each key column of the operator, the columns that are copies of it.
+    keys: Vec<Vec<usize>>,
+    times: Vec<usize>,
+}
+
+impl TimedColumns {
+    /// Returns the output columns of an operator that declares the times of its results.
+    fn of(operator: &Operator) -> Option<Self> {
+        let leading = |count: usize| (0..count).collect::<Vec<_>>();
+        let (keys, times) = match &operator.spec {
+            OperatorSpec::WindowAggregate(window) => {
+                let bounds = (window.keys.len() + window.aggregates.len()..).zip(&window.window_columns);
+                let ends = bounds.filter(|(_, bound)| matches!(bound, WindowColumn::End | WindowColumn::Time));
+                (leading(window.keys.len()), ends.map(|(column, _)| column).collect())
+            }
+            OperatorSpec::GroupAggregate(group) if !group.emits_early => {
+                (leading(group.keys.len()), vec![group.window_end?])
+            }
+            OperatorSpec::Rank(rank) => (rank.keys.clone(), vec![rank.window_end?]),
+            OperatorSpec::Over(over) if over.mode == OverMode::EventTime => {
+                (over.keys.clone(), vec![over.order.first()?.column])
+            }
+            OperatorSpec::Pattern(pattern) => (leading(pattern.keys.len()), Vec::new()),
+            OperatorSpec::Join(join) if join.bounds.is_some() => {
+                let joined = Self::new(&join.inputs[0].keys, Vec::new());
+                return Some(joined.project(&join.output.iter().copied().map(Some).collect::<Vec<_>>()));
+            }
+            _ => return None,
+        };
+        Some(Self::new(&keys, times))
+    }
+
+    fn new(keys: &[usize], times: Vec<usize>) -> Self {
+        Self { keys: keys.iter().map(|key| vec![*key]).collect(), times }
+    }
+
+    /// Returns the columns after a projection. `sources` has the input column that each output column copies, if any.
+    fn project(&self, sources: &[Option<usize>]) -> Self {
+        let copies = |columns: &Vec<usize>| {
+            (0..sources.len()).filter(|&index| sources[index].is_some_and(|from| columns.contains(&from))).collect()
+        };
+        Self { keys: self.keys.iter().map(copies).collect(), times: copies(&self.times) }
+    }
+
+    /// Returns whether results with different keys and different times can be equal in `columns`.
+    fn are_merged_by(&self, columns: &[usize]) -> bool {
+        let includes = |copies: &Vec<usize>| copies.iter().any(|copy| columns.contains(copy));
+        !includes(&self.times) && !self.keys.iter().all(includes)
+    }
 }
 
 /// Returns whether a consumer of `producer` that observes the order of its rows may put the results of different keys
-/// and different windows under one key of its own.
-fn may_merge_windows(graph: &JobGraph, producer: &Operator, roles: &[ColumnRole], key_count: usize) -> bool {
-    let merges = |columns: &[usize]| {
-        let has = |role| columns.iter().any(|column| roles.get(*column) == Some(&role));
-        !has(ColumnRole::WindowEnd) && !(0..key_count).map(ColumnRole::Key).all(has)
-    };
+/// and different times under one key of its own.
+fn may_merge_keys(graph: &JobGraph, producer: &Operator, columns: &TimedColumns) -> bool {
     let mut consumers = graph.outputs(producer.id).filter_map(|edge| graph.operator(edge.to));
     is_order_observed(graph, producer)
         && consumers.any(|consumer| match &consumer.spec {
             OperatorSpec::Calc(calc) => {
-                let columns =
-                    calc.projection.iter().map(|expr| Expr::decode(expr, &producer.schema).ok()?.plain_column());
-                let roles: Vec<_> = columns
-                    .map(|column| column.and_then(|column| roles.get(column)).map_or(ColumnRole::Other, |role| *role))
-                    .collect();
-                may_merge_windows(graph, consumer, &roles, key_count)
+                let source = |expr| Expr::decode(expr, &producer.schema).ok()?.plain_column();
+                let sources: Vec<_> = calc.projection.iter().map(source).collect();
+                may_merge_keys(graph, consumer, &columns.project(&sources))
             }
-            OperatorSpec::Sink(sink) => !sink.primary_key.is_empty() && merges(&sink.primary_key),
-            OperatorSpec::GroupAggregate(group) => merges(&group.keys),
-            OperatorSpec::Rank(rank) => merges(&rank.keys),
+            OperatorSpec::Sink(sink) => !sink.primary_key.is_empty() && columns.are_merged_by(&sink.primary_key),
+            OperatorSpec::GroupAggregate(group) => columns.are_merged_by(&group.keys),
+            OperatorSpec::Rank(rank) => columns.are_merged_by(&rank.keys),
+            // These sort their input by event time.
+            OperatorSpec::Over(over) if over.mode == OverMode::EventTime => false,
+            OperatorSpec::Pattern(pattern) if !pattern.order.is_empty() => false,
             _ => true,
         })
 }
 
-/// Returns whether an operator's output for different keys has the order of its input. An `OVER` with a bounded
-/// frame emits the results of a batch key by key. With updating input, it still emits a row that moves to another key in
-/// order if its batch has no other rows.
+/// Returns whether an operator's output for different keys has the order of its input. An `OVER` with updating input
+/// emits a row that moves to another key in order if its batch has no other rows.
 fn follows_input_order(spec: &OperatorSpec) -> bool {
     match spec {
         // `SELECT DISTINCT` passes on each new row, whereas other groups emit their net change per batch.
@@ -78,10 +107,10 @@ fn follows_input_order(spec: &OperatorSpec) -> bool {
         OperatorSpec::WindowAggregate(_) => false,
         OperatorSpec::Over(over) => match &over.mode {
             OverMode::EventTime => false,
-            OverMode::ProcessingTime => over.frame.is_cumulative(),
+            OverMode::ProcessingTime => true,
             OverMode::Updates { input, .. } => *input != RowChanges::Inserts,
         },
-        OperatorSpec::Pattern(pattern) => pattern.time.is_none(),
+        OperatorSpec::Pattern(pattern) => pattern.order.is_empty(),
         OperatorSpec::Rank(rank) => rank.window_end.is_none(),
         _ => true,
     }
