@@ -7,11 +7,11 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Value};
-use weir_connector_kinds::jdbc::{TABLE_NAME, subquery};
+use weir_connector_kinds::jdbc::{TABLE_NAME, subquery, time_zone_property};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
-use crate::{ConnectionSettings, Dialect, TableDescription, TableName, mysql, postgres, settings};
+use crate::{ConnectionSettings, Dialect, TableDescription, TableName, mysql, postgres};
 
 /// A connection to a database. Dropping it closes the socket, which rolls back an open transaction.
 ///
@@ -218,7 +218,7 @@ impl Session {
             let name = self.dialect().parse_table(table.required(TABLE_NAME)?)?;
             let mut description = self.describe(&name).await?;
             if self.dialect() == Dialect::MySql {
-                let zone = settings::time_zone(table);
+                let zone = time_zone_property(table);
                 description.columns.iter_mut().for_each(|column| column.time_zone.clone_from(&zone));
             }
             return Ok(description);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 use tokio::io::AsyncReadExt;
-use weir_connector_kinds::jdbc::{JdbcUrl, URL, certificate_files, driver_property, time_zone_property};
+use weir_connector_kinds::jdbc::{JdbcUrl, URL, certificate_files, driver_property};
 use weir_net::outbound::HostPolicy;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
@@ -172,11 +172,6 @@ fn tls_mode(table: &ConnectorSpec) -> Result<TlsMode> {
     } else {
         TlsMode::Prefer
     })
-}
-
-/// Returns the time zone that a MySQL URL names.
-pub(crate) fn time_zone(table: &ConnectorSpec) -> Option<String> {
-    time_zone_property(table).map(decode)
 }
 
 fn decode(text: &str) -> String {

@@ -162,7 +162,7 @@ impl Connector for Jdbc {
 
     fn embedded_options(&self, table: &ConnectorSpec) -> BTreeMap<&'static str, String> {
         let url = table.required(URL).and_then(JdbcUrl::parse).ok().filter(|url| url.dialect == Dialect::MySql);
-        let zone = url.map(|_| time_zone_property(table).unwrap_or("UTC").replace("%2F", "/"));
+        let zone = url.map(|_| time_zone_property(table).unwrap_or_else(|| "UTC".to_owned()));
         zone.map(|zone| ("serverTimezone", zone)).into_iter().collect()
     }
 

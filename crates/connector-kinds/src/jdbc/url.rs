@@ -1,5 +1,6 @@
 //! Parses `jdbc:` URLs and finds the driver properties of a table. No error quotes a URL, which may contain a password.
 
+use percent_encoding::percent_decode_str;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
@@ -98,10 +99,11 @@ pub fn driver_property<'a>(table: &'a ConnectorSpec, names: &[&str]) -> Option<&
     properties.find(|(key, _)| names.iter().any(|name| name.eq_ignore_ascii_case(key))).map(|(_, value)| value)
 }
 
-/// Returns the time zone that a table names, still percent-encoded. `LOCAL` and `SERVER` name no particular zone.
-pub fn time_zone_property(table: &ConnectorSpec) -> Option<&str> {
-    let name = driver_property(table, &["connectionTimeZone", "serverTimezone"]);
-    name.filter(|name| !["LOCAL", "SERVER"].iter().any(|other| other.eq_ignore_ascii_case(name)))
+/// Returns the time zone that a table names. `LOCAL` and `SERVER` name no particular zone.
+pub fn time_zone_property(table: &ConnectorSpec) -> Option<String> {
+    let name = driver_property(table, &["connectionTimeZone", "serverTimezone"])?;
+    let is_zone = !["LOCAL", "SERVER"].iter().any(|other| other.eq_ignore_ascii_case(name));
+    is_zone.then(|| percent_decode_str(name).decode_utf8_lossy().into_owned())
 }
 
 /// Returns the paths of the trusted certificates, the client's certificate and the client's key.
@@ -126,6 +128,15 @@ mod tests {
             [("user", "u"), ("password", "p:@w"), ("ssl", "true"), ("a", "b/c")]
         );
         assert_eq!(url.with_database("x?y"), "jdbc:mariadb://u:p:@w@[::1]/x%3Fy?ssl&a=b/c");
+    }
+
+    #[test]
+    fn a_time_zone_is_decoded() {
+        for (written, zone) in [("GMT%2B8", Some("GMT+8")), ("GMT+8", Some("GMT+8")), ("local", None)] {
+            let url = format!("jdbc:mysql://h/d?serverTimezone={written}");
+            let table = ConnectorSpec { kind: KIND, options: [(URL.to_owned(), url)].into() };
+            assert_eq!(time_zone_property(&table).as_deref(), zone);
+        }
     }
 
     #[test]
