@@ -193,6 +193,7 @@ fn a_single_subtask_emits_the_results_of_different_keys_in_time_order() {
     let queries = [
         &frame("t"),
         &frame("p"),
+        &format!("SELECT DISTINCT k, n, note FROM ({})", frame("t").replace("SELECT n,", "SELECT k, n,")),
         &pattern("t"),
         &pattern("p"),
         "SELECT n, MAX(note) AS note FROM TABLE(SESSION(TABLE timed PARTITION BY n, DESCRIPTOR(t), INTERVAL '5' SECOND))
@@ -202,6 +203,9 @@ fn a_single_subtask_emits_the_results_of_different_keys_in_time_order() {
         "SELECT a.n, COALESCE(b.note, a.note) AS note FROM timed a LEFT JOIN versions FOR SYSTEM_TIME AS OF a.t b ON a.k = b.k",
         "SELECT a.n, COALESCE(b.note, a.note) AS note FROM timed a
          LEFT JOIN rare b ON a.n = b.n + 10000 AND b.t BETWEEN a.t AND a.t + INTERVAL '5' MINUTE",
+        "SELECT COALESCE(a.n, b.n) AS n, COALESCE(a.note, b.note) AS note FROM (SELECT * FROM timed WHERE MOD(n, 40) < 20) a
+         FULL JOIN (SELECT * FROM timed WHERE MOD(n, 40) >= 20) b
+         ON a.n = b.n AND b.t BETWEEN a.t - INTERVAL '5' MINUTE AND a.t + INTERVAL '5' MINUTE",
     ];
     // The final watermark releases half of all results.
     let tables = LARGE_KEYS.replace("INTERVAL '1' MINUTE", "INTERVAL '50' MINUTE");
@@ -216,6 +220,17 @@ fn a_single_subtask_emits_the_results_of_different_keys_in_time_order() {
         assert_last_rows_win_in(&script, u64::MAX);
         assert_last_rows_win(&script);
     }
+}
+
+#[test]
+fn a_deduplication_emits_the_last_rows_of_a_batch_in_their_order() {
+    // Each primary key has seven keys of the deduplication, which take turns.
+    let script = format!(
+        "{LARGE_KEYS} CREATE TABLE found (id BIGINT, n BIGINT, has_note BOOLEAN, PRIMARY KEY (id) NOT ENFORCED) WITH ('connector' = 'print');
+         INSERT INTO found SELECT MOD(n, 20), n, note <> ''
+         FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY MOD(n, 140) ORDER BY t DESC) AS place FROM numbers) WHERE place = 1;"
+    );
+    assert_last_rows_win(&script);
 }
 
 #[test]

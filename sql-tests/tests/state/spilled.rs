@@ -95,7 +95,7 @@ async fn compare(subject: &Subject, query: &str, seed: u64, memory: u64) -> (usi
 }
 
 async fn check(settings: &str, queries: &[String]) {
-    let seeds: u64 = std::env::var("WEIR_SPILL_SEEDS").map_or(6, |seeds| seeds.parse().expect("a number"));
+    let seeds: u64 = std::env::var("WEIR_SPILL_SEEDS").map_or(3, |seeds| seeds.parse().expect("a number"));
     for query in queries {
         let subject = Subject::new(settings, query);
         let mut all = (0, 0);

@@ -312,6 +312,11 @@ impl Operator for Join {
         Ok(Progress::Done)
     }
 
+    fn emits_key_by_key(&self) -> bool {
+        // The unmatched rows of the left input expire first.
+        self.plan.kind.pads(0) && self.plan.kind.pads(1)
+    }
+
     fn delay_ms(&self) -> i64 {
         self.plan.bounds.as_ref().map_or(0, |bounds| bounds.delay_ms)
     }

@@ -55,7 +55,7 @@ struct Begun {
     paths: Paths,
     /// The time at which the start row expires, if a timer is registered for it.
     expires_ms: Option<i64>,
-    /// The latest row that the search has examined: its event time, or its number if rows are in arrival order.
+    /// The event time that the search has reached, or the number of its latest row if rows are in arrival order.
     examined: Option<i64>,
 }
 

@@ -203,6 +203,7 @@ impl Search {
             let expires_ms = self.within_ms.map(|within_ms| time_of(first).saturating_add(within_ms));
             let next_ms = next.map_or(limit.next_ms, time_of);
             if paths.rows > 0 && expires_ms.is_some_and(|expires_ms| next_ms >= expires_ms) {
+                *examined = (*examined).max(expires_ms.filter(|_| self.by_event_time));
                 again(&mut rows, paths, &mut scratch.lines, 1);
                 continue;
             }

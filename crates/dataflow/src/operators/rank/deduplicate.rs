@@ -76,6 +76,22 @@ struct Changes {
     existed: Vec<bool>,
 }
 
+impl Changes {
+    /// Returns the changes in the order of their winners, if that differs. A sink with another key keeps the last of them.
+    fn in_row_order(&self) -> Option<Self> {
+        if self.rows.is_sorted() {
+            return None;
+        }
+        let mut order: Vec<(u32, usize)> = self.rows.iter().copied().zip(0..).collect();
+        order.sort_unstable_by_key(|(row, _)| *row);
+        Some(Self {
+            rows: order.iter().map(|(row, _)| *row).collect(),
+            keys: order.iter().map(|(_, index)| self.keys[*index]).collect(),
+            existed: order.iter().map(|(_, index)| self.existed[*index]).collect(),
+        })
+    }
+}
+
 impl Deduplicate {
     pub(super) fn new(
         spec: &RankSpec,
@@ -284,7 +300,9 @@ impl Operator for Deduplicate {
         if changes.rows.is_empty() {
             return Ok(());
         }
-        out.emit(Output::Main, self.output(&batch, &input, &changes)?)?;
+        let ordered = changes.in_row_order();
+        out.emit(Output::Main, self.output(&batch, &input, ordered.as_ref().unwrap_or(&changes))?)?;
+        // New slots must be filled in the order of their allocation.
         for (&row, &key) in changes.rows.iter().zip(&changes.keys) {
             self.rows.put(key, &input.values, row as usize)?;
         }

@@ -89,8 +89,12 @@ fn may_merge_keys(graph: &JobGraph, producer: &Operator, columns: &TimedColumns)
                 may_merge_keys(graph, consumer, &columns.project(&sources))
             }
             OperatorSpec::Sink(sink) => !sink.primary_key.is_empty() && columns.are_merged_by(&sink.primary_key),
-            OperatorSpec::GroupAggregate(group) => columns.are_merged_by(&group.keys),
-            OperatorSpec::Rank(rank) => columns.are_merged_by(&rank.keys),
+            // `SELECT DISTINCT` and a deduplication pass the order of their input on.
+            OperatorSpec::GroupAggregate(group) => {
+                let sources: Vec<_> = group.keys.iter().copied().map(Some).collect();
+                columns.are_merged_by(&group.keys) || may_merge_keys(graph, consumer, &columns.project(&sources))
+            }
+            OperatorSpec::Rank(rank) => columns.are_merged_by(&rank.keys) || may_merge_keys(graph, consumer, columns),
             // These sort their input by event time.
             OperatorSpec::Over(over) if over.mode == OverMode::EventTime => false,
             OperatorSpec::Pattern(pattern) if !pattern.order.is_empty() => false,
@@ -126,6 +130,7 @@ fn is_order_observed(graph: &JobGraph, operator: &Operator) -> bool {
         for consumer in consumers.filter_map(|edge| graph.operator(edge.to)) {
             match &consumer.spec {
                 OperatorSpec::Sink(sink) if sink.primary_key.is_empty() => {}
+                OperatorSpec::GroupAggregate(_) if follows_input_order(&consumer.spec) => pending.push(consumer.id),
                 OperatorSpec::GroupAggregate(group) if are_commutative(&group.aggregates) => {}
                 OperatorSpec::WindowAggregate(window) if are_commutative(&window.aggregates) => {}
                 OperatorSpec::Calc(_)
