@@ -45,7 +45,7 @@ static OPTIONS: &[OptionSpec] = &[
     OptionSpec::secret("password", "the user's password"),
     OptionSpec::required("database-name", Text, "the database, or a regular expression").affects(Location),
     OptionSpec::required("table-name", Text, "the table, or a regular expression").affects(Location),
-    OptionSpec::optional(TIME_ZONE, Text, "the time zone of TIMESTAMP values; UTC by default"),
+    OptionSpec::optional(TIME_ZONE, Text, "the time zone of TIMESTAMP values; UTC by default").defaults_to("UTC"),
     OptionSpec::optional(
         STARTUP_MODE,
         Choice(&["initial", "earliest-offset", "latest-offset", "specific-offset", "timestamp", "snapshot"]),
@@ -73,6 +73,7 @@ static OPTIONS: &[OptionSpec] = &[
         Choice(&["initial", "when_needed", "never", "schema_only", "no_data", "initial_only"]),
         "an alternative to scan.startup.mode",
     )
+    .defaults_to("initial")
     .affects(Range),
     OptionSpec::optional(SKIPPED_OPERATIONS, Choice(&["none", "t"]), "with t, TRUNCATE and DROP are ignored"),
     OptionSpec::optional("jdbc.properties.#", Text, "a property of the connection, such as sslMode").affects(Operation),

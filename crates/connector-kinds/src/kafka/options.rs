@@ -42,7 +42,8 @@ const ISOLATION: OptionSpec = OptionSpec::optional(
     "properties.isolation.level",
     OptionKind::Text,
     "source: `read_committed` or `read_uncommitted`",
-);
+)
+.defaults_to("read_uncommitted");
 const LOGIN: OptionSpec =
     OptionSpec::secret("properties.sasl.jaas.config", "user name and password, in the JAAS syntax of Java clients");
 const KEYSTORE: OptionSpec = OptionSpec::secret("properties.ssl.keystore.key", "the client's private key, as PEM");
@@ -68,12 +69,14 @@ const VALUE_FIELDS: OptionSpec = OptionSpec::optional(
     super::VALUE_FIELDS,
     OptionKind::Choice(&["ALL", "EXCEPT_KEY"]),
     "`EXCEPT_KEY`: record values omit the key columns; default ALL",
-);
+)
+.defaults_to("ALL");
 const BOUNDED: OptionSpec = OptionSpec::optional(
     "scan.bounded.mode",
     OptionKind::Choice(&["unbounded", "latest-offset", "group-offsets", "timestamp", "specific-offsets"]),
     "source: where a job stops reading, determined when it starts; default unbounded",
 )
+.defaults_to("unbounded")
 .affects(Range);
 const BOUNDED_OFFSETS: OptionSpec = OptionSpec::optional(
     "scan.bounded.specific-offsets",
@@ -86,7 +89,7 @@ const BOUNDED_TIME: OptionSpec =
 const DISCOVERY: OptionSpec = OptionSpec::optional(
     super::DISCOVERY,
     OptionKind::Duration,
-    "source: how often to discover new partitions and topics; 0: never; default 5 min",
+    "source: how often to discover new partitions and topics; 0: never; default 10 s",
 )
 .affects(Operation);
 const SOURCE_PARALLELISM: OptionSpec = OptionSpec::optional(
