@@ -181,7 +181,9 @@ async fn moved_sinks(store: &StoreClient, old: &JobGraph, new: &JobGraph) -> Vec
         let Some(recorded) = recorded.filter(TableIdentity::is_confirmed) else { continue };
         let mut successors = sinks(new).map(|(_, other)| other);
         let successor = successors.find(|other| other.table == sink.table && other.connector.kind == table.kind);
-        let Some(successor) = successor.map(|other| &other.connector).filter(|other| place(other) != place(table))
+        let Some(successor) = successor
+            .map(|other| &other.connector)
+            .filter(|other| place(other) != place(table) && has_same_encoding(table, other))
         else {
             continue;
         };
@@ -225,7 +227,13 @@ pub(crate) fn with_new_login(table: &ConnectorSpec, new: &JobGraph) -> Option<Co
         .retain(|new| new.kind == table.kind && identity.relation(&new.kind.identity(new)) == TableRelation::Same);
     // A script can use several logins for one table.
     let renewed: Option<Vec<_>> = successors.into_iter().map(|new| table.with_login_of(new)).collect();
-    renewed?.into_iter().next()
+    renewed?.into_iter().next().filter(|renewed| has_same_encoding(table, renewed))
+}
+
+/// Returns whether two locations have the same settings for the encoding of rows. The old version must not receive other
+/// settings with a login or an address, because the update would then not notice their change.
+fn has_same_encoding(one: &ConnectorSpec, other: &ConnectorSpec) -> bool {
+    one.kind.embedded_options(one) == other.kind.embedded_options(other)
 }
 
 fn sinks(graph: &JobGraph) -> impl Iterator<Item = (&Operator, &SinkSpec)> {

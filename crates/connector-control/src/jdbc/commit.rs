@@ -18,7 +18,7 @@ use super::apply::apply;
 use super::rejected_rows::{RejectedRows, successors};
 use super::restored_ranges::{addressed_to, check_stranded};
 use super::staged_changes::StagedChanges;
-use super::staging::{DISCARDED, OWN_COLUMNS, PREFIX, StagedRange, family, parse_number};
+use super::staging::{DISCARDED, OWN_COLUMNS, PREFIX, StagedRange, explain_denial, family, parse_number};
 use super::{Jdbc, connect, login};
 use crate::{OutputCommitter, check_lost};
 
@@ -93,7 +93,7 @@ impl OutputCommitter for Jdbc {
                 ranges = ranges.iter().filter_map(|range| addressed_to(range, &targets)).collect();
             }
             let rejected_rows = rejected_rows(&mut session, sinks, is_restored.then_some(ranges.as_slice())).await?;
-            let outcome = commit(&mut session, &ranges, &rejected_rows, "COMMIT").await?;
+            let outcome = commit(&mut session, &ranges, &rejected_rows, "COMMIT").await.map_err(explain_denial)?;
             session.close();
             lost.extend(outcome.lost);
             untraceable.extend(outcome.untraceable);
@@ -123,7 +123,7 @@ impl OutputCommitter for Jdbc {
                 }
                 Err(error) if error.code == Code::Timeout && started.elapsed() < STATEMENT_TIMEOUT => {}
                 // The hints advise on a commit that has been decided.
-                Err(error) => return Err(Error { hint: None, ..error }),
+                Err(error) => return Err(explain_denial(Error { hint: None, ..error })),
             }
         }
     }

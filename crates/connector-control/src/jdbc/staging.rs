@@ -62,6 +62,17 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
+/// Adds the remedy to an error that denies access to a staging table, which another user has created.
+pub fn explain_denial(error: Error) -> Error {
+    if error.code != Code::PermissionDenied || !error.message.contains(PREFIX) {
+        return error;
+    }
+    error.with_hint(
+        "An exactly-once sink must be able to create its staging table, and to use it. After a change of its user, \
+         transfer the table: in PostgreSQL, run ALTER TABLE … OWNER TO or REASSIGN OWNED.",
+    )
+}
+
 pub(super) fn parse_number(text: &str) -> Result<u64> {
     text.parse().map_err(|_| Error::new(Code::Corrupt, "a staging table has been modified"))
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::time::Instant;
-use weir_connector_control::jdbc::staging::StagedRange;
+use weir_connector_control::jdbc::staging::{StagedRange, explain_denial};
 use weir_connector_control::jdbc::target::Target;
 use weir_connector_control::jdbc::trial;
 use weir_connector_kinds::jdbc::{FLUSH_INTERVAL, FLUSH_ROWS, SINK_RETRIES};
@@ -274,7 +274,9 @@ impl Output for TableOutput {
                 result => result,
             };
             created.map_err(|error| {
-                error.with_hint("An exactly-once sink creates a staging table in the schema of its target.")
+                explain_denial(
+                    error.with_hint("An exactly-once sink creates a staging table in the schema of its target."),
+                )
             })?;
             // An earlier attempt may have altered the table.
             alter_staging(&mut self.link, &target, &range).await?;

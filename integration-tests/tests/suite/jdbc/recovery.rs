@@ -1,7 +1,7 @@
 //! Tests scans, lookups and sinks while the database hangs and processes die.
 
 use serde_json::json;
-use weir_testkit::database::Product;
+use weir_testkit::database::{PASSWORD, Product};
 
 use super::Site;
 use crate::support::capture::becomes;
@@ -138,4 +138,62 @@ fn staged_changes_follow_a_renamed_postgres_table() {
 #[test]
 fn staged_changes_of_a_renamed_mariadb_table_stop_the_resumed_job() {
     staged_changes_outlive_a_rename_of_their_target(Product::MariaDb);
+}
+
+#[test]
+fn an_update_to_another_postgres_user_names_the_staging_table_to_transfer() {
+    let Some(site) = Site::start(Product::Postgres) else { return };
+    site.server.sql(&format!(
+        "CREATE TABLE results (sensor INT); CREATE USER successor PASSWORD '{PASSWORD}';
+         GRANT ALL ON results TO successor; GRANT CREATE ON SCHEMA public TO successor"
+    ));
+    let script = format!(
+        "CREATE TABLE readings (sensor INT) WITH ('connector' = 'stream-store', 'stream' = 'test/readings');
+         {} INSERT INTO results SELECT * FROM readings",
+        site.table("results", "sensor INT", ", 'sink.delivery-guarantee' = 'exactly-once'")
+    );
+    let feed = |sensor: u32| append(&site.cluster, "test/readings", &[json!({ "sensor": sensor })]);
+    let rows = || site.server.sql("SELECT sensor FROM results ORDER BY 1");
+    feed(1);
+    let job = submit(&site.cluster, &script, &[]);
+    becomes(["1"], rows);
+
+    let edited = script.replace(&format!("'username' = '{}'", site.server.user()), "'username' = 'successor'");
+    let file = site.cluster.write("new.sql", &edited);
+    let rejected = site.cluster.weir(&["update", &job, &file]);
+    assert!(rejected.code != 0 && rejected.stderr.contains("OWNER TO"), "{}", rejected.stderr);
+    for table in site.server.sql("SELECT tablename FROM pg_tables WHERE tablename LIKE 'weir_staging%'") {
+        site.server.sql(&format!("ALTER TABLE {table} OWNER TO successor"));
+    }
+    asked(&site.cluster, &["update", &job, &file]);
+    feed(2);
+    becomes(["1", "2"], rows);
+}
+
+#[test]
+fn a_new_password_does_not_hide_a_change_of_the_time_zone() {
+    let Some(site) = Site::start(Product::MariaDb) else { return };
+    site.server.sql(&format!(
+        "CREATE TABLE results (t DATETIME(3) PRIMARY KEY, n BIGINT);
+         CREATE USER writer IDENTIFIED BY '{PASSWORD}'; GRANT ALL ON *.* TO writer"
+    ));
+    let url = site.server.jdbc_url();
+    let script = |zone: &str, password: &str| {
+        format!(
+            "CREATE TABLE readings (sensor INT) WITH ('connector' = 'stream-store', 'stream' = 'test/readings');
+             CREATE TABLE results (t TIMESTAMP_LTZ(3), n BIGINT, PRIMARY KEY (t) NOT ENFORCED) WITH ('connector' = 'jdbc',
+                'url' = '{url}?serverTimezone={zone}', 'table-name' = 'results', 'username' = 'writer', 'password' = '{password}');
+             INSERT INTO results SELECT TO_TIMESTAMP_LTZ(sensor, 3), COUNT(*) FROM readings GROUP BY sensor"
+        )
+    };
+    append(&site.cluster, "test/readings", &[json!({ "sensor": 1 })]);
+    let job = submit(&site.cluster, &script("UTC", PASSWORD), &[]);
+    becomes(["1"], || site.server.sql("SELECT n FROM results"));
+
+    site.server.sql("ALTER USER writer IDENTIFIED BY 'rotated'");
+    let update = |zone| site.cluster.weir(&["update", &job, &site.cluster.write("new.sql", &script(zone, "rotated"))]);
+    let rejected = update("GMT%2B8");
+    assert!(rejected.code != 0 && rejected.stderr.contains("FAILED_PRECONDITION"), "{}", rejected.stderr);
+    let accepted = update("UTC");
+    assert_eq!(accepted.code, 0, "{}", accepted.stderr);
 }
