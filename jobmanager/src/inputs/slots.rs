@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::{mpsc, oneshot};
-use weir_connector_control::{of, replication_slot};
+use weir_connector_control::{SlotManager, of, replication_slot};
 use weir_coordination::leader::{self, ReservationId, SlotEvent, SlotProtector};
 use weir_coordination::metadata::Command;
 use weir_replication::Node;
@@ -64,6 +64,9 @@ impl SlotReservations {
             {
                 let is_restored =
                     snapshot.unwrap_or_default().iter().any(|part| operator.uid.as_ref() == Some(&part.uid));
+                if is_restored {
+                    self.adopt_unreachable(node, manager.as_ref(), &slot, &spec.connector, namespace).await?;
+                }
                 slots.entry(slot).or_default().push((manager, spec.connector.clone(), is_restored));
             }
         }
@@ -99,6 +102,34 @@ impl SlotReservations {
             }
         }
         Ok(reservation)
+    }
+
+    /// Moves the ownership of a slot to the address at which a restored job reads it, if the recorded address or login no
+    /// longer works. The slot could never be dropped otherwise.
+    async fn adopt_unreachable(
+        &self,
+        node: &Node<Machine>,
+        manager: &dyn SlotManager,
+        slot: &ReplicationSlotId,
+        table: &ConnectorSpec,
+        namespace: &str,
+    ) -> Result<()> {
+        let namespace = or_default(namespace.to_owned());
+        let namesakes: BTreeMap<ReplicationSlotId, SlotOwnership> = node.read(|machine| {
+            let owned = machine.0.owned_slots.iter().filter(|(other, _)| other.name == slot.name);
+            owned.map(|(other, ownership)| (other.clone(), ownership.clone())).collect()
+        });
+        if namesakes.contains_key(slot) {
+            return Ok(());
+        }
+        for (former, ownership) in namesakes.iter().filter(|(_, ownership)| ownership.namespace == namespace) {
+            if with_timeout(manager.observe(table)).await?.log_id == ownership.log_id
+                && with_timeout(manager.observe(&ownership.table)).await.is_err()
+            {
+                return self.move_ownership(node, former, slot, table).await;
+            }
+        }
+        Ok(())
     }
 
     /// Records that the objects which Weir has created for a slot are reached through the address of `table`.
