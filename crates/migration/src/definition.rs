@@ -135,7 +135,9 @@ impl<'a> Definition<'a> {
     pub(crate) fn is_append_only(&self, input: usize) -> bool {
         let changelogs = self.graph.changelog_of_each();
         let mut edges = self.graph.inputs(self.operator.id).filter(|edge| edge.input == input);
-        !self.is_retracting && edges.all(|edge| changelogs.get(&edge.from).is_some_and(|changes| changes.is_inserts()))
+        // The groups of windows have the state for retractions whatever their input is.
+        (!self.is_retracting || self.uses_event_time)
+            && edges.all(|edge| changelogs.get(&edge.from).is_some_and(|changes| changes.is_inserts()))
     }
 
     /// Returns whether the operator can start empty, because none of the rows that it has missed is ever retracted. The
