@@ -496,7 +496,8 @@ fn free_port() -> u16 {
     static OWNED: Mutex<Vec<File>> = Mutex::new(Vec::new());
     const FIRST: u16 = 10_000;
     const COUNT: u16 = 20_000;
-    let locks = std::env::temp_dir().join("weir-test-ports");
+    // The files of another user would not be writable.
+    let locks = std::env::temp_dir().join(format!("weir-test-ports-{}", rustix::process::getuid().as_raw()));
     std::fs::create_dir_all(&locks).expect("a directory for the locks of ports");
     // Concurrent processes start searching at different ports.
     let start = (std::process::id() % u32::from(COUNT)) as u16;
