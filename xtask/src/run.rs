@@ -100,7 +100,7 @@ pub(crate) fn scenarios(arguments: &[String]) -> Result<()> {
         Some(given) => std::path::absolute(given)?,
         None => build_binaries(Profile::Dev)?,
     };
-    fetch_servers(&["duckdb", "kafka", "postgres", "mysql9"]);
+    fetch_servers(&["duckdb", "kafka", "postgres", "mysql9", "opensearch", "minio", "pyarrow"]);
     succeed(command.env(BIN_DIR_VARIABLE, binaries))
 }
 

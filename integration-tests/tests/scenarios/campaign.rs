@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use crate::coverage::{Coverage, Status};
 use crate::known_faults::KNOWN_FAULTS;
 use crate::model::Scenario;
+use crate::model::step::Step;
 use crate::system::run::{Outcome, run};
 use crate::system::servers::Servers;
 
@@ -23,6 +24,7 @@ pub(crate) struct Report {
     /// The number of scenarios that a permitted rejection has ended.
     rejected: usize,
     known_failures: usize,
+    pub(crate) snapshots_compared: usize,
     pub(crate) failures: Vec<String>,
     pub(crate) coverage: Coverage,
 }
@@ -40,7 +42,11 @@ impl Campaign {
     fn run_one(&self, servers: &Servers, scenario: &Scenario, report: &Mutex<Report>) {
         let report = || report.lock().expect("no panic in a report");
         let started = Instant::now();
+        // An outage affects whole servers.
+        let own_servers = scenario.steps.contains(&Step::Outage).then(Servers::new).flatten();
+        let servers = own_servers.as_ref().unwrap_or(servers);
         let outcome = run(scenario, servers, self.timeout);
+        report().snapshots_compared += outcome.snapshots_compared;
         let heading = format!("seed {} ({:.0?})", scenario.seed, started.elapsed());
         for rejection in &outcome.rejections {
             println!("{heading}: rejection: {}", rejection.error);
@@ -91,9 +97,10 @@ impl Campaign {
 impl Report {
     /// Prints the totals, and fails the test if a scenario has failed.
     pub(crate) fn conclude(&self) {
-        let Self { passed, rejected, known_failures, failures, coverage } = self;
+        let Self { passed, rejected, known_failures, snapshots_compared, failures, coverage } = self;
         let failed = failures.len();
         println!("scenarios: {passed} passed, {rejected} rejected, {known_failures} met known faults, {failed} failed");
+        println!("savepoints at which the output was compared: {snapshots_compared}");
         let [covered, rejected] = [Status::Covered, Status::Rejected].map(|status| coverage.count(status));
         println!("pairs of features: {covered} covered, {rejected} only rejected");
         assert!(failures.is_empty(), "{}", failures.join("\n"));

@@ -26,8 +26,7 @@ use model::setup::Aggregates;
 use system::servers::Servers;
 
 /// The seeds of the test suite. They are chosen to cover many pairs of features in little time.
-const FIXED_SEEDS: [u64; 18] =
-    [2, 3, 115, 195, 443, 456, 492, 586, 596, 610, 639, 893, 922, 1094, 1174, 1365, 1401, 1864];
+const FIXED_SEEDS: [u64; 12] = [956, 1534, 2705, 2891, 3788, 3925, 4199, 4257, 5032, 5321, 5368, 5464];
 
 #[test]
 fn fixed_seeds_include_every_connector_operation_and_kind_of_input() {
@@ -36,7 +35,9 @@ fn fixed_seeds_include_every_connector_operation_and_kind_of_input() {
     let features = |seed| Scenario::generate(seed).features();
     let mut absent: BTreeSet<String> = (0..500).flat_map(features).collect();
     FIXED_SEEDS.into_iter().flat_map(features).for_each(|feature| _ = absent.remove(&feature));
-    absent.retain(|feature| kinds.iter().any(|kind| feature.starts_with(kind)));
+    // These servers take long to start, and other tests of the suite use them.
+    let is_costly = |feature: &str| ["=Bucket", "=Search"].iter().any(|value| feature.ends_with(value));
+    absent.retain(|feature| kinds.iter().any(|kind| feature.starts_with(kind)) && !is_costly(feature));
     assert!(absent.is_empty(), "add seeds with {absent:?}; `cargo xtask scenarios --with FEATURE` finds some");
 }
 
@@ -53,7 +54,11 @@ fn scenarios_of_fixed_seeds_give_exact_results() {
         skips::report_known_fault(&format!("{} Omitted seeds: {omitted:?}", known.description));
     }
     scenarios.retain(Servers::can_run);
-    Campaign { threads: 1, timeout: DEADLINE, shrink_runs: 0 }.run(&servers, scenarios.into_iter()).conclude();
+    let count = scenarios.len();
+    let report = Campaign { threads: 1, timeout: DEADLINE, shrink_runs: 0 }.run(&servers, scenarios.into_iter());
+    report.conclude();
+    assert_eq!(report.passed, count, "a rejection has ended a scenario");
+    assert!(report.snapshots_compared > 0 || count < FIXED_SEEDS.len(), "no output was compared at a savepoint");
 }
 
 #[test]
@@ -63,9 +68,25 @@ fn the_stored_results_of_a_function_do_not_prevent_the_rebuild_of_a_cdc_job() {
         "setup": {"source": "PostgresCdc", "operation": "Group", "input": "AntiJoin", "function": "Python", "sink_mode": "Upsert"},
         "clauses": {"filters": [46], "items": [1, 14, 2], "key": 63, "limit": 68},
         "steps": [{"Feed": ["Small", "None"]}, "Check", {"Update": [[["AddFilter", 73]], null]}]}"#;
-    let scenario = serde_json::from_str(script).expect("the script of a scenario");
-    let scenarios = std::iter::once(scenario).filter(Servers::can_run);
-    Campaign { threads: 1, timeout: DEADLINE, shrink_runs: 0 }.run(&servers, scenarios).conclude();
+    run_script(&servers, script);
+}
+
+#[test]
+fn a_filter_from_now_keeps_the_windows_of_user_defined_aggregates() {
+    let Some(servers) = Servers::new() else { return };
+    let script = r#"{"seed": 1, "backlog": "Small", "clauses": {"items": [2, 1, 5], "key": 81, "limit": 8},
+        "setup": {"operation": "Tumble", "summary": "Yes", "aggregates": "Python", "sink_mode": "Upsert"},
+        "steps": ["Expire", {"UpdateFromNow": "FilterNewRows"}]}"#;
+    run_script(&servers, script);
+}
+
+#[test]
+fn a_slot_is_dropped_after_a_restore_with_another_address_and_password() {
+    let Some(servers) = Servers::new() else { return };
+    // Only the third change both leaves the address that owns the slot and invalidates its password.
+    let script = r#"{"seed": 1, "backlog": "Small", "setup": {"source": "PostgresCdc"}, "clauses": {},
+        "steps": ["Check", "ChangeAccess", "ChangeAccess", "ChangeAccess"]}"#;
+    run_script(&servers, script);
 }
 
 #[test]
@@ -102,6 +123,12 @@ fn long_run() {
     }
     report.conclude();
     assert!(report.passed > 0, "no scenario has run to its end; a server may be missing");
+}
+
+fn run_script(servers: &Servers, script: &str) {
+    let scenario = serde_json::from_str(script).expect("the script of a scenario");
+    let scenarios = std::iter::once(scenario).filter(Servers::can_run);
+    Campaign { threads: 1, timeout: DEADLINE, shrink_runs: 0 }.run(servers, scenarios).conclude();
 }
 
 /// Returns the value of a flag of `cargo xtask scenarios`.

@@ -8,7 +8,7 @@ use weir_testkit::duckdb::DuckDb;
 
 use crate::model::data::Dataset;
 use crate::model::job::Job;
-use crate::model::query::{COLUMNS, Dialect, views};
+use crate::model::query::{COLUMNS, CONSTANT_ROWS, Dialect, views};
 
 pub(crate) type ResultRow = [Option<i64>; COLUMNS];
 /// The number of copies of each row. It is negative if a changelog has retracted more copies than it has added.
@@ -66,6 +66,11 @@ impl Expectation {
         }
     }
 
+    /// Requires the results of all rows, as after the final watermark.
+    pub(crate) fn end_event_time(&mut self) {
+        self.horizon = i64::MAX;
+    }
+
     /// Describes how `actual` differs from the permitted contents, or returns `None` if it does not.
     pub(crate) fn difference(&self, actual: &Table) -> Option<String> {
         let times = actual.keys().chain(self.current.keys()).map(|row| row[0].expect("a value in the first column"));
@@ -112,6 +117,7 @@ fn answer(duckdb: &DuckDb, data: &Dataset, job: &Job) -> Table {
         script += &DuckDb::table(&format!("{name}_rows"), "id BIGINT, j INT, k INT, g INT, v INT", &file);
         script += &format!("CREATE VIEW {name} AS SELECT *, make_timestamp(id * 1000000) AS ts FROM {name}_rows;\n");
     }
+    script += &format!("CREATE VIEW c AS SELECT range AS k, range % 4 AS g FROM range({CONSTANT_ROWS});\n");
     script += &views(job, Dialect::DuckDb).replace('$', "");
     let mut answers = duckdb.answers(&script, &[("SELECT * FROM answer".to_owned(), COLUMNS)]).expect("DuckDB runs");
     parse_table(&answers.remove(0).expect("a query that DuckDB accepts"), ' ')

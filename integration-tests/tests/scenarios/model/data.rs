@@ -50,6 +50,8 @@ pub(crate) struct InputTable {
     pub(crate) rows: BTreeMap<i64, Row>,
     /// Rows that have been generated but not yet delivered.
     delayed: Vec<Row>,
+    /// All changes that have been delivered, in order.
+    log: Vec<Change>,
 }
 
 pub(crate) struct Dataset {
@@ -65,7 +67,7 @@ pub(crate) struct Dataset {
 impl Dataset {
     pub(crate) fn new(seed: u64, setup: &Setup) -> Self {
         Self {
-            tables: ["a", "b"].map(|name| InputTable { name, rows: BTreeMap::new(), delayed: Vec::new() }),
+            tables: ["a", "b"].map(InputTable::new),
             now: 10 * PERIOD,
             partitions: if setup.partitions == Partitions::Growing { 1 } else { setup.layout.partitions() },
             has_idle_timeout: setup.watermarks == Watermarks::IdleTimeout,
@@ -77,6 +79,24 @@ impl Dataset {
 
     pub(crate) fn now(&self) -> i64 {
         self.now
+    }
+
+    /// Returns the tables after the first changes of each partition. `count` receives a table and a partition.
+    pub(crate) fn prefix(&self, count: impl Fn(&str, usize) -> u64) -> Self {
+        let tables = self.tables.each_ref().map(|table| {
+            let mut prefix = InputTable::new(table.name);
+            for partition in 0..self.partitions {
+                let changes = table.log.iter().filter(|change| change.row().partition == partition);
+                for change in changes.take(count(table.name, partition) as usize) {
+                    match change {
+                        Change::Delete(row) => prefix.rows.remove(&row.id),
+                        Change::Insert(row) | Change::Update { after: row, .. } => prefix.rows.insert(row.id, *row),
+                    };
+                }
+            }
+            prefix
+        });
+        Self { tables, random: Random::new(0), ..*self }
     }
 
     /// Generates rows, and returns the changes of each table.
@@ -143,11 +163,16 @@ impl Dataset {
                 changes.extend(table.modify(random));
             }
         }
+        table.log.extend(&changes);
         changes
     }
 }
 
 impl InputTable {
+    fn new(name: &'static str) -> Self {
+        Self { name, rows: BTreeMap::new(), delayed: Vec::new(), log: Vec::new() }
+    }
+
     /// Updates or deletes a random row.
     fn modify(&mut self, random: &mut Random) -> Option<Change> {
         let first = *self.rows.first_key_value()?.0;

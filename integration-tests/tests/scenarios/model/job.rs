@@ -165,7 +165,8 @@ impl Job {
         let Setup { operation, input, sink_mode, .. } = self.setup;
         let is_sliced = match operation {
             Operation::Select | Operation::EventTimeOver => input.has_event_time() && input.has_unique_ids(),
-            _ => operation != Operation::Session,
+            Operation::Session | Operation::LatestOver => false,
+            _ => true,
         };
         self.setup.is_append_only() && is_sliced && sink_mode != SinkMode::Upsert
     }
@@ -173,7 +174,7 @@ impl Job {
     /// Returns whether the manual allows Weir to reject an update with this edit. Any other rejection is a failure.
     pub(crate) fn may_reject(&self, edit: Edit) -> bool {
         let needs_past_changes = self.setup.source.is_database() && self.setup.uses_event_time();
-        let is_replayable = !needs_past_changes && self.setup.ttl == Ttl::None;
+        let is_replayable = !needs_past_changes && self.setup.ttl == Ttl::None && self.setup.input != Input::Lookup;
         match edit {
             Edit::RenameTables | Edit::RaiseTtl => false,
             Edit::MoveSink | Edit::RenameSinkHost | Edit::AddTopic | Edit::ChangeParameter => true,

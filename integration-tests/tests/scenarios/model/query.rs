@@ -16,6 +16,9 @@ pub(crate) const PERIOD: i64 = 120;
 /// An upper bound on the time by which joins and sessions hold their results back.
 pub(crate) const RESULT_DELAY: i64 = 40;
 
+/// The number of rows of the constant table `$c`, in which `g` is `k` modulo 4. Some keys of the input are missing.
+pub(crate) const CONSTANT_ROWS: i64 = 200;
+
 const FILTERS: &[&str] = &["k > 0", "k > 2", "v > 3", "v > 7", "g <> 1", "k IN (1, 3, 4)", "MOD(id, 3) > 0"];
 const CALLS: &[&str] = &[
     "COUNT(*)",
@@ -95,7 +98,7 @@ fn select<T: Copy>(list: &[T], selector: usize) -> T {
     list[selector % list.len()]
 }
 
-/// Returns the statements that create the view `answer` over the tables `$a` and `$b`.
+/// Returns the statements that create the view `answer` over the tables `$a`, `$b` and `$c`.
 pub(crate) fn views(job: &Job, dialect: Dialect) -> String {
     let value = match (job.setup.function, dialect) {
         (Function::None, _) => "v".to_owned(),
@@ -152,6 +155,11 @@ fn input(input: Input, dialect: Dialect) -> String {
             Dialect::Weir => format!("{ENRICHED} $a a JOIN b_versions FOR SYSTEM_TIME AS OF a.ts AS b ON a.k = b.k"),
             Dialect::DuckDb => format!("{ENRICHED} $a a ASOF JOIN $b b ON a.k = b.k AND a.ts >= b.ts"),
         },
+        Input::Lookup => {
+            let version = if dialect == Dialect::Weir { " FOR SYSTEM_TIME AS OF a.pt" } else { "" };
+            format!("{ENRICHED} $a a LEFT JOIN $c{version} AS b ON a.k = b.k")
+        }
+        Input::ScanJoin => "SELECT a.id, a.k, b.g, a.v FROM $a a JOIN $c b ON a.k = b.k".to_owned(),
     }
 }
 
@@ -189,6 +197,12 @@ fn operation(job: &Job, dialect: Dialect) -> String {
         ),
         Operation::Over => format!("{} FROM {rows}", list(&group, &calls[..OVER_CALLS], &frame("id"))),
         Operation::EventTimeOver => format!("{} FROM {rows}", list("id", &calls[..OVER_CALLS], &frame("ts"))),
+        Operation::LatestOver => {
+            let is_merged = job.setup.keeps_last_results() && dialect == Dialect::DuckDb;
+            let last =
+                if is_merged { " QUALIFY ROW_NUMBER() OVER (PARTITION BY id // 10 ORDER BY id DESC) = 1" } else { "" };
+            format!("{} FROM {rows}{last}", list("id - MOD(id, 10)", &calls[..OVER_CALLS], &frame("ts")))
+        }
         Operation::Session => {
             format!("{} FROM {} GROUP BY window_start, window_end, k", list("MAX(id)", calls, ""), sessions(dialect))
         }

@@ -1,7 +1,7 @@
 //! The dimensions in which jobs differ, and the combinations for which the oracle can predict the output.
 //!
 //! A dimension is an enum in `choices!` and a field in `setup!`. Generation, shrinking and coverage follow from these.
-//! A value with the weight 0 is never drawn, and is used by edits or by the conformance suite.
+//! A value with the weight 0 is never drawn, and is used by edits.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,9 +18,9 @@ choices! {
         ChangeStream: 2,
         PostgresCdc: 4,
         MySqlCdc: 2,
-        UpsertKafka: 0,
+        UpsertKafka: 1,
         /// A monitored directory in S3.
-        Bucket: 0,
+        Bucket: 1,
     }
     Layout {
         OnePartition: 3,
@@ -39,6 +39,8 @@ choices! {
         Hop: 1,
         Cumulate: 1,
         Session: 1,
+        /// An `OVER` in event time, of whose results the sink's key keeps the last of every ten seconds.
+        LatestOver: 3,
     }
     /// A relation over the tables. Neighbours differ by a small edit.
     Input {
@@ -57,6 +59,10 @@ choices! {
         IntervalJoin: 2,
         LeftIntervalJoin: 2,
         TemporalJoin: 4,
+        /// A lookup join with a constant table in PostgreSQL.
+        Lookup: 2,
+        /// A regular join with a scan of that table.
+        ScanJoin: 1,
     }
     /// Whether the result is aggregated once more.
     Summary { No: 4, Yes: 1, }
@@ -64,7 +70,7 @@ choices! {
     /// With `Python`, user-defined aggregates replace most built-in ones.
     Aggregates { BuiltIn: 5, Python: 1, }
     SinkMode { Changelog: 1, Upsert: 3, Append: 5, }
-    Sink { Stream: 4, Directory: 4, Kafka: 2, Postgres: 4, MySql: 1, UpsertKafka: 0, Search: 0, Bucket: 0, }
+    Sink { Stream: 4, Directory: 4, Kafka: 2, Postgres: 4, MySql: 1, UpsertKafka: 1, Search: 2, Bucket: 1, }
     /// With `Spanning`, a part file continues across checkpoints. With `Compacted`, one subtask writes all files.
     PartFiles { PerCheckpoint: 1, Spanning: 2, Compacted: 1, }
     Delivery { ExactlyOnce: 3, AtLeastOnce: 1, }
@@ -139,8 +145,8 @@ setup! {
     function: Function,
     aggregates: Aggregates,
     sink_mode: SinkMode,
-    sink: Sink,
     delivery: Delivery,
+    sink: Sink,
     parallelism: Parallelism,
     ending: Ending,
     partitions: Partitions,
@@ -163,7 +169,7 @@ impl Setup {
     pub(crate) fn is_valid(&self) -> bool {
         let layout_fits = match self.layout {
             Layout::OnePartition => true,
-            Layout::UnevenPartitions => !self.source.is_database(),
+            Layout::UnevenPartitions => !self.source.is_database() && self.source != Source::Bucket,
             Layout::FilePerRow => self.source == Source::Directory,
         };
         let input_fits = match self.operation {
@@ -171,18 +177,25 @@ impl Setup {
             Operation::Select => true,
             Operation::Group | Operation::TopN | Operation::Over => !self.input.uses_event_time(),
             Operation::EventTimeOver => self.input.has_event_time() && self.input.has_unique_ids(),
+            // Only a single subtask orders the results of different keys.
+            Operation::LatestOver => {
+                (self.input.has_event_time() && self.input.has_unique_ids() && !self.source.has_updates())
+                    && is_default(&(self.summary, self.parallelism, self.materialized))
+            }
             _ => self.input.has_event_time(),
         };
         let sink_fits = match self.sink_mode {
             SinkMode::Changelog => matches!(self.sink, Sink::Stream | Sink::Kafka),
             SinkMode::Upsert => self.has_key() && !matches!(self.sink, Sink::Directory | Sink::Bucket | Sink::Kafka),
-            SinkMode::Append => self.is_append_only(),
+            SinkMode::Append => self.is_append_only() && self.sink != Sink::UpsertKafka,
         };
         let delivery_fits = match self.sink {
             Sink::Directory => {
                 self.delivery == Delivery::ExactlyOnce
                     && (self.part_files != PartFiles::Spanning || self.interval == Interval::Short)
             }
+            Sink::Bucket => self.delivery == Delivery::ExactlyOnce && is_default(&self.part_files),
+            Sink::Search => self.delivery == Delivery::AtLeastOnce && is_default(&self.part_files),
             _ => is_default(&self.part_files),
         };
         let settings = (self.interval, self.barriers, self.checkpoints, self.memory, self.ttl, self.restarts);
@@ -191,7 +204,8 @@ impl Setup {
         let can_grow = self.source == Source::Kafka && self.layout == Layout::UnevenPartitions;
         let time_fits = (self.partitions == Partitions::Fixed || can_grow)
             && (self.uses_event_time() || is_default(&(self.partitions, self.watermarks)));
-        let bad_input_fits = self.bad_input == BadInput::None || !self.source.has_updates();
+        let bad_input_fits =
+            self.bad_input == BadInput::None || !(self.source.has_updates() || self.source == Source::Bucket);
         let can_reject = matches!(self.sink, Sink::Postgres | Sink::MySql)
             && (self.sink_mode, self.delivery, self.settings)
                 == (SinkMode::Append, Delivery::ExactlyOnce, Settings::Custom);
@@ -204,11 +218,11 @@ impl Setup {
 
     /// Returns whether the results wait for the watermark. Their first column is then a time.
     pub(crate) fn uses_event_time(&self) -> bool {
-        self.operation.is_window() || self.operation == Operation::EventTimeOver || self.input.uses_event_time()
+        self.operation.is_window() || self.operation.is_over_in_event_time() || self.input.uses_event_time()
     }
 
     pub(crate) fn is_append_only(&self) -> bool {
-        let keeps_rows = matches!(self.operation, Operation::Select | Operation::EventTimeOver);
+        let keeps_rows = self.operation == Operation::Select || self.operation.is_over_in_event_time();
         let has_updates = self.input.has_updates() || self.source.has_updates();
         self.summary == Summary::No && (self.operation.is_window() || (keeps_rows && !has_updates))
     }
@@ -216,13 +230,32 @@ impl Setup {
     /// Returns whether the input is an append-only log, whose old records can be deleted once the job has read all of it.
     pub(crate) fn has_expiring_input(&self) -> bool {
         let reads_all_input = self.watermarks != Watermarks::MaxDrift && self.partitions == Partitions::Fixed;
-        matches!(self.source, Source::Stream | Source::Kafka) && reads_all_input
+        matches!(self.source, Source::Stream | Source::Kafka) && reads_all_input && self.input != Input::ScanJoin
     }
 
-    /// Returns whether the first column is unique in the result.
+    /// Returns whether the offsets in a savepoint determine the output that the sinks have once the job has stopped.
+    pub(crate) fn has_comparable_snapshots(&self) -> bool {
+        matches!(self.source, Source::Stream | Source::ChangeStream | Source::Kafka | Source::UpsertKafka)
+            && (self.delivery, self.bad_input) == (Delivery::ExactlyOnce, BadInput::None)
+            && self.watermarks != Watermarks::IdleTimeout
+            && self.input != Input::ScanJoin
+    }
+
+    pub(crate) fn uses_postgres(&self) -> bool {
+        self.source == Source::PostgresCdc || self.sink == Sink::Postgres || self.input.reads_constants()
+    }
+
+    /// Returns whether the sink's key merges several results, of which it keeps the last.
+    pub(crate) fn keeps_last_results(&self) -> bool {
+        self.operation == Operation::LatestOver && self.sink_mode == SinkMode::Upsert
+    }
+
+    /// Returns whether the first column can be the key of a sink.
     fn has_key(&self) -> bool {
         let selects_ids = self.operation == Operation::Select && self.input.has_unique_ids();
-        self.summary == Summary::Yes || self.operation == Operation::Group || selects_ids
+        self.summary == Summary::Yes
+            || matches!(self.operation, Operation::Group | Operation::LatestOver)
+            || selects_ids
     }
 
     /// Returns whether an at-least-once sink ends up with exact rows even if the job repeats some of its output.
@@ -248,6 +281,10 @@ impl Layout {
 }
 
 impl Operation {
+    fn is_over_in_event_time(self) -> bool {
+        matches!(self, Self::EventTimeOver | Self::LatestOver)
+    }
+
     pub(crate) fn is_window(self) -> bool {
         matches!(self, Self::Tumble | Self::Hop | Self::Cumulate | Self::Session)
     }
@@ -259,11 +296,16 @@ impl Input {
     }
 
     pub(crate) fn is_stateless(self) -> bool {
-        matches!(self, Self::Table | Self::Projection | Self::Union)
+        matches!(self, Self::Table | Self::Projection | Self::Union | Self::Lookup)
     }
 
     pub(crate) fn reads_both_tables(self) -> bool {
         !matches!(self, Self::Table | Self::Projection | Self::Latest | Self::LatestTwo | Self::Aggregate)
+            && !self.reads_constants()
+    }
+
+    pub(crate) fn reads_constants(self) -> bool {
+        matches!(self, Self::Lookup | Self::ScanJoin)
     }
 
     pub(crate) fn has_unique_ids(self) -> bool {
@@ -275,7 +317,7 @@ impl Input {
     }
 
     fn has_updates(self) -> bool {
-        !self.has_event_time() && !matches!(self, Self::Join | Self::SwappedJoin | Self::FilteredJoin)
+        !self.has_event_time() && !matches!(self, Self::Join | Self::SwappedJoin | Self::FilteredJoin | Self::ScanJoin)
     }
 }
 

@@ -6,7 +6,7 @@ use weir_integration_tests::random::Random;
 use super::choice::{Choice, choices, weighted};
 use super::job::{Edit, FromNowEdit, Job};
 use super::query::selector;
-use super::setup::{Delivery, Layout, Parallelism, Restarts, Sink, Source, Watermarks};
+use super::setup::{Delivery, Layout, Parallelism, Restarts, Source, Watermarks};
 
 choices! {
     Volume {
@@ -46,7 +46,7 @@ pub(crate) enum Step {
     Savepoint,
     /// Pins a checkpoint, which must still be intact after the job has ended.
     PinCheckpoint,
-    /// Stops the job, feeds it, and restores it.
+    /// Stops the job, compares its output with the savepoint's input if possible, feeds it, and restores it.
     Restore(Parallelism),
     /// Suspends the job, feeds it, and resumes it.
     Resume,
@@ -71,7 +71,7 @@ pub(crate) enum Step {
     RollingRestart,
     /// Makes PostgreSQL close the job's connections.
     Disconnect,
-    /// Kills the stream store and all external servers for a while. No other scenario may be using those servers.
+    /// Kills the stream store and all external servers for a while.
     Outage,
     /// Stops the job, and restores it with other names of its servers and with other passwords.
     ChangeAccess,
@@ -100,7 +100,7 @@ impl Step {
         let steps = [
             (Self::Savepoint, 1),
             (Self::PinCheckpoint, 1),
-            (Self::Restore(Parallelism::draw(random)), 3),
+            (Self::Restore(Parallelism::draw(random)), 10),
             (Self::Resume, 2),
             (Self::Rescale(Parallelism::draw(random)), 2),
             (Self::Update(edits, weighted(random, &faults)), 36),
@@ -109,6 +109,8 @@ impl Step {
             (Self::Crash(CheckpointStage::draw(random)), 2),
             (Self::RollingRestart, 2),
             (Self::Disconnect, 2),
+            (Self::ChangeAccess, 2),
+            (Self::Outage, 1),
         ];
         weighted(random, &steps)
     }
@@ -120,6 +122,7 @@ impl Step {
         let tolerates_replay = is_exactly_once || setup.is_idempotent();
         let tolerates_faults = tolerates_replay && setup.restarts == Restarts::Unlimited;
         match self {
+            Self::Restore(new) | Self::Rescale(new) if setup.keeps_last_results() && *new != Parallelism::One => false,
             // Rows that arrive after their partition has become idle are late.
             Self::Feed(_, lag) if setup.watermarks == Watermarks::IdleTimeout => *lag == Lag::None,
             Self::Feed(_, Lag::FirstTable | Lag::SecondTable) => setup.input.reads_both_tables(),
@@ -148,9 +151,7 @@ impl Step {
             Self::Migrate(_) => setup.source.is_database(),
             Self::Resume | Self::Rescale(_) | Self::RollingRestart => tolerates_replay,
             Self::Kill(_) | Self::Crash(_) | Self::Outage => tolerates_faults,
-            Self::Disconnect => {
-                tolerates_faults && (setup.source == Source::PostgresCdc || setup.sink == Sink::Postgres)
-            }
+            Self::Disconnect => tolerates_faults && setup.uses_postgres(),
         }
     }
 

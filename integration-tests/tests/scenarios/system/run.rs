@@ -1,6 +1,7 @@
 //! Executes the steps of a scenario, and checks the output and the cleanup.
 
 mod resyncs;
+mod snapshots;
 mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,13 +12,13 @@ use serde_json::json;
 
 use super::deployment::{Deployment, TASK_MANAGERS, id_of, items};
 use super::script::{DEAD_LETTERS, DERIVED_TABLE, MATERIALIZED_TABLE, script};
-use super::servers::{OUTAGE, Servers};
+use super::servers::{Database, OUTAGE, Servers};
 use super::sinks::{self, Destination};
 use super::sources::{self, Origin};
 use super::{Failure, Result, Symptom};
 use crate::model::Scenario;
 use crate::model::data::{Change, Dataset};
-use crate::model::job::Job;
+use crate::model::job::{Edit, Job};
 use crate::model::setup::{BadInput, Delivery, Ending, Materialized, Memory, Setup, Source, Watermarks};
 use crate::model::step::{Lag, Process, Step, Volume};
 use crate::oracle::{Expectation, FormerVersion};
@@ -33,6 +34,8 @@ pub(crate) struct Outcome {
     pub(crate) failure: Option<Failure>,
     /// The number of steps that were started.
     pub(crate) steps_started: usize,
+    /// The number of savepoints at which the output was compared.
+    pub(crate) snapshots_compared: usize,
     /// The latest SQL script.
     pub(crate) sql: String,
 }
@@ -59,10 +62,14 @@ struct Run<'a> {
     servers: &'a Servers,
     prefix: String,
     origin: Box<dyn Origin + 'a>,
+    /// The database of the constant table, once a version of the job reads it.
+    constants: Option<Database<'a>>,
     destinations: BTreeMap<&'static str, Box<dyn Destination + 'a>>,
     data: Dataset,
     job: Job,
     history: Vec<FormerVersion>,
+    /// The edits of the last update, or none if it has applied `--from-now`.
+    last_edits: Vec<(Edit, usize)>,
     /// The snapshots that must outlive the job.
     kept_snapshots: Vec<String>,
     has_spilled: bool,
@@ -98,10 +105,12 @@ impl<'a> Run<'a> {
             servers,
             prefix,
             origin,
+            constants: None,
             destinations: BTreeMap::new(),
             data,
             job: scenario.job(),
             history: Vec::new(),
+            last_edits: Vec::new(),
             kept_snapshots: Vec::new(),
             has_spilled: false,
             may_repeat_dead_letters: false,
@@ -117,8 +126,10 @@ impl<'a> Run<'a> {
         self.feed(scenario.backlog, Lag::None);
         let sql = self.prepare(&scenario.job());
         if let Err(failure) = self.deployment.submit(&sql, setup.parallelism, &[]) {
-            // Some operators in event time accept only inserts.
-            if !(setup.uses_event_time() && setup.source.has_updates() && failure.detail.contains("UNSUPPORTED")) {
+            // Some operators in event time accept only inserts, and the rows of an upsert table have no time attribute.
+            let is_unsupported = (setup.source.has_updates() && failure.detail.contains("UNSUPPORTED"))
+                || (setup.source == Source::UpsertKafka && failure.detail.contains("is not a time attribute"));
+            if !(setup.uses_event_time() && is_unsupported) {
                 return Err(failure);
             }
             self.reject(Vec::new(), failure.detail);
@@ -169,7 +180,7 @@ impl<'a> Run<'a> {
                 self.kept_snapshots.push(id_of(&pinned));
             }
             Step::Restore(parallelism) => {
-                let savepoint = id_of(&self.deployment.operate(&["stop"])?);
+                let savepoint = self.stop()?;
                 self.feed(Volume::Small, Lag::None);
                 let sql = self.prepare(&self.job.clone());
                 self.deployment.submit(&sql, *parallelism, &["-s", &savepoint])?;
@@ -218,10 +229,11 @@ impl<'a> Run<'a> {
                 self.deployment.restart(Process::Store);
             }
             Step::ChangeAccess => {
-                let savepoint = id_of(&self.deployment.operate(&["stop"])?);
+                let savepoint = self.stop()?;
                 self.feed(Volume::Small, Lag::None);
                 self.job.rename_hosts();
                 self.origin.change_password();
+                self.constants.iter_mut().for_each(Database::change_password);
                 self.destinations.values_mut().for_each(|destination| destination.change_password());
                 let sql = self.prepare(&self.job.clone());
                 self.deployment.submit(&sql, self.job.setup.parallelism, &["-s", &savepoint])?;
@@ -256,8 +268,12 @@ impl<'a> Run<'a> {
         self.origin.write_record(&self.deployment.cluster, "a", self.bad_records, &record);
     }
 
-    fn write(&mut self, changes: &[Vec<Change>]) {
+    fn count_written(&mut self, changes: &[Vec<Change>]) {
         self.rows_written.iter_mut().zip(changes).for_each(|(written, changes)| *written += changes.len());
+    }
+
+    fn write(&mut self, changes: &[Vec<Change>]) {
+        self.count_written(changes);
         let write = || {
             for (table, changes) in self.data.tables.iter().zip(changes).filter(|(_, changes)| !changes.is_empty()) {
                 self.origin.write(&self.deployment.cluster, table.name, changes);
@@ -273,8 +289,11 @@ impl<'a> Run<'a> {
                 sinks::create(&job.setup, self.servers, &self.deployment.cluster, &format!("{}{name}", self.prefix))
             });
         }
+        if job.setup.input.reads_constants() && self.constants.is_none() {
+            self.constants = Some(self.servers.create_constants(&self.prefix));
+        }
         let destinations: Vec<_> = job.destinations.iter().map(|name| self.destinations[name].as_ref()).collect();
-        self.outcome.sql = script(job, self.origin.as_ref(), &destinations);
+        self.outcome.sql = script(job, self.origin.as_ref(), self.constants.as_ref(), &destinations);
         self.outcome.sql.clone()
     }
 
@@ -283,7 +302,11 @@ impl<'a> Run<'a> {
     }
 
     fn expectations(&self) -> Vec<Expectation> {
-        let expect = |name: &&str| Expectation::new(&self.servers.duckdb, &self.data, &self.job, &self.history, name);
+        self.expectations_over(&self.data)
+    }
+
+    fn expectations_over(&self, data: &Dataset) -> Vec<Expectation> {
+        let expect = |name: &&str| Expectation::new(&self.servers.duckdb, data, &self.job, &self.history, name);
         self.job.destinations.iter().map(expect).collect()
     }
 
@@ -360,7 +383,7 @@ impl<'a> Run<'a> {
         self.feed(Volume::Small, Lag::None);
         let closing_rows = self.data.close();
         self.write(&closing_rows);
-        let expectations = self.expectations();
+        let mut expectations = self.expectations();
         // The output can be right by coincidence while the job still has unread input, so it must be right twice.
         self.converge(&expectations)?;
         self.converge(&expectations)?;
@@ -370,8 +393,13 @@ impl<'a> Run<'a> {
             Ending::Drain => (&["stop", "--drain"], "STOPPED"),
             Ending::Cancel => (&["cancel"], "CANCELLED"),
         };
+        // The checkpoints of a suspended job are retained until its successor has one.
+        self.deployment.operate(&["checkpoint"])?;
         self.deployment.operate(command)?;
         self.deployment.eventually(|| self.deployment.job_in(state))?;
+        if self.job.setup.ending == Ending::Drain {
+            expectations.iter_mut().for_each(Expectation::end_event_time);
+        }
         self.compare(&expectations)?;
         self.compare_dead_letters()?;
         for snapshot in &self.kept_snapshots {

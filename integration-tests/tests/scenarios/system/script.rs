@@ -1,12 +1,13 @@
 //! Assembles the SQL script of a job from its settings, its tables and its query.
 
+use super::servers::Database;
 use super::sinks::{Destination, RESULT_COLUMNS};
 use super::sources::{Origin, primary_key};
 use crate::model::data::WATERMARK_DELAY;
 use crate::model::job::Job;
 use crate::model::query::{Dialect, views};
 use crate::model::setup::{
-    Aggregates, BadInput, Barriers, Checkpoints, Function, Interval, Materialized, MiniBatches, Restarts, Setup,
+    Aggregates, BadInput, Barriers, Checkpoints, Function, Input, Interval, Materialized, MiniBatches, Restarts, Setup,
     SinkMode, Source, Ttl, Watermarks,
 };
 
@@ -53,7 +54,12 @@ class viewed_count:
         return 2 * sum(views[0].values()) - sum(views[1].get())
 ";
 
-pub(super) fn script(job: &Job, origin: &dyn Origin, destinations: &[&dyn Destination]) -> String {
+pub(super) fn script(
+    job: &Job,
+    origin: &dyn Origin,
+    constants: Option<&Database<'_>>,
+    destinations: &[&dyn Destination],
+) -> String {
     let Job { setup, table_prefix: prefix, integer_type: integer, .. } = job;
     let mut statements = settings(setup);
     statements.push(format!("SET 'pipeline.global-job-parameters' = 'factor:{}';", job.factor));
@@ -80,10 +86,16 @@ pub(super) fn script(job: &Job, origin: &dyn Origin, destinations: &[&dyn Destin
         // This is the id of a correct row, and fails for a negative one.
         id = "CAST(CASE WHEN id < 0 THEN 'x' ELSE '' END || CAST(id AS STRING) AS BIGINT)";
     }
+    if let Some(database) = constants {
+        let options = database.jdbc_options(job.source_host, "c");
+        statements
+            .push(format!("CREATE TABLE {prefix}c (k INT, g INT, PRIMARY KEY (k) NOT ENFORCED) WITH ({options});"));
+    }
+    let processing_time = if setup.input == Input::Lookup { "pt AS PROCTIME(), " } else { "" };
     for table in ["a", "b"] {
         statements.push(format!(
             "CREATE TABLE {prefix}{table} (id BIGINT, code BIGINT, j {integer}, k {integer}, g {integer}, v {integer}, \
-             ts AS TO_TIMESTAMP_LTZ({id} * 1000, 3), WATERMARK FOR ts AS ts - INTERVAL '{WATERMARK_DELAY}' SECOND{}) \
+             {processing_time}ts AS TO_TIMESTAMP_LTZ({id} * 1000, 3), WATERMARK FOR ts AS ts - INTERVAL '{WATERMARK_DELAY}' SECOND{}) \
              WITH ({}{options});",
             key_clause((setup.source.is_database() || setup.source == Source::UpsertKafka).then(|| primary_key(setup))),
             origin.options(table, job)

@@ -15,6 +15,7 @@ use weir_testkit::search::SearchServer;
 
 use crate::model::Scenario;
 use crate::model::job::Edit;
+use crate::model::query::CONSTANT_ROWS;
 use crate::model::setup::{Aggregates, Function, Setup, Sink, Source};
 
 /// The time for which an outage lasts at least.
@@ -59,7 +60,7 @@ impl Servers {
             ("opensearch", sink == Sink::Search),
             ("minio", has_bucket),
             ("pyarrow", has_bucket),
-            ("postgres", source == Source::PostgresCdc || sink == Sink::Postgres),
+            ("postgres", scenario.setup.uses_postgres() || scenario.has_edit(Edit::ChangeInput)),
             ("mysql9", source == Source::MySqlCdc || sink == Sink::MySql),
         ];
         let needs_python =
@@ -121,6 +122,16 @@ impl Servers {
         let server = server.get_or_init(|| DatabaseServer::start(product).expect("a database server"));
         server.sql(&format!("CREATE DATABASE {name}"));
         Database { server, name, password_changes: 0 }
+    }
+
+    /// Creates a database whose table `c` has the rows that [`CONSTANT_ROWS`] describes.
+    pub(super) fn create_constants(&self, prefix: &str) -> Database<'_> {
+        let database = self.create_database(Product::Postgres, format!("{prefix}constants"));
+        database.sql(&format!(
+            "CREATE TABLE c (k INT PRIMARY KEY, g INT);
+             INSERT INTO c SELECT k, k % 4 FROM generate_series(0, {CONSTANT_ROWS} - 1) k"
+        ));
+        database
     }
 
     /// Closes all connections to the PostgreSQL databases of one run.

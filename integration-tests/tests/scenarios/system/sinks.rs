@@ -196,7 +196,8 @@ struct UpsertTopic<'a> {
 
 impl Destination for UpsertTopic<'_> {
     fn options(&self, job: &Job) -> String {
-        format!("{}, {}", self.servers.upsert_kafka_options(&self.name, job.sink_host), delivery_option(job))
+        let options = self.servers.upsert_kafka_options(&self.name, job.sink_host);
+        format!("{options}, 'sink.transactional-id-prefix' = '{}', {}", self.name, delivery_option(job))
     }
 
     fn read(&self, _: &Cluster) -> Table {

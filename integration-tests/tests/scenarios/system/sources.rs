@@ -73,7 +73,9 @@ pub(super) fn open<'a>(setup: &Setup, servers: &'a Servers, cluster: &Cluster, p
             let partitions = if setup.partitions == Partitions::Growing { 1 } else { partitions };
             Box::new(KafkaTopics { servers, prefix: prefix.to_owned(), partitions })
         }
-        Source::UpsertKafka => Box::new(UpsertTopics { servers, prefix: prefix.to_owned(), partitions }),
+        Source::UpsertKafka => {
+            Box::new(UpsertTopics { servers, prefix: prefix.to_owned(), partitions, key: primary_key(setup) })
+        }
         Source::Bucket => Box::new(BucketDirectories { servers, prefix: prefix.to_owned() }),
         Source::PostgresCdc => Box::new(captured(Product::Postgres)),
         Source::MySqlCdc => Box::new(captured(Product::MySql)),
@@ -239,11 +241,12 @@ struct UpsertTopics<'a> {
     servers: &'a Servers,
     prefix: String,
     partitions: usize,
+    key: &'static str,
 }
 
 impl Origin for UpsertTopics<'_> {
     fn create(&self, _: &Cluster, table: &str) {
-        let Self { servers, prefix, partitions } = self;
+        let Self { servers, prefix, partitions, .. } = self;
         servers.runtime.block_on(servers.kafka().create(&format!("{prefix}{table}"), *partitions as i32));
     }
 
@@ -257,8 +260,9 @@ impl Origin for UpsertTopics<'_> {
         self.servers.runtime.block_on(async {
             let mut producer = Producer::open(client).await.expect("a producer");
             for change in changes {
-                let key = json!({"id": change.row().id}).to_string();
-                let row = json!(change.row()).to_string();
+                let row = json!(change.row());
+                let key = json!({self.key: row[self.key]}).to_string();
+                let row = row.to_string();
                 let value = (!matches!(change, Change::Delete(_))).then_some(row.as_bytes());
                 let partition = Some(change.row().partition as i32);
                 let record = NewRecord { topic, partition, key: Some(key.as_bytes()), value, ..NewRecord::default() };

@@ -3,7 +3,7 @@
 use super::{Effect, Run};
 use crate::model::job::{Edit, FromNowEdit, Job};
 use crate::model::query::PERIOD;
-use crate::model::setup::Operation;
+use crate::model::setup::{Input, Operation};
 use crate::model::step::{Lag, UpdateFault, UpdateState, Volume};
 use crate::oracle::FormerVersion;
 use crate::system::deployment::items;
@@ -23,12 +23,7 @@ impl Run<'_> {
         let job_id = self.deployment.job_id.clone();
         let is_crashing = matches!(fault, Some(UpdateFault::Crash(_)));
         if let Err(failure) = self.begin_update(&[&file, if is_crashing { "--plan" } else { "-d" }])? {
-            let needs_no_input = |edit| matches!(edit, Edit::RenameTables | Edit::RaiseTtl);
-            let may_reject = |edit| self.job.may_reject(edit) || (self.has_expired_input && !needs_no_input(edit));
-            let is_second_edit = edits.len() > 1 || !self.history.is_empty();
-            let awaits_cut = is_second_edit && AWAITS_CUT.iter().any(|part| failure.detail.contains(part));
-            let is_allowed = is_rejection(&failure) && (awaits_cut || edits.iter().any(|(edit, _)| may_reject(*edit)));
-            return if is_allowed { Ok(Effect::Rejected(failure.detail)) } else { Err(failure) };
+            return self.judge_rejection(failure, edits, &new);
         }
         self.feed(Volume::Small, Lag::None);
         match fault {
@@ -47,7 +42,20 @@ impl Run<'_> {
         if fault.is_some() && self.deployment.update_in("COMPLETED")?["state"] == "FAILED" {
             return self.update(edits, None);
         }
+        self.last_edits = edits.to_vec();
         self.complete_update(new)
+    }
+
+    /// Accepts the failure of an update to `new` if the manual allows Weir to reject one of the edits.
+    fn judge_rejection(&self, failure: Failure, edits: &[(Edit, usize)], new: &Job) -> Result<Effect> {
+        let needs_no_input = |edit| matches!(edit, Edit::RenameTables | Edit::RaiseTtl);
+        let replays_lookup = new.setup.input == Input::Lookup;
+        let may_reject =
+            |edit| self.job.may_reject(edit) || ((self.has_expired_input || replays_lookup) && !needs_no_input(edit));
+        let is_second_edit = edits.len() > 1 || !self.history.is_empty();
+        let awaits_cut = is_second_edit && AWAITS_CUT.iter().any(|part| failure.detail.contains(part));
+        let is_allowed = is_rejection(&failure) && (awaits_cut || edits.iter().any(|(edit, _)| may_reject(*edit)));
+        if is_allowed { Ok(Effect::Rejected(failure.detail)) } else { Err(failure) }
     }
 
     pub(super) fn cancel_update(&mut self, edits: &[(Edit, usize)], state: UpdateState) -> Result<Effect> {
@@ -61,7 +69,10 @@ impl Run<'_> {
         self.deployment.update_in(&format!("{state:?}").to_uppercase())?;
         match self.deployment.weir(&["update", &self.deployment.job_id, "--cancel"]) {
             Ok(_) => self.deployment.eventually(|| self.deployment.operate(&["checkpoint"])).map(|_| Effect::Applied),
-            Err(failure) if is_rejection(&failure) => self.complete_update(new).map(|_| Effect::Omitted),
+            Err(failure) if is_rejection(&failure) => {
+                self.last_edits = edits.to_vec();
+                self.complete_update(new).map(|_| Effect::Omitted)
+            }
             Err(failure) => Err(failure),
         }
     }
@@ -72,6 +83,7 @@ impl Run<'_> {
         let file = self.script_file(&new);
         self.begin_update(&[&file, "-d", "--from-now"])??;
         self.write(&changes);
+        self.last_edits.clear();
         self.complete_update(new)
     }
 
@@ -82,7 +94,11 @@ impl Run<'_> {
         };
         self.script_file(&previous);
         if let Err(failure) = self.begin_update(&["--rollback", "-d"])? {
-            return if is_rejection(&failure) { Ok(Effect::Rejected(failure.detail)) } else { Err(failure) };
+            // The reverse of an edit that applies to new rows only may need the input that has expired.
+            if self.last_edits.is_empty() && is_rejection(&failure) {
+                return Ok(Effect::Rejected(failure.detail));
+            }
+            return self.judge_rejection(failure, &self.last_edits, &previous);
         }
         self.feed(Volume::Small, Lag::None);
         self.complete_update(previous)
