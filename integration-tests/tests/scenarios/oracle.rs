@@ -8,7 +8,7 @@ use weir_testkit::duckdb::DuckDb;
 
 use crate::model::data::Dataset;
 use crate::model::job::Job;
-use crate::model::query::{COLUMNS, CONSTANT_ROWS, Dialect, views};
+use crate::model::query::{COLUMNS, CONSTANT_ROWS, Dialect, PERIOD, RESULT_DELAY, views};
 
 pub(crate) type ResultRow = [Option<i64>; COLUMNS];
 /// The number of copies of each row. It is negative if a changelog has retracted more copies than it has added.
@@ -69,6 +69,11 @@ impl Expectation {
     /// Requires the results of all rows, as after the final watermark.
     pub(crate) fn end_event_time(&mut self) {
         self.horizon = i64::MAX;
+    }
+
+    /// Requires no results that a watermark of this many seconds need not have released.
+    pub(crate) fn limit_event_time(&mut self, watermark: i64) {
+        self.horizon = self.horizon.min((watermark.max(0) - RESULT_DELAY) / PERIOD * PERIOD);
     }
 
     /// Describes how `actual` differs from the permitted contents, or returns `None` if it does not.

@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::Run;
 use crate::model::data::Dataset;
+use crate::model::setup::Source;
 use crate::model::step::{Lag, Volume};
 use crate::system::deployment::{id_of, items};
 use crate::system::{Failure, Result};
@@ -32,8 +33,15 @@ impl Run<'_> {
         });
         let savepoint = id_of(&stopped?);
         self.deployment.eventually(|| self.deployment.job_in("STOPPED"))?;
-        let covered = self.covered_input(&self.deployment.weir(&["snapshots", "inspect", &savepoint])?);
-        self.compare(&self.expectations_over(&covered))
+        let snapshot = self.deployment.weir(&["snapshots", "inspect", &savepoint])?;
+        let mut expectations = self.expectations_over(&self.covered_input(&snapshot));
+        // The watermark of a topic waits for a check for new partitions, so it can lag behind the records.
+        if self.job.setup.source == Source::Kafka && self.job.setup.uses_event_time() {
+            let watermarks = items(&snapshot["operators"]).filter_map(|operator| operator["watermark_ms"].as_i64());
+            let least_ms = watermarks.min().unwrap_or(0);
+            expectations.iter_mut().for_each(|expectation| expectation.limit_event_time(least_ms / 1000));
+        }
+        self.compare(&expectations)
             .map_err(|Failure { symptom, detail }| symptom.with(format!("at savepoint {savepoint}: {detail}")))?;
         self.outcome.snapshots_compared += 1;
         Ok(savepoint)

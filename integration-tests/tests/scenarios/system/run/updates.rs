@@ -81,8 +81,15 @@ impl Run<'_> {
         let changes = self.data.advance(Volume::Small, Lag::None);
         let new = self.job.edited_from_now(edit, self.data.now()).expect("an applicable edit");
         let file = self.script_file(&new);
-        self.begin_update(&[&file, "-d", "--from-now"])??;
+        let begun = self.begin_update(&[&file, "-d", "--from-now"])?;
         self.write(&changes);
+        match begun {
+            // The state of a join lacks these rows, so it cannot refill the operators after it.
+            Err(failure) if failure.detail.contains("would lose the results of the rows whose key") => {
+                return Ok(Effect::Rejected(failure.detail));
+            }
+            begun => begun?,
+        }
         self.last_edits.clear();
         self.complete_update(new)
     }
