@@ -11,6 +11,11 @@ fn main() {
     let given = std::env::var("WEIR_COMMIT").ok().filter(|commit| !commit.is_empty());
     let commit = given.or_else(checked_out_commit).unwrap_or_else(|| "unknown".to_owned());
     println!("cargo:rustc-env=WEIR_COMMIT={commit}");
+    // The tests start thousands of debug programs, which would each apply hundreds of thousands of relocations first.
+    let is_set = |name: &str, value: &str| std::env::var(name).is_ok_and(|actual| actual == value);
+    if is_set("PROFILE", "debug") && is_set("CARGO_CFG_TARGET_OS", "linux") && is_set("CARGO_CFG_TARGET_ENV", "gnu") {
+        println!("cargo:rustc-link-arg-bins=-no-pie");
+    }
 }
 
 fn checked_out_commit() -> Option<String> {
