@@ -373,6 +373,10 @@ pub trait Keyed: Operator {
         None
     }
 
+    /// Makes an operator that emits one net change per key and batch order the keys by their last rows, instead of
+    /// their first ones. A consumer that merges keys then keeps the result that has changed last.
+    fn order_by_last_rows(&mut self) {}
+
     /// Returns whether the operator calls [`Collector::set_origins`] before it emits the results of input rows. The
     /// runtime can then process a batch in another order, and restore the order of the results.
     fn reports_origins(&self) -> bool {

@@ -73,6 +73,8 @@ pub(crate) fn take_rows(batch: &Batch, rows: Vec<u32>) -> Result<Batch> {
 #[derive(Debug, Default)]
 pub(crate) struct OutputSlices {
     rest: VecDeque<Batch>,
+    /// The [origins](Collector::set_origins) of the rows in `rest`, if the operator reports them.
+    origins: VecDeque<u32>,
 }
 
 /// A collector that forwards one slice of its rows, and keeps the others in [`OutputSlices`].
@@ -97,6 +99,10 @@ impl OutputSlices {
             if rows < batch.len() {
                 self.rest.push_front(batch.slice(rows, batch.len() - rows));
             }
+            if !self.origins.is_empty() {
+                let origins: Vec<u32> = self.origins.drain(..rows.min(self.origins.len())).collect();
+                out.set_origins(&|| origins.clone());
+            }
             out.emit(Output::Main, batch.slice(0, rows))?;
         }
         Ok(if self.is_empty() { Progress::Done } else { Progress::More })
@@ -110,6 +116,10 @@ impl Collector for SlicingCollector<'_> {
         }
         self.slices.rest.push_back(batch);
         self.slices.emit_next(self.out).map(drop)
+    }
+
+    fn set_origins(&mut self, origins: &dyn Fn() -> Vec<u32>) {
+        self.slices.origins.extend(origins());
     }
 
     fn passed(&self) -> Watermark {

@@ -120,6 +120,12 @@ pub enum Positional {
 }
 
 impl AggregateFunction {
+    /// Returns whether the result is known to be independent of the order of the rows.
+    pub fn is_commutative(self) -> bool {
+        use AggregateFunction::{Avg, Collect, Count, Max, Min, StddevPop, StddevSamp, Sum, VarPop, VarSamp};
+        matches!(self, Count | Sum | Min | Max | Avg | StddevPop | StddevSamp | VarPop | VarSamp | Collect)
+    }
+
     /// The built-in functions that every kind of aggregation supports.
     pub const ALL: [Self; 12] = [
         Self::Count,

@@ -73,14 +73,16 @@ impl Changes {
     }
 }
 
-/// The groups that a batch touches, each once, in the order of their first rows.
+/// The groups that a batch touches, each once, in the order of their first or last rows.
 #[derive(Debug, Default)]
 pub(super) struct Touched {
+    /// Whether [`Touched::add_rows`] orders the groups by their last rows.
+    pub(super) is_by_last_rows: bool,
     pub(super) slots: Vec<u32>,
     /// For each of `slots`, whether the group existed before the batch.
     pub(super) existed: Vec<bool>,
-    /// For each of `slots`, the first input row of the group. Only [`Touched::add_rows`] fills it.
-    pub(super) first_rows: Vec<u32>,
+    /// For each of `slots`, the input row that has determined its order. Only [`Touched::add_rows`] fills it.
+    pub(super) rows: Vec<u32>,
     /// The groups that became empty at some point in the batch.
     pub(super) emptied: Vec<u32>,
     /// The members of `slots`.
@@ -96,7 +98,7 @@ impl Touched {
         self.emptied_set.reset(&self.emptied, slots);
         self.slots.clear();
         self.existed.clear();
-        self.first_rows.clear();
+        self.rows.clear();
         self.emptied.clear();
     }
 
@@ -109,11 +111,18 @@ impl Touched {
     /// Like [`Touched::add`], for the groups of input rows.
     pub(super) fn add_rows(&mut self, rows: &[u32], slots: &[u32], existed: impl Fn(u32) -> bool) {
         let start = self.slots.len();
-        for (&row, &slot) in rows.iter().zip(slots) {
+        let add = |(&row, &slot): (&u32, &u32)| {
             if self.slots_set.insert(slot) {
                 self.slots.push(slot);
-                self.first_rows.push(row);
+                self.rows.push(row);
             }
+        };
+        if self.is_by_last_rows {
+            rows.iter().zip(slots).rev().for_each(add);
+            self.slots[start..].reverse();
+            self.rows[start..].reverse();
+        } else {
+            rows.iter().zip(slots).for_each(add);
         }
         self.existed.extend(self.slots[start..].iter().copied().map(existed));
     }

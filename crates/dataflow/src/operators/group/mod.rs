@@ -301,7 +301,7 @@ impl GroupAggregate {
         for (key, &form) in self.plan.key_forms.iter().enumerate() {
             let data_type = self.output.field(key).data_type();
             let values = match input {
-                Some(input) => input_key_column(&input.keys[key], &self.touched.first_rows, data_type)?,
+                Some(input) => input_key_column(&input.keys[key], &self.touched.rows, data_type)?,
                 None => key_column(&parts, key, form, data_type)?,
             };
             columns.push(emitted.of_keys(&values)?);
@@ -312,6 +312,9 @@ impl GroupAggregate {
         let options = arrow::array::RecordBatchOptions::new().with_row_count(Some(emitted.ops.len()));
         let rows = RecordBatch::try_new_with_options(SchemaRef::clone(&self.output), columns, &options)
             .map_err(|error| failed(&error))?;
+        if self.touched.is_by_last_rows && input.is_some() {
+            out.set_origins(&|| emitted.groups.iter().map(|&group| self.touched.rows[group as usize]).collect());
+        }
         let inserts = emitted.ops.iter().all(|&op| op == RowOp::Insert as u8);
         let ops = (!inserts).then(|| ScalarBuffer::from(emitted.ops));
         out.emit(Output::Main, Batch { rows, ops })
@@ -469,10 +472,8 @@ impl Operator for GroupAggregate {
         let mut part = 0;
         let mut room = Room::wide();
         let part_of = |row: usize| {
-            // New groups are small, so they all go into the first part.
-            let Some(slot) = self.table.keys.find(hashes[row], &keys, row) else { return 0 };
-            *parts.entry(slot).or_insert_with(|| {
-                let bytes = 2 * self.table.group_bytes(slot);
+            *parts.entry(hashes[row]).or_insert_with(|| {
+                let bytes = 2 * self.result_bytes(hashes[row], &keys, row);
                 if !room.take(bytes) {
                     (part, room) = (part + 1, Room::wide());
                     room.take(bytes);
@@ -480,7 +481,11 @@ impl Operator for GroupAggregate {
                 part
             })
         };
-        Ok(Portion::Parts((0..batch.len()).map(part_of).collect()))
+        if !self.touched.is_by_last_rows {
+            return Ok(Portion::Parts((0..batch.len()).map(part_of).collect()));
+        }
+        let from_last_row: Vec<u32> = (0..batch.len()).rev().map(part_of).collect();
+        Ok(Portion::Parts(from_last_row.into_iter().rev().map(|from_end| part - from_end).collect()))
     }
 
     fn process(&mut self, batch: Batch, out: &mut dyn Collector) -> Result<()> {
@@ -532,6 +537,14 @@ impl Operator for GroupAggregate {
 impl Keyed for GroupAggregate {
     fn key_columns(&self, _input: usize) -> &[usize] {
         &self.plan.keys
+    }
+
+    fn order_by_last_rows(&mut self) {
+        self.touched.is_by_last_rows = true;
+    }
+
+    fn reports_origins(&self) -> bool {
+        self.touched.is_by_last_rows
     }
 
     fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {

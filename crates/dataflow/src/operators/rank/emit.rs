@@ -28,11 +28,13 @@ pub(super) struct Emitted {
     ranks: Vec<i64>,
     /// The number of rows already emitted.
     sent: usize,
+    /// If the keys are ordered by their last rows, that row of the current batch for each key hash.
+    pub(super) last_rows: Option<HashMap<u64, u32>>,
 }
 
 impl Emitted {
     pub(super) fn new(schema: SchemaRef, rank_column: bool) -> Self {
-        Self { schema, rank_column, ops: Vec::new(), rows: Vec::new(), ranks: Vec::new(), sent: 0 }
+        Self { schema, rank_column, ops: Vec::new(), rows: Vec::new(), ranks: Vec::new(), sent: 0, last_rows: None }
     }
 
     pub(super) fn push(&mut self, op: RowOp, ranked: &Ranked) {
@@ -86,7 +88,13 @@ impl Emitted {
             let ops = &self.ops[some.clone()];
             let inserts = ops.iter().all(|&op| op == RowOp::Insert as u8);
             let ops = (!inserts).then(|| ScalarBuffer::from(ops.to_vec()));
-            out.set_origins(&|| first_rows_of_keys(sorted, input, rows));
+            out.set_origins(&|| match &self.last_rows {
+                Some(last_rows) => origins(sorted, input, rows, last_rows),
+                None => {
+                    let first_rows = input.hashes.iter().copied().zip(0..input.rows as u32).rev().collect();
+                    origins(sorted, input, rows, &first_rows)
+                }
+            });
             out.emit(Output::Main, Batch { rows: batch, ops })?;
         }
         self.sent = some.end;
@@ -100,17 +108,31 @@ impl Emitted {
     }
 }
 
-/// Returns, for each of `rows`, the first row of the input that has the same key hash.
-fn first_rows_of_keys(sorted: &Sorted, input: &Input, rows: &[u32]) -> Vec<u32> {
-    let first_rows: HashMap<u64, u32> = input.hashes.iter().copied().zip(0..input.rows as u32).rev().collect();
+/// Returns, for each of `rows`, the input row that `by_key` has for its key hash.
+fn origins(sorted: &Sorted, input: &Input, rows: &[u32], by_key: &HashMap<u64, u32>) -> Vec<u32> {
     let hash = |&row: &u32| match row.checked_sub(FRESH) {
         Some(row) => input.hashes[row as usize],
         None => sorted.keys.hash(sorted.rows.owner(row)),
     };
-    rows.iter().map(|row| first_rows.get(&hash(row)).copied().unwrap_or(0)).collect()
+    rows.iter().map(|row| by_key.get(&hash(row)).copied().unwrap_or(0)).collect()
 }
 
 impl Rank {
+    /// Returns the touched keys of a batch in the order in which their changes are emitted.
+    pub(super) fn in_emission_order(&mut self, input: &Input, mut touched: Vec<(u32, Places)>) -> Vec<(u32, Places)> {
+        let Some(last_rows) = &mut self.emitted.last_rows else { return touched };
+        let Sorted { keys, lists, .. } = &self.sorted;
+        last_rows.clear();
+        last_rows.extend(input.hashes.iter().copied().zip(0..input.rows as u32));
+        // Of append-only input, the lists tell which rows have entered the result. The other rows change nothing.
+        for &(key, _) in touched.iter().filter(|_| self.changing.is_none()) {
+            let entered = lists[key as usize].iter().filter_map(|entry| entry.row.checked_sub(FRESH));
+            last_rows.extend(entered.max().map(|row| (keys.hash(key), row)));
+        }
+        touched.sort_by_cached_key(|&(key, _)| last_rows.get(&keys.hash(key)).copied());
+        touched
+    }
+
     /// Queues the batch's retractions of unknown keys. If the key has a new row by now, a consumer that replaces rows by
     /// key needs no retraction, and must not see a delete.
     pub(super) fn forward_unknown_retractions(&mut self, input: &Input) {

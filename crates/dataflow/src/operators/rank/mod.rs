@@ -234,6 +234,7 @@ impl Operator for Rank {
             if self.passes_all_rows {
                 self.forward_unknown_retractions(&input);
             }
+            let touched = self.in_emission_order(&input, touched);
             self.pending = Some(Pending { input, touched, next: 0 });
             return self.resume(out);
         }
@@ -242,7 +243,7 @@ impl Operator for Rank {
         if self.windows.is_some() {
             return self.keep_fresh(&input).map(|()| Progress::Done);
         }
-        let touched = self.touched.iter().copied().collect();
+        let touched = self.in_emission_order(&input, self.touched.iter().copied().collect());
         self.pending = Some(Pending { input, touched, next: 0 });
         self.resume(out)
     }
@@ -290,8 +291,12 @@ impl Keyed for Rank {
         &self.sorted.plan.keys
     }
 
+    fn order_by_last_rows(&mut self) {
+        self.emitted.last_rows = Some(Default::default());
+    }
+
     fn reports_origins(&self) -> bool {
-        // Only these ranks emit the results of a batch in the order of each key's first row.
+        // Only these ranks emit the results of a batch in the order of each key's first or last row.
         self.windows.is_none() && !self.emits_all
     }
 

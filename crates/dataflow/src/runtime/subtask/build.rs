@@ -23,7 +23,7 @@ use weir_types::{Error, Result};
 use super::deferred_watermark::DeferredWatermark;
 use super::handover::PendingHandover;
 use super::mini_batch::MiniBatcher;
-use super::row_order::{is_reorderable, needs_time_order};
+use super::row_order::{is_reorderable, needs_last_row_order, needs_time_order};
 use super::snapshot::Snapshots;
 use super::{Input, Phase, Subtask, SubtaskContext, keyed};
 use crate::ConnectorFactory;
@@ -378,6 +378,14 @@ impl<'a> Builder<'a> {
         let node = |stage| {
             let node = Node::new(&operator.name, operator.uid.clone(), stage, self.memory);
             if is_ordered { node.with_time_order(self.memory) } else { node }
+        };
+        let make: Make = match needs_last_row_order(&self.plan.graph, operator, self.plan.key_range) {
+            true => Box::new(move || {
+                let mut operator = make()?;
+                operator.order_by_last_rows();
+                Ok(operator)
+            }),
+            false => make,
         };
         let first = make().map_err(|error| named(&operator.name, error))?;
         let migration = self.plan.restore.as_ref().and_then(|restore| restore.migrations.get(operator.uid.as_ref()?));

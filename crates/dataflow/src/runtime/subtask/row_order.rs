@@ -5,16 +5,29 @@
 
 use std::collections::BTreeSet;
 
-use weir_types::graph::{
-    AggregateFunction, AggregateSpec, JobGraph, Operator, OperatorSpec, OverMode, RowChanges, WindowColumn,
-};
+use weir_types::graph::{AggregateSpec, JobGraph, Operator, OperatorSpec, OverMode, RowChanges, WindowColumn};
 use weir_types::key_range::KeyRange;
 
 use crate::operators::calc::Expr;
 
 /// Returns whether reordering the keys of the subtask with `range` leaves all results unchanged.
 pub(super) fn is_reorderable(graph: &JobGraph, operator: &Operator, range: KeyRange) -> bool {
-    range != KeyRange::FULL || !follows_input_order(&operator.spec) || !is_order_observed(graph, operator)
+    let follows_input = follows_input_order(&operator.spec) || needs_last_row_order(graph, operator, range);
+    range != KeyRange::FULL || !follows_input || !is_order_observed(graph, operator)
+}
+
+/// Returns whether a result depends on which key of an updating aggregation or Top-N has changed last.
+pub(super) fn needs_last_row_order(graph: &JobGraph, operator: &Operator, range: KeyRange) -> bool {
+    let keys = match &operator.spec {
+        OperatorSpec::GroupAggregate(group)
+            if !group.aggregates.is_empty() && (group.window_end.is_none() || group.emits_early) =>
+        {
+            (0..group.keys.len()).collect()
+        }
+        OperatorSpec::Rank(rank) if rank.window_end.is_none() => rank.keys.clone(),
+        _ => return false,
+    };
+    range == KeyRange::FULL && may_merge_keys(graph, operator, &TimedColumns::new(&keys, Vec::new()))
 }
 
 /// Returns whether a result depends on the order in which an operator emits the results that its keys have at different
@@ -146,8 +159,5 @@ fn is_order_observed(graph: &JobGraph, operator: &Operator) -> bool {
 }
 
 fn are_commutative(calls: &[AggregateSpec]) -> bool {
-    use AggregateFunction::{Avg, Collect, Count, Max, Min, StddevPop, StddevSamp, Sum, VarPop, VarSamp};
-    calls.iter().all(|call| {
-        matches!(call.function, Count | Sum | Min | Max | Avg | StddevPop | StddevSamp | VarPop | VarSamp | Collect)
-    })
+    calls.iter().all(|call| call.function.is_commutative())
 }
