@@ -47,6 +47,23 @@ fn a_delete_with_only_its_key_fails_a_query_that_does_not_read_the_key() {
 }
 
 #[test]
+fn a_window_over_an_upsert_table_counts_the_latest_version_of_each_row() {
+    let events = [
+        r#"{"op":"c","after":{"id":1,"n":10,"ts":"2026-01-01 10:05:00"}}"#,
+        r#"{"op":"c","after":{"id":2,"n":20,"ts":"2026-01-01 10:10:00"}}"#,
+        r#"{"op":"c","after":{"id":3,"n":30,"ts":"2026-01-01 10:15:00"}}"#,
+        r#"{"op":"u","after":{"id":2,"n":21,"ts":"2026-01-01 11:10:00"}}"#,
+        r#"{"op":"d","before":{"id":1}}"#,
+    ];
+    let columns =
+        "id INT, n INT, ts TIMESTAMP(3), PRIMARY KEY (id) NOT ENFORCED, WATERMARK FOR ts AS ts - INTERVAL '1' DAY";
+    let options = "'format' = 'debezium-json', 'changelog.mode' = 'upsert'";
+    let select = "SELECT DATE_FORMAT(window_start, 'HH:mm'), CAST(SUM(n) AS STRING)
+        FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR)) GROUP BY window_start, window_end";
+    assert_eq!(query(columns, options, &events, select).expect("a job"), ["10:00|30|", "11:00|21|"]);
+}
+
+#[test]
 fn an_upsert_table_reads_golden_gate_events_without_old_rows() {
     let events = [
         r#"{"op_type":"I","after":{"id":1,"city":"Oslo","n":10}}"#,

@@ -146,7 +146,10 @@ impl Binder<'_> {
         let scope = crate::bind::Scope::nameless(&rel.columns);
         let value = Context::new(scope, at, self.time_zone).bind(column_name)?;
         let index = column_index(&value.expr).ok_or_else(missing)?;
-        let rel = if self.catalog.is_batch { former_time::for_batch_window(rel, index)? } else { rel };
+        let rel = match self.catalog.is_batch {
+            true => former_time::for_batch_window(rel, index)?,
+            false => former_time::of_upsert_table(rel, index),
+        };
         check_time(&rel.columns[index], start(column_name.span(), at))?;
         Ok((rel, index))
     }

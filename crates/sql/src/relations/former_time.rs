@@ -7,6 +7,7 @@
 use arrow::datatypes::DataType;
 use weir_functions::budget;
 use weir_types::Result;
+use weir_types::connector::DELETED_COLUMN;
 
 use std::sync::Arc;
 
@@ -20,6 +21,33 @@ pub(crate) fn restored(rel: &Arc<Rel>, index: usize) -> Option<Arc<Rel>> {
         return None;
     }
     Some(with_event_time(Arc::clone(rel), index))
+}
+
+/// Marks a column as event time again if only the deduplication of an upsert table has taken that role from it. A window
+/// then treats the table like any other changelog.
+pub(crate) fn of_upsert_table(rel: Arc<Rel>, index: usize) -> Arc<Rel> {
+    let is_lost = rel.columns[index].role == Role::Plain && is_time_of_table(&rel, index);
+    if is_lost { with_event_time(rel, index) } else { rel }
+}
+
+fn is_time_of_table(rel: &Rel, index: usize) -> bool {
+    budget::check();
+    match &rel.kind {
+        _ if rel.columns[index].role.is_event_time() => true,
+        Kind::Calc { input, exprs, .. } => {
+            column_index(&exprs[index]).is_some_and(|index| is_time_of_table(input, index))
+        }
+        Kind::StateTtl { input, .. } | Kind::Correlate { input, .. } => {
+            index < input.columns.len() && is_time_of_table(input, index)
+        }
+        Kind::Rank { input, .. } => {
+            matches!(input.kind, Kind::Scan(_))
+                && input.columns.last().is_some_and(|column| column.name == DELETED_COLUMN)
+                && input.columns.get(index).is_some_and(|column| column.role.is_event_time())
+        }
+        Kind::Union(inputs) => inputs.iter().all(|input| is_time_of_table(input, index)),
+        _ => false,
+    }
 }
 
 /// Marks a plain timestamp column as event time, which in batch mode needs no watermark. Rows without a time belong to

@@ -126,9 +126,11 @@ impl<'a> Run<'a> {
         self.feed(scenario.backlog, Lag::None);
         let sql = self.prepare(&scenario.job());
         if let Err(failure) = self.deployment.submit(&sql, setup.parallelism, &[]) {
-            // Some operators in event time accept only inserts, and the rows of an upsert table have no time attribute.
+            // Some operators in event time accept only inserts, and only a window can use the time of an upsert table.
+            let lacks_time =
+                setup.source == Source::UpsertKafka && !(setup.operation.is_window() && setup.input.is_stateless());
             let is_unsupported = (setup.source.has_updates() && failure.detail.contains("UNSUPPORTED"))
-                || (setup.source == Source::UpsertKafka && failure.detail.contains("is not a time attribute"));
+                || (lacks_time && failure.detail.contains("is not a time attribute"));
             if !(setup.uses_event_time() && is_unsupported) {
                 return Err(failure);
             }
