@@ -372,7 +372,7 @@ impl<'a> Definition<'a> {
     }
 
     fn join(&mut self, terms: &mut Terms, spec: &JoinSpec) -> Result<()> {
-        let JoinSpec { kind, inputs, nulls_equal, condition, output, bounds } = spec;
+        let JoinSpec { kind, inputs, nulls_equal, condition, output, bounds, matches_at_window_end: _ } = spec;
         let has_versions = matches!(bounds, Some(TimeBounds::Version { .. }));
         let ttls_ms = self.graph.options.join_ttls_ms(self.uid());
         for (number, input) in self.inputs.iter_mut().enumerate() {

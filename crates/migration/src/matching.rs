@@ -54,6 +54,12 @@ pub(crate) fn match_state(
     if old.is_retracting != new.is_retracting && !can_convert {
         return Ok(MatchOutcome::OtherClause("the need for retractions has changed".to_owned()));
     }
+    if let (OperatorSpec::Join(old), OperatorSpec::Join(new)) = (&old.operator.spec, &new.operator.spec)
+        && old.matches_at_window_end
+        && !new.matches_at_window_end
+    {
+        return Ok(MatchOutcome::OtherClause("its rows no longer wait for the end of their window".to_owned()));
+    }
     let layout = match StateLayout::new(old, new, substitutes) {
         Ok(layout) => layout,
         Err(missing) => return Ok(MatchOutcome::Incomplete(missing)),

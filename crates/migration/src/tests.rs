@@ -420,6 +420,24 @@ fn an_edit_from_now_on_keeps_the_state_of_its_own_statement() {
 }
 
 #[test]
+fn a_window_join_keeps_its_state_if_it_starts_to_wait_for_the_window_end_but_not_if_it_stops() {
+    let side = "(SELECT * FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR)))";
+    let [on_arrival, at_end] = versions(&format!(
+        "{TABLES} CREATE TABLE a (k INT, e TIMESTAMP(3), PRIMARY KEY ([k, e|k]) NOT ENFORCED) WITH ('connector' = 'print');
+         INSERT INTO a SELECT x.k, x.window_end FROM {side} x JOIN {side} y
+         ON x.k = y.k AND x.window_start = y.window_start AND x.window_end = y.window_end;"
+    ));
+    let keeps_state = |old: &JobGraph, new: &JobGraph| {
+        let join = new.operators.iter().find(|operator| operator.name.contains("Join")).unwrap();
+        let comparison = compare(old, new, Tolerance::Exact).unwrap();
+        comparison.operator(join.uid.as_ref().unwrap()).unwrap().state == StateVerdict::Kept
+    };
+    assert!(keeps_state(&on_arrival, &at_end));
+    assert!(!keeps_state(&at_end, &on_arrival));
+    assert!(sink_timings(&on_arrival, &at_end).unwrap().pop_first().unwrap().1.is_changed);
+}
+
+#[test]
 fn the_timing_of_a_sink_changes_only_with_the_rules_by_which_rows_wait() {
     let top = "SELECT k FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY window_start, window_end ORDER BY v) n
         FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR))) WHERE n <= 2";

@@ -133,6 +133,9 @@ impl Schedule {
                 let times = [0, 1].map(|side| definition.inputs[side].columns[bounds.columns()[side]].id);
                 match bounds {
                     TimeBounds::Until { .. } => return,
+                    TimeBounds::Window { .. } if spec.matches_at_window_end && times != [window_end; 2] => {
+                        self.waits.insert(terms.named("matches at the window end", times));
+                    }
                     TimeBounds::Window { .. } | TimeBounds::Version { .. } => {}
                     TimeBounds::Interval { .. } => {
                         let sides = waits_ms(bounds).into_iter().zip(times);

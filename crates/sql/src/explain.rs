@@ -340,6 +340,7 @@ fn join_details(join: &JoinSpec) -> Vec<String> {
         TimeBounds::Interval { lower_ms, upper_ms, .. } => {
             format!("interval: right time - left time from {} to {}", duration(lower_ms), duration(upper_ms))
         }
+        TimeBounds::Window { .. } if join.matches_at_window_end => "within: one window, matched at its end".to_owned(),
         TimeBounds::Window { .. } => "within: one window".to_owned(),
         TimeBounds::Version { .. } => "right rows: versions as of the left row's time".to_owned(),
         TimeBounds::Until { waits_ms, .. } => {

@@ -333,3 +333,11 @@ pub struct QuotaNeed {
 
 /// The id of the column that counts the occurrences of a value of `COLLECT`. Without it, each row is one occurrence.
 pub const COPIES_COLUMN: &str = "copies";
+
+/// The id of the column that marks the rows which a window join has not matched yet. Without it, all rows are matched.
+pub const WAITS_COLUMN: &str = "waits";
+
+/// Returns whether state can gain the column with this id, but not lose it.
+pub fn is_added_by_default(id: &str) -> bool {
+    [COPIES_COLUMN, WAITS_COLUMN].contains(&id)
+}

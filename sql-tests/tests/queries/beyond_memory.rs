@@ -223,6 +223,64 @@ fn a_single_subtask_emits_the_results_of_different_keys_in_time_order() {
 }
 
 #[test]
+fn an_aggregation_and_a_top_n_emit_the_keys_of_a_batch_in_the_order_of_their_last_rows() {
+    let ranked = |input| {
+        format!(
+            "SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY MOD(n, 140) ORDER BY n DESC, note) AS place FROM {input}) WHERE place = 1"
+        )
+    };
+    // Each primary key has seven keys of the operator, which take turns.
+    for query in [
+        "SELECT MAX(n) AS n, MAX(note) AS note FROM numbers GROUP BY MOD(n, 140)",
+        "SELECT MAX(n) AS n, LISTAGG(note) AS note FROM numbers GROUP BY MOD(n, 140)",
+        &ranked("numbers"),
+        &ranked("(SELECT n, MAX(note) AS note FROM numbers GROUP BY n)"),
+    ] {
+        let script = format!(
+            "{LARGE_KEYS} CREATE TABLE found (id BIGINT, n BIGINT, has_note BOOLEAN, PRIMARY KEY (id) NOT ENFORCED) WITH ('connector' = 'print');
+             INSERT INTO found SELECT MOD(n, 20), n, note <> '' FROM ({query});"
+        );
+        assert_last_rows_win_in(&script, u64::MAX);
+        assert_last_rows_win(&script);
+    }
+}
+
+#[test]
+fn the_latest_window_of_each_key_wins_at_any_parallelism() {
+    // The windows arrive in reverse order within each minute, and each has one row for each `id`.
+    let tables = "
+        CREATE TABLE arrivals (i BIGINT, note STRING, t AS TO_TIMESTAMP_LTZ((i - MOD(i, 60) + 60 - MOD(i, 60)) * 1000 - 1, 3),
+            WATERMARK FOR t AS t - INTERVAL '20' MINUTE)
+        WITH ('connector' = 'datagen', 'rows-per-second' = '1000000', 'splits' = '1', 'fields.i.kind' = 'sequence',
+            'fields.i.start' = '0', 'fields.i.end' = '5999', 'fields.note.length' = '200');
+        CREATE VIEW numbers AS SELECT i - 2 * MOD(i, 60) + 60 AS n, MOD(i - 2 * MOD(i, 60) + 60, 20) AS id, note, t FROM arrivals;
+        CREATE VIEW windows AS SELECT * FROM TABLE(TUMBLE(TABLE numbers, DESCRIPTOR(t), INTERVAL '20' SECOND));";
+    let same_key = "a.id = b.id AND a.window_start = b.window_start AND a.window_end = b.window_end";
+    let some = "(SELECT * FROM windows WHERE MOD(n, 3) = 0)";
+    for query in [
+        format!("SELECT a.id, a.n, b.note FROM windows a JOIN windows b ON {same_key}"),
+        format!("SELECT a.id, a.n, COALESCE(b.note, a.note) AS note FROM windows a LEFT JOIN {some} b ON {same_key}"),
+        format!("SELECT b.id, b.n, COALESCE(a.note, b.note) AS note FROM {some} a RIGHT JOIN windows b ON {same_key}"),
+        format!("SELECT id, n, note FROM windows a WHERE EXISTS (SELECT 1 FROM windows b WHERE {same_key})"),
+        "SELECT id, n, note FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY window_start, window_end, id ORDER BY n) AS place
+         FROM windows) WHERE place = 1"
+            .to_owned(),
+        format!(
+            "SELECT a.id, MAX(a.n) AS n, MAX(b.note) AS note FROM windows a JOIN windows b ON {same_key}
+             GROUP BY a.window_start, a.window_end, a.id"
+        ),
+    ] {
+        let script = format!(
+            "{tables} CREATE TABLE found (id BIGINT, n BIGINT, has_note BOOLEAN, PRIMARY KEY (id) NOT ENFORCED) WITH ('connector' = 'print');
+             INSERT INTO found SELECT id, n, note <> '' FROM ({query});"
+        );
+        assert_last_rows_win_after(&script, &[Leg::to_the_end(3)]);
+        let legs = [Leg::killed_at(2, 5995).with_checkpoints(&[5990]), Leg::to_the_end(1)];
+        assert_last_rows_win_after(&script, &legs.map(|leg| leg.with_memory(LARGE_KEYS_MEMORY)));
+    }
+}
+
+#[test]
 fn a_deduplication_emits_the_last_rows_of_a_batch_in_their_order() {
     // Each primary key has seven keys of the deduplication, which take turns.
     let script = format!(
@@ -255,12 +313,15 @@ fn assert_last_rows_win(script: &str) {
 }
 
 fn assert_last_rows_win_in(script: &str, memory: u64) {
-    let leg = Leg::to_the_end(1).with_checkpoints(&[1000]).with_memory(memory);
-    let output = run(script, &[leg]).unwrap_or_else(|error| panic!("{script}: {error:#?}"));
+    assert_last_rows_win_after(script, &[Leg::to_the_end(1).with_checkpoints(&[1000]).with_memory(memory)]);
+}
+
+fn assert_last_rows_win_after(script: &str, legs: &[Leg]) {
+    let output = run(script, legs).unwrap_or_else(|error| panic!("{script}: {error:#?}"));
     let rows = output.table("found").expect("a table").upserted(&["id"]).expect("upserts");
     let mut rows = texts(&rows).expect("strings");
     let mut expected: Vec<String> = (5981..=6000).map(|n| format!("{}|{n}|true|", n % 20)).collect();
     rows.sort();
     expected.sort();
-    assert_eq!(rows, expected, "{script}, with {memory} bytes");
+    assert_eq!(rows, expected, "{script}, in {legs:?}");
 }

@@ -1,6 +1,6 @@
 //! Checks that the state tables in a snapshot are compatible with those that an operator keeps.
 
-use weir_types::restore::{COPIES_COLUMN, ColumnChange, OperatorPlan, StateColumn, StateTable, TablePlan};
+use weir_types::restore::{ColumnChange, OperatorPlan, StateColumn, StateTable, TablePlan, is_added_by_default};
 use weir_types::snapshot::{OperatorSnapshot, StateFile};
 use weir_types::{Code, Error};
 
@@ -62,7 +62,7 @@ fn changes(held: &[StateColumn], wanted: &[StateColumn], replaced: &[String]) ->
             Some(_) => {}
         }
     }
-    let added = wanted.iter().filter(|new| new.id != COPIES_COLUMN && held.iter().all(|old| old.id != new.id));
+    let added = wanted.iter().filter(|new| !is_added_by_default(&new.id) && held.iter().all(|old| old.id != new.id));
     changes.extend(added.map(|new| ColumnChange::Added { column: name(new, &new.id) }));
     changes
 }

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use weir_types::Result;
 use weir_types::connector::{Replay, SinkStorage, TableRelation};
 use weir_types::graph::{JobGraph, JoinKind, Operator, OperatorSpec, OverMode, TimeBounds};
 use weir_types::snapshot::SplitPosition;
 use weir_types::update::{ShadowRole, UpdateRecipe};
+use weir_types::{Error, Result};
 
 use super::operators::{find, is_timed, uid, upstream};
 use super::shadow::Branch;
@@ -53,6 +53,29 @@ pub(super) fn check(input: &UpdateInput<'_>, old: &Operator, new: &Operator) -> 
     Ok(())
 }
 
+/// Rejects the rebuild of an operator that would emit the unchanged results of a sink at other times. That happens if
+/// another sink makes a shared window join wait for the end of its windows, or no longer does.
+pub(super) fn check_kept_sinks(input: &UpdateInput<'_>, next: &Branch, sinks: &SinkPlan) -> Result<()> {
+    for Sink { operator: sink, .. } in Sink::all(input.graph).filter(|sink| sink.storage() != SinkStorage::Discarded) {
+        let is_retimed = input.timings.get(uid(sink)).is_some_and(|timing| timing.is_changed);
+        if !is_retimed || sinks.effect(sink.id) != SinkEffect::Kept {
+            continue;
+        }
+        let is_rebuilt = |operator: &&Operator| delays(operator) && next.rebuilt.contains(&operator.id);
+        if let Some(rebuilt) = upstream(input.graph, sink.id, |_| false).into_iter().find(is_rebuilt) {
+            return Err(retimed_obstacle(rebuilt, sink));
+        }
+    }
+    Ok(())
+}
+
+fn retimed_obstacle(rebuilt: &Operator, sink: &Operator) -> Error {
+    obstacle(format!(
+        "{} writes its results at other event times, so {} would miss or repeat rows",
+        rebuilt.name, sink.name
+    ))
+}
+
 /// Rejects an edit from now on that would lose the rows which an old operator holds back, such as those of open windows, or
 /// that would write past rows again.
 pub(super) fn check_pending_results(input: &UpdateInput<'_>, next: &Branch, sinks: &SinkPlan) -> Result<()> {
@@ -67,10 +90,7 @@ pub(super) fn check_pending_results(input: &UpdateInput<'_>, next: &Branch, sink
         let is_retimed = input.timings.get(uid(sink)).is_some_and(|timing| timing.is_changed);
         let is_rebuilt = |operator: &&Operator| next.rebuilt.contains(&operator.id);
         if is_retimed && let Some(rebuilt) = waiting.iter().copied().find(is_rebuilt) {
-            return Err(obstacle(format!(
-                "{} writes its results at other event times, so {} would miss or repeat rows",
-                rebuilt.name, sink.name
-            )));
+            return Err(retimed_obstacle(rebuilt, sink));
         }
         let origins: Vec<_> = waiting.iter().map(|operator| origin(input, &next.rebuilt, operator)).collect();
         let starts_empty = waiting.iter().zip(&origins).any(|(operator, from)| from.is_none() && !is_rebuilt(operator));

@@ -257,6 +257,7 @@ fn design(input: &UpdateInput<'_>, reuse: StateReuse) -> Result<UpdateDesign> {
         combined = Some(sources::combine(input, both, &starts, &mut recipe)?);
     }
     let approximations = state_reuse::approximations(input, &next, &tables, &mut sinks)?;
+    appends::check_kept_sinks(input, &next, &sinks)?;
     appends::check_pending_results(input, &next, &sinks)?;
     overlaps::check(input, &next)?;
     rollback::check_captures(input, &sinks)?;

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use arrow::datatypes::SchemaRef;
 use weir_functions::EXPRESSION_VERSION;
 use weir_types::graph::{Edge, Exchange, JobGraph, JobOptions, Operator, OperatorSpec, Output};
-use weir_types::ids::{OperatorId, Parallelism};
+use weir_types::ids::{OperatorId, OperatorUid, Parallelism};
 use weir_types::{Error, Result};
 
 use crate::lower::{Input, Node, NodeKind, SinkNode};
@@ -36,8 +36,13 @@ use spec::{
     window_spec,
 };
 
-/// Builds the graph of a job.
-pub(crate) fn build(mut nodes: Vec<Node>, name: String, options: JobOptions) -> Result<JobGraph> {
+/// Builds the graph of a job. The `serial` operators run in one subtask.
+pub(crate) fn build(
+    mut nodes: Vec<Node>,
+    serial: &BTreeSet<OperatorUid>,
+    name: String,
+    options: JobOptions,
+) -> Result<JobGraph> {
     simplify_calcs(&mut nodes)?;
     nodes.iter().try_for_each(watermarks::check)?;
     prune_windows(&mut nodes);
@@ -113,8 +118,12 @@ pub(crate) fn build(mut nodes: Vec<Node>, name: String, options: JobOptions) -> 
                 (sink_spec(table, *ignores_update_before)?, format!("Sink({})", table.name))
             }
         };
+        let is_single = is_single(&node.kind) || node.uid.as_ref().is_some_and(|uid| serial.contains(uid));
+        if is_single {
+            single.insert(index);
+        }
         let edges = edges(&nodes, index, &ids, &mut single, &graph.options);
-        let parallelism_max = is_single(&node.kind).then_some(Parallelism::ONE).or(sink_parallelism(&node.kind));
+        let parallelism_max = is_single.then_some(Parallelism::ONE).or(sink_parallelism(&node.kind));
         let schema = Arc::clone(&schemas[&index]);
         graph.operators.push(Operator { id: ids[&index], uid: node.uid.clone(), name, spec, schema, parallelism_max });
         graph.edges.extend(edges);
@@ -233,7 +242,8 @@ fn input_schema(nodes: &[Node], schemas: &BTreeMap<usize, SchemaRef>, node: &Nod
     schemas.get(&from).cloned().ok_or_else(missing)
 }
 
-/// Builds the input edges of a node, and adds the node to `single` if it runs as one subtask.
+/// Builds the input edges of a node. `single` has the nodes that run as one subtask, and gains this node if it is chained
+/// to one of them.
 fn edges(
     nodes: &[Node],
     index: usize,
@@ -285,7 +295,12 @@ fn edges(
             NodeKind::Sink(_) if !alone => Exchange::Forward,
             kind => match kind.keys(*number) {
                 // The input is already partitioned by these keys.
-                Some(keys) if alone && *output == Output::Main && placed_by(nodes, *from).as_deref() == Some(keys) => {
+                Some(keys)
+                    if alone
+                        && *output == Output::Main
+                        && single.contains(from) == single.contains(&index)
+                        && placed_by(nodes, *from).as_deref() == Some(keys) =>
+                {
                     Exchange::Chained
                 }
                 Some(keys) => Exchange::Hash { keys: keys.to_vec() },
@@ -298,9 +313,6 @@ fn edges(
             },
         };
         edges.push(Edge { from: ids[from], output: *output, to: ids[&index], input: *number, exchange });
-    }
-    if is_single(&node.kind) {
-        single.insert(index);
     }
     edges
 }

@@ -169,7 +169,18 @@ pub(super) fn keyed_name(what: &str, keys: &[usize], input: &SchemaRef) -> Strin
 }
 
 pub(super) fn join_spec(join: &JoinNode, inputs: &[SchemaRef; 2]) -> Result<OperatorSpec> {
-    let JoinNode { kind, keys, nulls_equal, condition, output, bounds, meanings, retracting, volatile } = join;
+    let JoinNode {
+        kind,
+        keys,
+        nulls_equal,
+        condition,
+        output,
+        bounds,
+        matches_at_window_end,
+        meanings,
+        retracting,
+        volatile,
+    } = join;
     let joined = JoinSpec::joined(&inputs[0], &inputs[1]);
     let input = |number: usize| JoinInput {
         keys: keys[number].clone(),
@@ -196,6 +207,7 @@ pub(super) fn join_spec(join: &JoinNode, inputs: &[SchemaRef; 2]) -> Result<Oper
         condition,
         output: output.clone(),
         bounds: *bounds,
+        matches_at_window_end: *matches_at_window_end,
     }))
 }
 

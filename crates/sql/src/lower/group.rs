@@ -73,6 +73,7 @@ impl Lowering<'_> {
             None => {
                 let uid = Some(self.uids.of_aggregate(rel));
                 self.ttls.extend(uid.clone().zip(ttl_ms));
+                self.cumulative.extend(uid.clone().filter(|_| window_end.is_some() && rel.has_cumulative_windows()));
                 self.nodes.push(Node { kind, columns: rel.columns.clone(), inputs, uid });
                 self.nodes.len() - 1
             }

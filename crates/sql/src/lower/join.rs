@@ -197,11 +197,13 @@ impl Lowering<'_> {
             condition: condition.transpose()?,
             output,
             bounds: bounds.transpose()?,
+            matches_at_window_end: false,
             meanings,
             retracting: [false; 2],
             volatile: Default::default(),
         });
         let uid = self.uids.of_aggregate(rel);
+        self.cumulative.extend((join.bounds.is_some() && rel.has_cumulative_windows()).then(|| uid.clone()));
         self.reasons.extend(join.placement.iter().map(|placement| (uid.clone(), placement.why.clone())));
         let ttls_ms = join.ttls_ms.iter().enumerate();
         self.ttls.extend(ttls_ms.filter_map(|(input, own)| Some((join_side(&uid, input), own.or(ttl_ms)?))));

@@ -1,6 +1,6 @@
 //! The state of the lowering pass: its context and the nodes built so far.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use datafusion::prelude::Expr;
@@ -28,6 +28,8 @@ pub(crate) struct Lowering<'a> {
     pub(super) ttl_ms: Option<u64>,
     pub(super) ttls: BTreeMap<OperatorUid, u64>,
     pub(super) reasons: BTreeMap<OperatorUid, String>,
+    /// The operators with a window among their keys whose windows can have the same start.
+    pub(super) cumulative: BTreeSet<OperatorUid>,
     /// The index of the first node of the current INSERT.
     pub(super) insert_from: usize,
     pub(super) joins: Vec<Joined>,
@@ -55,6 +57,7 @@ impl<'a> Lowering<'a> {
             ttl_ms: None,
             ttls: BTreeMap::new(),
             reasons: BTreeMap::new(),
+            cumulative: BTreeSet::new(),
             insert_from: 0,
             joins: Vec::new(),
             rewritten_joins: HashMap::new(),

@@ -22,8 +22,9 @@ mod shared;
 mod uid;
 mod uid_text;
 mod window;
+mod window_order;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sqlparser::tokenizer::Location;
@@ -45,6 +46,15 @@ pub(crate) use materialized::materialized_state_uids;
 pub(crate) use node::{EachKind, EachNode, GroupNode, Input, JoinNode, Node, NodeKind, SinkNode, WindowNode};
 pub(crate) use pattern::{ConditionNode, PatternNode, VariableNode};
 pub(crate) use uid::uid_prefix;
+
+/// The nodes of a job, with the properties that lowering has found for some of its operators.
+pub(crate) struct LoweredJob {
+    pub(crate) nodes: Vec<Node>,
+    /// The operators that differ from an earlier one only in their filters.
+    pub(crate) by_order: Vec<OperatorUid>,
+    /// The operators that must run in one subtask to keep the [order of their windows](window_order).
+    pub(crate) serial: BTreeSet<OperatorUid>,
+}
 
 impl<'a> Lowering<'a> {
     /// Sets whether the job runs in batch mode, in which its sinks receive only final rows.
@@ -71,16 +81,12 @@ impl<'a> Lowering<'a> {
         Ok(())
     }
 
-    /// Returns the nodes, and the uids of operators that differ from an earlier one only in their filters.
-    /// Unless `as_they_come` is set, changes are reordered by the sink's primary key where necessary.
+    /// Completes the nodes. Unless `as_they_come` is set, changes are reordered by the sink's primary key where
+    /// necessary, and windows are kept in order.
     ///
     /// # Errors
     /// `UNSUPPORTED` if a sink's rows would have to be stored in state but cannot be.
-    pub(crate) fn finish(
-        mut self,
-        as_they_come: bool,
-        functions: &FunctionSettings,
-    ) -> Result<(Vec<Node>, Vec<OperatorUid>)> {
+    pub(crate) fn finish(mut self, as_they_come: bool, functions: &FunctionSettings) -> Result<LoweredJob> {
         let mut nodes = self.nodes;
         if self.emits_early && nodes.iter().any(|node| matches!(node.kind, NodeKind::Window(_))) {
             return Err(Error::new(Code::Unsupported, "a window of the job cannot emit early results").with_hint(
@@ -102,7 +108,11 @@ impl<'a> Lowering<'a> {
             let hidden = changelog::add_identity_columns(&mut nodes, client)?;
             nodes[client].columns.extend(hidden);
         }
-        Ok((nodes, self.uids.by_order()))
+        let serial = match as_they_come || self.uids.is_batch {
+            true => BTreeSet::new(),
+            false => window_order::preserve(&mut nodes, &self.cumulative),
+        };
+        Ok(LoweredJob { nodes, by_order: self.uids.by_order(), serial })
     }
 
     /// Returns the state TTLs that hints set, by operator uid.

@@ -97,6 +97,8 @@ pub(crate) struct JoinNode {
     pub(crate) condition: Option<Expr>,
     pub(crate) output: Vec<usize>,
     pub(crate) bounds: Option<TimeBounds>,
+    /// See [`weir_types::graph::JoinSpec::matches_at_window_end`]. Inferred once the graph is complete.
+    pub(crate) matches_at_window_end: bool,
     /// For each column of each input, a hash of its lineage that identifies the column in state.
     pub(crate) meanings: [Vec<String>; 2],
     /// Whether each input has retractions. Inferred once the graph is complete.

@@ -134,6 +134,8 @@ impl Lowering<'_> {
         let columns = passed.chain(rest).chain(added.iter().cloned()).collect();
         let uid = Some(self.uids.of_aggregate(rel));
         self.ttls.extend(uid.clone().zip(ttl_ms));
+        let has_windows = matches!(&kind, NodeKind::Rank(rank) if rank.window_end.is_some());
+        self.cumulative.extend(uid.clone().filter(|_| has_windows && rel.has_cumulative_windows()));
         self.nodes.push(Node { kind, columns, inputs, uid });
         self.aggregates.insert(Arc::as_ptr(rel), self.nodes.len() - 1);
         Ok(self.nodes.len() - 1)

@@ -12,7 +12,7 @@ use weir_types::ids::{NAME_BYTES_MAX, check_length, truncated};
 use weir_types::{Error, Result};
 
 use super::{Planner, TableUse, Write, batch, functions, warnings};
-use crate::lower::{Lowering, Node, NodeKind, changelog};
+use crate::lower::{LoweredJob, Lowering, Node, NodeKind, changelog};
 use crate::optimize::Optimizer;
 use crate::query::with_rows_for_empty_inputs;
 use crate::relations::Rel;
@@ -154,7 +154,7 @@ impl Planner<'_> {
         options.other.extend(aliases.map(|(uid, alias)| (format!("{UID_ALIAS}{uid}"), alias.clone())));
         self.replication.iter().for_each(|replication| replication.store_in(&mut options));
         options.set_table_rows(&self.context.sizes);
-        let (mut nodes, by_order) = lowering.finish(settings.as_they_come, &settings.functions)?;
+        let LoweredJob { mut nodes, by_order, serial } = lowering.finish(settings.as_they_come, &settings.functions)?;
         self.adjust_for_materialized(&mut options, settings, writes, &nodes);
         options.functions = self.catalog.functions.of_job(nodes.iter().flat_map(functions::called_by));
         functions::configure_workers(&mut options, settings);
@@ -178,7 +178,7 @@ impl Planner<'_> {
         changelog::assign_state_ttls(&mut nodes, &options);
         let targets = dead_letter_sinks.iter().map(|sink| TableUse::of(&sink.table));
         let tables = nodes.iter().filter_map(TableUse::of_node).chain(targets).collect();
-        let mut graph = graph::build(nodes, name, options)?;
+        let mut graph = graph::build(nodes, &serial, name, options)?;
         assign_idle_timeouts(&mut graph, settings.options.source_idle_timeout_ms);
         functions::check_retractions(&graph)?;
         if is_batch {
@@ -190,6 +190,14 @@ impl Planner<'_> {
         dead_letter_sinks.iter().try_for_each(|sink| graph::dead_letters::append(&mut graph, sink))?;
         for warning in warnings::of_connectors(&graph) {
             self.catalog.remark(warning);
+        }
+        let is_serial = |operator: &&Operator| operator.uid.as_ref().is_some_and(|uid| serial.contains(uid));
+        for operator in graph.operators.iter().filter(is_serial).filter(|_| graph.options.has_parallel_plan()) {
+            self.catalog.remark(format!(
+                "{} runs in one subtask, because a later result depends on the order of its windows; to run it in \
+                 parallel, add window_end to the primary key of its sink",
+                operator.name
+            ));
         }
         let told_apart =
             graph.operators.iter().filter(|operator| operator.uid.as_ref().is_some_and(|uid| by_order.contains(uid)));

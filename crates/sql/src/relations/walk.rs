@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::datatypes::DataType;
 use datafusion::prelude::Expr;
 use weir_functions::budget;
-use weir_types::graph::AggregateFunction;
+use weir_types::graph::{AggregateFunction, WindowSpec};
 
 use super::column::{Column, Role, column};
 use super::rel::{Call, Correlate, Kind, OnEmpty, Rel};
@@ -35,16 +35,27 @@ impl Rel {
 
     /// Returns whether every table that this relation scans, directly or indirectly, satisfies `is_wanted`.
     pub(crate) fn scans_only(&self, is_wanted: impl Fn(&Table) -> bool) -> bool {
+        !self.contains(|kind| matches!(kind, Kind::Scan(table) if !is_wanted(table)))
+    }
+
+    /// Returns whether this relation derives from the windows of `CUMULATE`, of which several have the same start.
+    pub(crate) fn has_cumulative_windows(&self) -> bool {
+        self.contains(|kind| matches!(kind, Kind::Window { window: WindowSpec::Cumulate { .. }, .. }))
+    }
+
+    /// Returns whether this relation or one upstream of it satisfies `is_wanted`.
+    fn contains(&self, is_wanted: impl Fn(&Kind) -> bool) -> bool {
         let mut seen = HashSet::new();
         let mut waiting = vec![self];
         while let Some(rel) = waiting.pop() {
-            match &rel.kind {
-                Kind::Scan(table) if !is_wanted(table) => return false,
-                _ if seen.insert(std::ptr::from_ref(rel)) => waiting.extend(rel.inputs().into_iter().map(Arc::as_ref)),
-                _ => {}
+            if is_wanted(&rel.kind) {
+                return true;
+            }
+            if seen.insert(std::ptr::from_ref(rel)) {
+                waiting.extend(rel.inputs().into_iter().map(Arc::as_ref));
             }
         }
-        true
+        false
     }
 
     /// Returns whether every table that this relation scans is bounded.

@@ -248,6 +248,49 @@ fn windows_bound_a_join_whatever_their_columns_are_called() {
 }
 
 #[test]
+fn windows_are_kept_in_order_only_if_the_key_of_a_sink_merges_them() {
+    // Returns whether a join waits for the end of its window, and the operators that run in one subtask.
+    let planned = |settings: &str, windows: &str, kind: &str, key: &str, columns: &str| {
+        let side = |table| format!("(SELECT * FROM TABLE({}))", windows.replace("$t", table));
+        let script = format!(
+            "{TABLES} SET 'parallelism.default' = '4'; {settings}
+             CREATE TABLE found (k BIGINT, x BIGINT, t TIMESTAMP(3), s STRING, PRIMARY KEY ({key}) NOT ENFORCED) WITH ('connector' = 'print');
+             INSERT INTO found SELECT {columns}, CAST(l.k AS STRING) || CAST(l.window_end AS STRING) FROM {} l {kind} JOIN {} r
+             ON l.k = r.k AND l.window_start = r.window_start AND l.window_end = r.window_end;",
+            side("a"),
+            side("b")
+        );
+        let planned = plan(&script, &PlanContext::default()).unwrap();
+        let operators = planned.graph.unwrap().operators;
+        let waits =
+            operators.iter().any(|it| matches!(&it.spec, OperatorSpec::Join(join) if join.matches_at_window_end));
+        let serial = operators.iter().filter(|operator| operator.parallelism_max.is_some()).count();
+        assert_eq!(planned.warnings.iter().filter(|warning| warning.contains("one subtask")).count(), serial);
+        (waits, serial)
+    };
+    let tumble = "TUMBLE(TABLE $t, DESCRIPTOR(ts), INTERVAL '1' HOUR)";
+    let cumulate = "CUMULATE(TABLE $t, DESCRIPTOR(ts), INTERVAL '1' HOUR, INTERVAL '2' HOUR)";
+    let either = "COALESCE(l.k, r.k), r.x, COALESCE(l.window_end, r.window_end)";
+    for (windows, kind, key, columns, expected) in [
+        (tumble, "", "k", "l.k, r.x, l.window_end", (true, 1)),
+        (tumble, "", "x", "l.k, r.x, l.window_end", (true, 1)),
+        (tumble, "", "k", "DISTINCT l.k, r.x, l.window_end", (true, 2)),
+        (tumble, "", "k, t", "l.k, r.x, l.window_end", (false, 0)),
+        (tumble, "LEFT", "k, t", "l.k, r.x, l.window_start", (false, 0)),
+        (tumble, "", "k, t", "r.k, r.x, FLOOR(l.window_end TO DAY)", (true, 1)),
+        (tumble, "FULL", "k, t", either, (false, 0)),
+        (tumble, "", "s", "l.k, r.x, l.window_end", (false, 0)),
+        (tumble, "FULL", "k", either, (true, 1)),
+        (cumulate, "", "k, t", "l.k, r.x, l.window_start", (true, 1)),
+        (cumulate, "", "k, t", "l.k, r.x, l.window_end", (false, 0)),
+    ] {
+        assert_eq!(planned("", windows, kind, key, columns), expected, "{windows} {kind} ({key}) {columns}");
+    }
+    let unordered = "SET 'table.exec.sink.upsert-materialize' = 'NONE';";
+    assert_eq!(planned(unordered, tumble, "", "k", "l.k, r.x, l.window_end"), (false, 0));
+}
+
+#[test]
 fn joined_rows_are_still_in_their_window() {
     let side = |table: &str| {
         format!(

@@ -14,7 +14,7 @@ use weir_types::graph::{
 };
 use weir_types::ids::OperatorUid;
 use weir_types::listing::FILES_TABLE;
-use weir_types::restore::{COPIES_COLUMN, StateColumn, StateTable};
+use weir_types::restore::{COPIES_COLUMN, StateColumn, StateTable, WAITS_COLUMN, is_added_by_default};
 use weir_types::snapshot::OperatorSnapshot;
 
 use crate::format::columns::{self, Role, state_field};
@@ -72,7 +72,9 @@ pub fn kept_tables(graph: &JobGraph, describe: &dyn Fn(&DataType) -> String) -> 
         let (Some(uid), Some(kept)) = (&operator.uid, operator_tables(graph, operator)) else { continue };
         let kept = kept.into_iter().map(|(table, schema)| {
             let copies = counts_copies(operator, &table).then(|| Arc::new(copies_field(COPIES_COLUMN)));
-            let schema = Schema::new(Vec::from_iter(schema.fields().iter().cloned().chain(copies)));
+            let has_waiting_rows = matches!(&operator.spec, OperatorSpec::Join(join) if join.matches_at_window_end);
+            let waits = has_waiting_rows.then(|| Arc::new(waits_field()));
+            let schema = Schema::new(Vec::from_iter(schema.fields().iter().cloned().chain(copies).chain(waits)));
             StateTable { table, columns: state_columns(&schema, describe) }
         });
         tables.insert(uid.clone(), kept.collect());
@@ -263,6 +265,11 @@ pub fn copies_field(name: &str) -> Field {
     state_field(COPIES_COLUMN, Role::Value, name, DataType::Int64, false)
 }
 
+/// Returns the column [`WAITS_COLUMN`].
+pub fn waits_field() -> Field {
+    state_field(WAITS_COLUMN, Role::Value, "waits_for_window_end", DataType::Boolean, false)
+}
+
 /// The id of the column that holds the watermark at which a late row arrived at a temporal join.
 const PASSED: &str = "passed";
 
@@ -273,7 +280,7 @@ pub fn passed_field() -> Field {
 
 /// Returns whether a column is optional, so that state is compatible with or without it.
 pub fn is_optional(field: &Field) -> bool {
-    [WRITTEN, PASSED, COPIES_COLUMN].contains(&columns::id(field))
+    [WRITTEN, PASSED, COPIES_COLUMN, WAITS_COLUMN].contains(&columns::id(field))
 }
 
 /// Returns the column that counts a row's matches in the other join input.
@@ -410,10 +417,9 @@ pub fn value_sets(calls: &[AggregateSpec], retracting: bool) -> Vec<(usize, Vec<
 /// Returns the columns of a table, except the key hash and optional columns.
 fn state_columns(schema: &Schema, describe: &dyn Fn(&DataType) -> String) -> Vec<StateColumn> {
     let mut keys = 0;
-    let is_needed = |field: &&Arc<Field>| match columns::id(field) {
-        // State can gain this column, but not lose it.
-        COPIES_COLUMN => true,
-        id => id != HASH_COLUMN && !is_optional(field),
+    let is_needed = |field: &&Arc<Field>| {
+        let id = columns::id(field);
+        is_added_by_default(id) || (id != HASH_COLUMN && !is_optional(field))
     };
     let fields = schema.fields().iter().filter(is_needed);
     fields

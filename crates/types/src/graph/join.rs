@@ -67,6 +67,10 @@ pub struct JoinSpec {
     /// The event-time bounds that let the join evict rows that can no longer match, or `None` to keep all rows
     /// indefinitely.
     pub bounds: Option<TimeBounds>,
+    /// Whether a window join matches its rows when their window ends, so that its results are in the order of their
+    /// windows. Otherwise it matches each row on arrival.
+    #[serde(default)]
+    pub matches_at_window_end: bool,
 }
 
 /// One input of a join.

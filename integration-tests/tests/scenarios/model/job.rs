@@ -165,7 +165,7 @@ impl Job {
         let Setup { operation, input, sink_mode, .. } = self.setup;
         let is_sliced = match operation {
             Operation::Select | Operation::EventTimeOver => input.has_event_time() && input.has_unique_ids(),
-            Operation::Session | Operation::LatestOver => false,
+            Operation::Session | Operation::Latest => false,
             _ => true,
         };
         self.setup.is_append_only() && is_sliced && sink_mode != SinkMode::Upsert

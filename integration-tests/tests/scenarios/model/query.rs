@@ -7,7 +7,7 @@ use weir_integration_tests::random::Random;
 
 use super::choice::is_default;
 use super::job::Job;
-use super::setup::{Aggregates, Function, Input, Operation, Summary};
+use super::setup::{Aggregates, Function, Input, Merged, Operation, Summary};
 
 /// The number of result columns. They are named `c0`, `c1` and so on, and unused ones are NULL.
 pub(crate) const COLUMNS: usize = 4;
@@ -197,11 +197,16 @@ fn operation(job: &Job, dialect: Dialect) -> String {
         ),
         Operation::Over => format!("{} FROM {rows}", list(&group, &calls[..OVER_CALLS], &frame("id"))),
         Operation::EventTimeOver => format!("{} FROM {rows}", list("id", &calls[..OVER_CALLS], &frame("ts"))),
-        Operation::LatestOver => {
-            let is_merged = job.setup.keeps_last_results() && dialect == Dialect::DuckDb;
-            let last =
-                if is_merged { " QUALIFY ROW_NUMBER() OVER (PARTITION BY id // 10 ORDER BY id DESC) = 1" } else { "" };
-            format!("{} FROM {rows}{last}", list("id - MOD(id, 10)", &calls[..OVER_CALLS], &frame("ts")))
+        Operation::Latest => {
+            let results = match job.setup.merged {
+                Merged::Over => format!("{} FROM {rows}", list("id - MOD(id, 10)", &calls[..OVER_CALLS], &frame("ts"))),
+                merged => format!("{} FROM ({}) w", list("span", VALUES, ""), row_per_window(merged, &filter, dialect)),
+            };
+            let span = if job.setup.merged == Merged::Over { 10 } else { PERIOD };
+            match job.setup.keeps_last_results() && dialect == Dialect::DuckDb {
+                true => format!("{results} QUALIFY ROW_NUMBER() OVER (PARTITION BY id // {span} ORDER BY id DESC) = 1"),
+                false => results,
+            }
         }
         Operation::Session => {
             format!("{} FROM {} GROUP BY window_start, window_end, k", list("MAX(id)", calls, ""), sessions(dialect))
@@ -217,6 +222,25 @@ fn operation(job: &Job, dialect: Dialect) -> String {
                 windows(job, dialect)
             )
         }
+    }
+}
+
+/// Returns a relation with at most one row for each window of ten seconds. `span` is the start of the row's period.
+fn row_per_window(merged: Merged, filter: &str, dialect: Dialect) -> String {
+    let table = match dialect {
+        Dialect::Weir => "TABLE(TUMBLE(TABLE input_rows, DESCRIPTOR(ts), INTERVAL '10' SECOND))",
+        Dialect::DuckDb => "(SELECT *, 0 AS window_start, id // 10 AS window_end FROM input_rows)",
+    };
+    let rows = format!("SELECT *, id - MOD(id, {PERIOD}) AS span FROM {table} WHERE");
+    match merged {
+        Merged::WindowJoin => format!(
+            "SELECT a.span, a.id, a.k, b.g, b.v FROM ({rows} MOD(id, 10) = 3) a LEFT JOIN ({rows} MOD(id, 10) = 7 AND {filter}) b \
+             ON a.span = b.span AND a.window_start = b.window_start AND a.window_end = b.window_end"
+        ),
+        Merged::WindowTopN | Merged::Over => format!(
+            "SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY window_start, window_end, span ORDER BY id) n \
+             FROM ({rows} {filter}) r) t WHERE n <= 1"
+        ),
     }
 }
 

@@ -39,9 +39,11 @@ choices! {
         Hop: 1,
         Cumulate: 1,
         Session: 1,
-        /// An `OVER` in event time, of whose results the sink's key keeps the last of every ten seconds.
-        LatestOver: 3,
+        /// Results in event time, of which the sink's key keeps the last of each span of time. See [`Merged`].
+        Latest: 3,
     }
+    /// The operator whose results [`Operation::Latest`] merges.
+    Merged { Over: 1, WindowTopN: 1, WindowJoin: 1, }
     /// A relation over the tables. Neighbours differ by a small edit.
     Input {
         Table: 10,
@@ -140,6 +142,7 @@ setup! {
     source: Source,
     layout: Layout,
     operation: Operation,
+    merged: Merged,
     input: Input,
     summary: Summary,
     function: Function,
@@ -173,14 +176,20 @@ impl Setup {
             Layout::FilePerRow => self.source == Source::Directory,
         };
         let input_fits = match self.operation {
+            _ if self.merged != Merged::Over
+                && (self.operation, self.aggregates) != (Operation::Latest, Aggregates::BuiltIn) =>
+            {
+                false
+            }
             Operation::Select | Operation::TopN if self.aggregates == Aggregates::Python => false,
             Operation::Select => true,
             Operation::Group | Operation::TopN | Operation::Over => !self.input.uses_event_time(),
             Operation::EventTimeOver => self.input.has_event_time() && self.input.has_unique_ids(),
-            // Only a single subtask orders the results of different keys.
-            Operation::LatestOver => {
+            Operation::Latest => {
+                // Only a single subtask orders the results of different keys of an `OVER`.
+                let is_ordered = self.merged != Merged::Over || is_default(&self.parallelism);
                 (self.input.has_event_time() && self.input.has_unique_ids() && !self.source.has_updates())
-                    && is_default(&(self.summary, self.parallelism, self.materialized))
+                    && (is_ordered && is_default(&(self.summary, self.materialized)))
             }
             _ => self.input.has_event_time(),
         };
@@ -218,11 +227,11 @@ impl Setup {
 
     /// Returns whether the results wait for the watermark. Their first column is then a time.
     pub(crate) fn uses_event_time(&self) -> bool {
-        self.operation.is_window() || self.operation.is_over_in_event_time() || self.input.uses_event_time()
+        self.operation.is_window() || self.operation.selects_in_event_time() || self.input.uses_event_time()
     }
 
     pub(crate) fn is_append_only(&self) -> bool {
-        let keeps_rows = self.operation == Operation::Select || self.operation.is_over_in_event_time();
+        let keeps_rows = self.operation == Operation::Select || self.operation.selects_in_event_time();
         let has_updates = self.input.has_updates() || self.source.has_updates();
         self.summary == Summary::No && (self.operation.is_window() || (keeps_rows && !has_updates))
     }
@@ -247,15 +256,18 @@ impl Setup {
 
     /// Returns whether the sink's key merges several results, of which it keeps the last.
     pub(crate) fn keeps_last_results(&self) -> bool {
-        self.operation == Operation::LatestOver && self.sink_mode == SinkMode::Upsert
+        self.operation == Operation::Latest && self.sink_mode == SinkMode::Upsert
+    }
+
+    /// Returns whether the output is determined only at parallelism 1.
+    pub(crate) fn needs_one_subtask(&self) -> bool {
+        self.keeps_last_results() && self.merged == Merged::Over
     }
 
     /// Returns whether the first column can be the key of a sink.
     fn has_key(&self) -> bool {
         let selects_ids = self.operation == Operation::Select && self.input.has_unique_ids();
-        self.summary == Summary::Yes
-            || matches!(self.operation, Operation::Group | Operation::LatestOver)
-            || selects_ids
+        self.summary == Summary::Yes || matches!(self.operation, Operation::Group | Operation::Latest) || selects_ids
     }
 
     /// Returns whether an at-least-once sink ends up with exact rows even if the job repeats some of its output.
@@ -281,8 +293,8 @@ impl Layout {
 }
 
 impl Operation {
-    fn is_over_in_event_time(self) -> bool {
-        matches!(self, Self::EventTimeOver | Self::LatestOver)
+    fn selects_in_event_time(self) -> bool {
+        matches!(self, Self::EventTimeOver | Self::Latest)
     }
 
     pub(crate) fn is_window(self) -> bool {

@@ -122,7 +122,7 @@ impl Step {
         let tolerates_replay = is_exactly_once || setup.is_idempotent();
         let tolerates_faults = tolerates_replay && setup.restarts == Restarts::Unlimited;
         match self {
-            Self::Restore(new) | Self::Rescale(new) if setup.keeps_last_results() && *new != Parallelism::One => false,
+            Self::Restore(new) | Self::Rescale(new) if setup.needs_one_subtask() && *new != Parallelism::One => false,
             // Rows that arrive after their partition has become idle are late.
             Self::Feed(_, lag) if setup.watermarks == Watermarks::IdleTimeout => *lag == Lag::None,
             Self::Feed(_, Lag::FirstTable | Lag::SecondTable) => setup.input.reads_both_tables(),

@@ -13,7 +13,8 @@ fn both([left, right]: [usize; 2]) -> pb::JoinColumns {
 
 impl From<&JoinSpec> for pb::Join {
     fn from(join: &JoinSpec) -> Self {
-        let JoinSpec { kind, inputs: [left, right], nulls_equal, condition, output, bounds } = join;
+        let JoinSpec { kind, inputs: [left, right], nulls_equal, condition, output, bounds, matches_at_window_end } =
+            join;
         let kind = match kind {
             JoinKind::Inner => Kind::Inner,
             JoinKind::Left => Kind::Left,
@@ -40,6 +41,7 @@ impl From<&JoinSpec> for pb::Join {
             condition: condition.as_ref().map(Into::into),
             output: columns(output),
             bounds,
+            matches_at_window_end: *matches_at_window_end,
         }
     }
 }
@@ -48,7 +50,7 @@ impl TryFrom<pb::Join> for JoinSpec {
     type Error = Error;
 
     fn try_from(join: pb::Join) -> Result<Self> {
-        let pb::Join { kind, left, right, nulls_equal, condition, output, bounds } = join;
+        let pb::Join { kind, left, right, nulls_equal, condition, output, bounds, matches_at_window_end } = join;
         let kind = match Kind::try_from(kind) {
             Ok(Kind::Inner) => JoinKind::Inner,
             Ok(Kind::Left) => JoinKind::Left,
@@ -78,6 +80,7 @@ impl TryFrom<pb::Join> for JoinSpec {
             condition: condition.map(Into::into),
             output: indices(output),
             bounds,
+            matches_at_window_end,
         })
     }
 }

@@ -309,6 +309,7 @@ fn joins_survive_the_wire() {
             condition: bounds.is_none().then(|| expr("left.a < right.b")),
             output: vec![3, 0],
             bounds,
+            matches_at_window_end: bounds == Some(window),
         };
         assert_eq!(JoinSpec::try_from(pb::Join::from(&spec)).unwrap(), spec);
     }

@@ -1,6 +1,6 @@
 //! Computes the watermark at which a row of a time-bounded join can no longer find a match.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use arrow::array::{Array, ArrayRef};
 use arrow_schema::{DataType, SchemaRef, TimeUnit};
@@ -135,14 +135,14 @@ impl Bounds {
 /// The stored rows of an input, ordered by the watermark at which they expire.
 #[derive(Debug, Default)]
 pub(super) struct Ends {
-    rows: BTreeMap<i64, Vec<u32>>,
+    rows: BTreeMap<i64, VecDeque<u32>>,
     count: usize,
 }
 
 impl Ends {
     /// Schedules a row to expire at the watermark `end`.
     pub(super) fn add(&mut self, end: i64, slot: u32) {
-        self.rows.entry(end).or_default().push(slot);
+        self.rows.entry(end).or_default().push_back(slot);
         self.count += 1;
     }
 
@@ -151,7 +151,7 @@ impl Ends {
         let Some(rows) = self.rows.get_mut(&end) else { return };
         // Search from the end, because retracted rows are usually recent.
         if let Some(place) = rows.iter().rposition(|&row| row == slot) {
-            rows.swap_remove(place);
+            rows.swap_remove_back(place);
             self.count -= 1;
         }
         if rows.is_empty() {
@@ -160,7 +160,7 @@ impl Ends {
     }
 
     /// Removes up to `rows_max` rows that expire at or before `watermark`, and returns their expiry times and slots,
-    /// earliest first. Returns `None` if no row is due.
+    /// earliest first and otherwise in order of arrival. Returns `None` if no row is due.
     pub(super) fn take(&mut self, watermark: i64, rows_max: usize) -> Option<Vec<(i64, u32)>> {
         let mut taken = Vec::new();
         while taken.len() < rows_max
@@ -168,14 +168,19 @@ impl Ends {
         {
             let end = *entry.key();
             let rows = entry.get_mut();
-            let some = rows.split_off(rows.len().saturating_sub(rows_max - taken.len()));
-            taken.extend(some.into_iter().map(|slot| (end, slot)));
+            let count = rows.len().min(rows_max - taken.len());
+            taken.extend(rows.drain(..count).map(|slot| (end, slot)));
             if rows.is_empty() {
                 entry.remove();
             }
         }
         self.count -= taken.len();
         Some(taken).filter(|taken| !taken.is_empty())
+    }
+
+    /// Sorts the rows that expire at the same watermark.
+    pub(super) fn sort_by_key(&mut self, key: impl Fn(u32) -> i64) {
+        self.rows.values_mut().for_each(|slots| slots.make_contiguous().sort_by_key(|slot| key(*slot)));
     }
 
     /// Returns the expiry watermark and the slot of every row.
@@ -236,9 +241,9 @@ mod tests {
         (0..5).for_each(|slot| ends.add(10, slot));
         ends.add(5, 9);
         assert_eq!(ends.take(4, 3), None);
-        assert_eq!(ends.take(10, 3), Some(vec![(5, 9), (10, 3), (10, 4)]));
+        assert_eq!(ends.take(10, 3), Some(vec![(5, 9), (10, 0), (10, 1)]));
         assert_eq!(ends.bytes(), timer_map_bytes(1, 3));
-        assert_eq!(ends.take(10, 5), Some(vec![(10, 0), (10, 1), (10, 2)]));
+        assert_eq!(ends.take(10, 5), Some(vec![(10, 2), (10, 3), (10, 4)]));
         assert_eq!(ends.take(i64::MAX, 3), None);
     }
 }

@@ -61,7 +61,16 @@ impl Join {
         if let (Some(BoundKind::Window), Some(ends)) = (bound_kind, &ends) {
             self.drop_rows_of_closed_windows(ends, &hashes, partition_watermark, &mut row_slots);
         }
-        let key_slots = self.look_up_keys(&keys, &hashes, &row_slots)?;
+        let mut matchable = self.matchable_rows(&keys, &row_slots);
+        let mut null_keyed = Vec::new();
+        if self.plan.matches_at_window_end && self.plan.emits_unmatched(input) {
+            // These rows cannot match, but they too are emitted only when their window ends.
+            let in_time = (0..batch.len() as u32).filter(|&row| row_slots[row as usize] != LEFT_OUT);
+            let in_time: Vec<u32> = in_time.collect();
+            null_keyed.extend(in_time.iter().filter(|row| matchable.binary_search(row).is_err()));
+            matchable = in_time;
+        }
+        let key_slots = self.look_up_keys(&keys, &hashes, &matchable)?;
         self.sides[input].prefetch(&values, &key_slots);
         let netted = self.net((input, &batch), (&key_slots, &values), &mut row_slots)?;
         self.update_indexes(1 - input, &key_slots)?;
@@ -80,6 +89,7 @@ impl Join {
         match &ends {
             None => self.store_regular(rows)?,
             Some(times) if bound_kind == Some(BoundKind::Version) => self.store_temporal(rows, times)?,
+            Some(ends) if self.plan.matches_at_window_end => self.store_until_window_end(rows, ends, &null_keyed)?,
             Some(ends) => self.store_time_bounded(rows, ends)?,
         }
         let pending = Pending::new(input, batch, key_slots, row_slots, first_candidates);
@@ -117,6 +127,22 @@ impl Join {
                 rows.row_slots[row] = slot;
                 self.record_lateness(rows.input, slot, end, rows.partition_watermark);
                 self.sides[rows.input].ends.add(end, slot);
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the rows of a window join without matching them. `null_keyed` lists the rows that can never match.
+    fn store_until_window_end(&mut self, rows: IncomingRows<'_>, ends: &[i64], null_keyed: &[u32]) -> Result<()> {
+        rows.first_candidates.fill(NONE);
+        let side = &mut self.sides[rows.input];
+        for (row, &end) in ends.iter().enumerate() {
+            let Some(key) = rows.key_of(row) else { continue };
+            let slot = side.add(rows.values, key, row)?;
+            rows.row_slots[row] = slot;
+            match &mut side.deferred {
+                Some(deferred) if null_keyed.binary_search(&(row as u32)).is_err() => deferred.add(end, slot),
+                _ => side.ends.add(end, slot),
             }
         }
         Ok(())
@@ -182,11 +208,10 @@ impl Join {
         }
     }
 
-    /// Returns the slot of each row's key, and inserts new keys. A row that cannot match gets [`NONE`].
-    fn look_up_keys(&mut self, keys: &[Values], hashes: &[u64], row_slots: &[u32]) -> Result<Vec<u32>> {
-        let matchable = self.matchable_rows(keys, row_slots);
+    /// Returns the slot of the key of each `matchable` row, and inserts new keys. The other rows get [`NONE`].
+    fn look_up_keys(&mut self, keys: &[Values], hashes: &[u64], matchable: &[u32]) -> Result<Vec<u32>> {
         let mut found = Vec::new();
-        self.keys.lookup_or_insert(hashes, keys, &matchable, &mut found)?;
+        self.keys.lookup_or_insert(hashes, keys, matchable, &mut found)?;
         self.sides.iter_mut().for_each(|side| side.reserve(self.keys.slots()));
         if matchable.len() == hashes.len() {
             return Ok(found);

@@ -12,6 +12,7 @@
 //! - A time-bounded join has append-only input and output. It removes a row when the watermark shows that no match can
 //!   arrive, and emits unmatched rows at that point. Emitted rows can be older than the watermark by a known amount,
 //!   and the output watermark is held back by that amount.
+//! - If a result depends on the order of its windows, a window join matches rows when their window ends ([`window_end`]).
 //! - If the rows of one input are never late, as with window results, a row of the other input is also removed once it
 //!   cannot match any future row.
 //! - In a temporal join, a left row waits until the watermark reaches its time. It is then joined with the latest
@@ -37,6 +38,7 @@ mod side;
 mod snapshot;
 mod tree;
 mod versions;
+mod window_end;
 
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::buffer::ScalarBuffer;
@@ -44,7 +46,7 @@ use arrow_schema::SchemaRef;
 use weir_state::keys::KeyTable;
 use weir_state::memory::Memory;
 use weir_state::{Horizon, RestoredRows, Since};
-use weir_types::graph::{JoinKind, JoinSpec, Output};
+use weir_types::graph::{JoinSpec, Output};
 use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
@@ -57,7 +59,7 @@ use crate::partial_keys::PartialKeys;
 use bounds::BoundKind;
 use paired_columns::{GatherCache, Pairs, failed};
 use pending::{Candidates, Emitted, LEFT_OUT, Listed, PAIRS_MAX, Pending};
-use plan::JoinPlan;
+use plan::{InputColumn, JoinPlan};
 use side::{NONE, Side};
 use versions::VersionIndex;
 
@@ -193,7 +195,12 @@ impl Join {
             let rows = &rows[some.clone()];
             let slots = &slots[some.clone()];
             let ops = &ops[some.clone()];
-            out.set_origins(&|| origins.get(some.clone()).unwrap_or(rows).to_vec());
+            let origins = origins.get(some.clone()).unwrap_or(rows);
+            out.set_origins(&|| origins.to_vec());
+            if let Some(ends) = pending.and_then(|pending| pending.ends.as_ref()).filter(|_| plan.matches_at_window_end)
+            {
+                out.set_times(RowTimes::Listed(&|| origins.iter().map(|&row| ends[row as usize]).collect()));
+            }
             let batch = pending.map(|pending| &pending.batch.rows);
             let pairs = Pairs { plan, keys, kept, side, batch, rows, slots };
             let found = GatherCache::default();
@@ -210,6 +217,21 @@ impl Join {
             self.emitted.clear();
         }
         Ok(())
+    }
+
+    /// Builds a batch with all columns of the stored rows of an input that are in `slots`.
+    fn stored_rows(&self, input: usize, slots: &[u32]) -> Result<RecordBatch> {
+        let schema = SchemaRef::clone(&self.plan.inputs[input].input);
+        let plan = &self.plan;
+        let keys = &self.keys;
+        let side = &self.sides[input];
+        let pairs = Pairs { plan, keys, kept: input, side, batch: None, rows: slots, slots };
+        let found = GatherCache::default();
+        let columns = 0..schema.fields().len();
+        let columns = columns.map(|column| pairs.column(&found, InputColumn { input, column }));
+        let columns = columns.collect::<Result<Vec<_>>>()?;
+        let options = RecordBatchOptions::new().with_row_count(Some(slots.len()));
+        RecordBatch::try_new_with_options(schema, columns, &options).map_err(|error| failed(&error))
     }
 
     /// Removes those of `keys` that have no rows left in either input.
@@ -232,7 +254,7 @@ impl Join {
         for input in 0..2 {
             let rows_max = self.sides[input].batch_rows();
             let Some(rows) = self.sides[input].ends.take(watermark_ms, rows_max) else { continue };
-            let emits = self.plan.kind.pads(input) || (self.plan.kind == JoinKind::Anti && input == 0);
+            let emits = self.plan.emits_unmatched(input);
             let mut keys = Vec::with_capacity(rows.len());
             let mut ends = Vec::new();
             for &(end_ms, slot) in &rows {
@@ -305,7 +327,9 @@ impl Operator for Join {
     }
 
     fn advance(&mut self, watermark: Watermark, out: &mut dyn Collector) -> Result<Progress> {
-        if self.expire(watermark.0, out)? == Progress::More {
+        if self.match_ended_windows(watermark.0, out)? == Progress::More
+            || self.expire(watermark.0, out)? == Progress::More
+        {
             return Ok(Progress::More);
         }
         self.expired_until.advance(watermark.0);
@@ -313,8 +337,8 @@ impl Operator for Join {
     }
 
     fn emits_key_by_key(&self) -> bool {
-        // The unmatched rows of the left input expire first.
-        self.plan.kind.pads(0) && self.plan.kind.pads(1)
+        // The rows of one input are matched, or expire, before those of the other.
+        self.plan.matches_at_window_end || (self.plan.kind.pads(0) && self.plan.kind.pads(1))
     }
 
     fn delay_ms(&self) -> i64 {
@@ -345,7 +369,7 @@ impl Keyed for Join {
     }
 
     fn reports_origins(&self) -> bool {
-        !self.plan.has_versions()
+        !self.plan.defers_matching()
     }
 
     fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
@@ -358,7 +382,8 @@ impl Keyed for Join {
 
     fn timers(&self, show: &mut dyn FnMut(u64, i64)) {
         for side in &self.sides {
-            side.ends.iter().for_each(|(end, slot)| show(self.keys.hash(side.rows.owner(slot)), end));
+            let timers = side.ends.iter().chain(side.deferred.iter().flat_map(|deferred| deferred.ends.iter()));
+            timers.for_each(|(end, slot)| show(self.keys.hash(side.rows.owner(slot)), end));
         }
     }
 
@@ -370,7 +395,7 @@ impl Keyed for Join {
 
     fn input_tables(&self) -> Option<[(&'static str, bool); 2]> {
         let plan = &self.plan;
-        let appends = |input: usize| !plan.has_versions() && !plan.retracting[input] && !plan.only_keys_of(input);
+        let appends = |input: usize| !plan.defers_matching() && !plan.retracting[input] && !plan.only_keys_of(input);
         // Spilled rows expire by table, so inputs with different times to live cannot share one.
         let lifetimes_differ = self.sides[0].rows.lifetime_ms() != self.sides[1].rows.lifetime_ms();
         (appends(0) || appends(1) || lifetimes_differ)
@@ -379,6 +404,23 @@ impl Keyed for Join {
 
     fn waiting_rows(&mut self) -> Option<&mut dyn WaitingRows> {
         // A retraction of a left row reads the state at once.
-        if self.plan.has_versions() && !self.plan.retracting[0] { Some(self) } else { None }
+        if self.plan.defers_matching() && !self.plan.retracting[0] { Some(self) } else { None }
+    }
+}
+
+/// The rows of both inputs take effect when the watermark reaches their time, or the end of their window.
+impl WaitingRows for Join {
+    fn due_times(&self, input: usize, batch: &Batch) -> Result<Vec<i64>> {
+        let bounds = self.plan.bounds.as_ref();
+        let times = bounds.map(|bounds| bounds.ends(input, |column| batch.rows.column(column))).transpose()?;
+        times.flatten().ok_or_else(|| Error::internal("the waiting rows of a join have no time"))
+    }
+
+    fn next_number(&self) -> i64 {
+        self.sides[0].rows.next_number().max(self.sides[1].rows.next_number())
+    }
+
+    fn skip_numbers(&mut self, number: i64) {
+        self.sides.iter_mut().for_each(|side| side.rows.skip_numbers(number));
     }
 }

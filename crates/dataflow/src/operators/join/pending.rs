@@ -213,6 +213,10 @@ impl Join {
         let mut candidates = std::mem::take(&mut self.candidates);
         self.next_candidates(pending, &mut candidates)?;
         self.leave_out_over(pending, &mut candidates);
+        if let Some(deferred) = &self.sides[1 - pending.input].deferred {
+            // A waiting row finds this partner itself when it is released.
+            candidates.retain(|_, slot| !*deferred.waits.get(slot));
+        }
         self.compared_pairs += candidates.rows.len() as u64;
         self.leave_matching(pending, &mut candidates)?;
         if pending.netted.has_twins {
@@ -277,7 +281,11 @@ impl Join {
             while pending.candidate != NONE && rows.len() < PAIRS_MAX {
                 rows.push(row as u32);
                 slots.push(pending.candidate);
-                pending.candidate = if first_only { NONE } else { other.next(pending.candidate) };
+                pending.candidate = match (first_only, self.plan.matches_at_window_end) {
+                    (true, _) => NONE,
+                    (false, true) => other.newer(pending.candidate),
+                    (false, false) => other.next(pending.candidate),
+                };
             }
             if begins && self.sides[kept].indexes.scanned(pending.keys[row], rows.len() - before) {
                 self.update_indexes(kept, &[pending.keys[row]])?;

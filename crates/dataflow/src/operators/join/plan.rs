@@ -52,6 +52,8 @@ pub(super) struct JoinPlan {
     pub(super) hidden: [bool; 2],
     pub(super) schema: SchemaRef,
     pub(super) bounds: Option<Bounds>,
+    /// See [`JoinSpec::matches_at_window_end`].
+    pub(super) matches_at_window_end: bool,
 }
 
 impl JoinPlan {
@@ -92,6 +94,9 @@ impl JoinPlan {
         if spec.bounds.is_some() && !has_versions && retracting != [false; 2] {
             return Err(Error::invalid("a join that is bounded in time has an input that retracts rows"));
         }
+        if spec.matches_at_window_end && !matches!(spec.bounds, Some(TimeBounds::Window { .. })) {
+            return Err(Error::invalid("a join without windows cannot wait for their end"));
+        }
         let bounds = spec.bounds.map(|bounds: TimeBounds| Bounds::new(&bounds, inputs)).transpose()?;
         let logical = spec.condition.as_ref().map(decode_logical).transpose()?;
         // A temporal join chooses the version before it evaluates the condition, so it uses no ranges.
@@ -120,6 +125,7 @@ impl JoinPlan {
             hidden,
             schema,
             bounds,
+            matches_at_window_end: spec.matches_at_window_end,
         })
     }
 
@@ -137,6 +143,16 @@ impl JoinPlan {
     /// Returns whether this is a temporal join, whose right rows are versions.
     pub(super) fn has_versions(&self) -> bool {
         self.bounds.as_ref().is_some_and(|bounds| bounds.by == BoundKind::Version)
+    }
+
+    /// Returns whether rows are only stored on arrival, and are matched when the watermark reaches them.
+    pub(super) fn defers_matching(&self) -> bool {
+        self.has_versions() || self.matches_at_window_end
+    }
+
+    /// Returns whether the rows of an input are emitted if they have no match.
+    pub(super) fn emits_unmatched(&self, input: usize) -> bool {
+        self.kind.pads(input) || (self.kind == JoinKind::Anti && input == 0)
     }
 
     /// Returns whether the matches of a late row depend on the watermark that its partition had reached before it.

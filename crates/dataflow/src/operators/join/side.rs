@@ -14,6 +14,7 @@ use super::index::Indexes;
 use super::late::Passed;
 use super::pending::{BATCH_BYTES, PAIRS_MAX};
 use super::plan::JoinPlan;
+use super::window_end::DeferredRows;
 use crate::operators::sorted::Identity;
 use crate::operators::ttl::FORGOTTEN_MAX;
 
@@ -38,6 +39,8 @@ pub(super) struct Side {
     pub(super) deleted: Option<Pages<bool>>,
     /// The expiry watermarks of the rows, in a time-bounded join.
     pub(super) ends: Ends,
+    /// The rows that wait for the end of their window. `None` if rows are matched on arrival.
+    pub(super) deferred: Option<DeferredRows>,
     /// The partition watermarks of the stored late rows.
     pub(super) passed: Passed,
     /// The range indexes of hot keys, if the condition has range predicates.
@@ -58,6 +61,7 @@ impl Side {
             partners: plan.kind.counts(input).then(Pages::new),
             deleted: (input == 1 && plan.versions_end).then(Pages::new),
             ends: Ends::default(),
+            deferred: plan.matches_at_window_end.then(DeferredRows::new),
             passed: Passed::default(),
             indexes: Indexes::default(),
         }
@@ -83,6 +87,18 @@ impl Side {
     #[inline]
     pub(super) fn next(&self, slot: u32) -> u32 {
         *self.next.get(slot)
+    }
+
+    /// Returns the rows of a key, newest first.
+    pub(super) fn rows_of(&self, key: u32) -> impl Iterator<Item = u32> {
+        let present = |slot: u32| Some(slot).filter(|slot| *slot != NONE);
+        std::iter::successors(present(self.first(key)), move |&slot| present(self.next(slot)))
+    }
+
+    /// Returns the next newer row with the same key. It is known only if rows can be removed.
+    #[inline]
+    pub(super) fn newer(&self, slot: u32) -> u32 {
+        self.previous.as_ref().map_or(NONE, |previous| *previous.get(slot))
     }
 
     /// Stores a row of a batch and returns its slot. `values` has the non-key columns.
@@ -128,6 +144,9 @@ impl Side {
         }
         if let Some(deleted) = &mut self.deleted {
             put(deleted, slot, false);
+        }
+        if let Some(deferred) = &mut self.deferred {
+            put(&mut deferred.waits, slot, false);
         }
     }
 
@@ -184,7 +203,7 @@ impl Side {
             self.passed.remove(&slot);
         }
         let older = self.next(slot);
-        let newer = self.previous.as_ref().map_or(NONE, |previous| *previous.get(slot));
+        let newer = self.newer(slot);
         let key = self.rows.owner(slot);
         self.indexes.remove(key, slot, older == NONE && newer == NONE);
         match newer {
@@ -242,7 +261,8 @@ impl Side {
         let identity = self.identity.as_ref().map_or(0, Identity::bytes);
         let late = self.passed.capacity() * size_of::<(u32, i64)>() + self.deleted.as_ref().map_or(0, Pages::bytes);
         let partners = self.partners.as_ref().map_or(0, Pages::bytes);
-        self.rows.bytes() + links + identity + partners + self.ends.bytes() + late + self.indexes.bytes()
+        let timers = self.ends.bytes() + self.deferred.as_ref().map_or(0, DeferredRows::bytes);
+        self.rows.bytes() + links + identity + partners + timers + late + self.indexes.bytes()
     }
 }
 

@@ -2,16 +2,17 @@
 //! sequence number.
 //!
 //! If the join counts the matches of a row, the count is the last column. Joins that are bounded by event time, except
-//! window joins, also store the partition watermark that decides the matches of each late row.
+//! window joins, also store the partition watermark that decides the matches of each late row. A window join that
+//! matches its rows at the end of their window marks the rows that still wait.
 
 use std::sync::Arc;
 
-use arrow::array::{Array, AsArray, RecordBatch, TimestampMillisecondArray};
-use arrow::datatypes::{DataType, Schema, TimestampMillisecondType, UInt64Type};
+use arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
+use arrow::datatypes::{DataType, Field, Schema, TimestampMillisecondType, UInt64Type};
 use weir_state::frozen::{word_cells, word_column};
 use weir_state::key_hash::hash_values;
 use weir_state::memory::Memory;
-use weir_state::schema::{deleted_field, partners_field, passed_field};
+use weir_state::schema::{deleted_field, partners_field, passed_field, waits_field};
 use weir_state::values::{Data, Values};
 use weir_state::{RestoredRows, Since, columns};
 use weir_types::{Code, Error, Result};
@@ -42,6 +43,11 @@ impl Join {
                 let passed = side.passed.clone();
                 let column = word_column(field.data_type().clone(), move |row| passed.get(&row.slot).copied());
                 table = table.with_column(field, column);
+            }
+            if let Some(deferred) = &mut side.deferred {
+                let waits = Arc::new(vec![deferred.waits.freeze(memory)]);
+                let column = word_cells(DataType::Boolean, waits, |waits| Some(i64::from(*waits)));
+                table = table.with_column(waits_field(), column);
             }
             if let Some(partners) = &mut side.partners {
                 let partners = Arc::new(vec![partners.freeze(memory)]);
@@ -89,13 +95,17 @@ impl Join {
         let written = written_ms(batch)?;
         let values = columns[2 + keys..2 + keys + width].iter().map(Values::new).collect::<Result<Vec<_>>>()?;
         let ends = self.ends_of(input, batch)?;
-        let passed = passed_ms(batch);
+        let passed = optional_column(batch, &passed_field());
+        let passed = passed.and_then(AsArray::as_primitive_opt::<TimestampMillisecondType>);
+        let waits = optional_column(batch, &waits_field()).and_then(AsArray::as_boolean_opt);
         for (row, &key) in slots.iter().enumerate() {
             self.sides[input].rows.set_time(written.as_ref().map_or(now_ms, |written| written[row]));
             let partners = partners.as_ref().map_or(0, |partners| partners[row]);
             let slot = self.sides[input].restore(&values, key, row, (numbers[row], partners))?;
             self.index_version(input, slot);
-            if let Some(ends) = &ends {
+            if let Some(ends) = ends.as_ref().filter(|_| waits.is_some_and(|waits| waits.value(row))) {
+                self.sides[input].deferred.as_mut().ok_or_else(waiting_rows_error)?.restore(ends[row], slot);
+            } else if let Some(ends) = &ends {
                 let passed = passed.filter(|passed| passed.is_valid(row)).map(|passed| passed.value(row));
                 self.sides[input].passed.extend(passed.map(|passed| (slot, passed)));
                 let waits_until = passed.filter(|_| self.plan.has_versions()).unwrap_or(i64::MIN);
@@ -127,11 +137,15 @@ impl Join {
     }
 }
 
-/// Returns the column with the partition watermarks of late rows, if the snapshot has it.
-fn passed_ms(batch: &RecordBatch) -> Option<&TimestampMillisecondArray> {
-    let passed = passed_field();
-    let column = batch.schema_ref().fields().iter().position(|field| columns::id(field) == columns::id(&passed))?;
-    batch.column(column).as_primitive_opt::<TimestampMillisecondType>()
+/// Returns an optional column, if the snapshot has it.
+fn optional_column<'a>(batch: &'a RecordBatch, wanted: &Field) -> Option<&'a ArrayRef> {
+    let column = batch.schema_ref().fields().iter().position(|field| columns::id(field) == columns::id(wanted))?;
+    Some(batch.column(column))
+}
+
+fn waiting_rows_error() -> Error {
+    Error::new(Code::FailedPrecondition, "the snapshot has rows that wait for the end of their window")
+        .with_hint("Restore with the query that took the snapshot, and then change it with `weir update`.")
 }
 
 /// Computes the hashes of restored keys.

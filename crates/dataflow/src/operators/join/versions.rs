@@ -2,18 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use arrow::array::{RecordBatch, RecordBatchOptions};
-use arrow_schema::SchemaRef;
 use hashbrown::HashMap;
-use weir_types::{Error, Result};
+use weir_types::Result;
 
 use super::Join;
-use super::paired_columns::{GatherCache, Pairs, failed};
 use super::pending::{PAIRS_MAX, Pending};
-use super::plan::InputColumn;
 use super::side::NONE;
 use crate::element::Batch;
-use crate::operator::{Collector, Progress, RowTimes, WaitingRows};
+use crate::operator::{Collector, Progress, RowTimes};
 
 /// A stored right row. Among versions with equal times, the last to arrive wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,7 +54,7 @@ impl Join {
                 self.version(key, due_ms, time_ms)
             };
             let firsts = due.iter().zip(&keys).map(version).collect();
-            let batch = Batch::inserts(self.left_rows(&slots)?);
+            let batch = Batch::inserts(self.stored_rows(0, &slots)?);
             let mut pending = Pending::new(0, batch, keys, vec![NONE; slots.len()], firsts);
             while !pending.is_done() {
                 self.pair(&mut pending)?;
@@ -133,37 +129,5 @@ impl Join {
     fn time_ms(&self, input: usize, slot: u32) -> i64 {
         let time = self.plan.bounds.as_ref().zip(self.time_of(input, slot));
         time.map_or(i64::MIN, |(bounds, time)| bounds.in_ms(input, time))
-    }
-
-    /// Builds a batch with all columns of the stored left rows in `slots`.
-    fn left_rows(&self, slots: &[u32]) -> Result<RecordBatch> {
-        let schema = SchemaRef::clone(&self.plan.inputs[0].input);
-        let plan = &self.plan;
-        let keys = &self.keys;
-        let side = &self.sides[0];
-        let pairs = Pairs { plan, keys, kept: 0, side, batch: None, rows: slots, slots };
-        let found = GatherCache::default();
-        let columns = 0..schema.fields().len();
-        let columns = columns.map(|column| pairs.column(&found, InputColumn { input: 0, column }));
-        let columns = columns.collect::<Result<Vec<_>>>()?;
-        let options = RecordBatchOptions::new().with_row_count(Some(slots.len()));
-        RecordBatch::try_new_with_options(schema, columns, &options).map_err(|error| failed(&error))
-    }
-}
-
-/// Both left rows and versions take effect when the watermark reaches their time.
-impl WaitingRows for Join {
-    fn due_times(&self, input: usize, batch: &Batch) -> Result<Vec<i64>> {
-        let bounds = self.plan.bounds.as_ref();
-        let times = bounds.map(|bounds| bounds.ends(input, |column| batch.rows.column(column))).transpose()?;
-        times.flatten().ok_or_else(|| Error::internal("the rows of a temporal join have no time"))
-    }
-
-    fn next_number(&self) -> i64 {
-        self.sides[0].rows.next_number().max(self.sides[1].rows.next_number())
-    }
-
-    fn skip_numbers(&mut self, number: i64) {
-        self.sides.iter_mut().for_each(|side| side.rows.skip_numbers(number));
     }
 }

@@ -88,6 +88,7 @@ fn interval_join(kind: JoinKind) -> Operator {
         condition: Some(weir_functions::encode_expr(&apart, apart.to_string()).unwrap()),
         output: vec![0, 1, 3],
         bounds: Some(bounds),
+        matches_at_window_end: false,
     };
     let nullable = |field: Field| field.with_nullable(true);
     operator(OperatorSpec::Join(spec), vec![nullable(number("key")), nullable(time("left")), nullable(time("right"))])

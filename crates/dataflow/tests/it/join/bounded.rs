@@ -7,7 +7,7 @@ use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Expr, ident, lit};
 use proptest::prelude::*;
 use weir_dataflow::element::RowOp;
-use weir_types::graph::{JoinKind, TimeBounds};
+use weir_types::graph::{JoinKind, JoinSpec, TimeBounds};
 
 use super::subtasks::{Folded, Row, Subtasks, spec, text_of};
 
@@ -67,6 +67,11 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
 
 /// Checks a time-bounded join. Timestamps advance with every batch, and no row is late.
 fn check(kind: JoinKind, bounds: TimeBounds, events: &[Event]) {
+    check_with_deferral(kind, bounds, events, false);
+}
+
+/// If `defers`, the join matches rows at the end of their window from its first restore on.
+fn check_with_deferral(kind: JoinKind, bounds: TimeBounds, events: &[Event], defers: bool) {
     let interval = match bounds {
         TimeBounds::Interval { lower_ms, upper_ms, .. } => Some((lower_ms, upper_ms)),
         TimeBounds::Window { .. } | TimeBounds::Version { .. } | TimeBounds::Until { .. } => None,
@@ -75,7 +80,8 @@ fn check(kind: JoinKind, bounds: TimeBounds, events: &[Event]) {
         Some((lower, upper)) => within(lower, upper),
         None => ident("left.ts").eq(ident("right.ts")),
     };
-    let mut subtasks = Subtasks::new(spec(kind, [false; 2], Some(condition), Some(bounds)), 2);
+    let mut subtasks =
+        Subtasks::new(spec(kind, [false; 2], Some(condition), Some(bounds)), 2).matching_at_window_end(defers);
     let mut folded = Folded::default();
     let mut all = [Vec::new(), Vec::new()];
     let mut passed = i64::MIN;
@@ -206,6 +212,13 @@ proptest! {
     #[test]
     fn windows_join_as_all_rows_at_once_would(events in events(), kind in prop::sample::select(JoinKind::ALL.to_vec())) {
         check(kind, TimeBounds::Window { ends: [3, 3] }, &events);
+    }
+
+    #[test]
+    fn each_pair_is_emitted_once_if_matching_moves_to_the_window_end(events in events()) {
+        for kind in JoinKind::ALL {
+            check_with_deferral(kind, TimeBounds::Window { ends: [3, 3] }, &events, true);
+        }
     }
 
     #[test]
@@ -383,6 +396,23 @@ fn expiring_rows_fill_batches_regardless_of_earlier_state_size() {
         subtasks.advance(end, &mut folded);
         assert_eq!(folded.batches - before, rows.div_ceil(8192));
     }
+}
+
+#[test]
+fn matches_and_null_keys_wait_for_the_window_end_and_are_emitted_in_steps() {
+    let window = spec(JoinKind::Full, [false; 2], None, Some(TimeBounds::Window { ends: [3, 3] }));
+    let mut subtasks = Subtasks::new(JoinSpec { matches_at_window_end: true, ..window }, 2);
+    let mut folded = Folded::default();
+    let numbered = (0..150).map(|n| Row { n, ..at(1, 100) });
+    let rows: Vec<Row> = numbered.chain([Row { key: None, ..at(1, 100) }]).collect();
+    subtasks.process(0, &inserts(&rows), &mut folded);
+    subtasks = subtasks.rescale(1, true);
+    subtasks.process(1, &inserts(&rows), &mut folded);
+    subtasks.advance(98, &mut folded);
+    assert_eq!(folded.changes, 0);
+    subtasks.advance(99, &mut folded);
+    assert_eq!(folded.rows, joined(JoinKind::Full, &|l, r| l.key.is_some() && l.key == r.key, [&rows, &rows]));
+    assert_eq!((folded.changes, subtasks.rows_kept()), (150 * 150 + 2, 0));
 }
 
 #[test]

@@ -76,6 +76,7 @@ pub(crate) fn spec(
         condition: condition.map(|condition| weir_functions::encode_expr(&condition, "condition".to_owned()).unwrap()),
         output: (0..if kind.is_filter() { 4 } else { 8 }).collect(),
         bounds,
+        matches_at_window_end: false,
     }
 }
 
@@ -236,6 +237,11 @@ impl Subtasks {
         let list = (0..p).map(join).collect();
         let ttls = ttls.clone();
         Self { spec, ttls, list, snapshots: Snapshots::new() }
+    }
+
+    /// Sets whether the subtasks match rows at the end of their window after the next restore.
+    pub(crate) fn matching_at_window_end(self, matches_at_window_end: bool) -> Self {
+        Self { spec: JoinSpec { matches_at_window_end, ..self.spec }, ..self }
     }
 
     /// Routes changes by key to one input of the subtasks.

@@ -41,3 +41,25 @@ async fn windows_change_at_a_common_boundary_without_past_input() {
     job.append(&rows(145..241));
     assert_eq!(job.new_output().await, ["+140=10", "+150=10", "+160=10", "+170=10", "+180=60"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_that_changes_the_timing_of_a_shared_window_join_cannot_be_added_or_removed() {
+    let side = "(SELECT * FROM TABLE(TUMBLE(TABLE input, DESCRIPTOR(t), INTERVAL '10' SECOND)))";
+    let version = |keyed_insert: &str| {
+        format!(
+            "CREATE VIEW pairs AS SELECT a.k, b.v FROM {side} a JOIN {side} b
+               ON a.k = b.k AND a.window_start = b.window_start AND a.window_end = b.window_end;
+             CREATE TABLE latest (k BIGINT, v BIGINT, PRIMARY KEY (k) NOT ENFORCED)
+               WITH ('connector' = 'stream-store', 'stream' = 'test/latest', 'changelog.mode' = 'upsert');
+             EXECUTE STATEMENT SET BEGIN INSERT INTO appended SELECT * FROM pairs; {keyed_insert} END;"
+        )
+    };
+    let on_arrival = version("");
+    let at_window_end = version("INSERT INTO latest SELECT * FROM pairs;");
+    for (old, new, released) in [(&on_arrival, &at_window_end, "+2=25"), (&at_window_end, &on_arrival, "+1=11")] {
+        let mut job = UpdatedJob::start(old, &[(1, 11)]).await;
+        job.assert_rejects(new, "Sink(appended) would miss or repeat rows");
+        job.append(&[(2, 25)]);
+        assert_eq!(job.new_output().await, [released]);
+    }
+}
