@@ -140,7 +140,7 @@ struct Outcome {
 }
 
 /// The default number of seeds.
-const SEEDS: u64 = 500;
+const SEEDS: u64 = 1_000;
 
 fn attempt(seed: u64, planted: Planted, trace: Option<Arc<Mutex<Vec<String>>>>) -> Result<Outcome, String> {
     seeds::outcome(|| {
