@@ -36,7 +36,7 @@ impl Run<'_> {
         let snapshot = self.deployment.weir(&["snapshots", "inspect", &savepoint])?;
         let mut expectations = self.expectations_over(&self.covered_input(&snapshot));
         // The watermark of a topic waits for a check for new partitions, so it can lag behind the records.
-        if self.job.setup.source == Source::Kafka && self.job.setup.uses_event_time() {
+        if matches!(self.job.setup.source, Source::Kafka | Source::UpsertKafka) && self.job.setup.uses_event_time() {
             let watermarks = items(&snapshot["operators"]).filter_map(|operator| operator["watermark_ms"].as_i64());
             let least_ms = watermarks.min().unwrap_or(0);
             expectations.iter_mut().for_each(|expectation| expectation.limit_event_time(least_ms / 1000));
