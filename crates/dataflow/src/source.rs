@@ -132,6 +132,12 @@ pub trait Source {
         self.lag(split)
     }
 
+    /// Returns whether a split is known to have unread records that existed when the source started. A source implements
+    /// this if its lag is only an estimate, because sinks must not take a replay for complete too early.
+    fn has_initial_backlog(&self, _split: usize) -> bool {
+        false
+    }
+
     /// Returns the offset from which a split resumes after the events returned so far, and the context to store beside it.
     ///
     /// A source implements this if its offsets need a context, or move without rows. If it returns `None`, a snapshot stores the

@@ -62,6 +62,7 @@ struct Progress {
     rows_queued: u64,
     rows_to_copy: Option<u64>,
     log_end: Option<u64>,
+    first_log_end: Option<u64>,
     /// The start of the query that returned `log_end`.
     log_end_at: Option<Instant>,
     /// The rows that were read from the log, and the length of log that contained them.
@@ -80,6 +81,7 @@ impl Feed {
             rows_queued: 0,
             rows_to_copy: None,
             log_end: None,
+            first_log_end: None,
             log_end_at: None,
             log_rows: 0,
             log_length: 0,
@@ -201,7 +203,13 @@ impl Feed {
     pub(super) fn set_log_end(&self, offset: u64, queried_at: Instant) {
         let mut progress = self.progress.lock();
         progress.log_end = Some(offset);
+        progress.first_log_end.get_or_insert(offset);
         progress.log_end_at = Some(queried_at);
+    }
+
+    /// Returns whether the log may have had changes after `offset` when the source started.
+    pub(super) fn precedes_first_log_end(&self, offset: u64) -> bool {
+        self.progress.lock().first_log_end.is_none_or(|end| offset < end)
     }
 
     /// Returns the start of the last query of the log's end, if the log then ended at or before `offset`.

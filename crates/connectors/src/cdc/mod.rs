@@ -126,6 +126,10 @@ impl Source for CdcSource {
         self.feed.lag(self.rows_emitted)
     }
 
+    fn has_initial_backlog(&self, _split: usize) -> bool {
+        self.feed.precedes_first_log_end(self.position.log.offset)
+    }
+
     fn try_pass_barrier(&mut self, barrier: BarrierId) -> bool {
         !self.feed.has_epochs() || self.deliveries.try_pass(barrier)
     }

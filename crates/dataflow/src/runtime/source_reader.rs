@@ -345,7 +345,7 @@ impl SourceReader {
                 self.rows_read += rows.num_rows() as u64;
                 let lag = self.source.readable_lag(split);
                 self.split(split)?.on_read_until(next_offset, lag, now);
-                if self.source.is_in_write_order(split) {
+                if self.source.is_in_write_order(split) && !self.source.has_initial_backlog(split) {
                     self.split(split)?.count_backlog(rows.num_rows() as u64, lag);
                 }
                 if let Some(errors) = &mut self.rules.errors {

@@ -490,6 +490,37 @@ fn a_wrong_timestamp_within_a_finished_split_does_not_affect_later_splits() {
     assert_eq!(reader.reader.positions()[0].watermark_ms, 120);
 }
 
+/// A source whose lag is a low estimate, and which has an initial backlog until the test ends it.
+struct Underestimating(Rc<Cell<bool>>);
+
+#[async_trait(?Send)]
+impl Source for Underestimating {
+    async fn next(&mut self) -> Result<SourceEvent> {
+        std::future::pending().await
+    }
+
+    fn lag(&self, _split: usize) -> Option<u64> {
+        Some(1)
+    }
+
+    fn has_initial_backlog(&self, _split: usize) -> bool {
+        self.0.get()
+    }
+}
+
+#[test]
+fn a_source_does_not_catch_up_by_its_estimated_lag_while_it_has_an_initial_backlog() {
+    let has_backlog = Rc::new(Cell::new(true));
+    let mut reader = Scenario::of(Underestimating(has_backlog.clone()), vec![at_start("a")], None);
+    for expected in [false, true] {
+        for _ in 0..3 {
+            reader.rows(0, &[100, 101], 0);
+        }
+        assert_eq!(reader.reader.check_caught_up(), expected);
+        has_backlog.set(false);
+    }
+}
+
 /// A source whose splits were last confirmed to be empty at a time that the test sets.
 struct Confirming(Rc<Cell<Option<Instant>>>);
 
