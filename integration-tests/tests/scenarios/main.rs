@@ -90,6 +90,15 @@ fn a_slot_is_dropped_after_a_restore_with_another_address_and_password() {
 }
 
 #[test]
+fn the_staging_table_of_a_removed_sink_is_dropped_after_a_crash_at_the_switch() {
+    let Some(servers) = Servers::new() else { return };
+    let script = r#"{"seed": 1, "backlog": "Small", "clauses": {"items": [0]},
+        "setup": {"operation": "Group", "sink_mode": "Upsert", "sink": "Postgres"},
+        "steps": ["Check", {"Update": [[["MoveSink", 0]], {"Crash": "Switched"}]}]}"#;
+    run_script(&servers, script);
+}
+
+#[test]
 #[ignore = "`cargo xtask scenarios` runs it"]
 fn long_run() {
     let servers = Servers::new().expect("DuckDB, which .ci/servers fetches");

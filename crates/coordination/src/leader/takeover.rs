@@ -16,6 +16,7 @@ use weir_types::time::Millis;
 use super::Core;
 use super::event::{Effect, Event};
 use super::turn::Turn;
+use super::updates::repeat_release_of_switch;
 use crate::checkpoint::{self, Reservation, Trigger};
 use crate::metadata::{JobRecord, SnapshotEntry, State};
 use crate::scheduler::{self, Recovered};
@@ -80,6 +81,7 @@ impl Core {
         let Recovered { state, attempt, stopped, .. } = recovered;
         tracing::info!(%job, %state, %attempt, "recovering");
         self.enter_job(turn, job, Some(recovered));
+        repeat_release_of_switch(turn, record);
         if matches!(state, JobState::Running | JobState::Stopping) {
             self.coordinate(turn, job, checkpoint::Event::Resuming);
         }

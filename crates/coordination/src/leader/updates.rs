@@ -18,7 +18,7 @@ use super::event::{Effect, Then};
 use super::turn::Turn;
 use super::{Awaited, Core};
 use crate::checkpoint::{Contents, Trigger};
-use crate::metadata::{Command, JobRecord, State, UpdateChange, UpdateState};
+use crate::metadata::{Command, JobRecord, JobVersion, State, UpdateChange, UpdateState};
 use crate::scheduler::{self, JobPlan};
 use crate::update::{TimeIndex, choose_cuts, has_equal_event_times, is_caught_up};
 
@@ -384,6 +384,15 @@ impl Core {
         {
             status.state = SubtaskState::Cancelled;
         }
+    }
+}
+
+/// Releases the tables that an update has removed at its switch, in case the previous leader failed before it could.
+pub(super) fn repeat_release_of_switch(turn: &mut Turn<'_>, record: &JobRecord) {
+    let update = record.update.as_ref().filter(|update| update.state == UpdateState::Switching);
+    if let Some(plan) = update.and_then(|update| update.plan.as_ref()) {
+        let JobVersion { graph, sources } = plan.combined.as_ref().unwrap_or(&plan.old).clone();
+        release_removed_tables(turn, JobRecord { graph, sources, ..record.clone() }, record);
     }
 }
 
