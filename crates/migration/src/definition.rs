@@ -135,8 +135,8 @@ impl<'a> Definition<'a> {
     pub(crate) fn is_append_only(&self, input: usize) -> bool {
         let changelogs = self.graph.changelog_of_each();
         let mut edges = self.graph.inputs(self.operator.id).filter(|edge| edge.input == input);
-        // The groups of windows have the state for retractions whatever their input is.
-        (!self.is_retracting || self.uses_event_time)
+        // The groups of windows, and distinct values with a TTL, have the state for retractions whatever their input is.
+        (!self.is_retracting || self.uses_event_time || self.inputs[input].ttl_ms.is_some())
             && edges.all(|edge| changelogs.get(&edge.from).is_some_and(|changes| changes.is_inserts()))
     }
 

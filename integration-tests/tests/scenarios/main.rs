@@ -81,6 +81,15 @@ fn a_filter_from_now_keeps_the_windows_of_user_defined_aggregates() {
 }
 
 #[test]
+fn a_filter_from_now_keeps_distinct_values_with_a_ttl() {
+    let Some(servers) = Servers::new() else { return };
+    let script = r#"{"seed": 1, "backlog": "Small", "clauses": {"items": [6, 1, 7], "key": 1},
+        "setup": {"operation": "Group", "summary": "Yes", "settings": "Custom", "ttl": "Week"},
+        "steps": ["Expire", {"UpdateFromNow": "FilterNewRows"}]}"#;
+    run_script(&servers, script);
+}
+
+#[test]
 fn a_slot_is_dropped_after_a_restore_with_another_address_and_password() {
     let Some(servers) = Servers::new() else { return };
     // Only the third change both leaves the address that owns the slot and invalidates its password.

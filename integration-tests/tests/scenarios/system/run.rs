@@ -68,6 +68,8 @@ struct Run<'a> {
     data: Dataset,
     job: Job,
     history: Vec<FormerVersion>,
+    /// The id of the job at its last update.
+    updated_job_id: String,
     /// The edits of the last update, or none if it has applied `--from-now`.
     last_edits: Vec<(Edit, usize)>,
     /// The snapshots that must outlive the job.
@@ -110,6 +112,7 @@ impl<'a> Run<'a> {
             data,
             job: scenario.job(),
             history: Vec::new(),
+            updated_job_id: String::new(),
             last_edits: Vec::new(),
             kept_snapshots: Vec::new(),
             has_spilled: false,

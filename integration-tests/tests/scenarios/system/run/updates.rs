@@ -101,6 +101,10 @@ impl Run<'_> {
         };
         self.script_file(&previous);
         if let Err(failure) = self.begin_update(&["--rollback", "-d"])? {
+            // A job that was submitted with a savepoint has no earlier versions.
+            if self.updated_job_id != self.deployment.job_id && failure.detail.contains("has no previous version") {
+                return Ok(Effect::Omitted);
+            }
             // The reverse of an edit that applies to new rows only may need the input that has expired.
             if self.last_edits.is_empty() && is_rejection(&failure) {
                 return Ok(Effect::Rejected(failure.detail));
@@ -152,6 +156,7 @@ impl Run<'_> {
         let is_resized = new.clauses.window_size() != self.job.clauses.window_size();
         let is_deferred = is_resized && matches!(new.setup.operation, Operation::Hop | Operation::Cumulate);
         let until = self.data.now() + if is_deferred { PERIOD } else { 0 };
+        self.updated_job_id.clone_from(&self.deployment.job_id);
         self.history.push(FormerVersion { job: std::mem::replace(&mut self.job, new), until });
         Ok(Effect::Applied)
     }
