@@ -106,6 +106,12 @@ impl SlotUsage {
         }
     }
 
+    /// Returns whether Weir has created the slot at this address. Two such slots are different ones, even if their servers
+    /// are copies with the same log id.
+    fn owns_slot(&self) -> bool {
+        self.ownership.as_ref().is_some_and(|ownership| ownership.owns_slot)
+    }
+
     /// Decides the next step. The metadata must have been read after `status`.
     pub(crate) fn action(&self, status: &SlotStatus) -> SlotAction {
         let has_reader = self.positions.iter().any(|position| matches!(position.user, SlotUser::Source(..)));
@@ -204,22 +210,24 @@ pub fn is_transient(job: &JobRecord, entry: &SnapshotEntry) -> bool {
 pub(crate) fn snapshots_at_former_addresses(
     others: &BTreeMap<ReplicationSlotId, SlotUsage>,
     slot: &ReplicationSlotId,
+    usage: &SlotUsage,
     status: &SlotStatus,
 ) -> Vec<SlotPosition> {
     let is_unread =
         |usage: &SlotUsage| usage.positions.iter().all(|position| !matches!(position.user, SlotUser::Source(..)));
-    let positions = namesakes(others, slot).filter(|usage| is_unread(usage)).flat_map(|usage| &usage.positions);
+    // A restore through another name of the server leaves the ownership at the old address, as long as that works.
+    let may_be_same = |other: &&SlotUsage| !(usage.owns_slot() && other.owns_slot());
+    let unread = namesakes(others, slot).filter(may_be_same).filter(|other| is_unread(other));
+    let positions = unread.flat_map(|other| &other.positions);
     positions.filter(|position| position.holds(status)).cloned().collect()
 }
 
-/// Returns the slots at other addresses that may be the same one.
+/// Returns the slots with the same name at other addresses.
 fn namesakes<'a>(
     others: &'a BTreeMap<ReplicationSlotId, SlotUsage>,
     slot: &'a ReplicationSlotId,
 ) -> impl Iterator<Item = &'a SlotUsage> {
-    // A slot that Weir has created separately is on a copy of the server, which has the same log id.
-    let is_separate = |usage: &SlotUsage| usage.ownership.as_ref().is_some_and(|ownership| ownership.owns_slot);
-    others.iter().filter(move |(other, usage)| other.name == slot.name && !is_separate(usage)).map(|(_, usage)| usage)
+    others.iter().filter(move |(other, _)| other.name == slot.name).map(|(_, usage)| usage)
 }
 
 /// Returns whether a job or snapshot may need the same slot through another host name or port.
@@ -229,6 +237,7 @@ pub(crate) fn is_used_at_other_address(
     status: &SlotStatus,
 ) -> bool {
     namesakes(others, slot)
+        .filter(|other| !other.owns_slot())
         .flat_map(|usage| &usage.positions)
         .any(|position| position.is_in(&status.log_id) && position.holds(status))
 }
@@ -290,6 +299,37 @@ mod tests {
         assert_eq!(action(Inactive, None, Some(55), &[60]), SlotAction::Release(55));
         assert_eq!(action(Inactive, None, None, &[70, 60]), SlotAction::Advance(60));
         assert_eq!(action(Active, None, None, &[60]), SlotAction::Keep);
+    }
+
+    #[test]
+    fn a_snapshot_at_a_former_address_holds_a_slot_unless_weir_has_created_one_at_each_address() {
+        let table = ConnectorSpec { kind: weir_connector_kinds::kafka::KIND, options: BTreeMap::new() };
+        let log_id = "a".to_owned();
+        let usage = |owns_slot: bool| SlotUsage {
+            table: table.clone(),
+            ownership: owns_slot.then(|| SlotOwnership {
+                namespace: String::new(),
+                table: table.clone(),
+                log_id: log_id.clone(),
+                created_at_offset: 20,
+                owns_slot,
+                publications: [].into(),
+            }),
+            positions: vec![SlotPosition {
+                user: SlotUser::Checkpoint,
+                namespace: String::new(),
+                offset: 60,
+                log_id: Some(log_id.clone()),
+            }],
+        };
+        let slot = |database: &str| ReplicationSlotId { database: database.to_owned(), name: "s".to_owned() };
+        let status =
+            SlotStatus { state: Active, log_id: log_id.clone(), log_end: 100, confirmed: 50, ..SlotStatus::default() };
+        for (owns_former, owns_current, expected) in [(true, false, 1), (false, true, 1), (true, true, 0)] {
+            let others = BTreeMap::from([(slot("former"), usage(owns_former))]);
+            let held = snapshots_at_former_addresses(&others, &slot("current"), &usage(owns_current), &status);
+            assert_eq!(held.len(), expected, "{owns_former} {owns_current}");
+        }
     }
 
     #[test]

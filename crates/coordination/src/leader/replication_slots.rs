@@ -232,7 +232,8 @@ impl Core {
         let Some(config) = self.config.slot_checks else { return Ok(Step::Done) };
         let mut others = slots::collect(config.slot_of, turn.state);
         let Some(mut usage) = others.remove(slot) else { return Ok(Step::Done) };
-        usage.positions.extend(slots::snapshots_at_former_addresses(&others, slot, &status));
+        let former = slots::snapshots_at_former_addresses(&others, slot, &usage, &status);
+        usage.positions.extend(former);
         let state = turn.state;
         let excess: Vec<_> =
             usage.positions.iter().filter_map(|position| slots::over_quota(state, slot, position, &status)).collect();

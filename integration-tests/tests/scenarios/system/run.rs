@@ -398,8 +398,8 @@ impl<'a> Run<'a> {
             Ending::Drain => (&["stop", "--drain"], "STOPPED"),
             Ending::Cancel => (&["cancel"], "CANCELLED"),
         };
-        // The checkpoints of a suspended job are retained until its successor has one.
-        self.deployment.operate(&["checkpoint"])?;
+        // The checkpoints of a suspended job are retained until its successor has one. An automatic resync can delay it.
+        self.deployment.eventually(|| self.deployment.operate(&["checkpoint"]))?;
         self.deployment.operate(command)?;
         self.deployment.eventually(|| self.deployment.job_in(state))?;
         if self.job.setup.ending == Ending::Drain {
