@@ -10,6 +10,10 @@
 //! watermarks, so that results do not depend on which channel was last. A channel that ended without the maximum
 //! watermark, because the job is being suspended, continues to hold it back.
 //!
+//! The channels of a *group* count as one channel, which has their minimum watermark and is idle if all of them are.
+//! Their senders become active together, but not at the same instant. Without groups, the first one would advance the
+//! watermark past the results of the others.
+//!
 //! [`GateState`] is the state machine and never waits. [`InputGate`] only reads the channels and drives it.
 
 mod coalescer;
@@ -88,6 +92,8 @@ pub enum GateEvent {
 
 #[derive(Debug)]
 struct Channel {
+    /// Adjacent channels with the same number form a group.
+    group: usize,
     watermark: Watermark,
     idle: bool,
     ended: bool,
@@ -115,15 +121,26 @@ pub struct GateState {
 impl GateState {
     /// Creates the state for a gate with `channels` channels.
     pub fn new(channels: usize) -> Self {
-        let channel = || Channel { watermark: Watermark::MIN, idle: false, ended: false, aligned: false };
+        let channel = |group| Channel { group, watermark: Watermark::MIN, idle: false, ended: false, aligned: false };
         Self {
-            channels: (0..channels).map(|_| channel()).collect(),
+            channels: (0..channels).map(channel).collect(),
             alignment: None,
             settled: BarrierId(0),
             watermark: Watermark::MIN,
             idle: false,
             events: VecDeque::new(),
         }
+    }
+
+    /// Groups the adjacent channels that have the same number in `groups`. A channel without a number stays alone.
+    #[must_use]
+    pub fn with_groups(mut self, groups: &[Option<u32>]) -> Self {
+        for index in 1..groups.len().min(self.channels.len()) {
+            if groups[index].is_some() && groups[index] == groups[index - 1] {
+                self.channels[index].group = self.channels[index - 1].group;
+            }
+        }
+        self
     }
 
     /// Returns whether a channel may be read: it has neither ended nor been blocked for alignment.
@@ -235,14 +252,21 @@ impl GateState {
         }
     }
 
+    /// Returns the watermarks of the idle groups or of the active groups, except those that are at the maximum.
+    fn group_watermarks(&self, is_idle: bool) -> impl Iterator<Item = Watermark> {
+        self.channels.chunk_by(|one, other| one.group == other.group).filter_map(move |group| {
+            let unfinished = || group.iter().filter(|channel| channel.watermark < Watermark::MAX);
+            let watermark = unfinished().map(|channel| channel.watermark).min();
+            watermark.filter(|_| unfinished().all(|channel| channel.idle) == is_idle)
+        })
+    }
+
     fn update_event_time(&mut self) {
-        let awaited = self.channels.iter().filter(|channel| !channel.idle && channel.watermark < Watermark::MAX);
-        let minimum = awaited.map(|channel| channel.watermark).min();
+        let minimum = self.group_watermarks(false).min();
         let all_at_maximum = || self.channels.iter().all(|channel| channel.watermark == Watermark::MAX);
         let Some(minimum) = minimum.or_else(|| all_at_maximum().then_some(Watermark::MAX)) else {
             if !std::mem::replace(&mut self.idle, true) {
-                let brought = self.channels.iter().map(|channel| channel.watermark);
-                let greatest = brought.filter(|watermark| *watermark < Watermark::MAX).max();
+                let greatest = self.group_watermarks(true).max();
                 if let Some(greatest) = greatest.filter(|greatest| *greatest > self.watermark) {
                     self.watermark = greatest;
                     self.events.push_back(GateEvent::Watermark(greatest));
@@ -298,6 +322,12 @@ impl InputGate {
     #[must_use]
     pub fn of(self, subtask: SubtaskId, inputs: Vec<usize>) -> Self {
         Self { subtask: Some(subtask), inputs, ..self }
+    }
+
+    /// See [`GateState::with_groups`].
+    #[must_use]
+    pub(crate) fn with_groups(self, groups: &[Option<u32>]) -> Self {
+        Self { state: self.state.with_groups(groups), ..self }
     }
 
     /// Coalesces small batches from different channels, unless debloating is off. `edges` has the edge of each channel.

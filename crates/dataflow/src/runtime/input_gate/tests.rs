@@ -71,6 +71,23 @@ fn a_channel_with_the_barrier_waits_for_the_others() {
 }
 
 #[test]
+fn the_first_channel_of_a_group_to_become_active_does_not_overtake_the_others() {
+    let mut gate = Scenario { gate: GateState::new(3).with_groups(&[Some(4), Some(4), None]), now_us: 0 };
+    for channel in 0..3 {
+        gate.watermark(channel, Watermark(10));
+    }
+    assert_eq!(gate.feed(0, Element::Idle), NOTHING);
+    assert_eq!(gate.feed(1, Element::Idle), NOTHING);
+    assert_eq!(gate.watermark(2, Watermark(15)), ["watermark 15"], "the whole group is idle");
+    assert_eq!(gate.feed(2, Element::Idle), ["idle"]);
+
+    assert_eq!(gate.watermark(0, Watermark(30)), ["watermark 15"]);
+    assert_eq!(gate.feed(0, Element::Idle), ["idle"], "the results of channel 1 are still to come");
+    assert_eq!(gate.rows(1), ["watermark 15", "rows 7 of 1"]);
+    assert_eq!(gate.watermark(1, Watermark(30)), ["watermark 30"]);
+}
+
+#[test]
 fn an_ended_channel_counts_as_aligned() {
     let mut gate = Scenario::new(2);
     assert_eq!(gate.feed(0, Element::EndOfInput), NOTHING);

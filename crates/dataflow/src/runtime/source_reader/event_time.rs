@@ -18,7 +18,7 @@ use super::SourceReader;
 use super::alignment::BACKLOG_RECORDS_MIN;
 use super::discovery_guard::DiscoveryGuard;
 use super::files::Files;
-use super::idle_guard::WRITE_SKEW;
+use super::idle_guard::{Activation, WRITE_SKEW};
 use super::idleness::CHECK_INTERVAL;
 use super::split::{Split, plausible_until_ms};
 use crate::element::Watermark;
@@ -81,6 +81,7 @@ impl SourceReader {
         if self.rules.watermark.is_none() || self.ended {
             return;
         }
+        let idle_since = self.idle_age().and_then(|age| Instant::now().checked_sub(age));
         self.summary = TimeSummary {
             awaited_ms: least(self.held.first().map(|_| i64::MIN), self.files.as_ref().and_then(Files::awaited_ms)),
             finished_ms: self.files.as_ref().map(Files::finished_ms),
@@ -111,6 +112,7 @@ impl SourceReader {
         };
         // A subtask that stays idle emits nothing, so it has nothing to wait for.
         if !(is_idle && self.idle) {
+            self.activation = idle_since.map(|confirmed_at| Activation::new(confirmed_at, now)).or(self.activation);
             self.unguarded = Watermark(watermark_ms.unwrap_or(i64::MIN));
             let watermark_ms = self.idle_limit_ms(now).min(self.discovery_limit_ms(now));
             self.emit_watermark(watermark_ms, work);
@@ -208,11 +210,17 @@ impl SourceReader {
         }
     }
 
+    /// Returns how long ago the splits of an idle subtask were confirmed to be empty.
+    fn idle_age(&self) -> Option<Duration> {
+        let age =
+            || self.summary.confirmed_at.map(|at| at.elapsed()).max(self.files.as_ref().and_then(Files::unlisted_for));
+        self.idle.then(age).flatten()
+    }
+
     fn source_time(&self) -> SourceTime {
         let TimeSummary { awaited_ms, idle_ms, finished_ms, oldest, unfinished, .. } = self.summary;
         let backlog_ms = if self.aligner.is_stalled() { None } else { oldest.map(|(time_ms, _)| time_ms) };
-        let idle_age = self.summary.confirmed_at.map(|at| at.elapsed());
-        let idle_age = idle_age.max(self.files.as_ref().and_then(Files::unlisted_for));
+        let idle_age = self.idle_age().max(self.activation.map(|activation| activation.confirmed_at.elapsed()));
         SourceTime {
             // Alignment ignores the guard, which would otherwise limit the speed of a backfill.
             emitted_ms: match self.watermark.max(self.unguarded) {
@@ -227,7 +235,7 @@ impl SourceReader {
             splits: (self.stored_splits() + self.held.len()) as u64 + self.files.as_ref().map_or(0, Files::count),
             absent_splits: self.summary.absent,
             has_endless_split: unfinished > 0 && !self.source.has_finite_splits(),
-            idle_age_ms: idle_age.filter(|_| self.idle).map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
+            idle_age_ms: idle_age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
             awaits_confirmation: self.rules.may_have_idle_peers && self.unguarded > self.watermark,
             discovery_request: self.discovery_guard.as_ref().map_or(0, DiscoveryGuard::request),
         }
@@ -244,6 +252,7 @@ impl SourceReader {
         if now < self.report_due_at()? {
             return None;
         }
+        self.activation.take_if(|activation| activation.is_known_to_consumers(now));
         let time = self.source_time();
         self.rules.peers.as_mut()?.on_sent(time, now);
         Some(time)

@@ -573,6 +573,23 @@ fn new_rows_pass_an_idle_peer_only_after_a_newer_confirmation() {
 }
 
 #[test]
+fn a_subtask_holds_back_its_peers_until_its_consumers_know_that_it_is_active() {
+    let confirmed = Rc::new(Cell::new(None));
+    let mut reader = Scenario::of(Confirming(confirmed.clone()), vec![at_start("a")], Some(1_000));
+    reader.reader.rules.peers = Some(PeerLink::new(Alignment::Off, 2, None, reader.start));
+    reader.rows(0, &[100], 0);
+    confirmed.set(Some(reader.at(1_500)));
+    assert!(reader.timer(1_500).ends_with(&["idle".to_owned()]));
+    reader.rows(0, &[500], 1_600);
+    let holds_back = [1_700, 2_500, 2_800].map(|at_ms| {
+        let report = reader.reader.take_report(reader.at(at_ms)).expect("a due report");
+        assert!(report.emitted_ms.is_some());
+        report.idle_age_ms.is_some()
+    });
+    assert_eq!(holds_back, [true, true, false]);
+}
+
+#[test]
 fn a_split_that_has_never_had_a_row_does_not_pause_its_group() {
     let mut reader = Scenario::new(vec![at_start("a"), at_start("b")], None);
     reader.reader.aligner = Aligner::new(Alignment::MaxDrift(50));

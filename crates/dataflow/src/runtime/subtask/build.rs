@@ -20,6 +20,7 @@ use weir_types::ids::{OperatorId, OperatorUid};
 use weir_types::snapshot::{IN_FLIGHT_UID, SplitPosition};
 use weir_types::{Error, Result};
 
+use super::channel_groups::channel_groups;
 use super::deferred_watermark::DeferredWatermark;
 use super::handover::PendingHandover;
 use super::mini_batch::MiniBatcher;
@@ -106,7 +107,8 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
             let inputs = receivers.iter().map(|(channel, _)| edge(channel).map_or(0, |edge| edge.input)).collect();
             let receivers = receivers.into_iter().map(|(_, receiver)| receiver).collect();
             let edges = plan.inputs.iter().map(|endpoint| endpoint.channel.edge).collect();
-            let aligned = InputGate::new(receivers).of(plan.id.clone(), inputs).coalescing(edges, debloat);
+            let gate = InputGate::new(receivers).of(plan.id.clone(), inputs).with_groups(&channel_groups(&plan));
+            let aligned = gate.coalescing(edges, debloat);
             Input::Gate(Box::new(builder.gate(head, aligned, &input_edges).await?))
         }
     };

@@ -21,6 +21,7 @@
 
 mod barriers;
 mod build;
+mod channel_groups;
 mod deferred_watermark;
 mod handover;
 mod keyed;
