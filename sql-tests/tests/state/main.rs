@@ -7,6 +7,7 @@
 
 mod accounting;
 mod appends;
+mod expiry;
 mod harness;
 mod large_keys;
 mod restores;

@@ -34,6 +34,15 @@ impl GroupAggregate {
         Ok(self)
     }
 
+    /// Makes the operator emit every group that a batch has written, even if its results are unchanged. The state that
+    /// later operators derive from a group then does not expire before the group.
+    #[must_use]
+    pub(crate) fn refreshing_consumers(mut self, refreshes: bool) -> Self {
+        // Without calls, the planned output has no updates.
+        self.always_changes |= refreshes && self.aging.is_some() && !self.plan.calls.is_empty();
+        self
+    }
+
     /// Removes a bounded number of expired groups. A group for which `waits` returns true is kept, and its TTL
     /// restarts. `waits` receives the group's key hash, the key columns, and the group's row in those columns.
     pub(crate) fn expire_state_unless(&mut self, waits: impl Fn(u64, &[Values], usize) -> bool) -> Result<Progress> {

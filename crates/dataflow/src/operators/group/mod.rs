@@ -65,8 +65,8 @@ pub struct GroupAggregate {
     range: KeyRange,
     /// Whether downstream operators need `UpdateBefore` rows.
     update_before: bool,
-    /// Whether every input row changes its group's results, because the input is append-only and a call counts all
-    /// rows.
+    /// Whether every input row counts as a change of its group: because the input is append-only and a call counts all
+    /// rows, or to [refresh the TTL of later operators](Self::refreshing_consumers).
     always_changes: bool,
     table: GroupTable,
     /// The row count of each group. Only for input with retractions.

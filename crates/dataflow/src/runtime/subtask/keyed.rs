@@ -1,9 +1,10 @@
 //! Creates keyed operators. An operator that spills needs a new, empty instance after every spill.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow_schema::SchemaRef;
-use weir_types::graph::{JobGraph, Operator, OperatorSpec, WindowSpec};
+use weir_types::graph::{Edge, JobGraph, Operator, OperatorSpec, Output, WindowSpec};
 use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
@@ -78,8 +79,10 @@ pub(super) fn maker_with_functions(
             let spec = spec.clone();
             let input = input(0)?;
             let user_calls = UserAggregate::all(&spec.aggregates, functions)?;
+            let refreshes = has_expiring_consumer(graph, operator);
             boxed(move || {
-                GroupAggregate::new(&spec, &input, output(), range)?.with_user_calls(user_calls.clone()).with_ttl(&ttl)
+                let groups = GroupAggregate::new(&spec, &input, output(), range)?.with_user_calls(user_calls.clone());
+                Ok(groups.with_ttl(&ttl)?.refreshing_consumers(refreshes))
             })
         }
         OperatorSpec::Rank(spec) => {
@@ -118,6 +121,25 @@ pub(super) fn maker_with_functions(
         | OperatorSpec::Call(_)
         | OperatorSpec::Sink(_) => return Ok(None),
     }))
+}
+
+/// Returns whether an operator downstream of `producer` has state with a TTL.
+fn has_expiring_consumer(graph: &JobGraph, producer: &Operator) -> bool {
+    let mut reached = BTreeSet::from([producer.id]);
+    let is_consumer = |operator: &&Operator| {
+        let is_fed = |edge: &Edge| edge.output == Output::Main && reached.contains(&edge.from);
+        graph.inputs(operator.id).any(is_fed) && reached.insert(operator.id)
+    };
+    graph.operators.iter().filter(is_consumer).any(|consumer| {
+        let uid = consumer.uid.as_deref().unwrap_or_default();
+        match &consumer.spec {
+            OperatorSpec::Join(_) => graph.options.join_ttls_ms(uid) != [None; 2],
+            OperatorSpec::GroupAggregate(_) | OperatorSpec::Rank(_) | OperatorSpec::Over(_) => {
+                graph.options.state_ttl_ms(uid).is_some()
+            }
+            _ => false,
+        }
+    })
 }
 
 fn boxed<T: Keyed + 'static>(make: impl Fn() -> Result<T> + 'static) -> Make {
