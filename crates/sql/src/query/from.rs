@@ -54,6 +54,7 @@ impl Binder<'_> {
         for ast::Join { relation, global, join_operator } in joins {
             let at = start(relation.span(), at);
             refuse_if(*global, at, "GLOBAL JOIN", "Leave GLOBAL out.")?;
+            source = self.with_time_of_version(source, relation, at);
             if is_each(relation) && !self.is_of_event_time(&source, relation, at)? {
                 source = self.each_row(source, relation, Some(join_operator), at)?;
                 continue;

@@ -17,6 +17,7 @@ use super::unnest::unnested;
 use crate::bind::{Context, Relation, Scope};
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::correlate::passed_on;
+use crate::relations::former_time::of_window_rank;
 use crate::relations::simplify::{conjunction, conjuncts};
 use crate::relations::{
     Column, Correlate, Kind, Lookup, Origin, Rel, Table, column, column_index, columns_of, substitute,
@@ -138,6 +139,19 @@ impl Binder<'_> {
         let rel = Arc::new(Rel { kind: Kind::Correlate { input: left.rel, each }, columns: all });
         let rest = if outer { None } else { conjunction(of_row.into_iter().chain(rest)) };
         Ok(Source { rel: rel.filter(rest), relations })
+    }
+
+    /// Makes the `window_time` of a window Top-N a time attribute if `factor` is a table AS OF that column.
+    pub(crate) fn with_time_of_version(&self, left: Source, factor: &TableFactor, at: Location) -> Source {
+        let TableFactor::Table { version: Some(TableVersion::ForSystemTimeAsOf(time)), .. } = factor else {
+            return left;
+        };
+        // The join reports an invalid time.
+        let time = Context::new(left.scope(), at, self.time_zone).bind(time).ok();
+        match time.and_then(|time| column_index(&time.expr)) {
+            Some(index) => Source { rel: of_window_rank(left.rel, index), ..left },
+            None => left,
+        }
     }
 
     /// Returns whether `factor` is a table AS OF an event time, which is a temporal join rather than a lookup. Rejects

@@ -148,7 +148,7 @@ impl Binder<'_> {
         let index = column_index(&value.expr).ok_or_else(missing)?;
         let rel = match self.catalog.is_batch {
             true => former_time::for_batch_window(rel, index)?,
-            false => former_time::of_upsert_table(rel, index),
+            false => former_time::of_window_rank(former_time::of_upsert_table(rel, index), index),
         };
         check_time(&rel.columns[index], start(column_name.span(), at))?;
         Ok((rel, index))

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use super::column::{Role, column, column_index};
 use super::join::filtered;
-use super::rel::{Kind, Rel};
+use super::rel::{Kind, Ranking, Rel};
 
 /// Marks a former event-time column as event time again. Returns `None` if it never was event time, or still is.
 pub(crate) fn restored(rel: &Arc<Rel>, index: usize) -> Option<Arc<Rel>> {
@@ -26,26 +26,43 @@ pub(crate) fn restored(rel: &Arc<Rel>, index: usize) -> Option<Arc<Rel>> {
 /// Marks a column as event time again if only the deduplication of an upsert table has taken that role from it. A window
 /// then treats the table like any other changelog.
 pub(crate) fn of_upsert_table(rel: Arc<Rel>, index: usize) -> Arc<Rel> {
-    let is_lost = rel.columns[index].role == Role::Plain && is_time_of_table(&rel, index);
+    restored_after(rel, index, |input, _, index| {
+        matches!(input.kind, Kind::Scan(_))
+            && input.columns.last().is_some_and(|column| column.name == DELETED_COLUMN)
+            && input.columns[index].role.is_event_time()
+    })
+}
+
+/// Marks the `window_time` of a window Top-N as event time, since its rows are emitted before the watermark passes that
+/// time. Only operations that require a time attribute do so, because the plans of the others would change, and with them
+/// their state.
+pub(crate) fn of_window_rank(rel: Arc<Rel>, index: usize) -> Arc<Rel> {
+    restored_after(rel, index, |input, ranking, index| {
+        let has_key = |role| ranking.keys.iter().filter_map(column_index).any(|key| input.columns[key].role == role);
+        input.columns[index].role == Role::WindowTime && has_key(Role::WindowStart) && has_key(Role::WindowEnd)
+    })
+}
+
+/// Tests whether a rank of some input keeps the event time in a column of that input.
+type KeepsTime = fn(&Rel, &Ranking, usize) -> bool;
+
+fn restored_after(rel: Arc<Rel>, index: usize, keeps_time: KeepsTime) -> Arc<Rel> {
+    let is_lost = rel.columns[index].role == Role::Plain && is_time_after(&rel, index, keeps_time);
     if is_lost { with_event_time(rel, index) } else { rel }
 }
 
-fn is_time_of_table(rel: &Rel, index: usize) -> bool {
+fn is_time_after(rel: &Rel, index: usize, keeps_time: KeepsTime) -> bool {
     budget::check();
     match &rel.kind {
         _ if rel.columns[index].role.is_event_time() => true,
         Kind::Calc { input, exprs, .. } => {
-            column_index(&exprs[index]).is_some_and(|index| is_time_of_table(input, index))
+            column_index(&exprs[index]).is_some_and(|index| is_time_after(input, index, keeps_time))
         }
         Kind::StateTtl { input, .. } | Kind::Correlate { input, .. } => {
-            index < input.columns.len() && is_time_of_table(input, index)
+            index < input.columns.len() && is_time_after(input, index, keeps_time)
         }
-        Kind::Rank { input, .. } => {
-            matches!(input.kind, Kind::Scan(_))
-                && input.columns.last().is_some_and(|column| column.name == DELETED_COLUMN)
-                && input.columns.get(index).is_some_and(|column| column.role.is_event_time())
-        }
-        Kind::Union(inputs) => inputs.iter().all(|input| is_time_of_table(input, index)),
+        Kind::Rank { input, ranking } => index < input.columns.len() && keeps_time(input, ranking, index),
+        Kind::Union(inputs) => inputs.iter().all(|input| is_time_after(input, index, keeps_time)),
         _ => false,
     }
 }
