@@ -1,5 +1,7 @@
 //! Executes the steps of a scenario after which a captured table is copied again.
 
+use serde_json::Value;
+
 use super::{Effect, Run};
 use crate::model::setup::Sink;
 use crate::model::step::{Lag, Migration, Process, UpdateState, Volume};
@@ -7,6 +9,8 @@ use crate::system::{Failure, Result, Symptom};
 
 impl Run<'_> {
     pub(super) fn migrate(&mut self, migration: Migration) -> Result<Effect> {
+        let has_read = self.deployment.job_in("RUNNING").is_ok_and(|shown| shown["rows_in"] != 0);
+        let previous_update = self.latest_update();
         self.origin.migrate(migration);
         if migration == Migration::AddColumn {
             return Ok(Effect::Applied);
@@ -17,7 +21,9 @@ impl Run<'_> {
         // The log lacks the rows of these migrations, so the job needs a resync.
         self.may_repeat_dead_letters = true;
         self.feed(Volume::Medium, Lag::None);
-        match self.check().and_then(|()| self.await_no_update()) {
+        // The results can be right before the job has noticed the migration, for example if they count distinct values.
+        let noticed = if has_read { self.await_update_after(&previous_update) } else { Ok(()) };
+        match noticed.and_then(|()| self.check()).and_then(|()| self.await_no_update()) {
             Err(failure) if failure.symptom == Symptom::JobFailed && self.may_reject_resync(&failure) => {
                 Ok(Effect::Ended(failure.detail))
             }
@@ -50,6 +56,22 @@ impl Run<'_> {
         let is_readable = matches!(self.job.setup.sink, Sink::Postgres | Sink::MySql);
         failure.detail.contains("cannot be resynchronised")
             && (failure.detail.contains("needs past changes") || (!is_readable && failure.detail.contains("read back")))
+    }
+
+    /// Returns the number of the job's latest update, which is null if it has none.
+    fn latest_update(&self) -> Value {
+        let status = self.deployment.weir(&["update", &self.deployment.job_id, "--status"]);
+        status.map(|mut status| status["number"].take()).unwrap_or_default()
+    }
+
+    fn await_update_after(&self, previous: &Value) -> Result {
+        self.deployment.eventually(|| {
+            self.deployment.job_in("RUNNING")?;
+            if self.latest_update().as_u64() > previous.as_u64() {
+                return Ok(());
+            }
+            Err(Symptom::NoProgress.with("the job has not started a resync"))
+        })
     }
 
     /// Waits until the job accepts a checkpoint and its latest update, if it has one, has ended.
