@@ -10,7 +10,7 @@ use weir_types::migration::{
     OperatorComparison, PlanComparison, StateMigration, StateMigrations, StateVerdict, Tolerance,
 };
 
-use crate::definition::Definition;
+use crate::definition::{Definition, sorted_rows};
 use crate::layout::Substitutes;
 use crate::matching::{MatchOutcome, StateMatch, intact_input, match_state};
 use crate::replaced_inputs::{as_received, input_tables, shares_table};
@@ -290,6 +290,10 @@ impl<'a> Comparer<'a> {
             outputs.insert((operator.id, Output::Main), rows);
             return Ok(operator.uid.is_some().then_some(compared));
         }
+        if let Some(rows) = sorted_rows(operator, &inputs[0]).filter(|rows| self.is_added_sort(operator, rows)) {
+            outputs.insert((operator.id, Output::Main), vec![rows.clone()]);
+            return Ok(Some(OperatorComparison { from: None, migration: Some(StateMigration::default()), ..compared }));
+        }
         let mut shortfall = Shortfall::default();
         let mut best = self.best_candidate(graph, operator, &inputs, &mut shortfall)?;
         // If neither the operator nor its input has changed, only a hint can have changed its uid.
@@ -345,6 +349,13 @@ impl<'a> Comparer<'a> {
         }
         compared.from = compared.migration.as_ref().and_then(|migration| migration.from.clone());
         Ok(Some(compared))
+    }
+
+    /// Returns whether a sort follows rows that the old version has passed on immediately. None of them is waiting, so
+    /// empty state is complete.
+    fn is_added_sort(&self, sort: &Operator, rows: &Branch) -> bool {
+        let mut old_sorts = self.old_definitions.iter().filter_map(Definition::sorted_rows);
+        !self.after_rebuild.contains(&sort.id) && old_sorts.all(|old| old.origin != rows.origin)
     }
 
     /// Returns the old operators, each with the swap of its inputs, whose state a new one may keep although their inputs have
@@ -409,7 +420,7 @@ impl<'a> Comparer<'a> {
             });
             let Some(ordered) = ordered.collect::<Option<Vec<_>>>() else { continue };
             let old_results = old.output();
-            let new = Definition::new(&mut self.terms, graph, operator, old_results.origin, ordered, swap == 1)?;
+            let new = Definition::new(&mut self.terms, graph, operator, old.node, ordered, swap == 1)?;
             let has_same_uid = old.operator.uid == operator.uid && swap == 0;
             if shortfall.intact_input.is_none() {
                 shortfall.intact_input = intact_input(&mut self.terms, old, &new)?;

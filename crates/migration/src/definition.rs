@@ -23,7 +23,7 @@ pub(crate) struct Definition<'a> {
     pub(crate) graph: &'a JobGraph,
     pub(crate) operator: &'a Operator,
     /// The term of the operator whose state this one uses.
-    node: TermId,
+    pub(crate) node: TermId,
     /// Whether the inputs of a join are in the opposite order to those of `node`.
     pub(crate) is_swapped: bool,
     pub(crate) inputs: Vec<OperatorInput>,
@@ -165,8 +165,16 @@ impl<'a> Definition<'a> {
         self.inputs.iter().flat_map(|input| &input.branches).find_map(|branch| branch.time_difference.clone())
     }
 
+    /// Returns the input of an operator that only sorts it by event time. Its results are the same rows.
+    pub(crate) fn sorted_rows(&self) -> Option<&Branch> {
+        sorted_rows(self.operator, &self.inputs[0].branches)
+    }
+
     /// Returns the operator's results.
     pub(crate) fn output(&self) -> Branch {
+        if let Some(rows) = self.sorted_rows() {
+            return rows.clone();
+        }
         // An outer join can replace a constant with NULL.
         let columns =
             self.outputs.iter().map(|value| Value { is_constant: false, is_null_in_past_rows: false, ..value.clone() });
@@ -328,6 +336,10 @@ impl<'a> Definition<'a> {
         self.clause(terms, "the frame", (frame, std::mem::discriminant(mode)), &[]);
         self.inputs[0].ttl_ms = self.graph.options.state_ttl_ms(self.uid());
         self.uses_event_time = *mode == OverMode::EventTime;
+        if self.sorted_rows().is_some() {
+            self.inputs[0].filtering = StateFiltering::Rows;
+            self.inputs[0].ttl_ms = None;
+        }
         self.outputs = self.inputs[0].columns.clone();
         self.aggregates(terms, aggregates);
     }
@@ -418,6 +430,16 @@ impl<'a> Definition<'a> {
         }
         self.outputs = selected(&joined, output);
         Ok(())
+    }
+}
+
+/// See [`Definition::sorted_rows`].
+pub(crate) fn sorted_rows<'r>(operator: &Operator, input: &'r [Branch]) -> Option<&'r Branch> {
+    match (&operator.spec, input) {
+        (OperatorSpec::Over(over), [rows]) if over.mode == OverMode::EventTime && over.aggregates.is_empty() => {
+            Some(rows)
+        }
+        _ => None,
     }
 }
 

@@ -86,6 +86,9 @@ pub(crate) fn match_state(
             );
         }
     }
+    if let Some(rows) = new.sorted_rows() {
+        found.output = rows.clone();
+    }
     found.output.difference = found.difference.clone().or(found.output.difference.take());
     Ok(MatchOutcome::Usable(Box::new(found)))
 }

@@ -420,6 +420,23 @@ fn an_edit_from_now_on_keeps_the_state_of_its_own_statement() {
 }
 
 #[test]
+fn a_sort_of_windows_can_be_added_without_a_rebuild() {
+    let query = "SELECT k, LAST_VALUE(v) FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY window_start, window_end, k ORDER BY v) n
+        FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR))) WHERE n = 1 GROUP BY k";
+    let tables = format!("SET 'table.exec.sink.upsert-materialize' = '[NONE|AUTO]'; {TABLES}");
+    let [unsorted, sorted] = versions(&script(&tables, query));
+    assert_eq!(sorted.operators.iter().filter(|operator| operator.name == "Sort by k").count(), 1);
+    assert!(unsorted.operators.iter().all(|operator| operator.name != "Sort by k"));
+    for (old, is_added) in [(&unsorted, true), (&sorted, false)] {
+        for operator in compare(old, &sorted, Tolerance::Exact).unwrap().operators {
+            assert_eq!((operator.state, operator.changed_results), (StateVerdict::Kept, None), "{}", operator.name);
+            assert_eq!(operator.from.is_none(), is_added && operator.name == "Sort by k", "{}", operator.name);
+        }
+    }
+    assert!(sink_timings(&sorted, &unsorted).unwrap().pop_first().unwrap().1.is_changed);
+}
+
+#[test]
 fn a_window_join_keeps_its_state_if_it_starts_to_wait_for_the_window_end_but_not_if_it_stops() {
     let side = "(SELECT * FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR)))";
     let [on_arrival, at_end] = versions(&format!(

@@ -21,6 +21,7 @@ use weir_types::graph::{
 };
 use weir_types::ids::{ChainId, OperatorId, OperatorUid, Parallelism};
 
+use crate::graph::over_label;
 use crate::relations::text::duration;
 use ranks::{over_details, rank_details, rank_line};
 use words::{by, call_text, column_name};
@@ -167,7 +168,7 @@ fn line(operator: &Operator, input: Option<&SchemaRef>) -> String {
         OperatorSpec::LocalAggregate(local) => format!("LocalAggregate{}", by(&local.keys, input)),
         OperatorSpec::GroupAggregate(group) => format!("GroupAggregate{}", by(&group.keys, input)),
         OperatorSpec::Rank(rank) => rank_line(rank, input),
-        OperatorSpec::Over(over) => format!("OverAggregate{}", by(&over.keys, input)),
+        OperatorSpec::Over(over) => format!("{}{}", over_label(over), by(&over.keys, input)),
         OperatorSpec::Pattern(pattern) => {
             format!("MatchRecognize({}){}", pattern::text(pattern), by(&pattern.keys, input))
         }

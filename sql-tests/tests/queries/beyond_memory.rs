@@ -257,10 +257,29 @@ fn the_latest_window_of_each_key_wins_at_any_parallelism() {
         CREATE VIEW windows AS SELECT * FROM TABLE(TUMBLE(TABLE numbers, DESCRIPTOR(t), INTERVAL '20' SECOND));";
     let same_key = "a.id = b.id AND a.window_start = b.window_start AND a.window_end = b.window_end";
     let some = "(SELECT * FROM windows WHERE MOD(n, 3) = 0)";
+    let rolled_up = |input: &str| {
+        format!(
+            "SELECT id, LAST_VALUE(n) AS n, LAST_VALUE(note) AS note FROM TUMBLE(({input}), DESCRIPTOR(t), INTERVAL '10' MINUTE)
+             GROUP BY window_start, window_end, id"
+        )
+    };
     for query in [
+        rolled_up(&format!("SELECT a.id, a.n, b.note, a.window_time AS t FROM windows a JOIN windows b ON {same_key}")),
+        rolled_up(
+            "SELECT id, n, note, window_time AS t FROM windows
+             QUALIFY ROW_NUMBER() OVER (PARTITION BY window_start, window_end, id ORDER BY n) = 1",
+        ),
         format!("SELECT a.id, a.n, b.note FROM windows a JOIN windows b ON {same_key}"),
         format!("SELECT a.id, a.n, COALESCE(b.note, a.note) AS note FROM windows a LEFT JOIN {some} b ON {same_key}"),
         format!("SELECT b.id, b.n, COALESCE(a.note, b.note) AS note FROM {some} a RIGHT JOIN windows b ON {same_key}"),
+        format!(
+            "SELECT COALESCE(a.id, b.id) AS id, COALESCE(a.n, b.n) AS n, COALESCE(a.note, b.note) AS note
+             FROM {some} a FULL JOIN (SELECT * FROM windows WHERE MOD(n, 3) <> 0) b ON {same_key}"
+        ),
+        // The join is partitioned by another key than the sink.
+        "SELECT a.id, a.n, b.note FROM windows a JOIN windows b
+         ON a.n = b.n AND a.window_start = b.window_start AND a.window_end = b.window_end"
+            .to_owned(),
         format!("SELECT id, n, note FROM windows a WHERE EXISTS (SELECT 1 FROM windows b WHERE {same_key})"),
         "SELECT id, n, note FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY window_start, window_end, id ORDER BY n) AS place
          FROM windows) WHERE place = 1"

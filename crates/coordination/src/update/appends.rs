@@ -54,7 +54,8 @@ pub(super) fn check(input: &UpdateInput<'_>, old: &Operator, new: &Operator) -> 
 }
 
 /// Rejects the rebuild of an operator that would emit the unchanged results of a sink at other times. That happens if
-/// another sink makes a shared window join wait for the end of its windows, or no longer does.
+/// another sink makes a shared window join wait for the end of its windows, or no longer does. Also rejects the removal
+/// of a sort, whose waiting rows would be lost.
 pub(super) fn check_kept_sinks(input: &UpdateInput<'_>, next: &Branch, sinks: &SinkPlan) -> Result<()> {
     for Sink { operator: sink, .. } in Sink::all(input.graph).filter(|sink| sink.storage() != SinkStorage::Discarded) {
         let is_retimed = input.timings.get(uid(sink)).is_some_and(|timing| timing.is_changed);
@@ -65,8 +66,23 @@ pub(super) fn check_kept_sinks(input: &UpdateInput<'_>, next: &Branch, sinks: &S
         if let Some(rebuilt) = upstream(input.graph, sink.id, |_| false).into_iter().find(is_rebuilt) {
             return Err(retimed_obstacle(rebuilt, sink));
         }
+        let old_graph = &input.job.graph;
+        let Some(old_sink) = find(old_graph, uid(sink)) else { continue };
+        let new = upstream(input.graph, sink.id, |_| false);
+        let origins: Vec<_> = new.into_iter().filter_map(|operator| origin(input, &next.rebuilt, operator)).collect();
+        let is_removed = |old: &&Operator| delays(old) && origins.iter().all(|origin| *origin != uid(old));
+        if let Some(removed) = upstream(old_graph, old_sink.id, |_| false).into_iter().find(is_removed) {
+            return Err(held_rows_obstacle(removed, sink));
+        }
     }
     Ok(())
+}
+
+fn held_rows_obstacle(removed: &Operator, sink: &Operator) -> Error {
+    obstacle(format!(
+        "{} would lose the rows that {} holds back; `weir stop --drain` writes them",
+        sink.name, removed.name
+    ))
 }
 
 fn retimed_obstacle(rebuilt: &Operator, sink: &Operator) -> Error {
@@ -100,10 +116,7 @@ pub(super) fn check_pending_results(input: &UpdateInput<'_>, next: &Branch, sink
                 |source: &SourceRecord| reads(old_graph, old, source) && reads(input.graph, sink, source);
             let is_dropped = is_retimed && input.sources.iter().any(is_still_read);
             if (starts_empty || is_dropped) && !origins.contains(&old.uid.as_ref()) {
-                return Err(obstacle(format!(
-                    "{} would lose the rows that {} holds back; `weir stop --drain` writes them",
-                    sink.name, old.name
-                )));
+                return Err(held_rows_obstacle(old, sink));
             }
         }
     }

@@ -44,6 +44,9 @@ pub(crate) fn over_details(over: &OverSpec, input: Option<&SchemaRef>) -> Vec<St
         (OverMode::ProcessingTime, true) => "processing time".to_owned(),
         (_, true) => "none".to_owned(),
     };
+    if over.aggregates.is_empty() {
+        return vec![format!("order: {order}")];
+    }
     let reach = |preceding: Option<u64>| preceding.map_or("UNBOUNDED".to_owned(), |preceding| preceding.to_string());
     let frame = match over.frame {
         Frame::Rows { preceding } => format!("ROWS {} PRECEDING", reach(preceding)),
@@ -61,8 +64,7 @@ pub(crate) fn over_details(over: &OverSpec, input: Option<&SchemaRef>) -> Vec<St
         }
     };
     let calls: Vec<String> = over.aggregates.iter().map(|call| call_text(call, input)).collect();
-    let calls = (!calls.is_empty()).then(|| format!("aggregates: {}", calls.join(", ")));
-    [format!("order: {order}"), format!("frame: {frame}")].into_iter().chain(calls).collect()
+    vec![format!("order: {order}"), format!("frame: {frame}"), format!("aggregates: {}", calls.join(", "))]
 }
 
 /// Formats a sort order such as `price DESC, dateTime`. The null ordering is shown only if it is not the default.

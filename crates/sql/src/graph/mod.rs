@@ -31,6 +31,7 @@ use crate::relations::{Column, column, column_index, columns_of, substitute};
 use placed::{is_sorted, placed_by};
 use scan::Scan;
 use schema::{schema_of, unique_names};
+pub(crate) use spec::over_label;
 use spec::{
     calc_spec, group_spec, join_name, join_spec, keyed_name, rank_name, sink_spec, source_spec, window_name,
     window_spec,
@@ -102,7 +103,7 @@ pub(crate) fn build(
             }
             NodeKind::Over(over) => {
                 let input = input_schema(&nodes, &schemas, node, 0)?;
-                (OperatorSpec::Over(over.clone()), keyed_name("OverAggregate", &over.keys, &input))
+                (OperatorSpec::Over(over.clone()), keyed_name(over_label(over), &over.keys, &input))
             }
             NodeKind::Pattern(pattern) => {
                 let input = input_schema(&nodes, &schemas, node, 0)?;

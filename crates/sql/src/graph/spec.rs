@@ -9,8 +9,8 @@ use weir_functions::encode_expr;
 use weir_functions::shape::Shape;
 use weir_types::connector::KEY_FIELDS;
 use weir_types::graph::{
-    CalcSpec, CallRound, CallSpec, GroupAggregateSpec, JoinInput, JoinSpec, OperatorSpec, RankSpec, ScalarExpr,
-    SinkSpec, SourceSpec, WatermarkSpec, WindowAggregateSpec, WindowSpec,
+    CalcSpec, CallRound, CallSpec, GroupAggregateSpec, JoinInput, JoinSpec, OperatorSpec, OverSpec, RankSpec,
+    ScalarExpr, SinkSpec, SourceSpec, WatermarkSpec, WindowAggregateSpec, WindowSpec,
 };
 use weir_types::{Code, Error, Result};
 
@@ -255,4 +255,9 @@ pub(super) fn sink_spec(table: &Table, ignores_update_before: bool) -> Result<Op
         primary_key: table.primary_key.iter().filter_map(position).collect(),
         ignores_update_before,
     }))
+}
+
+/// Returns the kind of an `OVER` operator for its name. Without aggregates, it only sorts its rows.
+pub(crate) fn over_label(over: &OverSpec) -> &'static str {
+    if over.aggregates.is_empty() { "Sort" } else { "OverAggregate" }
 }

@@ -107,7 +107,7 @@ fn with_each(input: &Arc<Rel>, shifts_ms: impl Iterator<Item = i64>) -> Result<A
     Ok(Arc::new(Rel { kind: Kind::Correlate { input: Arc::clone(input), each }, columns }))
 }
 
-fn interval(ms: i64) -> Expr {
+pub(super) fn interval(ms: i64) -> Expr {
     lit(ScalarValue::DurationMillisecond(Some(ms)))
 }
 

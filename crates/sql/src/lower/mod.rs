@@ -110,7 +110,7 @@ impl<'a> Lowering<'a> {
         }
         let serial = match as_they_come || self.uids.is_batch {
             true => BTreeSet::new(),
-            false => window_order::preserve(&mut nodes, &self.cumulative),
+            false => window_order::preserve(&mut nodes, &self.cumulative, &mut self.uids)?,
         };
         Ok(LoweredJob { nodes, by_order: self.uids.by_order(), serial })
     }

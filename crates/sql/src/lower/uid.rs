@@ -101,6 +101,11 @@ impl Uids {
         self.numbered(format!("final rows|{owner}"))
     }
 
+    /// Assigns the uid of the sort that puts the windows of the operator `owner` in order.
+    pub(crate) fn of_window_sort(&mut self, owner: &str) -> OperatorUid {
+        self.numbered(format!("window order|{owner}"))
+    }
+
     /// Assigns the uid of the operator that stores the results of `functions` for the rows of the operator `owner`.
     pub(crate) fn of_results(&mut self, owner: &str, functions: &[&str]) -> OperatorUid {
         self.numbered(format!("function results|{owner}|{}", functions.join(",")))

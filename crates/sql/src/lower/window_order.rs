@@ -2,162 +2,175 @@
 //! primary key lacks the window must end with the row of the latest window.
 //!
 //! A window aggregation is partitioned without its window, so it emits the windows of a key in order. A window join, a
-//! window Top-N and an aggregation of window groups have the window among their keys, so several subtasks would emit the
-//! windows of one key independently. Such an operator runs in one subtask if a consumer merges its windows.
+//! window Top-N and an aggregation of window groups have the window among their keys, so several subtasks emit the windows
+//! of one key independently. If a consumer merges the windows of such an operator, a sort follows the operator. The sort is
+//! partitioned by the key of the consumer, and holds a row until all subtasks have finished its window.
+
+mod search;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use arrow::datatypes::DataType;
-use datafusion::logical_expr::{BinaryExpr, ExprSchemable, Operator};
+use datafusion::logical_expr::ExprSchemable;
 use datafusion::prelude::Expr;
-use weir_functions::budget;
-use weir_types::graph::{Output, OverMode, TimeBounds};
+use weir_types::graph::{Frame, JoinKind, OverMode, OverSpec, SortColumn, TimeBounds};
 use weir_types::ids::OperatorUid;
+use weir_types::{Error, Result};
 
+use super::changelog::RowIdentity;
+use super::copies::interval;
 use super::node::{Input, Node, NodeKind};
-use crate::relations::{Column, Role, column_index, numbered_schema};
+use super::uid::Uids;
+use super::window::call;
 
-/// Makes window joins wait for the end of their windows where the order matters, and returns the operators that must run
-/// in one subtask. The windows of the `cumulative` operators are not identified by their start.
-pub(super) fn preserve(nodes: &mut [Node], cumulative: &BTreeSet<OperatorUid>) -> BTreeSet<OperatorUid> {
-    let mut search = MergeSearch { nodes, known: BTreeMap::new(), serial: BTreeSet::new() };
+use crate::relations::{Column, column, column_index, internal, numbered_schema};
+use search::{Merge, MergeSearch};
+
+/// Adds the sorts, and returns the operators that must run in one subtask because no sort can restore their order. The
+/// windows of the `cumulative` operators are not identified by their start.
+pub(super) fn preserve(
+    nodes: &mut Vec<Node>,
+    cumulative: &BTreeSet<OperatorUid>,
+    uids: &mut Uids,
+) -> Result<BTreeSet<OperatorUid>> {
+    let mut search = MergeSearch::new(nodes);
+    let mut merges = BTreeMap::new();
     for (index, node) in nodes.iter().enumerate() {
         let is_cumulative = node.uid.as_ref().is_some_and(|uid| cumulative.contains(uid));
-        if window_columns(nodes, node, is_cumulative).is_some_and(|window| search.is_merged(index, window)) {
-            search.serial.insert(index);
-        }
+        merges.extend(search.merge_of(index, is_cumulative).map(|merge| (index, merge)));
     }
-    let serial = search.serial;
-    for &index in &serial {
+    let mut serial = search.into_serial();
+    for (&index, merge) in &mut merges {
+        let columns = &nodes[index].columns;
+        merge.keys.retain(|key| key_column(key, columns).is_ok_and(|key| can_partition(&key)));
+        // A sort without a key could not spill, and updates have no time by which they could be sorted.
+        if merge.keys.is_empty() || RowIdentity::of(nodes, index).is_updating {
+            serial.insert(index);
+        }
         if let NodeKind::Join(join) = &mut nodes[index].kind {
-            join.matches_at_window_end = matches!(join.bounds, Some(TimeBounds::Window { .. }));
+            join.matches_at_window_end = true;
         }
     }
-    serial.into_iter().filter_map(|index| nodes[index].uid.clone()).collect()
+    merges.retain(|index, _| !serial.contains(index));
+    let serial = serial.into_iter().filter_map(|index| nodes[index].uid.clone()).collect();
+    *nodes = with_sorts(std::mem::take(nodes), &merges, uids)?;
+    Ok(serial)
 }
 
-/// Returns the output columns of which each identifies the window, if the node has a window among its keys and emits
-/// each window once.
-fn window_columns(nodes: &[Node], node: &Node, is_cumulative: bool) -> Option<Vec<usize>> {
-    let among = |columns: &[Column]| {
-        let identifies_window = |column: &usize| match columns[*column].role {
-            Role::WindowEnd | Role::WindowTime => true,
-            Role::WindowStart => !is_cumulative,
-            _ => false,
-        };
-        (0..columns.len()).filter(identifies_window).collect::<Vec<_>>()
+/// Returns the nodes with a sort between each producer in `merges` and its merging consumers.
+fn with_sorts(original: Vec<Node>, merges: &BTreeMap<usize, Merge>, uids: &mut Uids) -> Result<Vec<Node>> {
+    let mut nodes = Vec::with_capacity(original.len());
+    // By the original index of a node, the new index of its output and of its sorted output.
+    let mut outputs: Vec<usize> = Vec::with_capacity(original.len());
+    let mut sorted = BTreeMap::new();
+    let mut consumers = vec![BTreeSet::new(); original.len()];
+    for (index, node) in original.iter().enumerate() {
+        for input in &node.inputs {
+            consumers[input.from].insert(index);
+        }
+    }
+    for (index, mut node) in original.into_iter().enumerate() {
+        for input in &mut node.inputs {
+            let is_sorted = merges.get(&input.from).is_some_and(|merge| merge.consumers.contains(&index));
+            input.from = if is_sorted { sorted[&input.from] } else { outputs[input.from] };
+        }
+        let width = node.columns.len();
+        let producer = nodes.len();
+        let mut output = producer;
+        nodes.push(node);
+        if let Some(merge) = merges.get(&index) {
+            let window_end = output_window_end(&mut nodes, producer)?;
+            if nodes[producer].columns.len() > width && consumers[index] != merge.consumers {
+                output = push_projection(&mut nodes, producer, width);
+            }
+            let sort = push_sort(&mut nodes, producer, window_end, &merge.keys, uids)?;
+            sorted.insert(index, push_projection(&mut nodes, sort, width));
+        }
+        outputs.push(output);
+    }
+    Ok(nodes)
+}
+
+/// Returns the end of the window of a node's results. Appends the columns for it to the output of a join that lacks them.
+fn output_window_end(nodes: &mut [Node], index: usize) -> Result<Expr> {
+    let missing = || Error::internal("the results of a window have no window end");
+    let (before, [node, ..]) = nodes.split_at_mut(index) else { return Err(missing()) };
+    let join = match &mut node.kind {
+        NodeKind::Group(group) => return group.window_end.map(column).ok_or_else(missing),
+        NodeKind::Rank(rank) => return rank.window_end.map(column).ok_or_else(missing),
+        NodeKind::Join(join) => join,
+        _ => return Err(missing()),
     };
-    // The columns of a rank, and those that a join pads with nulls, have their roles only in the input.
-    let input = |number| Some(nodes[node.inputs.iter().find(|input| input.number == number)?.from].columns.as_slice());
-    match &node.kind {
-        NodeKind::Group(group) if group.window_end.is_some() && !group.emits_early => Some(among(&node.columns)),
-        NodeKind::Rank(rank) if rank.window_end.is_some() => Some(among(input(0)?)),
-        NodeKind::Join(join) if matches!(join.bounds, Some(TimeBounds::Window { .. })) => {
-            Some(selected(&among(&[input(0)?, input(1)?].concat()), &join.output))
-        }
-        _ => None,
-    }
-}
-
-/// The search for consumers that depend on the order of their rows and put several windows under one key.
-struct MergeSearch<'a> {
-    nodes: &'a [Node],
-    /// The results of [`MergeSearch::is_merged`].
-    known: BTreeMap<(usize, Vec<usize>), bool>,
-    /// The nodes that would put windows out of order on their way to such a consumer.
-    serial: BTreeSet<usize>,
-}
-
-impl MergeSearch<'_> {
-    /// Returns whether such a consumer receives the rows of a node in their order. `window` has the columns of the node
-    /// that identify the window.
-    fn is_merged(&mut self, producer: usize, window: Vec<usize>) -> bool {
-        budget::check();
-        let question = (producer, window);
-        if let Some(answer) = self.known.get(&question) {
-            return *answer;
-        }
-        let mut answer = false;
-        for (index, node) in self.nodes.iter().enumerate() {
-            for input in node.inputs.iter().filter(|input| input.from == producer && input.output == Output::Main) {
-                answer |= self.is_merged_by(index, input, &question.1);
-            }
-        }
-        self.known.insert(question, answer);
-        answer
-    }
-
-    /// Returns whether a node is such a consumer of one of its inputs, or passes the rows on to one.
-    fn is_merged_by(&mut self, index: usize, input: &Input, window: &[usize]) -> bool {
-        let kind = &self.nodes[index].kind;
-        let has_window = |keys: &[usize]| keys.iter().any(|key| window.contains(key));
-        let is_keyed_by_window = kind.keys(input.number).is_some_and(has_window);
-        let is_distinct = matches!(kind, NodeKind::Group(group) if group.calls.is_empty());
-        let passed = match kind {
-            NodeKind::Sink(sink) => return !sink.table.primary_key.is_empty() && !has_window(&sink.key_columns()),
-            NodeKind::Calc { exprs, .. } => {
-                let columns = &self.nodes[input.from].columns;
-                (0..exprs.len()).filter(|at| identifies_window(&exprs[*at], window, columns)).collect()
-            }
-            NodeKind::Call(call) => selected(window, &call.input_columns),
-            NodeKind::Correlate(each) => selected(window, &each.input_columns),
-            NodeKind::Join(join) if !matches!(join.bounds, Some(TimeBounds::Window { .. })) => {
-                let first = if input.number == 0 { 0 } else { join.meanings[0].len() };
-                selected(&window.iter().map(|column| first + column).collect::<Vec<_>>(), &join.output)
-            }
-            NodeKind::Group(group) if group.window_end.is_none() && (is_keyed_by_window || is_distinct) => {
-                selected(window, &group.keys)
-            }
-            NodeKind::Rank(rank) if rank.window_end.is_none() && (is_keyed_by_window || rank.passes_all_rows()) => {
-                window.to_vec()
-            }
-            _ => return !is_keyed_by_window && observes_order(kind),
-        };
-        let is_merged = self.is_merged(index, passed);
-        if is_merged && (is_keyed_by_window || is_distinct) {
-            self.serial.insert(index);
-        }
-        is_merged
-    }
-}
-
-/// Returns whether the result of a node for a key depends on the order in which the rows of that key arrive.
-fn observes_order(kind: &NodeKind) -> bool {
-    match kind {
-        NodeKind::Group(group) => {
-            group.window_end.is_none() && !group.calls.iter().all(|call| call.function.is_commutative())
-        }
-        NodeKind::Rank(rank) => rank.window_end.is_none() && rank.order.is_empty(),
-        NodeKind::Over(over) => over.mode == OverMode::ProcessingTime,
-        NodeKind::Pattern(pattern) => pattern.order.is_empty(),
-        _ => false,
-    }
-}
-
-/// Returns the positions of the `wanted` columns in an output that consists of, or begins with, the columns `sources`.
-fn selected(wanted: &[usize], sources: &[usize]) -> Vec<usize> {
-    (0..sources.len()).filter(|at| wanted.contains(&sources[*at])).collect()
-}
-
-/// Returns whether an expression over the columns `input` has different values for different windows.
-fn identifies_window(expr: &Expr, window: &[usize], input: &[Column]) -> bool {
-    let identifies = |operand: &Expr| identifies_window(operand, window, input);
-    let has_whole_time = || {
-        let data_type = numbered_schema(input).ok().and_then(|schema| expr.get_type(&schema).ok());
-        matches!(data_type, Some(DataType::Timestamp(..) | DataType::Utf8 | DataType::Utf8View))
+    let Some(TimeBounds::Window { ends }) = join.bounds else { return Err(missing()) };
+    let sides: &[usize] = match join.kind {
+        JoinKind::Full => &[0, 1],
+        JoinKind::Right => &[1],
+        _ => &[0],
     };
-    match expr {
-        Expr::Cast(cast) => identifies(&cast.expr) && has_whole_time(),
-        Expr::BinaryExpr(BinaryExpr { left, op: Operator::StringConcat, right }) => {
-            identifies(left) || identifies(right)
+    let mut found = Vec::new();
+    for &side in sides {
+        let wanted = side * join.meanings[0].len() + ends[side];
+        let position = join.output.iter().position(|output| *output == wanted);
+        found.push(column(position.unwrap_or(join.output.len())));
+        if position.is_none() {
+            let input = node.inputs.iter().find(|input| input.number == side).ok_or_else(missing)?;
+            join.output.push(wanted);
+            node.columns.push(Column { nullable: true, ..before[input.from].columns[ends[side]].clone() });
         }
-        Expr::ScalarFunction(call) => match call.func.name() {
-            "$not_null" | "$to_local" => call.args.first().is_some_and(identifies),
-            "coalesce" => call.args.iter().all(identifies),
-            "concat" | "concat_ws" => call.args.iter().any(identifies),
-            "$cast" => call.args.first().is_some_and(identifies) && has_whole_time(),
-            _ => false,
-        },
-        _ => column_index(expr).is_some_and(|column| window.contains(&column)),
     }
+    if found.len() == 1 { found.pop().ok_or_else(missing) } else { call("coalesce", found) }
+}
+
+/// Adds a sort of the results of `producer`, and returns its index. Its output begins with the columns of the producer.
+fn push_sort(
+    nodes: &mut Vec<Node>,
+    producer: usize,
+    window_end: Expr,
+    keys: &[Expr],
+    uids: &mut Uids,
+) -> Result<usize> {
+    let input = &nodes[producer].columns;
+    let mut columns = input.clone();
+    let mut exprs: Vec<Expr> = (0..input.len()).map(column).collect();
+    let mut add = |expr: &Expr, name: &str| -> Result<usize> {
+        if let Some(index) = column_index(expr) {
+            return Ok(index);
+        }
+        columns.push(Column { name: name.to_owned(), ..key_column(expr, input)? });
+        exprs.push(expr.clone());
+        Ok(exprs.len() - 1)
+    };
+    // The results of a window are complete when the watermark reaches its last millisecond.
+    let time = add(&(window_end - interval(1)), "$window_time")?;
+    let keys = keys.iter().enumerate().map(|(number, key)| add(key, &format!("$key{number}")));
+    let spec = OverSpec {
+        keys: keys.collect::<Result<_>>()?,
+        order: vec![SortColumn { column: time, descending: false, nulls_first: true }],
+        frame: Frame::Range { preceding: Some(0) },
+        aggregates: Vec::new(),
+        mode: OverMode::EventTime,
+    };
+    let uid = Some(uids.of_window_sort(nodes[producer].uid.as_deref().unwrap_or_default()));
+    let kind = NodeKind::Calc { predicate: None, exprs };
+    nodes.push(Node { kind, columns: columns.clone(), inputs: vec![Input::only(producer)], uid: None });
+    nodes.push(Node { kind: NodeKind::Over(spec), columns, inputs: vec![Input::only(nodes.len() - 1)], uid });
+    Ok(nodes.len() - 1)
+}
+
+/// Adds a projection of the first `width` columns of a node, and returns its index.
+fn push_projection(nodes: &mut Vec<Node>, from: usize, width: usize) -> usize {
+    let kind = NodeKind::Calc { predicate: None, exprs: (0..width).map(column).collect() };
+    let columns = nodes[from].columns[..width].to_vec();
+    nodes.push(Node { kind, columns, inputs: vec![Input::only(from)], uid: None });
+    nodes.len() - 1
+}
+
+/// Returns the column that an expression over the columns `input` computes.
+fn key_column(expr: &Expr, input: &[Column]) -> Result<Column> {
+    let data_type = expr.get_type(&numbered_schema(input)?).map_err(internal)?;
+    Ok(Column::plain("", data_type, true))
+}
+
+/// Returns whether a sort can be partitioned by a column. State normalises its keys, which would change a value such as -0.0.
+fn can_partition(key: &Column) -> bool {
+    !key.data_type.is_floating() && !key.data_type.is_nested()
 }

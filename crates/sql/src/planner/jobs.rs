@@ -195,7 +195,7 @@ impl Planner<'_> {
         for operator in graph.operators.iter().filter(is_serial).filter(|_| graph.options.has_parallel_plan()) {
             self.catalog.remark(format!(
                 "{} runs in one subtask, because a later result depends on the order of its windows; to run it in \
-                 parallel, add window_end to the primary key of its sink",
+                 parallel, add window_end to the key of that result",
                 operator.name
             ));
         }

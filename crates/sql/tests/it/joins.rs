@@ -249,7 +249,8 @@ fn windows_bound_a_join_whatever_their_columns_are_called() {
 
 #[test]
 fn windows_are_kept_in_order_only_if_the_key_of_a_sink_merges_them() {
-    // Returns whether a join waits for the end of its window, and the operators that run in one subtask.
+    // Returns whether a join waits for the end of its window, the number of operators that run in one subtask, and
+    // the keys of the sort.
     let planned = |settings: &str, windows: &str, kind: &str, key: &str, columns: &str| {
         let side = |table| format!("(SELECT * FROM TABLE({}))", windows.replace("$t", table));
         let script = format!(
@@ -266,28 +267,46 @@ fn windows_are_kept_in_order_only_if_the_key_of_a_sink_merges_them() {
             operators.iter().any(|it| matches!(&it.spec, OperatorSpec::Join(join) if join.matches_at_window_end));
         let serial = operators.iter().filter(|operator| operator.parallelism_max.is_some()).count();
         assert_eq!(planned.warnings.iter().filter(|warning| warning.contains("one subtask")).count(), serial);
-        (waits, serial)
+        let sort = operators.iter().find_map(|operator| operator.name.strip_prefix("Sort by "));
+        (waits, serial, sort.unwrap_or_default().to_owned())
     };
     let tumble = "TUMBLE(TABLE $t, DESCRIPTOR(ts), INTERVAL '1' HOUR)";
     let cumulate = "CUMULATE(TABLE $t, DESCRIPTOR(ts), INTERVAL '1' HOUR, INTERVAL '2' HOUR)";
     let either = "COALESCE(l.k, r.k), r.x, COALESCE(l.window_end, r.window_end)";
     for (windows, kind, key, columns, expected) in [
-        (tumble, "", "k", "l.k, r.x, l.window_end", (true, 1)),
-        (tumble, "", "x", "l.k, r.x, l.window_end", (true, 1)),
-        (tumble, "", "k", "DISTINCT l.k, r.x, l.window_end", (true, 2)),
-        (tumble, "", "k, t", "l.k, r.x, l.window_end", (false, 0)),
-        (tumble, "LEFT", "k, t", "l.k, r.x, l.window_start", (false, 0)),
-        (tumble, "", "k, t", "r.k, r.x, FLOOR(l.window_end TO DAY)", (true, 1)),
-        (tumble, "FULL", "k, t", either, (false, 0)),
-        (tumble, "", "s", "l.k, r.x, l.window_end", (false, 0)),
-        (tumble, "FULL", "k", either, (true, 1)),
-        (cumulate, "", "k, t", "l.k, r.x, l.window_start", (true, 1)),
-        (cumulate, "", "k, t", "l.k, r.x, l.window_end", (false, 0)),
+        (tumble, "", "k", "l.k, r.x, l.window_end", (true, 0, "k")),
+        (tumble, "", "x", "l.k, r.x, l.window_end", (true, 0, "x")),
+        (tumble, "RIGHT", "k, x", "r.k + 1, r.x, r.window_start", (true, 0, "$key0, x")),
+        (tumble, "", "k", "l.k / r.x, r.x, l.window_end", (true, 1, "")),
+        (tumble, "", "k", "DISTINCT l.k, r.x, l.window_end", (true, 1, "k")),
+        (tumble, "", "k, t", "l.k, r.x, l.window_end", (false, 0, "")),
+        (tumble, "LEFT", "k, t", "l.k, r.x, l.window_start", (false, 0, "")),
+        (tumble, "", "k, t", "r.k, r.x, FLOOR(l.window_end TO DAY)", (true, 0, "k, $key1")),
+        (tumble, "FULL", "k, t", either, (false, 0, "")),
+        (tumble, "", "s", "l.k, r.x, l.window_end", (false, 0, "")),
+        (tumble, "FULL", "k", either, (true, 0, "$key0")),
+        (cumulate, "", "k, t", "l.k, r.x, l.window_start", (true, 0, "k, window_start")),
+        (cumulate, "", "k, t", "l.k, r.x, l.window_end", (false, 0, "")),
     ] {
-        assert_eq!(planned("", windows, kind, key, columns), expected, "{windows} {kind} ({key}) {columns}");
+        let (waits, serial, sort) = planned("", windows, kind, key, columns);
+        assert_eq!((waits, serial, sort.as_str()), expected, "{windows} {kind} ({key}) {columns}");
     }
     let unordered = "SET 'table.exec.sink.upsert-materialize' = 'NONE';";
-    assert_eq!(planned(unordered, tumble, "", "k", "l.k, r.x, l.window_end"), (false, 0));
+    assert_eq!(planned(unordered, tumble, "", "k", "l.k, r.x, l.window_end"), (false, 0, String::new()));
+}
+
+#[test]
+fn a_temporal_join_accepts_the_window_time_of_a_top_n() {
+    let planned = |keys: &str| {
+        let script = format!(
+            "{TABLES} EXPLAIN SELECT l.k, r.rate FROM (SELECT * FROM TABLE(TUMBLE(TABLE a, DESCRIPTOR(ts), INTERVAL '1' HOUR))
+               QUALIFY ROW_NUMBER() OVER (PARTITION BY {keys} ORDER BY k) = 1) l
+             JOIN rates FOR SYSTEM_TIME AS OF l.window_time r ON l.k = r.id;"
+        );
+        plan(&script, &PlanContext::default()).map(drop).map_err(|error| error.message)
+    };
+    assert_eq!(planned("window_start, window_end"), Ok(()));
+    assert!(planned("k").unwrap_err().contains("FOR SYSTEM_TIME AS OF l.window_time is not supported"));
 }
 
 #[test]

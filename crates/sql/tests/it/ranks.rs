@@ -125,9 +125,8 @@ fn order_by_with_limit_is_a_top_n_of_all_rows() {
 "##);
     insta::assert_snapshot!(explain("SELECT a, ts FROM t ORDER BY ts"), @r##"
 [2] Sink(result) print [a, ts] changelogMode=[I] parallelism=1
-  [1] OverAggregate parallelism=1 → chained
+  [1] Sort parallelism=1 → chained
         order: ts
-        frame: ROWS 0 PRECEDING
 "##);
 }
 

@@ -34,15 +34,15 @@ const ROW_DELAY_MAX_MS: u64 = 60_000;
 /// The `OVER` operator for append-only input in event-time or processing-time order.
 #[derive(Debug)]
 pub(super) struct Ordered {
-    output: SchemaRef,
+    pub(super) output: SchemaRef,
     range: KeyRange,
     pub(super) frame: Frame,
     /// The rows that wait for the watermark, and the emitted rows that later frames may still include.
     pub(super) sorted: Sorted,
     /// The number of input columns.
-    width: usize,
+    pub(super) width: usize,
     /// The event-time column, if it is also a key. Stored rows then have a copy of it as their last column.
-    time_key: Option<usize>,
+    pub(super) time_key: Option<usize>,
     pub(super) calls: Calls,
     /// The incremental aggregates, if frames are bounded and all calls can slide.
     running: Option<Running>,
@@ -55,7 +55,7 @@ pub(super) struct Ordered {
     /// The batch of the pending rows, if frames are bounded in processing time.
     arrived: Option<ArrivedRows>,
     /// `None` in processing-time mode.
-    event_time: Option<EventTime>,
+    pub(super) event_time: Option<EventTime>,
 }
 
 /// The rows that are due, and the inputs for computing their results.
@@ -359,6 +359,16 @@ impl Ordered {
         })
     }
 
+    /// Records that all rows up to `watermark` have been emitted, unless some remain.
+    fn end_firing(&mut self, watermark: Watermark) -> Progress {
+        let Some(time) = &mut self.event_time else { return Progress::Done };
+        if !time.firing.is_empty() || self.pending.is_some() {
+            return Progress::More;
+        }
+        time.emitted_until.advance(watermark.0);
+        Progress::Done
+    }
+
     /// Processes rows in processing-time mode, in which their results are emitted immediately.
     fn pass(&mut self, batch: &Batch, input: &Input, out: &mut dyn Collector) -> Result<()> {
         let first_number = self.sorted.rows.next_number();
@@ -393,7 +403,7 @@ fn ttl_of_range(range_ms: u64, ttl: &StateTtl) -> StateTtl {
 }
 
 /// Emits `columns` as a batch of inserts.
-fn emit_columns(schema: &SchemaRef, columns: Vec<ArrayRef>, out: &mut dyn Collector) -> Result<()> {
+pub(super) fn emit_columns(schema: &SchemaRef, columns: Vec<ArrayRef>, out: &mut dyn Collector) -> Result<()> {
     let rows = RecordBatch::try_new(SchemaRef::clone(schema), columns)
         .map_err(|error| Error::internal("results do not fit the schema").with_detail(error.to_string()))?;
     out.emit(Output::Main, Batch::inserts(rows))
@@ -496,6 +506,10 @@ impl Operator for Ordered {
         let keys = time.take_due(watermark.0);
         time.firing.extend(keys);
         let until = time.last_lead(watermark.0);
+        if self.only_sorts() {
+            self.emit_sorted(until, out)?;
+            return Ok(self.end_firing(watermark));
+        }
         let mut due = Due::default();
         let mut visited = Vec::new();
         let mut emitting = Vec::new();
@@ -536,12 +550,7 @@ impl Operator for Ordered {
                 time.visit(key, again.max(watermark.0.saturating_add(1)));
             }
         }
-        let Some(time) = &mut self.event_time else { return Ok(Progress::Done) };
-        if !time.firing.is_empty() || self.pending.is_some() {
-            return Ok(Progress::More);
-        }
-        time.emitted_until.advance(watermark.0);
-        Ok(Progress::Done)
+        Ok(self.end_firing(watermark))
     }
 
     fn emits_key_by_key(&self) -> bool {

@@ -27,6 +27,7 @@ mod inserts;
 mod positional;
 mod queue;
 mod running;
+mod sort;
 mod updates;
 mod user_results;
 

@@ -63,3 +63,23 @@ async fn a_sink_that_changes_the_timing_of_a_shared_window_join_cannot_be_added_
         assert_eq!(job.new_output().await, [released]);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_windows_of_a_running_top_n_can_be_put_in_order_but_waiting_rows_cannot_be_dropped() {
+    let version = |mode: &str| {
+        format!(
+            "SET 'table.exec.sink.upsert-materialize' = '{mode}';
+             CREATE TABLE latest (k BIGINT, v BIGINT, PRIMARY KEY (k) NOT ENFORCED) WITH ('connector' = 'stream-store',
+               'stream' = 'test/out', 'changelog.mode' = 'upsert', 'sink.delivery-guarantee' = 'exactly-once');
+             INSERT INTO latest SELECT k, v FROM (
+               SELECT *, ROW_NUMBER() OVER (PARTITION BY window_start, window_end, k ORDER BY v DESC) AS place
+               FROM TABLE(TUMBLE(TABLE input, DESCRIPTOR(t), INTERVAL '10' SECOND))) WHERE place = 1;"
+        )
+    };
+    let mut job = UpdatedJob::start(&version("NONE"), &[(1, 5), (1, 15), (1, 11)]).await;
+    assert!(!job.update(&version("AUTO")).contains(&"rebuilt".to_owned()));
+    job.assert_rejects(&version("NONE"), "Sink(latest) would lose the rows that Sort by k holds back");
+    job.append(&(2..=40).map(|window| (1, window * 10)).collect::<Vec<_>>());
+    let values: Vec<i64> = job.committed("test/out").await.iter().filter_map(|record| record["v"].as_i64()).collect();
+    assert_eq!(values, [5, 15].into_iter().chain((2..40).map(|window| window * 10)).collect::<Vec<_>>());
+}
