@@ -281,7 +281,7 @@ fn windows_are_kept_in_order_only_if_the_key_of_a_sink_merges_them() {
         (tumble, "", "k", "DISTINCT l.k, r.x, l.window_end", (true, 1, "k")),
         (tumble, "", "k, t", "l.k, r.x, l.window_end", (false, 0, "")),
         (tumble, "LEFT", "k, t", "l.k, r.x, l.window_start", (false, 0, "")),
-        (tumble, "", "k, t", "r.k, r.x, FLOOR(l.window_end TO DAY)", (true, 0, "k, $key1")),
+        (tumble, "", "k, t", "r.k, r.x, FLOOR(l.window_end TO DAY)", (true, 0, "k0")),
         (tumble, "FULL", "k, t", either, (false, 0, "")),
         (tumble, "", "s", "l.k, r.x, l.window_end", (false, 0, "")),
         (tumble, "FULL", "k", either, (true, 0, "$key0")),
