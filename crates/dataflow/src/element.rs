@@ -209,6 +209,9 @@ pub enum Element {
     Watermark(Watermark),
     /// The channel is idle, so its watermark is excluded from the minimum.
     Idle,
+    /// The channel is no longer idle. The receiver [acknowledges](crate::channel::Acknowledgements) this once it and all
+    /// subtasks downstream of it wait for the channel's watermark again.
+    Activation,
     /// A snapshot's barrier.
     Barrier(Barrier),
     /// The end of the input. No element follows.

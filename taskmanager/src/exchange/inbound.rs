@@ -15,7 +15,7 @@ use futures::{Stream, StreamExt};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
-use weir_dataflow::channel::Pause;
+use weir_dataflow::channel::{Acknowledgements, Pause};
 use weir_dataflow::element::Element;
 use weir_dataflow::memory::{MemoryAccount, MemoryBudget};
 use weir_net::NodeName;
@@ -303,8 +303,11 @@ impl ChannelTask {
         };
         let cancelled = target.channel.cancelled.clone();
         let pauses = relay_pauses(Arc::clone(target.sender.pause()), self.number, self.credits.clone());
+        let acknowledgements = Arc::clone(target.sender.acknowledgements());
+        let acknowledgements = relay_acknowledgements(acknowledgements, self.number, self.credits.clone());
         let moved = tokio::select! {
             never = pauses => match never {},
+            never = acknowledgements => match never {},
             moved = self.forward(&mut target) => moved,
             () = cancelled.cancelled() => Err(Error::new(Code::Cancelled, "the receiving subtask was cancelled")),
         };
@@ -385,6 +388,20 @@ impl ChannelTask {
         let frame = pb::CreditFrame { channel: self.number, body: Some(body), accepts_flat_batches: true };
         // Ignore a disconnected peer. The stream's read loop detects that.
         let _peer_gone = self.credits.send(Ok(frame)).await;
+    }
+}
+
+/// Tells the sender of a channel whenever the receiving subtask acknowledges activations.
+async fn relay_acknowledgements(
+    acknowledgements: Arc<Acknowledgements>,
+    channel: u32,
+    frames: mpsc::Sender<Result<pb::CreditFrame, Status>>,
+) -> Infallible {
+    let mut count = 0;
+    loop {
+        count = acknowledgements.until(count + 1).await;
+        let body = Some(pb::credit_frame::Body::AcknowledgedActivations(count));
+        let _peer_gone = frames.send(Ok(pb::CreditFrame { channel, body, accepts_flat_batches: true })).await;
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tonic::Streaming;
-use weir_dataflow::channel::{ChannelReceiver, Pause};
+use weir_dataflow::channel::{Acknowledgements, ChannelReceiver, Pause};
 use weir_dataflow::element::Element;
 use weir_net::{Dial, NodeName};
 use weir_proto::pb::data::v1 as pb;
@@ -125,6 +125,7 @@ struct Lane {
     ended: OnceLock<Error>,
     changed: Notify,
     pause: Arc<Pause>,
+    acknowledgements: Arc<Acknowledgements>,
 }
 
 impl Connection {
@@ -132,13 +133,15 @@ impl Connection {
         self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn open(&self, pause: Arc<Pause>) -> Result<(u32, Arc<Lane>)> {
+    fn open(&self, receiver: &ChannelReceiver) -> Result<(u32, Arc<Lane>)> {
         let mut lanes = self.lanes();
         if let Some(error) = &lanes.broken {
             return Err(error.clone());
         }
         let number = lanes.next;
-        let lane = Arc::new(Lane { pause, ..Lane::default() });
+        let pause = Arc::clone(receiver.pause());
+        let acknowledgements = Arc::clone(receiver.acknowledgements());
+        let lane = Arc::new(Lane { pause, acknowledgements, ..Lane::default() });
         lanes.next =
             number.checked_add(1).ok_or_else(|| Error::unavailable("the exchange has run out of channel numbers"))?;
         lanes.open.insert(number, lane.clone());
@@ -180,6 +183,7 @@ impl Connection {
                 }
             }
             Some(pb::credit_frame::Body::Paused(is_paused)) => lane.pause.set(is_paused),
+            Some(pb::credit_frame::Body::AcknowledgedActivations(count)) => lane.acknowledgements.raise_to(count),
             Some(pb::credit_frame::Body::Refused(error)) => {
                 let Peer { task_manager, address } = &self.peer;
                 let mut error = Error::from(error);
@@ -327,7 +331,7 @@ async fn send_channel(
     mut encoder: ipc::Encoder,
     mut receiver: ChannelReceiver,
 ) {
-    let (number, lane) = match connection.open(Arc::clone(receiver.pause())) {
+    let (number, lane) = match connection.open(&receiver) {
         Ok(opened) => opened,
         Err(error) => return receiver.fail(error),
     };

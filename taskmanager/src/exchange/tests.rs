@@ -159,6 +159,20 @@ async fn a_pause_reaches_the_remote_sender_and_does_not_block_elements() {
 }
 
 #[tokio::test]
+async fn acknowledgements_reach_the_remote_sender() {
+    let a = Node::start("a").await;
+    let b = Node::start("b").await;
+    let mut receiver = b.receive(attempt_channel(1, 0), ROOMY);
+    let mut sender = a.send(&b, attempt_channel(1, 0), ROOMY);
+    for count in 1..=2 {
+        sender.send(Element::Activation).await.unwrap();
+        assert!(matches!(receiver.recv().await.unwrap(), Element::Activation));
+        receiver.acknowledgements().add_one();
+        assert_eq!(sender.acknowledgements().until(count).await, count);
+    }
+}
+
+#[tokio::test]
 async fn final_elements_arrive_when_the_last_channel_closes() {
     let a = Node::start("a").await;
     let b = Node::start("b").await;
@@ -452,7 +466,9 @@ async fn a_peer_that_ignores_its_credits_loses_the_channel() {
     );
     let refused = loop {
         match impostor.credits.message().await.unwrap().unwrap().body.unwrap() {
-            pb::credit_frame::Body::Bytes(_) | pb::credit_frame::Body::Paused(_) => {}
+            pb::credit_frame::Body::Bytes(_)
+            | pb::credit_frame::Body::Paused(_)
+            | pb::credit_frame::Body::AcknowledgedActivations(_) => {}
             pb::credit_frame::Body::Refused(error) => break error,
         }
     };

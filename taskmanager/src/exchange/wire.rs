@@ -93,6 +93,7 @@ pub(crate) fn encode(encoder: &mut ipc::Encoder, element: &Element) -> Result<Ve
         Element::Late { batch, passed } => return encode_rows(encoder, batch, *passed),
         Element::Watermark(Watermark(ms)) => Kind::WatermarkMs(*ms),
         Element::Idle => Kind::Idle(pb::Nothing {}),
+        Element::Activation => Kind::Activation(pb::Nothing {}),
         Element::Barrier(barrier) => Kind::Barrier(barrier.into()),
         Element::EndOfInput => Kind::EndOfInput(pb::Nothing {}),
     };
@@ -203,6 +204,7 @@ impl Incoming {
             _ if !self.data.is_empty() => Err(malformed("an element other than a batch has data")),
             Kind::WatermarkMs(ms) => Ok(Element::Watermark(Watermark(ms))),
             Kind::Idle(pb::Nothing {}) => Ok(Element::Idle),
+            Kind::Activation(pb::Nothing {}) => Ok(Element::Activation),
             Kind::Barrier(barrier) => Ok(Element::Barrier(barrier.try_into()?)),
             Kind::EndOfInput(pb::Nothing {}) => Ok(Element::EndOfInput),
         }

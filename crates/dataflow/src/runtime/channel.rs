@@ -13,6 +13,7 @@
 //! in several slices. It coalesces small queued batches, so that a lagging receiver pays its fixed cost per batch less
 //! often.
 
+mod acknowledgements;
 mod deferred;
 mod pause;
 
@@ -30,6 +31,7 @@ use weir_types::{Error, Result};
 use crate::batch_size::{BatchSize, BatchSizer};
 use crate::element::{Batch, Element};
 use crate::runtime::memory::MemoryBudget;
+pub use acknowledgements::Acknowledgements;
 pub use deferred::{DeferredWakes, Urgency};
 pub(crate) use deferred::{SMALL_BATCH_BYTES, WAKE_DELAY};
 pub use pause::Pause;
@@ -73,6 +75,7 @@ pub fn debloated_channel(
         sender: AtomicWaker::new(),
         receiver: AtomicWaker::new(),
         pause: Arc::default(),
+        acknowledgements: Arc::default(),
         bytes_max: bytes_max.max(1),
         memory,
     });
@@ -87,6 +90,7 @@ struct Shared {
     sender: AtomicWaker,
     receiver: AtomicWaker,
     pause: Arc<Pause>,
+    acknowledgements: Arc<Acknowledgements>,
     bytes_max: usize,
     batch_size: BatchSize,
     memory: Arc<MemoryBudget>,
@@ -304,6 +308,11 @@ impl ChannelSender {
         &self.shared.pause
     }
 
+    /// Returns the receiver's acknowledgements.
+    pub fn acknowledgements(&self) -> &Arc<Acknowledgements> {
+        &self.shared.acknowledgements
+    }
+
     /// Returns the number of rows that the receiver currently takes as one batch.
     pub fn batch_rows(&self) -> usize {
         self.shared.batch_size.rows()
@@ -398,6 +407,11 @@ impl ChannelReceiver {
     /// Returns the channel's pause signal.
     pub fn pause(&self) -> &Arc<Pause> {
         &self.shared.pause
+    }
+
+    /// Returns the signal with which activations are acknowledged.
+    pub fn acknowledgements(&self) -> &Arc<Acknowledgements> {
+        &self.shared.acknowledgements
     }
 
     /// Polls for the next element.

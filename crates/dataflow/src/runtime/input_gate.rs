@@ -82,6 +82,8 @@ pub enum GateEvent {
     Watermark(Watermark),
     /// All channels are idle.
     Idle,
+    /// The channel with this index has delivered an [`Element::Activation`], which must be acknowledged.
+    Activation(usize),
     /// A barrier has arrived on all channels.
     Barrier(AlignedBarrier),
     /// An alignment was cancelled, so the subtask does not take part in this snapshot.
@@ -172,6 +174,11 @@ impl GateState {
             Element::Idle => {
                 state.idle = true;
                 self.update_event_time();
+            }
+            Element::Activation => {
+                state.idle = false;
+                self.update_event_time();
+                self.events.push_back(GateEvent::Activation(channel));
             }
             Element::Barrier(barrier) => self.on_barrier(channel, barrier, now_us),
             Element::EndOfInput => {
@@ -363,6 +370,11 @@ impl InputGate {
     /// Pauses or resumes all sending subtasks.
     pub(crate) fn set_paused(&self, is_paused: bool) {
         self.receivers.iter().for_each(|receiver| receiver.pause().set(is_paused));
+    }
+
+    /// Acknowledges the next activation of a channel.
+    pub(crate) fn acknowledge(&self, channel: usize) {
+        self.receivers.get(channel).into_iter().for_each(|receiver| receiver.acknowledgements().add_one());
     }
 
     /// As [`GateState::cancel`].

@@ -54,7 +54,7 @@ use files::ListingEvent;
 pub(crate) use files::{FileTable, Files};
 pub(crate) use following::Pairing;
 pub use following::SourceMarks;
-use idle_guard::{Activation, IdleGuard};
+use idle_guard::{Activations, IdleGuard};
 use rules::Lateness;
 pub use rules::ReaderRules;
 use split::{Split, Supply, plausible_until_ms};
@@ -82,7 +82,7 @@ pub struct SourceReader {
     watermark: Watermark,
     watermark_due: bool,
     idle: bool,
-    activation: Option<Activation>,
+    activations: Activations,
     ended: bool,
     has_caught_up: bool,
     rows_read: u64,
@@ -170,7 +170,7 @@ impl SourceReader {
             watermark: Watermark::MIN,
             watermark_due: false,
             idle: false,
-            activation: None,
+            activations: Activations::new(),
             ended: false,
             has_caught_up: false,
             rows_read: 0,

@@ -52,6 +52,7 @@ fn control_elements_survive_in_one_chunk_each() {
         Element::Watermark(Watermark(-5)),
         Element::Watermark(Watermark::MAX),
         Element::Idle,
+        Element::Activation,
         Element::Barrier(barrier),
         Element::EndOfInput,
     ] {

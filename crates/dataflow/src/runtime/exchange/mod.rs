@@ -21,6 +21,7 @@ mod pacer;
 mod partition;
 mod target;
 
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ use weir_types::snapshot::Barrier;
 use weir_types::{Error, Result};
 
 use crate::element::{Batch, Element, Watermark};
-use crate::runtime::channel::{ChannelSender, Urgency};
+use crate::runtime::channel::{Acknowledgements, ChannelSender, Urgency};
 use crate::runtime::late::Borders;
 use buffer::RowBuffer;
 use pacer::Pacer;
@@ -96,6 +97,10 @@ struct EdgeOutput {
     watermark_sent: Option<Instant>,
     rows_since_watermark: usize,
     idle: bool,
+    /// Whether the edge has been idle since its last [`Element::Activation`].
+    needs_activation: bool,
+    /// The number of activations that each channel has carried.
+    activations: u64,
 }
 
 /// All edges out of one operator chain.
@@ -151,6 +156,8 @@ impl Outputs {
             watermark_sent: None,
             rows_since_watermark: 0,
             idle: false,
+            needs_activation: false,
+            activations: 0,
         };
         edge.examine_targets();
         self.edges.push(edge);
@@ -163,11 +170,7 @@ impl Outputs {
     /// `UNAVAILABLE` if a receiver is gone.
     pub fn emit(&mut self, edge: usize, batch: Batch, passed: Watermark, now: Instant) -> Result<()> {
         let edge = self.edge(edge)?;
-        if std::mem::take(&mut edge.idle) {
-            // Reactivate all channels with a watermark, including those that receive none of these rows.
-            edge.watermark_due = true;
-            edge.send_watermark(now, Urgency::Immediate)?;
-        }
+        edge.end_idleness(now)?;
         if passed > Watermark::MIN && edge.watermark_due {
             // Send the pending watermark first, so that windows that are closed for these late rows are closed
             // downstream too.
@@ -206,9 +209,26 @@ impl Outputs {
         for edge in &mut self.edges {
             edge.send_watermark(now, Urgency::Immediate)?;
             edge.idle = true;
+            edge.needs_activation = true;
             edge.send_all(&Element::Idle, Urgency::Immediate)?;
         }
         Ok(())
+    }
+
+    /// Sends an activation on the edges that have been idle. Returns the acknowledgements of every channel, each with the
+    /// count at which its receiver knows that the channel is active.
+    pub(crate) fn activate(&mut self, now: Instant) -> Result<Vec<(Arc<Acknowledgements>, u64)>> {
+        let mut awaited = Vec::new();
+        for edge in &mut self.edges {
+            edge.end_idleness(now)?;
+            if std::mem::take(&mut edge.needs_activation) {
+                edge.flush(now, Urgency::Immediate)?;
+                edge.send_all(&Element::Activation, Urgency::Immediate)?;
+                edge.activations += 1;
+            }
+            awaited.extend(edge.targets.iter().map(|target| (target.acknowledgements(), edge.activations)));
+        }
+        Ok(awaited)
     }
 
     /// Sends a barrier on every channel, after everything emitted so far.
@@ -311,6 +331,15 @@ impl Outputs {
 }
 
 impl EdgeOutput {
+    /// Makes all channels active with a watermark, including those that receive no rows.
+    fn end_idleness(&mut self, now: Instant) -> Result<()> {
+        if std::mem::take(&mut self.idle) {
+            self.watermark_due = true;
+            self.send_watermark(now, Urgency::Immediate)?;
+        }
+        Ok(())
+    }
+
     fn add(&mut self, batch: Batch, passed: Watermark, now: Instant) -> Result<()> {
         if batch.is_empty() {
             return Ok(());

@@ -9,7 +9,7 @@ use weir_types::Result;
 use super::BatchLimits;
 use super::buffer::RowBuffer;
 use crate::element::{Batch, Element, Watermark};
-use crate::runtime::channel::{ChannelSender, Pause, SMALL_BATCH_BYTES, Urgency};
+use crate::runtime::channel::{Acknowledgements, ChannelSender, Pause, SMALL_BATCH_BYTES, Urgency};
 
 pub(super) struct Target {
     sender: ChannelSender,
@@ -89,6 +89,10 @@ impl Target {
     pub(super) fn push(&mut self, element: Element, urgency: Urgency) -> Result<()> {
         self.has_room = false;
         self.sender.push_with(element, urgency)
+    }
+
+    pub(super) fn acknowledgements(&self) -> Arc<Acknowledgements> {
+        Arc::clone(self.sender.acknowledgements())
     }
 
     pub(super) fn poll_resumed(&self, cx: &Context<'_>) -> Poll<()> {

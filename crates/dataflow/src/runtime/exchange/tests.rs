@@ -51,6 +51,7 @@ fn seen(receiver: &mut ChannelReceiver) -> Vec<String> {
         Element::Late { batch, passed } => format!("late {:?} by {}", values(&batch.rows), passed.0),
         Element::Watermark(watermark) => format!("watermark {}", watermark.0),
         Element::Idle => "idle".to_owned(),
+        Element::Activation => "activation".to_owned(),
         Element::Barrier(barrier) => format!("barrier {}", barrier.id),
         Element::EndOfInput => "end".to_owned(),
     };
@@ -312,7 +313,7 @@ proptest! {
                             seen_barriers += 1;
                         }
                         Element::Late { .. } => panic!("nobody was late"),
-                        Element::Idle => panic!("nobody was idle"),
+                        Element::Idle | Element::Activation => panic!("nobody was idle"),
                         Element::EndOfInput => {}
                     }
                 }

@@ -27,6 +27,7 @@ impl Scenario {
                 GateEvent::Watermark(Watermark::MIN) => "watermark min".to_owned(),
                 GateEvent::Watermark(watermark) => format!("watermark {}", watermark.0),
                 GateEvent::Idle => "idle".to_owned(),
+                GateEvent::Activation(channel) => format!("activation {channel}"),
                 GateEvent::Barrier(aligned) => {
                     format!("barrier {} after {} us", aligned.barrier().id, aligned.alignment_us())
                 }
@@ -361,7 +362,7 @@ proptest! {
                         last_watermark = watermark.0;
                     }
                     GateEvent::Cancelled(_) => prop_assert!(false, "nothing was superseded"),
-                    GateEvent::Idle => {}
+                    GateEvent::Idle | GateEvent::Activation(_) => {}
                     GateEvent::End => ends += 1,
                 }
             }

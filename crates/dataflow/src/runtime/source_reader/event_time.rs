@@ -18,8 +18,9 @@ use super::SourceReader;
 use super::alignment::BACKLOG_RECORDS_MIN;
 use super::discovery_guard::DiscoveryGuard;
 use super::files::Files;
-use super::idle_guard::{Activation, WRITE_SKEW};
+use super::idle_guard::WRITE_SKEW;
 use super::idleness::CHECK_INTERVAL;
+use super::peers::PeerLink;
 use super::split::{Split, plausible_until_ms};
 use crate::element::Watermark;
 use crate::runtime::subtask::Work;
@@ -112,7 +113,10 @@ impl SourceReader {
         };
         // A subtask that stays idle emits nothing, so it has nothing to wait for.
         if !(is_idle && self.idle) {
-            self.activation = idle_since.map(|confirmed_at| Activation::new(confirmed_at, now)).or(self.activation);
+            if let Some(confirmed_at) = idle_since.filter(|_| self.rules.peers.is_some()) {
+                self.activations.push_back(confirmed_at);
+                work.push_back(Work::Activation(None));
+            }
             self.unguarded = Watermark(watermark_ms.unwrap_or(i64::MIN));
             let watermark_ms = self.idle_limit_ms(now).min(self.discovery_limit_ms(now));
             self.emit_watermark(watermark_ms, work);
@@ -220,7 +224,7 @@ impl SourceReader {
     fn source_time(&self) -> SourceTime {
         let TimeSummary { awaited_ms, idle_ms, finished_ms, oldest, unfinished, .. } = self.summary;
         let backlog_ms = if self.aligner.is_stalled() { None } else { oldest.map(|(time_ms, _)| time_ms) };
-        let idle_age = self.idle_age().max(self.activation.map(|activation| activation.confirmed_at.elapsed()));
+        let idle_age = self.idle_age().max(self.activations.front().map(Instant::elapsed));
         SourceTime {
             // Alignment ignores the guard, which would otherwise limit the speed of a backfill.
             emitted_ms: match self.watermark.max(self.unguarded) {
@@ -252,10 +256,15 @@ impl SourceReader {
         if now < self.report_due_at()? {
             return None;
         }
-        self.activation.take_if(|activation| activation.is_known_to_consumers(now));
         let time = self.source_time();
         self.rules.peers.as_mut()?.on_sent(time, now);
         Some(time)
+    }
+
+    /// Stops holding back the peers for the oldest [`Work::Activation`].
+    pub(crate) fn on_activation_acknowledged(&mut self) {
+        self.activations.pop_front();
+        self.rules.peers.iter_mut().for_each(PeerLink::hasten_report);
     }
 
     /// Applies the JobManager's answer to a report.

@@ -16,26 +16,9 @@ pub(super) const WRITE_SKEW: Duration = Duration::from_millis(200);
 /// Arrivals within this time are recorded as one.
 const RESOLUTION: Duration = Duration::from_millis(20);
 
-/// The time in which a subtask's consumers learn that it is active again.
-const ACTIVATION_TIME: Duration = Duration::from_secs(1);
-
-/// The end of a subtask's idleness. Its peers learn of it through the JobManager, and their watermarks could then reach a
-/// consumer before the subtask's own. For a short time, the subtask therefore continues to report its last confirmation.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Activation {
-    pub(super) confirmed_at: Instant,
-    at: Instant,
-}
-
-impl Activation {
-    pub(super) fn new(confirmed_at: Instant, at: Instant) -> Self {
-        Self { confirmed_at, at }
-    }
-
-    pub(super) fn is_known_to_consumers(&self, now: Instant) -> bool {
-        now >= self.at + ACTIVATION_TIME
-    }
-}
+/// The confirmations that a subtask continues to report after its idleness has ended, oldest first. Each of them holds back
+/// its peers until the subtask's consumers have acknowledged that activation.
+pub(super) type Activations = VecDeque<Instant>;
 
 /// The limit that idle splits impose on a subtask's watermark.
 #[derive(Debug)]

@@ -29,6 +29,8 @@ pub(super) struct PeerLink {
     /// The progress in event time that the peers must learn promptly.
     step_ms: u64,
     sent: Option<(SourceTime, Instant)>,
+    /// Whether the last report holds back the peers for longer than necessary.
+    is_report_outdated: bool,
     answer: PeerTime,
     answered_at: Instant,
     /// The time for which reports have been sent without any answer, or `None` after the first answer.
@@ -53,6 +55,7 @@ impl PeerLink {
             interval_max: update_interval.unwrap_or(INTERVAL_MAX).clamp(interval_min, INTERVAL_MAX),
             step_ms,
             sent: None,
+            is_report_outdated: false,
             answer: PeerTime { slowest_ms: (subtasks > 1).then_some(i64::MIN), ..PeerTime::default() },
             answered_at: now,
             ignored_for: Some(Duration::ZERO),
@@ -98,10 +101,15 @@ impl PeerLink {
         self.answer.may_idle = false;
     }
 
+    /// Makes the next report due as soon as possible.
+    pub(super) fn hasten_report(&mut self) {
+        self.is_report_outdated = true;
+    }
+
     /// Returns when the next report is due. `is_waiting` is set if the subtask needs an answer to make progress.
     pub(super) fn due_at(&self, time: &SourceTime, is_waiting: bool) -> Instant {
         let Some((sent, sent_at)) = &self.sent else { return self.changed_at };
-        let interval = if self.is_urgent(sent, time) {
+        let interval = if self.is_report_outdated || self.is_urgent(sent, time) {
             self.interval_min
         } else if is_waiting {
             (sent_at.saturating_duration_since(self.changed_at) / 4).clamp(self.interval_min, POLL_INTERVAL_MAX)
@@ -121,6 +129,7 @@ impl PeerLink {
             // A subtask sends no reports while it is paused.
             *ignored_for += now.saturating_duration_since(sent_at).min(INTERVAL_MAX);
         }
+        self.is_report_outdated = false;
         let time = SourceTime { idle_age_ms: None, ..time };
         if self.sent.replace((time, now)).is_none_or(|(sent, _)| sent != time) {
             self.changed_at = now;

@@ -580,8 +580,11 @@ fn a_subtask_holds_back_its_peers_until_its_consumers_know_that_it_is_active() {
     reader.rows(0, &[100], 0);
     confirmed.set(Some(reader.at(1_500)));
     assert!(reader.timer(1_500).ends_with(&["idle".to_owned()]));
-    reader.rows(0, &[500], 1_600);
-    let holds_back = [1_700, 2_500, 2_800].map(|at_ms| {
+    assert!(reader.rows(0, &[500], 1_600).contains(&"Activation(None)".to_owned()));
+    let holds_back = [(1_700, false), (60_000, false), (60_300, true)].map(|(at_ms, is_acknowledged)| {
+        if is_acknowledged {
+            reader.reader.on_activation_acknowledged();
+        }
         let report = reader.reader.take_report(reader.at(at_ms)).expect("a due report");
         assert!(report.emitted_ms.is_some());
         report.idle_age_ms.is_some()

@@ -20,6 +20,7 @@ use weir_types::ids::{OperatorId, OperatorUid};
 use weir_types::snapshot::{IN_FLIGHT_UID, SplitPosition};
 use weir_types::{Error, Result};
 
+use super::activation::PendingActivations;
 use super::channel_groups::channel_groups;
 use super::deferred_watermark::DeferredWatermark;
 use super::handover::PendingHandover;
@@ -138,6 +139,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         phase: Phase::Reading,
         rows_in: 0,
         is_idle_deferred: false,
+        activations: PendingActivations::default(),
         handover: initial_rows.map(|rows| PendingHandover::new(rows, is_concurrent)),
         is_held,
         deferred_watermark: DeferredWatermark::default(),

@@ -19,6 +19,7 @@
 //! - Every other subtask ends when all of its inputs have ended. The end of input alone fires no windows or timers.
 //!   Only the maximum watermark fires the remaining ones, and only a source sends it.
 
+mod activation;
 mod barriers;
 mod build;
 mod channel_groups;
@@ -63,6 +64,7 @@ use crate::runtime::metrics::SubtaskMetrics;
 use crate::runtime::overtaking::OvertakingGate;
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::source_reader::SourceReader;
+use activation::PendingActivations;
 use deferred_watermark::DeferredWatermark;
 pub use keyed::maker as keyed_maker;
 use mini_batch::MiniBatcher;
@@ -175,6 +177,7 @@ pub struct Subtask {
     deferred_watermark: DeferredWatermark,
     /// Whether the input is idle, but the outputs are not because asynchronous results are outstanding.
     is_idle_deferred: bool,
+    activations: PendingActivations,
     handover: Option<handover::PendingHandover>,
     /// Whether a source waits for a snapshot, which shows that all sinks have written their corrections.
     is_held: bool,
@@ -224,6 +227,8 @@ pub enum Work {
     Inject(Injection),
     /// Mark the outputs as idle.
     Idle,
+    /// Tell the consumers that an input channel, or the source for `None`, is no longer idle.
+    Activation(Option<usize>),
     /// Take a snapshot.
     Barrier(AlignedBarrier),
     /// Decline a snapshot.

@@ -41,6 +41,8 @@ enum Wake {
     Results,
     /// A sink has rejected rows.
     Rejections,
+    /// The consumers have acknowledged the activation of an input channel, or of the source.
+    Acknowledged(Option<usize>),
     Gate(GateEvent),
     Reader(ReaderEvent),
     /// The next initial rows, or `None` after the last ones.
@@ -123,6 +125,7 @@ impl Subtask {
                     self.work.push_back(Work::Results);
                 }
                 Wake::Rejections => self.work.push_front(Work::More),
+                Wake::Acknowledged(channel) => self.acknowledge_activation(channel),
                 Wake::Gate(event) => self.on_gate(event),
                 Wake::Reader(found) => {
                     if let Input::Source(reader) = &mut self.input {
@@ -231,6 +234,7 @@ impl Subtask {
             biased;
             control = self.control.recv() => Ok(Wake::Control(control)),
             ended = self.snapshots.ended(), if !self.snapshots.is_empty() => ended.map(|()| Wake::SnapshotEnded),
+            channel = self.activations.next() => Ok(Wake::Acknowledged(channel)),
             found = read_ahead => found.map(|()| Wake::BarrierFound),
             wake = chain => wake,
             () = timer => Ok(Wake::Timer),
@@ -298,6 +302,7 @@ impl Subtask {
             }
             GateEvent::Watermark(watermark) => Work::Watermark(watermark),
             GateEvent::Idle => Work::Idle,
+            GateEvent::Activation(channel) => Work::Activation(Some(channel)),
             GateEvent::Barrier(aligned) => Work::Barrier(aligned),
             GateEvent::Cancelled(barrier) => {
                 let error =
@@ -326,8 +331,14 @@ impl Subtask {
             self.work.push_front(first);
             return Ok(Turn::On);
         }
-        self.is_idle_deferred &=
-            !matches!(work, Work::Rows { .. } | Work::MiniBatch { .. } | Work::Concatenate(..) | Work::Watermark(_));
+        self.is_idle_deferred &= !matches!(
+            work,
+            Work::Rows { .. }
+                | Work::MiniBatch { .. }
+                | Work::Concatenate(..)
+                | Work::Watermark(_)
+                | Work::Activation(_)
+        );
         match work {
             Work::Rows { input, batch, passed } => self.process(input, batch, passed, now)?,
             Work::Concatenate(batches, passed) => self.process(0, Batch::concat(&batches)?, passed, now)?,
@@ -372,6 +383,7 @@ impl Subtask {
             }
             Work::Idle if self.chain.awaits_results() => self.is_idle_deferred = true,
             Work::Idle => self.chain.outputs().idle(now)?,
+            Work::Activation(channel) => self.forward_activation(channel, now)?,
             Work::Barrier(aligned) => self.on_barrier(aligned, now)?,
             Work::Decline(barrier, error) => self.snapshots.decline(&barrier, error),
             Work::Drained => {
