@@ -64,6 +64,7 @@ impl TableOutput {
                     RowOp::UpdateBefore => {
                         rows.remove(&key);
                     }
+                    RowOp::Refresh => return Err(Error::internal("a sink has received a refresh").with_detail(key)),
                     RowOp::Delete if rows.remove(&key).is_some() => {}
                     RowOp::Delete => {
                         return Err(Error::internal("a key was deleted that is not there").with_detail(key));
@@ -109,6 +110,7 @@ pub fn op(batch: &Batch, row: usize) -> RowOp {
         Some(op) if op == RowOp::UpdateBefore as u8 => RowOp::UpdateBefore,
         Some(op) if op == RowOp::UpdateAfter as u8 => RowOp::UpdateAfter,
         Some(op) if op == RowOp::Delete as u8 => RowOp::Delete,
+        Some(op) if op == RowOp::Refresh as u8 => RowOp::Refresh,
         _ => RowOp::Insert,
     }
 }

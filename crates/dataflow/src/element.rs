@@ -13,6 +13,8 @@ use weir_state::nested;
 use weir_types::snapshot::Barrier;
 use weir_types::{Error, Result};
 
+use crate::operators::portion::take_rows;
+
 /// The kind of change that a row represents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
@@ -25,6 +27,9 @@ pub enum RowOp {
     UpdateAfter = 2,
     /// `-D`
     Delete = 3,
+    /// An earlier row is still part of the result, so the TTL of the state that was derived from it restarts. It changes no
+    /// result, can occur on an insert-only edge, and reaches neither sinks nor snapshots.
+    Refresh = 4,
 }
 
 /// A batch of rows, each with its change kind.
@@ -40,6 +45,32 @@ impl Batch {
     /// Creates a batch in which all rows are inserts.
     pub fn inserts(rows: RecordBatch) -> Self {
         Self { rows, ops: None }
+    }
+
+    /// Creates a batch in which all rows are [refreshes](RowOp::Refresh).
+    pub fn refreshes(rows: RecordBatch) -> Self {
+        let ops = Some(vec![RowOp::Refresh as u8; rows.num_rows()].into());
+        Self { rows, ops }
+    }
+
+    /// Returns whether all rows are refreshes. A chain never passes refreshes and changes to an operator in one batch.
+    pub(crate) fn is_refresh(&self) -> bool {
+        self.ops.as_ref().is_some_and(|ops| !ops.is_empty() && ops.iter().all(|op| *op == RowOp::Refresh as u8))
+    }
+
+    /// Splits the batch into its changes and its refreshes.
+    pub(crate) fn split_refreshes(self) -> Result<(Option<Self>, Option<Self>)> {
+        let Some(ops) = self.ops.as_ref().filter(|ops| ops.contains(&(RowOp::Refresh as u8))) else {
+            return Ok((Some(self), None));
+        };
+        let (refreshes, changes): (Vec<u32>, Vec<u32>) =
+            (0..self.len() as u32).partition(|row| ops[*row as usize] == RowOp::Refresh as u8);
+        if changes.is_empty() {
+            return Ok((None, Some(self)));
+        }
+        let mut changes = take_rows(&self, changes)?;
+        changes.ops.take_if(|ops| ops.iter().all(|op| *op == RowOp::Insert as u8));
+        Ok((Some(changes), Some(take_rows(&self, refreshes)?)))
     }
 
     /// Number of rows.

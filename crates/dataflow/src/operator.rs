@@ -311,6 +311,15 @@ pub enum Timing {
     ClockOrEnd,
 }
 
+/// The part that a keyed operator plays in keeping state with a TTL alive. See [`RowOp::Refresh`](crate::element::RowOp).
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RefreshRole {
+    /// Whether an operator downstream has a TTL, so that rows which are written but not changed must be emitted too.
+    pub has_expiring_consumer: bool,
+    /// For each input, whether it follows a `SELECT DISTINCT` with a TTL. It then has refreshes even if it is insert-only.
+    pub follows_distinct: [bool; 2],
+}
+
 /// An operator whose keys are independent of each other, so that its state can be spilled ([`crate::spill`]).
 ///
 /// Between two batches, the runtime may freeze the operator, discard it, and later restore any of its keys into a new
@@ -376,6 +385,9 @@ pub trait Keyed: Operator {
     /// Makes an operator that emits one net change per key and batch order the keys by their last rows, instead of
     /// their first ones. A consumer that merges keys then keeps the result that has changed last.
     fn order_by_last_rows(&mut self) {}
+
+    /// Prepares an operator without state for batches of refreshes.
+    fn set_refresh_role(&mut self, _role: RefreshRole) {}
 
     /// Returns whether the operator calls [`Collector::set_origins`] before it emits the results of input rows. The
     /// runtime can then process a batch in another order, and restore the order of the results.

@@ -436,9 +436,7 @@ impl<'a> Definition<'a> {
 /// See [`Definition::sorted_rows`].
 pub(crate) fn sorted_rows<'r>(operator: &Operator, input: &'r [Branch]) -> Option<&'r Branch> {
     match (&operator.spec, input) {
-        (OperatorSpec::Over(over), [rows]) if over.mode == OverMode::EventTime && over.aggregates.is_empty() => {
-            Some(rows)
-        }
+        (OperatorSpec::Over(over), [rows]) if over.is_event_time_sort() => Some(rows),
         _ => None,
     }
 }

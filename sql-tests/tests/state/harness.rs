@@ -61,7 +61,7 @@ pub(crate) struct Row {
 
 /// The stateful operator of a query: its join if it has one, and else the first.
 pub(crate) struct Subject {
-    graph: JobGraph,
+    pub(crate) graph: JobGraph,
     index: usize,
     now_ms: Arc<AtomicI64>,
 }
@@ -101,7 +101,7 @@ impl Subject {
         self.now_ms.store(now_ms, Relaxed);
     }
 
-    fn clock(&self) -> Clock {
+    pub(crate) fn clock(&self) -> Clock {
         Clock::Hand(Arc::clone(&self.now_ms))
     }
 

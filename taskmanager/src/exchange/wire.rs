@@ -226,7 +226,7 @@ fn decode_batch(data: &Buffer, op_bytes: u64, schema: &SchemaRef) -> Result<Batc
         return Ok(Batch::inserts(rows));
     }
     let ops = data.slice(body);
-    let last = RowOp::Delete as u8;
+    let last = RowOp::Refresh as u8;
     if ops.len() != rows.num_rows() || ops.as_slice().iter().any(|op| *op > last) {
         return Err(malformed("its ops do not match its rows"));
     }

@@ -8,7 +8,7 @@ use weir_types::snapshot::SplitPosition;
 use weir_types::update::{ShadowRole, UpdateRecipe};
 use weir_types::{Error, Result};
 
-use super::operators::{find, is_timed, uid, upstream};
+use super::operators::{find, uid, upstream};
 use super::shadow::Branch;
 use super::sink_table::Sink;
 use super::sinks::{SinkEffect, SinkPlan};
@@ -171,9 +171,12 @@ pub(super) fn align_event_time(
     let old = upstream(old_graph, old_sink.id, |_| false);
     let new = upstream(input.graph, sink.id, |_| false);
     let old_timed: Vec<_> =
-        old.iter().filter(|operator| is_timed(operator)).map(|operator| uid(operator).to_owned()).collect();
-    let new_timed: Vec<_> =
-        new.iter().filter(|operator| is_timed(operator)).map(|operator| ShadowRole::Next.uid(uid(operator))).collect();
+        old.iter().filter(|operator| operator.spec.is_timed()).map(|operator| uid(operator).to_owned()).collect();
+    let new_timed: Vec<_> = new
+        .iter()
+        .filter(|operator| operator.spec.is_timed())
+        .map(|operator| ShadowRole::Next.uid(uid(operator)))
+        .collect();
     if old_timed.is_empty() || new_timed.is_empty() {
         return Ok(());
     }
@@ -228,7 +231,7 @@ fn delays(operator: &Operator) -> bool {
         OperatorSpec::Join(join) if join.kind == JoinKind::Inner => {
             matches!(join.bounds, Some(TimeBounds::Window { .. } | TimeBounds::Version { .. }))
         }
-        _ => is_timed(operator),
+        _ => operator.spec.is_timed(),
     }
 }
 

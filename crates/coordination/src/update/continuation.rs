@@ -9,7 +9,7 @@ use weir_types::snapshot::SplitPosition;
 use weir_types::update::PartialResult;
 
 use super::appends::is_same;
-use super::operators::{downstream, find, is_timed};
+use super::operators::find;
 use super::sink_table::Sink;
 use super::sources::{record, rename_group, scan};
 use super::{UpdateInput, copies, listings, obstacle};
@@ -119,7 +119,10 @@ fn continued_splits(input: &UpdateInput<'_>, old: Source<'_>, new: Source<'_>) -
     for split in new.record.splits.iter().filter(is_added) {
         let extent = input.extents.get(&new.record.uid).and_then(|extents| extents.get(&split.split));
         let has_backlog = extent.is_none_or(|extent| extent.end > split.offset);
-        if has_backlog && !input.is_from_now() && downstream(input.graph, new.operator.id).into_iter().any(is_timed) {
+        if has_backlog
+            && !input.is_from_now()
+            && input.graph.downstream(new.operator.id).into_iter().any(|consumer| consumer.spec.is_timed())
+        {
             return Err(obstacle(format!("the past records of split {} of table {table} would be late", split.split)));
         }
         splits.push(split.clone().joining());
@@ -134,7 +137,7 @@ fn check_start(input: &UpdateInput<'_>, new: Source<'_>) -> Result<()> {
     if copies::is_copyable(new.spec) {
         return Ok(());
     }
-    let consumers = downstream(input.graph, new.operator.id);
+    let consumers = input.graph.downstream(new.operator.id);
     if !Sink::all(&input.job.graph).any(|sink| consumers.iter().any(|consumer| consumer.uid == sink.operator.uid)) {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use weir_types::update::ShadowRole;
 use weir_types::{Error, Result};
 
 use super::obstacle;
-use super::operators::{downstream, find, needs_versions};
+use super::operators::{find, needs_versions};
 use super::sources::scan;
 
 pub(super) fn is_copyable(spec: &SourceSpec) -> bool {
@@ -36,7 +36,7 @@ pub(super) fn start(
         if role == ShadowRole::Past {
             return Err(obstacle(format!("table {table} may no longer have the rows that the sinks have received")));
         }
-    } else if let Some(consumer) = downstream(graph, shadow.id).into_iter().find(|it| needs_versions(graph, it)) {
+    } else if let Some(consumer) = graph.downstream(shadow.id).into_iter().find(|it| needs_versions(graph, it)) {
         return Err(obstacle(format!(
             "{} needs past changes of table {table}, which cannot be read again",
             consumer.name

@@ -12,7 +12,7 @@ use weir_types::ids::OperatorId;
 use weir_types::migration::JOB_PARAMETERS;
 use weir_types::{Error, Result};
 
-use super::operators::{downstream, expressions, find, holds_results, is_stateful, uid, upstream};
+use super::operators::{expressions, find, holds_results, is_stateful, uid, upstream};
 use super::provenance::Provenance;
 use super::shadow::Branch;
 use super::sources::scan;
@@ -55,7 +55,7 @@ impl DeadLetterWriters {
         // If an operator has two shadows, the second one receives the rows of the first as well.
         for (original, shadow) in next.shadows().collect::<BTreeMap<_, _>>() {
             let Some(edge) = new_failures(input, original) else { continue };
-            let sink = downstream(input.graph, edge.to).pop().ok_or_else(|| Error::internal("no dead-letter sink"))?;
+            let sink = input.graph.downstream(edge.to).pop().ok_or_else(|| Error::internal("no dead-letter sink"))?;
             let old_sink = self.operators.iter().find(|old| old.uid == sink.uid);
             let Some(to) = old_sink.and_then(|old| input.job.graph.inputs(old.id).next()) else {
                 return Err(obstacle(format!(
@@ -172,7 +172,7 @@ fn has_seen_all_rows(input: &UpdateInput<'_>, old: &Operator) -> bool {
     let graph = &input.job.graph;
     let is_first_version = input.job.versions.history.past.is_empty() && input.job.restore.is_none();
     let is_exact = is_stateful(old)
-        || downstream(graph, old.id).into_iter().any(is_stateful)
+        || graph.downstream(old.id).into_iter().any(is_stateful)
         || upstream(graph, old.id, is_stateful).into_iter().any(|feeder| holds_results(graph, feeder));
     is_first_version || (is_exact && input.output.partial.is_empty())
 }

@@ -12,7 +12,7 @@ use weir_types::snapshot::{SourcePositions, SplitPosition};
 use weir_types::update::{FormerSource, PartialResult, ShadowRole, UpdateRecipe};
 
 use super::appends::is_same;
-use super::operators::{downstream, find, is_stateful, uid, upstream};
+use super::operators::{find, is_stateful, uid, upstream};
 use super::shadow::Branch;
 use super::sinks::{SinkEffect, SinkPlan};
 use super::sources::{record, scan};
@@ -243,7 +243,7 @@ fn reached<'g>(graph: &'g JobGraph, source: &Operator, stops: impl Fn(&Operator)
         OperatorSpec::Sink(sink) => sink.connector.kind.descriptor().storage == SinkStorage::Stored,
         _ => is_stateful(operator),
     };
-    let mut found = downstream(graph, source.id);
+    let mut found = graph.downstream(source.id);
     found.retain(|operator| {
         stores(operator) && upstream(graph, operator.id, &stops).iter().any(|feeder| feeder.id == source.id)
     });

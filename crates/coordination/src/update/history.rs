@@ -8,7 +8,7 @@ use weir_types::migration::StateVerdict;
 use weir_types::update::{OutputHistory, PartialResult};
 
 use super::UpdateInput;
-use super::operators::{downstream, find, uid, upstream};
+use super::operators::{find, uid, upstream};
 use super::reversal::may_keep_abandoned_rows;
 use super::shadow::Branch;
 use super::sink_table::{Sink, SinkTable};
@@ -42,10 +42,10 @@ pub(super) fn takes_partial_twin(input: &UpdateInput<'_>, operator: &Operator) -
         return false;
     };
     let is_sink = |consumer: &&Operator| Sink::all(input.graph).any(|sink| sink.uid() == uid(consumer));
-    let twin_sinks: Vec<_> = downstream(&input.job.graph, twin.id).into_iter().filter(is_sink).map(uid).collect();
+    let twin_sinks: Vec<_> = input.job.graph.downstream(twin.id).into_iter().filter(is_sink).map(uid).collect();
     !input.is_from_now()
         && !twin_sinks.is_empty()
-        && !downstream(input.graph, operator.id).into_iter().any(|consumer| twin_sinks.contains(&uid(consumer)))
+        && !input.graph.downstream(operator.id).into_iter().any(|consumer| twin_sinks.contains(&uid(consumer)))
 }
 
 /// Returns the history after an update, without its former sources.

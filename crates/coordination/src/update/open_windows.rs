@@ -13,7 +13,7 @@ use weir_types::snapshot::SplitPosition;
 use weir_types::update::{ShadowRole, UpdateRecipe};
 
 use super::UpdateInput;
-use super::operators::{downstream, is_stateful, is_timed, uid, upstream};
+use super::operators::{is_stateful, uid, upstream};
 use super::time_index::has_same_clock;
 
 /// The windows that a replayed source feeds, if it feeds no other state.
@@ -39,11 +39,11 @@ impl<'g> OpenWindows<'g> {
         if role != ShadowRole::Replay || !has_same_clock(input, original) {
             return None;
         }
-        let consumers = downstream(graph, source.id);
+        let consumers = graph.downstream(source.id);
         let mut closed_ms = i64::MAX;
         for consumer in consumers.iter().filter(|consumer| is_stateful(consumer)) {
             // Other timed operators can hold back the watermark, and so keep a window open for longer.
-            let feeders = upstream(graph, consumer.id, |_| false).into_iter().filter(|feeder| is_timed(feeder));
+            let feeders = upstream(graph, consumer.id, |_| false).into_iter().filter(|feeder| feeder.spec.is_timed());
             if !feeders.chain([*consumer]).all(|operator| has_known_windows(input, graph, operator)) {
                 return None;
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use weir_types::graph::{AggregateFunction, JobGraph, JoinKind, Operator, OperatorSpec, Output, OverMode, ScalarExpr};
+use weir_types::graph::{AggregateFunction, JobGraph, JoinKind, Operator, OperatorSpec, ScalarExpr};
 use weir_types::ids::OperatorId;
 
 /// Returns an operator's uid, or an empty string if it has none.
@@ -19,22 +19,10 @@ pub(super) fn is_stateful(operator: &Operator) -> bool {
     matches!(operator.spec, WindowAggregate(_) | GroupAggregate(_) | Rank(_) | Over(_) | Pattern(_) | Join(_))
 }
 
-/// Returns whether the progress of time makes the operator emit or drop rows.
-pub(super) fn is_timed(operator: &Operator) -> bool {
-    match &operator.spec {
-        OperatorSpec::WindowAggregate(_) | OperatorSpec::Pattern(_) => true,
-        OperatorSpec::GroupAggregate(group) => group.window_end.is_some(),
-        OperatorSpec::Rank(rank) => rank.window_end.is_some(),
-        OperatorSpec::Over(over) => !matches!(over.mode, OverMode::Updates { .. }),
-        OperatorSpec::Join(join) => join.bounds.is_some(),
-        _ => false,
-    }
-}
-
 /// Returns whether the operator's state depends on the order of its input, so that current results cannot fill it.
 pub(super) fn needs_history(operator: &Operator) -> bool {
     use AggregateFunction::{ArrayAgg, FirstValue, LastValue};
-    is_timed(operator)
+    operator.spec.is_timed()
         || match &operator.spec {
             OperatorSpec::GroupAggregate(group) => {
                 group.aggregates.iter().any(|call| matches!(call.function, FirstValue | LastValue | ArrayAgg))
@@ -48,7 +36,7 @@ pub(super) fn needs_history(operator: &Operator) -> bool {
 pub(super) fn needs_versions(graph: &JobGraph, operator: &Operator) -> bool {
     match &operator.spec {
         OperatorSpec::Rank(_) if stores_call_results(graph, operator) => false,
-        OperatorSpec::Rank(rank) if rank.newest_first => is_timed(operator),
+        OperatorSpec::Rank(rank) if rank.newest_first => operator.spec.is_timed(),
         _ => needs_history(operator),
     }
 }
@@ -60,18 +48,9 @@ fn stores_call_results(graph: &JobGraph, operator: &Operator) -> bool {
     inputs.any(|input| matches!(&input.spec, OperatorSpec::Call(call) if call.skips_retractions))
 }
 
-pub(super) fn has_ttl(graph: &JobGraph, operator: &Operator) -> bool {
-    match &operator.spec {
-        OperatorSpec::Over(_) => graph.options.state_ttl_ms(uid(operator)).is_some(),
-        _ if is_timed(operator) || !is_stateful(operator) => false,
-        OperatorSpec::Join(_) => graph.options.join_ttls_ms(uid(operator)) != [None; 2],
-        _ => graph.options.state_ttl_ms(uid(operator)).is_some(),
-    }
-}
-
 /// Returns whether all current results of the operator can be computed from its state.
 pub(super) fn holds_results(graph: &JobGraph, operator: &Operator) -> bool {
-    if is_timed(operator) || has_ttl(graph, operator) || !operator.spec.user_functions().is_empty() {
+    if operator.spec.is_timed() || graph.has_ttl(operator) || !operator.spec.user_functions().is_empty() {
         return false;
     }
     match &operator.spec {
@@ -96,7 +75,7 @@ pub(super) fn holds_results(graph: &JobGraph, operator: &Operator) -> bool {
 pub(super) fn holds_keyed_results(graph: &JobGraph, operator: &Operator) -> bool {
     match &operator.spec {
         OperatorSpec::Join(join) if join.kind != JoinKind::Semi => {
-            !is_timed(operator) && !has_ttl(graph, operator) && operator.spec.user_functions().is_empty()
+            !operator.spec.is_timed() && !graph.has_ttl(operator) && operator.spec.user_functions().is_empty()
         }
         _ => holds_results(graph, operator),
     }
@@ -136,19 +115,6 @@ pub(super) fn upstream(graph: &JobGraph, start: OperatorId, stops: impl Fn(&Oper
             if !stops(operator) {
                 reached.extend(graph.inputs(operator.id).map(|edge| edge.from));
             }
-        }
-    }
-    found
-}
-
-/// Returns the operators that receive the results of `start`, in the order of the graph.
-pub(super) fn downstream(graph: &JobGraph, start: OperatorId) -> Vec<&Operator> {
-    let mut reached = BTreeSet::from([start]);
-    let mut found = Vec::new();
-    for operator in &graph.operators {
-        if graph.inputs(operator.id).any(|edge| edge.output != Output::DeadLetters && reached.contains(&edge.from)) {
-            reached.insert(operator.id);
-            found.push(operator);
         }
     }
     found

@@ -5,7 +5,7 @@ use weir_types::connector::SinkStorage;
 use weir_types::graph::Operator;
 
 use super::appends::{is_same, reads, shares_data};
-use super::operators::{downstream, find, is_stateful, uid, upstream};
+use super::operators::{find, is_stateful, uid, upstream};
 use super::results::is_correctable;
 use super::shadow::Branch;
 use super::sink_table::Sink;
@@ -47,7 +47,7 @@ fn reads_again(input: &UpdateInput<'_>, old: &SourceRecord, new: &SourceRecord) 
 /// Returns the consumers of a source that are not rebuilt, and the sinks that append its rows directly.
 fn keepers<'a>(input: &UpdateInput<'a>, next: &Branch, source: &Operator) -> Vec<&'a Operator> {
     let graph = input.graph;
-    let mut found = downstream(graph, source.id);
+    let mut found = graph.downstream(source.id);
     found.retain(|consumer| is_stateful(consumer) && !next.rebuilt.contains(&consumer.id));
     for sink in Sink::all(graph) {
         let is_direct = upstream(graph, sink.operator.id, is_stateful).iter().any(|feeder| feeder.id == source.id);

@@ -12,7 +12,7 @@ use weir_types::snapshot::{OffsetContext, SplitPosition};
 use weir_types::update::{OutputHistory, ShadowRole, UpdateRecipe};
 
 use super::UpdateInput;
-use super::operators::{downstream, find};
+use super::operators::find;
 use super::sink_table::Sink;
 use super::sources::{check_available, record, scan};
 use crate::metadata::{JobRecord, JobVersion, SourceRecord};
@@ -39,7 +39,7 @@ pub fn with_former_starts(
     let starts_of = |source: &SourceRecord| {
         let operator = find(graph, &source.uid).filter(|_| record(&job.sources, &source.uid).is_none())?;
         let table = identities.of(&scan(operator).filter(|spec| is_log(spec))?.connector);
-        let consumers = downstream(graph, operator.id);
+        let consumers = graph.downstream(operator.id);
         let mut sinks = Sink::all(graph).filter(|sink| consumers.iter().any(|other| other.id == sink.operator.id));
         let (_, starts) = history.former_starts.iter().find(|(old, _)| old.relation(&table) == TableRelation::Same)?;
         sinks.any(|sink| has_earlier_rows(&sink)).then_some(starts)

@@ -14,7 +14,7 @@ use weir_types::ids::OperatorUid;
 use weir_types::snapshot::{SourcePositions, SplitPosition};
 use weir_types::update::{OutputHistory, PartialResult, ReplacedVersion, SavedState, ShadowRole};
 
-use super::operators::{downstream, find, is_stateful, uid, upstream};
+use super::operators::{find, is_stateful, uid, upstream};
 use super::results::is_correctable;
 use super::shadow::Branch;
 use super::sink_table::Sink;
@@ -38,7 +38,7 @@ fn sources_of<'g>(graph: &'g JobGraph, sink: Sink<'_>) -> Vec<&'g Operator> {
 }
 
 fn sinks_of<'g>(graph: &'g JobGraph, source: &Operator) -> Vec<Sink<'g>> {
-    let consumers = downstream(graph, source.id);
+    let consumers = graph.downstream(source.id);
     Sink::all(graph).filter(|sink| consumers.iter().any(|consumer| consumer.id == sink.operator.id)).collect()
 }
 
@@ -103,7 +103,7 @@ pub(super) fn resumption(input: &UpdateInput<'_>, sinks: &[Sink<'_>]) -> Option<
         let identity = input.identities.of(&scan(source)?.connector);
         let is_former =
             input.output.former_sources.iter().any(|former| former.table.relation(&identity) == TableRelation::Same);
-        (is_former && !downstream(input.graph, source.id).into_iter().any(is_stateful))
+        (is_former && !input.graph.downstream(source.id).into_iter().any(is_stateful))
             .then_some(Resumption::FormerSources)
     };
     let mut ways = sinks.iter().flat_map(|sink| sources_of(input.graph, *sink)).map(of_source);
@@ -178,7 +178,7 @@ pub(super) fn replay_starts<'i>(input: &'i UpdateInput<'_>, next: &Branch) -> Re
         let has_returned = find(&input.job.graph, uid(source)).is_none()
             && record(input.sources, uid(source)).is_some_and(|planned| !planned.has_listing_split())
             && scan(source).is_some_and(|spec| !copies::is_copyable(spec));
-        for consumer in downstream(input.graph, source.id) {
+        for consumer in input.graph.downstream(source.id) {
             let (role, positions) = match &input.savepoint {
                 _ if next.resumed.contains(&consumer.id) => (ShadowRole::Missed, &target.positions),
                 Some(savepoint) if next.rebuilt.contains(&consumer.id) => (ShadowRole::Replay, &savepoint.sources),

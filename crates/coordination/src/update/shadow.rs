@@ -20,8 +20,7 @@ use weir_types::migration::{JOB_PARAMETERS, StateMigration};
 use weir_types::update::{ResultPath, SHADOW_SUFFIX, ShadowRole, UpdateRecipe};
 
 use super::operators::{
-    expressions, has_ttl, holds_keyed_results, holds_results, is_materializer, is_stateful, is_timed, needs_history,
-    pads, uid, upstream,
+    expressions, holds_keyed_results, holds_results, is_materializer, is_stateful, needs_history, pads, uid, upstream,
 };
 use super::{UpdateInput, obstacle, resync, window_cuts};
 
@@ -289,7 +288,7 @@ impl Branch {
             return Ok(());
         }
         let [old, new] = [&input.job.graph, &self.graph].map(|graph| graph.options.event_time.has_partition_lateness);
-        if old != new && is_timed(operator) {
+        if old != new && operator.spec.is_timed() {
             return Err(obstacle(format!("{name} would be rebuilt with the old rule for late rows")));
         }
         if self.is_approximate { Ok(()) } else { self.check_deterministic(operator, input) }
@@ -298,7 +297,7 @@ impl Branch {
     /// Rejects an operator that can give past rows other results than it has given them at their time.
     pub(super) fn check_deterministic(&self, operator: &Operator, input: &UpdateInput<'_>) -> Result<()> {
         let name = &operator.name;
-        if has_ttl(&self.graph, operator) {
+        if self.graph.has_ttl(operator) {
             return Err(obstacle(format!("the state of {name} has a TTL, and past expiries cannot be repeated")));
         }
         if matches!(operator.spec, OperatorSpec::LookupJoin(_)) {

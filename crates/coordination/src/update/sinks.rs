@@ -12,7 +12,7 @@ use weir_types::migration::StateVerdict;
 use weir_types::update::{PartialResult, ResultPath, SinkCorrection};
 
 use super::dead_letters::new_failures;
-use super::operators::{downstream, is_stateful, uid, upstream};
+use super::operators::{is_stateful, uid, upstream};
 use super::results::{collect, is_correctable, is_volatile, new_paths, old_paths, paths};
 use super::reversal::may_keep_abandoned_rows;
 use super::rollback::{Resumption, resumption};
@@ -350,7 +350,7 @@ fn adds_new_tables(input: &UpdateInput<'_>, operator: &Operator) -> bool {
             && input.comparison.operator(uid(consumer)).is_some_and(|compared| compared.from.is_some())
     };
     !upstream(input.graph, operator.id, |_| false).into_iter().any(is_running)
-        && downstream(input.graph, operator.id).into_iter().any(is_kept)
+        && input.graph.downstream(operator.id).into_iter().any(is_kept)
 }
 
 /// Checks that an append-only table receives the results of every input row once.

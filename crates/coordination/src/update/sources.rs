@@ -12,7 +12,7 @@ use weir_types::update::{ShadowRole, UpdateRecipe};
 use weir_types::{Error, Result};
 
 use super::open_windows::OpenWindows;
-use super::operators::{downstream, find, needs_versions, uid};
+use super::operators::{find, needs_versions, uid};
 use super::rollback::ReplayStarts;
 use super::{UpdateInput, copies, listings, obstacle, resync};
 use crate::checkpoint::short;
@@ -158,7 +158,7 @@ pub(super) fn combine(
 fn check_compaction(input: &UpdateInput<'_>, graph: &JobGraph, shadow: &Operator, source: &SourceRecord) -> Result<()> {
     let Some(Compaction::Enabled(log)) = input.compactions.get(&source.uid) else { return Ok(()) };
     let is_upsert = scan(shadow).is_some_and(|spec| spec.connector.is_upsert() || TableChangelog::of(spec).is_some());
-    if is_upsert && !downstream(graph, shadow.id).into_iter().any(|it| needs_versions(graph, it)) {
+    if is_upsert && !graph.downstream(shadow.id).into_iter().any(|it| needs_versions(graph, it)) {
         return Ok(());
     }
     Err(obstacle(format!("{log} of table {} is compacted, so past records may be gone", source.table)))

@@ -19,7 +19,7 @@ use weir_types::snapshot::OperatorSnapshot;
 use weir_types::time::Millis;
 use weir_types::update::{PartialResult, ShadowRole, UpdateRecipe, WindowChange, WindowCuts};
 
-use super::operators::{downstream, find, uid, upstream};
+use super::operators::{find, uid, upstream};
 use super::results::is_correctable;
 use super::shadow::Branch;
 use super::sink_table::Sink;
@@ -86,7 +86,7 @@ fn extended_gcd(a: i128, b: i128) -> (i128, i128, i128) {
 }
 
 fn sinks_of<'g>(graph: &'g JobGraph, operator: &Operator) -> Vec<Sink<'g>> {
-    let consumers = downstream(graph, operator.id);
+    let consumers = graph.downstream(operator.id);
     Sink::all(graph).filter(|sink| consumers.iter().any(|consumer| consumer.id == sink.operator.id)).collect()
 }
 

@@ -89,6 +89,7 @@ fn row_kind(step: FailedStep) -> Option<&'static str> {
         RowOp::UpdateBefore => "-U",
         RowOp::UpdateAfter => "+U",
         RowOp::Delete => "-D",
+        RowOp::Refresh => return None,
     })
 }
 

@@ -61,6 +61,10 @@ pub(crate) struct Calls {
 
 impl AsyncFunction for FunctionCaller {
     fn start(&mut self, batch: Batch) -> Result<PendingBatches> {
+        // Only a deterministic function can reproduce the rows to which refreshes refer.
+        if batch.is_refresh() && !self.0.functions.iter().all(|function| function.signature.is_deterministic) {
+            return Ok(Box::pin(ok(Box::new(std::iter::empty()) as Results)));
+        }
         let attempt = self.0.attempt(&batch)?;
         let calls = Rc::clone(&self.0);
         Ok(Box::pin(async move { Ok(Box::new(calls.complete(batch, attempt).await?.into_iter().map(Ok)) as Results) }))
@@ -152,6 +156,9 @@ impl Calls {
     /// Awaits the results of a batch, and remembers the last row if a table function may need it.
     async fn complete(&self, batch: Batch, attempt: Attempt<Batch>) -> Result<Option<Batch>> {
         let mut output = self.isolate_failures(batch.clone(), attempt).await?;
+        if batch.is_refresh() {
+            return Ok(output);
+        }
         if let Some(output) = &mut output {
             self.complete_retractions(&batch, output).await?;
         }
@@ -242,6 +249,7 @@ impl Calls {
     async fn isolate_failures(&self, batch: Batch, attempt: Attempt<Batch>) -> Result<Option<Batch>> {
         let Some(errors) = &self.errors else { return attempt.await?.map(Some) };
         let rows = batch.len();
+        let is_refresh = batch.is_refresh();
         let mut pending = vec![(batch, attempt)];
         let mut results = Vec::new();
         let mut letters = Vec::new();
@@ -260,7 +268,9 @@ impl Calls {
                 }
             }
         }
-        errors.borrow_mut().record(rows - letters.len(), letters)?;
+        if !is_refresh {
+            errors.borrow_mut().record(rows - letters.len(), letters)?;
+        }
         if results.len() > 1 { Batch::concat(&results).map(Some) } else { Ok(results.pop()) }
     }
 
@@ -268,7 +278,7 @@ impl Calls {
     fn selected_rows(&self, call: &FunctionCall, function: &UserFunction, batch: &Batch) -> Result<BooleanBuffer> {
         let rows = match &batch.ops {
             // Only a call shows whether a retraction belongs to a row that has failed.
-            Some(ops) if self.spec.skips_retractions && self.errors.is_none() => {
+            Some(ops) if self.spec.skips_retractions && self.errors.is_none() && !batch.is_refresh() => {
                 let recomputes = self.recomputes_retractions(function);
                 let has_arguments = |row| call.arguments.iter().all(|column| batch.rows.column(*column).is_valid(row));
                 BooleanBuffer::collect_bool(ops.len(), |row| {

@@ -157,6 +157,9 @@ impl Operator for LocalAggregate {
     }
 
     fn process(&mut self, batch: Batch, out: &mut dyn Collector) -> Result<()> {
+        if batch.is_refresh() {
+            return out.emit(Output::Main, Batch::refreshes(self.pass(&batch.rows)?));
+        }
         if batch.ops.as_ref().is_some_and(|ops| ops.iter().any(|&op| op != RowOp::Insert as u8)) {
             return Err(Error::internal("a local aggregate received an update on an insert-only input"));
         }

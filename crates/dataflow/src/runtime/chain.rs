@@ -15,6 +15,7 @@ mod asynchronous;
 mod counters;
 mod firing;
 mod injection;
+mod refreshes;
 mod rejections;
 mod snapshot;
 mod time_order;
@@ -117,6 +118,7 @@ pub struct Node {
     time_order: Option<TimeOrder>,
     /// The tick for which `time_order` may hold results.
     unfinished_tick: Option<Tick>,
+    accepts_refreshes: bool,
 }
 
 impl Node {
@@ -142,6 +144,7 @@ impl Node {
             newer_keys: None,
             time_order: None,
             unfinished_tick: None,
+            accepts_refreshes: false,
         }
     }
 
@@ -156,7 +159,7 @@ impl Node {
     }
 
     /// Processes rows, or queues them if the output of earlier rows is still pending.
-    fn process(&mut self, rows: Arrival, flow: &mut Flow<'_>) -> Result<()> {
+    fn give_or_queue(&mut self, rows: Arrival, flow: &mut Flow<'_>) -> Result<()> {
         if self.lags() {
             self.waiting.push_back(rows);
             return Ok(());

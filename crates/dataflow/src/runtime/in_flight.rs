@@ -4,7 +4,7 @@
 //! order. The rows of other exchanges have no key, and go to the subtask that owns the start of the old key range.
 //!
 //! Watermarks are not stored, because restored sources send them again. Restored rows precede every new watermark, and
-//! keep the partition watermark that determines their lateness.
+//! keep the partition watermark that determines their lateness. Refreshes are not stored either.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,6 +49,7 @@ fn next_block(batches: &mut impl Iterator<Item = (Batch, Watermark)>) -> Result<
     let mut passed_ms = Vec::new();
     let mut bytes = 0;
     for (batch, passed) in batches {
+        let (Some(batch), _) = batch.split_refreshes()? else { continue };
         bytes += batch.bytes();
         passed_ms.resize(passed_ms.len() + batch.len(), passed.0);
         parts.push(batch);
@@ -143,6 +144,7 @@ impl InputEdges {
         let mut by_edge = BTreeMap::new();
         for event in events {
             if let GateEvent::Rows { channel, batch, passed } = event
+                && !batch.is_refresh()
                 && let Some((_, edge)) = self.edges.range(..=*channel).next_back()
             {
                 let rows = by_edge.entry(edge.number).or_insert_with(|| InFlightRows {

@@ -12,6 +12,7 @@ mod aggregate;
 mod calc;
 mod call;
 mod chain;
+mod dependencies;
 mod each;
 mod error_handling;
 mod former_steps;

@@ -84,6 +84,11 @@ impl OverSpec {
         self.frame.is_cumulative() && !matches!(self.mode, OverMode::Updates { .. })
     }
 
+    /// Returns whether the operator only sorts its rows by event time, so that its results are the same rows.
+    pub fn is_event_time_sort(&self) -> bool {
+        self.mode == OverMode::EventTime && self.aggregates.is_empty()
+    }
+
     pub(super) fn validate(&self, columns: &Columns) -> Result<()> {
         let width = columns.inputs.first().copied().unwrap_or(0);
         let identity = match &self.mode {

@@ -145,7 +145,7 @@ fn chunks_that_do_not_add_up_are_refused() {
 #[test]
 fn ops_that_do_not_fit_are_refused() {
     let schema = numbers(1).schema();
-    for (ops, claimed) in [(vec![0_u8, 4], 2), (vec![0], 1), (vec![0, 1], 1), (vec![0, 1], u64::MAX)] {
+    for (ops, claimed) in [(vec![0_u8, 5], 2), (vec![0], 1), (vec![0, 1], 1), (vec![0, 1], u64::MAX)] {
         let batch = Batch { rows: numbers(2), ops: Some(ScalarBuffer::from(ops)) };
         let mut sent = chunks(&Element::Batch(batch), &schema).remove(0);
         sent[0].element.as_mut().unwrap().kind = Some(pb::element::Kind::Batch(pb::Batch { op_bytes: claimed }));

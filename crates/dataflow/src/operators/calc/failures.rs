@@ -32,8 +32,15 @@ impl Calc {
     /// [`Calc::take_dead_letters`].
     pub(crate) fn apply_next_handled(&mut self, rest: &mut Rest) -> Result<Option<Batch>> {
         let before = rest.batch.len();
+        let is_refresh = rest.batch.is_refresh();
         let result = self.apply_next(rest);
         match (result, &mut self.errors) {
+            // The row itself has already been reported.
+            (Err(error), _) if is_refresh && is_of_row(&error) => {
+                rest.skip(1);
+                Ok(None)
+            }
+            (Ok(batch), _) if is_refresh => Ok(batch),
             (Ok(batch), Some(errors)) => errors.record(before - rest.batch.len(), Vec::new()).map(|()| batch),
             (Err(error), Some(errors)) if is_of_row(&error) => {
                 let letter = DeadLetter::of_row(FailedStep::Expression, error, &rest.batch);

@@ -315,6 +315,9 @@ impl Calc {
     /// Like [`Calc::apply_next_handled`], but for updating input, skips a failing row and defers its error, because the row may
     /// be transient.
     fn apply_next_stable(&mut self, rest: &mut Rest) -> Result<Option<Batch>> {
+        if rest.batch.is_refresh() {
+            return self.apply_next_handled(rest);
+        }
         let mut unsettled = self.unsettled.take();
         let before = unsettled.as_ref().filter(|unsettled| !unsettled.is_empty()).map(|_| rest.batch.clone());
         let mut result = self.apply_next_handled(rest);

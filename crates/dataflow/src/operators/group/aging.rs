@@ -4,10 +4,12 @@
 use weir_state::values::Values;
 use weir_types::Result;
 
-use super::GroupAggregate;
+use super::{Emitted, GroupAggregate};
 use crate::clock::Clock;
-use crate::operator::Progress;
+use crate::element::{Batch, RowOp};
+use crate::operator::{Collector, Progress};
 use crate::operators::aggregate::distinct::Distinct;
+use crate::operators::aggregate::table::Input;
 use crate::operators::ttl::{FORGOTTEN_MAX, StateTtl};
 
 /// The last write times of an aggregate's groups.
@@ -34,13 +36,33 @@ impl GroupAggregate {
         Ok(self)
     }
 
-    /// Makes the operator emit every group that a batch has written, even if its results are unchanged. The state that
-    /// later operators derive from a group then does not expire before the group.
-    #[must_use]
-    pub(crate) fn refreshing_consumers(mut self, refreshes: bool) -> Self {
-        // Without calls, the planned output has no updates.
-        self.always_changes |= refreshes && self.aging.is_some() && !self.plan.calls.is_empty();
-        self
+    /// Makes the operator emit every group whose TTL a batch has restarted, so that the state which later operators derive
+    /// from a group does not expire before the group. As in Flink, unchanged results are updates. The output of
+    /// `SELECT DISTINCT` has no updates, so it uses refreshes.
+    pub(super) fn keep_consumers_alive(&mut self) {
+        self.has_expiring_consumer = true;
+        self.always_changes |= self.aging.is_some() && !self.plan.calls.is_empty();
+    }
+
+    /// Restarts the TTL of the groups of refreshes, and passes their results on as refreshes.
+    pub(super) fn refresh(&mut self, batch: &Batch, out: &mut dyn Collector) -> Result<()> {
+        let input = Input::new(&self.plan, batch.rows.columns(), batch.len())?;
+        let find = |row: usize| Some((row as u32, self.table.keys.find(input.hashes[row], &input.keys, row)?));
+        let (rows, slots): (Vec<u32>, Vec<u32>) = (0..batch.len()).filter_map(find).unzip();
+        self.touched.begin(self.table.keys.slots());
+        self.touched.add_rows(&rows, &slots, |_| true);
+        if self.aging.is_some() {
+            self.table.keys.mark(&self.touched.slots);
+            self.note_written();
+        }
+        if !self.has_expiring_consumer || rows.is_empty() {
+            return Ok(());
+        }
+        self.table.renew_lists(&self.plan, &self.touched.slots)?;
+        let touched = self.touched.slots.len();
+        let refreshes =
+            Emitted { touched, ops: vec![RowOp::Refresh as u8; touched], groups: (0..touched as u32).collect() };
+        self.emit_rows(refreshes, Some(&input), None, &self.results()?, out)
     }
 
     /// Removes a bounded number of expired groups. A group for which `waits` returns true is kept, and its TTL

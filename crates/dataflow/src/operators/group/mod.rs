@@ -41,7 +41,7 @@ use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RefreshRole, Timing};
 use crate::operators::aggregate::accumulator::Accumulator;
 use crate::operators::aggregate::plan::{Call, Plan};
 use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column, input_key_column, key_column};
@@ -66,8 +66,10 @@ pub struct GroupAggregate {
     /// Whether downstream operators need `UpdateBefore` rows.
     update_before: bool,
     /// Whether every input row counts as a change of its group: because the input is append-only and a call counts all
-    /// rows, or to [refresh the TTL of later operators](Self::refreshing_consumers).
+    /// rows, or to [refresh the TTL of later operators](Self::keep_consumers_alive).
     always_changes: bool,
+    /// See [`RefreshRole::has_expiring_consumer`].
+    has_expiring_consumer: bool,
     table: GroupTable,
     /// The row count of each group. Only for input with retractions.
     rows: Option<Pages<i64>>,
@@ -120,6 +122,7 @@ impl GroupAggregate {
             range,
             update_before: *update_before,
             always_changes: !retracting && aggregates.iter().any(|call| counts_all(call, input)),
+            has_expiring_consumer: false,
             rows: retracting.then(Pages::new),
             counted,
             scratch: Scratch::default(),
@@ -292,7 +295,18 @@ impl GroupAggregate {
             Some(before) if !self.always_changes => differing(before, &after)?,
             _ => None,
         };
-        let emitted = self.choose(changed.as_ref().map(BooleanArray::values));
+        self.emit_rows(self.choose(changed.as_ref().map(BooleanArray::values)), input, before, &after, out)
+    }
+
+    /// Emits the chosen versions of the touched groups, whose current results are `after`.
+    fn emit_rows(
+        &self,
+        emitted: Emitted,
+        input: Option<&Input>,
+        before: Option<&[ArrayRef]>,
+        after: &[ArrayRef],
+        out: &mut dyn Collector,
+    ) -> Result<()> {
         if emitted.ops.is_empty() {
             return Ok(());
         }
@@ -333,6 +347,9 @@ impl GroupAggregate {
                         emitted.push(RowOp::UpdateBefore, index);
                     }
                     emitted.push(RowOp::UpdateAfter, index);
+                }
+                (true, true) if self.has_expiring_consumer && self.aging.is_some() => {
+                    emitted.push(RowOp::Refresh, index)
                 }
                 (true, true) | (false, false) => {}
             }
@@ -490,7 +507,7 @@ impl Operator for GroupAggregate {
 
     fn process(&mut self, batch: Batch, out: &mut dyn Collector) -> Result<()> {
         while self.expire_state()? == Progress::More {}
-        self.take_batch(&batch, out)
+        if batch.is_refresh() { self.refresh(&batch, out) } else { self.take_batch(&batch, out) }
     }
 
     fn process_input(&mut self, _input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
@@ -541,6 +558,12 @@ impl Keyed for GroupAggregate {
 
     fn order_by_last_rows(&mut self) {
         self.touched.is_by_last_rows = true;
+    }
+
+    fn set_refresh_role(&mut self, role: RefreshRole) {
+        if role.has_expiring_consumer {
+            self.keep_consumers_alive();
+        }
     }
 
     fn reports_origins(&self) -> bool {

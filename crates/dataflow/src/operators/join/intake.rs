@@ -222,7 +222,7 @@ impl Join {
     }
 
     /// Returns the rows that are not left out and have no null in a key column whose nulls never match.
-    fn matchable_rows(&self, keys: &[Values], row_slots: &[u32]) -> Vec<u32> {
+    pub(super) fn matchable_rows(&self, keys: &[Values], row_slots: &[u32]) -> Vec<u32> {
         let strict: Vec<&Values> = keys
             .iter()
             .zip(&self.plan.nulls_equal)

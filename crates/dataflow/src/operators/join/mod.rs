@@ -34,6 +34,7 @@ mod partial;
 mod pending;
 mod plan;
 mod ranges;
+mod refreshes;
 mod side;
 mod snapshot;
 mod tree;
@@ -53,7 +54,7 @@ use weir_types::{Error, Result};
 use crate::clock::Clock;
 use crate::dead_letters::Rejections;
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RowTimes, Timing, WaitingRows};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RefreshRole, RowTimes, Timing, WaitingRows};
 use crate::operators::ttl::StateTtl;
 use crate::partial_keys::PartialKeys;
 use bounds::BoundKind;
@@ -90,6 +91,8 @@ pub struct Join {
     clock: Option<Clock>,
     /// The receiver of the pairs on which the condition fails, unless they fail the job.
     rejections: Option<Rejections>,
+    /// See [`RefreshRole::has_expiring_consumer`].
+    has_expiring_consumer: bool,
 }
 
 impl Join {
@@ -116,6 +119,7 @@ impl Join {
             compared_pairs: 0,
             rejections: None,
             clock: None,
+            has_expiring_consumer: false,
         })
     }
 
@@ -172,7 +176,9 @@ impl Join {
             self.sides[0].forget(&self.keys, slot)?;
         }
         self.forget_keys(keys)?;
-        Ok(Progress::Done)
+        let Some(unchanged) = self.unchanged_rows(&pending)? else { return Ok(Progress::Done) };
+        self.pending = Some(self.apply_refreshes(pending.input, unchanged)?);
+        Ok(Progress::More)
     }
 
     /// Emits all queued output by calling [`Join::emit`] repeatedly.
@@ -312,13 +318,20 @@ impl Operator for Join {
         if input > 1 || self.pending.is_some() {
             return Err(Error::internal("a join received rows before it was ready for them"));
         }
+        let is_refresh = batch.is_refresh();
         if !self.plan.retracting[input]
+            && !is_refresh
             && batch.ops.as_ref().is_some_and(|ops| ops.iter().any(|&op| op != RowOp::Insert as u8))
         {
             return Err(Error::internal("a join received an update on an insert-only input"));
         }
         while self.expire_state()? == Progress::More {}
-        self.pending = Some(self.apply_batch(input, batch, out.passed().0)?);
+        let pending = if is_refresh {
+            self.apply_refreshes(input, batch)
+        } else {
+            self.apply_batch(input, batch, out.passed().0)
+        };
+        self.pending = Some(pending?);
         self.step(out)
     }
 
@@ -368,6 +381,13 @@ impl Keyed for Join {
         &self.plan.inputs[input.min(1)].keys
     }
 
+    fn set_refresh_role(&mut self, role: RefreshRole) {
+        self.has_expiring_consumer = role.has_expiring_consumer;
+        for input in (0..2).filter(|input| role.follows_distinct[*input] && !self.plan.only_keys_of(*input)) {
+            self.sides[input].index_rows(&self.plan, input);
+        }
+    }
+
     fn reports_origins(&self) -> bool {
         !self.plan.defers_matching()
     }
@@ -395,7 +415,8 @@ impl Keyed for Join {
 
     fn input_tables(&self) -> Option<[(&'static str, bool); 2]> {
         let plan = &self.plan;
-        let appends = |input: usize| !plan.defers_matching() && !plan.retracting[input] && !plan.only_keys_of(input);
+        let finds_rows = |input: usize| plan.retracting[input] || self.sides[input].identity().is_some();
+        let appends = |input: usize| !plan.defers_matching() && !finds_rows(input) && !plan.only_keys_of(input);
         // Spilled rows expire by table, so inputs with different times to live cannot share one.
         let lifetimes_differ = self.sides[0].rows.lifetime_ms() != self.sides[1].rows.lifetime_ms();
         (appends(0) || appends(1) || lifetimes_differ)

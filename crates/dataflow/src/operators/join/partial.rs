@@ -11,7 +11,7 @@ use crate::operators::sorted::RowLookup;
 use crate::partial_keys::{PartialKeys, Requests};
 
 impl Join {
-    /// Returns the inputs that have retractions, in the order of their item tables.
+    /// Returns the inputs that have retractions or refreshes, in the order of their item tables.
     fn lookups(&self) -> impl Iterator<Item = (usize, RowLookup<'_>)> {
         (0..2)
             .filter_map(|input| Some((input, RowLookup::new(&self.plan.inputs[input], self.sides[input].identity()?))))

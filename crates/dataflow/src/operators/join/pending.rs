@@ -31,6 +31,8 @@ pub(super) const LEFT_OUT: u32 = NONE - 1;
 pub(super) struct Pending {
     pub(super) input: usize,
     pub(super) batch: Batch,
+    /// Whether the batch consists of refreshes, whose matches are only refreshed too.
+    pub(super) is_refresh: bool,
     /// The approximate size of each row in bytes.
     pub(super) bytes: Vec<u32>,
     /// For each row, the first stored row of the other input with the same key.
@@ -63,6 +65,7 @@ impl Pending {
         let candidate = firsts.first().copied().unwrap_or(NONE);
         Self {
             input,
+            is_refresh: batch.is_refresh(),
             batch,
             bytes,
             firsts,
@@ -132,6 +135,13 @@ impl Emitted {
         self.rows.push(row);
         self.slots.push(slot);
         self.origins.push(self.origin);
+    }
+
+    pub(super) fn push_refresh(&mut self, row: u32, slot: u32) {
+        self.ops.push(RowOp::Refresh as u8);
+        self.rows.push(row);
+        self.slots.push(slot);
+        self.origins.push(row);
     }
 
     pub(super) fn clear(&mut self) {
@@ -222,7 +232,10 @@ impl Join {
         if pending.netted.has_twins {
             self.ask_twins(pending, &mut candidates)?;
         }
-        if self.plan.kind.counts(0) || self.plan.kind.counts(1) {
+        if pending.is_refresh {
+            let pairs = candidates.rows.iter().zip(&candidates.slots);
+            pairs.for_each(|(&row, &slot)| self.emitted.push_refresh(row, slot));
+        } else if self.plan.kind.counts(0) || self.plan.kind.counts(1) {
             self.track_matches(pending, &candidates);
         } else {
             if !candidates.stay.is_empty() {
@@ -347,24 +360,41 @@ impl Join {
         let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
         let tested = RecordBatch::try_new_with_options(condition.schema.clone(), columns, &options);
         drop(found);
-        condition.test(&tested.map_err(|error| failed(&error))?, self.rejections.as_ref())
+        let failures = match &self.rejections {
+            _ if pending.is_refresh => FailedPairs::Ignored,
+            Some(rejections) => FailedPairs::Reported(rejections),
+            None => FailedPairs::Fatal,
+        };
+        condition.test(&tested.map_err(|error| failed(&error))?, failures)
     }
 }
 
+/// The treatment of the pairs on which a condition fails. Unless they fail the job, they do not match.
+#[derive(Clone, Copy)]
+enum FailedPairs<'a> {
+    Fatal,
+    Reported(&'a Rejections),
+    /// The pairs have been reported before.
+    Ignored,
+}
+
 impl Condition {
-    /// Evaluates the condition on the columns that it reads. With `rejections`, a pair on which it fails does not match.
-    fn test(&self, pairs: &RecordBatch, rejections: Option<&Rejections>) -> Result<Option<BooleanBuffer>> {
+    /// Evaluates the condition on the columns that it reads.
+    fn test(&self, pairs: &RecordBatch, failures: FailedPairs<'_>) -> Result<Option<BooleanBuffer>> {
         let count = pairs.num_rows();
-        let value = match (self.expr.evaluate(pairs), rejections) {
-            (Ok(value), Some(rejections)) => rejections.record(count, Vec::new()).map(|()| value)?,
-            (Err(error), Some(rejections)) if error.code == Code::InvalidArgument => {
+        let value = match (self.expr.evaluate(pairs), failures) {
+            (Ok(value), FailedPairs::Reported(rejections)) => rejections.record(count, Vec::new()).map(|()| value)?,
+            (Err(error), FailedPairs::Reported(_) | FailedPairs::Ignored) if error.code == Code::InvalidArgument => {
                 if count == 1 {
-                    let letter = DeadLetter::of_row(FailedStep::Expression, error, &Batch::inserts(pairs.clone()));
-                    return rejections.record(0, vec![letter]).map(|()| Some(BooleanBuffer::new_unset(1)));
+                    if let FailedPairs::Reported(rejections) = failures {
+                        let letter = DeadLetter::of_row(FailedStep::Expression, error, &Batch::inserts(pairs.clone()));
+                        rejections.record(0, vec![letter])?;
+                    }
+                    return Ok(Some(BooleanBuffer::new_unset(1)));
                 }
                 let mut passed = BooleanBufferBuilder::new(count);
                 for half in [pairs.slice(0, count / 2), pairs.slice(count / 2, count - count / 2)] {
-                    let mask = self.test(&half, Some(rejections))?;
+                    let mask = self.test(&half, failures)?;
                     passed.append_buffer(&mask.unwrap_or_else(|| BooleanBuffer::new_set(half.num_rows())));
                 }
                 return Ok(Some(passed.finish()));

@@ -2,6 +2,7 @@
 
 use std::hint::black_box;
 
+use hashbrown::HashSet;
 use weir_state::expiry::Expiry;
 use weir_state::keys::KeyTable;
 use weir_state::pages::{Cell, Pages};
@@ -31,7 +32,7 @@ pub(super) struct Side {
     next: Pages<u32>,
     /// For each row slot, the next newer row with the same key. `None` if rows are never removed.
     previous: Option<Pages<u32>>,
-    /// The index that finds the stored row for a retraction.
+    /// The index that finds the stored row for a retraction or a refresh.
     identity: Option<Identity>,
     /// For each row slot, its number of matches in the other input. `None` if the join does not count them.
     pub(super) partners: Option<Pages<u32>>,
@@ -67,9 +68,36 @@ impl Side {
         }
     }
 
-    /// Returns the index for retractions, if the input has any.
+    /// Returns the index for retractions and refreshes, if the input has any.
     pub(super) fn identity(&self) -> Option<&Identity> {
         self.identity.as_ref()
+    }
+
+    /// Indexes the rows of an insert-only input, so that refreshes can find them. There must be no rows yet.
+    pub(super) fn index_rows(&mut self, plan: &JoinPlan, input: usize) {
+        self.identity.get_or_insert_with(|| Identity::with_volatile(&plan.inputs[input], &plan.volatile[input]));
+    }
+
+    /// Restarts the TTL of the stored rows that equal a row of a batch, or of the only row of its key with `by_key`, and adds
+    /// them to `refreshed`. Returns one of them, or `None` if there is none or they have been refreshed already.
+    pub(super) fn refresh(
+        &mut self,
+        values: &[Values],
+        key: u32,
+        row: usize,
+        by_key: bool,
+        refreshed: &mut HashSet<u32>,
+    ) -> Option<u32> {
+        let is_new = |slot: &u32| refreshed.insert(*slot);
+        let slots: Vec<u32> = if by_key {
+            self.rows_of(key).take_while(is_new).collect()
+        } else {
+            self.identity.as_mut()?.matching(&self.rows, values, key, row).take_while(is_new).collect()
+        };
+        if self.rows.lifetime_ms().is_some() {
+            slots.iter().for_each(|slot| self.rows.mark(*slot));
+        }
+        slots.first().copied()
     }
 
     /// Allocates list heads for `keys` key slots.

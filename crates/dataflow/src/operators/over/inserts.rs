@@ -39,6 +39,8 @@ pub(super) struct Ordered {
     pub(super) frame: Frame,
     /// The rows that wait for the watermark, and the emitted rows that later frames may still include.
     pub(super) sorted: Sorted,
+    /// Whether the operator computes nothing and keeps no row that it has emitted.
+    only_sorts: bool,
     /// The number of input columns.
     pub(super) width: usize,
     /// The event-time column, if it is also a key. Stored rows then have a copy of it as their last column.
@@ -141,6 +143,7 @@ impl Ordered {
             output,
             range,
             frame: spec.frame,
+            only_sorts: spec.is_event_time_sort() && !unbounded,
             sorted,
             width,
             time_key,
@@ -506,7 +509,7 @@ impl Operator for Ordered {
         let keys = time.take_due(watermark.0);
         time.firing.extend(keys);
         let until = time.last_lead(watermark.0);
-        if self.only_sorts() {
+        if self.only_sorts {
             self.emit_sorted(until, out)?;
             return Ok(self.end_firing(watermark));
         }

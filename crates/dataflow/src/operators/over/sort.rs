@@ -3,7 +3,6 @@
 //! All results of a window have the same time. No frame needs them together, so they can be divided into batches.
 
 use weir_types::Result;
-use weir_types::graph::Frame;
 
 use super::inserts::{Ordered, emit_columns};
 use crate::operator::{Collector, RowTimes};
@@ -11,13 +10,6 @@ use crate::operators::portion::Room;
 use crate::operators::sorted::{Input, Picked};
 
 impl Ordered {
-    /// Returns whether the operator computes nothing and keeps no row that it has emitted.
-    pub(super) fn only_sorts(&self) -> bool {
-        let has_no_frame =
-            matches!(self.frame, Frame::Rows { preceding: Some(0) } | Frame::Range { preceding: Some(0) });
-        has_no_frame && self.output.fields().len() == self.width
-    }
-
     /// Emits and removes one batch of the rows whose sort prefix is at most `until`.
     pub(super) fn emit_sorted(&mut self, until: u64, out: &mut dyn Collector) -> Result<()> {
         let mut room = Room::default();

@@ -27,10 +27,10 @@ use super::frames::Calls;
 use super::positional::{ntile, share};
 use super::user_results::UserResults;
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Keyed, Operator, Progress};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RefreshRole};
 use crate::operators::aggregate::user::UserAggregate;
 use crate::operators::portion::Room;
-use crate::operators::sorted::{Changing, Input, Picked, RowPlan, Sorted};
+use crate::operators::sorted::{Changing, Input, Picked, RefreshedRows, RowPlan, Sorted};
 use crate::operators::ttl::StateTtl;
 
 /// The `OVER` operator that updates its results when rows are inserted or removed.
@@ -48,6 +48,8 @@ pub(super) struct Updating {
     sorted: Sorted,
     changing: Changing<()>,
     pending: Option<Pending>,
+    /// See [`RefreshRole::has_expiring_consumer`].
+    has_expiring_consumer: bool,
 }
 
 /// The approximate number of frame rows at which no more keys are added to a comparison.
@@ -59,6 +61,8 @@ const USER_RESULTS_MAX: usize = 1024;
 #[derive(Debug, Default)]
 struct Pending {
     changes: Vec<Change>,
+    /// The keys of the rows, if the batch has only refreshed them. Their results are then emitted as refreshes.
+    refreshed_keys: Option<Vec<u32>>,
     /// The first touched key that has not been compared yet.
     next_key: usize,
     compared: Option<Compared>,
@@ -112,7 +116,19 @@ impl Updating {
         }
         let calls = Calls::new(&aggregates, input, &fields)?;
         let reach = FrameBounds::of(spec.frame);
-        Ok(Self { output, range, reach, update_before, calls, positional, user: None, sorted, changing, pending: None })
+        Ok(Self {
+            output,
+            range,
+            reach,
+            update_before,
+            calls,
+            positional,
+            user: None,
+            sorted,
+            changing,
+            pending: None,
+            has_expiring_consumer: false,
+        })
     }
 
     /// Enables state TTL for idle keys.
@@ -136,21 +152,29 @@ impl Updating {
 
     /// Collects the affected rows of the next touched keys, before and after the batch. Returns `None` if no keys
     /// remain.
-    fn compare(&self, changes: &[Change], next_key: &mut usize) -> Option<Compared> {
+    fn compare(&self, Pending { changes, refreshed_keys, next_key, .. }: &mut Pending) -> Option<Compared> {
+        let key_at = |place: usize| match &*refreshed_keys {
+            Some(keys) => keys.get(place).copied(),
+            None => self.changing.touched_at(place).map(|(key, ())| *key),
+        };
         let mut compared = Compared::default();
         while compared.before.members.len() + compared.after.members.len() < MEMBERS_MAX
-            && let Some((key, ())) = self.changing.touched_at(*next_key)
+            && let Some(key) = key_at(*next_key)
         {
             *next_key += 1;
-            let changes = &changes[changes.partition_point(|change| change.key < *key)..];
-            compared.add(&self.sorted, self.reach, &changes[..changes.partition_point(|change| change.key == *key)]);
+            let changes = &changes[changes.partition_point(|change| change.key < key)..];
+            compared.add(&self.sorted, self.reach, &changes[..changes.partition_point(|change| change.key == key)]);
         }
         compared.pair_off();
+        if refreshed_keys.is_some() {
+            // Refreshed rows are compared as if they were new.
+            compared.rows.retain(|(old, _)| old.is_none());
+        }
         (!compared.rows.is_empty()).then_some(compared)
     }
 
-    /// Selects as many of the next rows as fit in memory with their results, and requests their user-defined results.
-    fn start_rows(&mut self, compared: &mut Compared) -> Result<Range<usize>> {
+    /// Selects as many of the next rows as fit in memory with their results.
+    fn select_rows(&self, compared: &mut Compared) -> Range<usize> {
         let Compared { before, after, rows, next } = compared;
         let before = &*before;
         let after = &*after;
@@ -166,11 +190,31 @@ impl Updating {
         let rows_max = if self.user.is_some() { USER_RESULTS_MAX } else { usize::MAX };
         let started = *next..*next + Room::wide().take_some(left.take(rows_max));
         *next = started.end;
+        started
+    }
+
+    /// Selects the next rows, and requests their user-defined results.
+    fn start_rows(&mut self, compared: &mut Compared) -> Result<Range<usize>> {
+        let started = self.select_rows(compared);
         if let Some(user) = &mut self.user {
-            let places: Vec<usize> = rows[started.clone()].iter().filter_map(|(_, new)| *new).collect();
-            user.request(&self.sorted, after, &places)?;
+            let places: Vec<usize> = compared.rows[started.clone()].iter().filter_map(|(_, new)| *new).collect();
+            user.request(&self.sorted, &compared.after, &places)?;
         }
         Ok(started)
+    }
+
+    /// Returns the current results of the next refreshed rows.
+    fn next_refreshes(&self, compared: &mut Compared) -> Result<Results> {
+        let selected = self.select_rows(compared);
+        let places = || compared.rows[selected.clone()].iter().filter_map(|(_, new)| *new);
+        let rows: Vec<u32> = places().map(|place| compared.after.row(place)).collect();
+        let mut after = self.results(&compared.after, places())?;
+        if let Some(user) = &self.user {
+            user.accumulators.insert_results(&mut after, 0, user.stored(&rows)?);
+        }
+        let mut results = Results { before: after.clone(), after, ..Results::default() };
+        rows.into_iter().enumerate().for_each(|(index, row)| results.push(RowOp::Refresh, row, (1, index)));
+        Ok(results)
     }
 
     /// Computes the results of the `started` rows. `user_results` has the new ones of the user-defined calls.
@@ -307,6 +351,9 @@ impl Updating {
                 return self.send(results, out).map(|()| true);
             }
             match (&mut pending.compared, pending.started.clone()) {
+                (Some(compared), None) if pending.refreshed_keys.is_some() && compared.next < compared.rows.len() => {
+                    pending.results = Some(self.next_refreshes(compared)?);
+                }
                 (Some(compared), Some(started)) => {
                     let user_results = match &mut self.user {
                         Some(user) => user.accumulators.finish()?,
@@ -319,7 +366,7 @@ impl Updating {
                 (Some(compared), None) if compared.next < compared.rows.len() => {
                     pending.started = Some(self.start_rows(compared)?);
                 }
-                _ => match self.compare(&pending.changes, &mut pending.next_key) {
+                _ => match self.compare(pending) {
                     Some(compared) => pending.compared = Some(compared),
                     None => return Ok(false),
                 },
@@ -410,6 +457,14 @@ impl Operator for Updating {
     fn process_input(&mut self, _input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
         let input = Input::new(&self.sorted.plan, &batch, self.range)?;
         while self.expire_state()? == Progress::More {}
+        if batch.is_refresh() {
+            let RefreshedRows { slots, keys } = self.sorted.refresh(&input, self.changing.identity_mut());
+            self.pending = self.has_expiring_consumer.then(|| {
+                let changes = Change::all(&self.sorted, [&Vec::from_iter(slots), &[]]);
+                Pending { changes, refreshed_keys: Some(keys), ..Pending::default() }
+            });
+            return self.resume(out);
+        }
         self.changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), |_, _| ())?;
         let changes = Change::all(&self.sorted, self.changing.came_and_gone());
         if let Some(user) = &mut self.user {
@@ -429,6 +484,9 @@ impl Operator for Updating {
         if self.emit(&mut pending, out)? {
             self.pending = Some(pending);
             return Ok(Progress::More);
+        }
+        if pending.refreshed_keys.is_some() {
+            return Ok(Progress::Done);
         }
         let touched: Vec<u32> = self.changing.touched().map(|(key, _)| *key).collect();
         self.sorted.renew(&touched);
@@ -458,6 +516,10 @@ impl Operator for Updating {
 impl Keyed for Updating {
     fn key_columns(&self, _input: usize) -> &[usize] {
         &self.sorted.plan.keys
+    }
+
+    fn set_refresh_role(&mut self, role: RefreshRole) {
+        self.has_expiring_consumer = role.has_expiring_consumer;
     }
 
     fn lifetime_ms(&self, _table: Option<&str>) -> Option<u64> {

@@ -27,7 +27,7 @@ use weir_types::{Code, Error, Result};
 use super::only_inserts;
 use crate::clock::Clock;
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Keyed, Operator, Progress};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RefreshRole};
 use crate::operators::aggregate::state::check_rows;
 use crate::operators::portion::{Portion, Room, WIDE_BYTES};
 use crate::operators::sorted::order::View;
@@ -54,6 +54,8 @@ pub struct Deduplicate {
     expiry: Option<Expiry>,
     /// While the state of a Top-N is restored: the sequence number of the stored row of each incomplete key.
     restored_numbers: HashMap<u32, i64>,
+    /// See [`RefreshRole::has_expiring_consumer`].
+    has_expiring_consumer: bool,
 }
 
 /// The current winner of a key.
@@ -114,6 +116,7 @@ impl Deduplicate {
             clock: ttl.clock.clone(),
             expiry: ttl.expiry()?,
             restored_numbers: HashMap::new(),
+            has_expiring_consumer: false,
         })
     }
 
@@ -164,6 +167,27 @@ impl Deduplicate {
     /// Returns the current processing time, or 0 if there is no TTL.
     fn now_ms(&self) -> i64 {
         self.expiry.as_ref().map_or(0, |_| self.clock.now_ms())
+    }
+
+    /// Restarts the TTL of the stored rows to which refreshes refer, and passes those refreshes on.
+    fn refresh(&mut self, batch: &Batch, input: &Input, now_ms: i64, out: &mut dyn Collector) -> Result<()> {
+        let mut content = Vec::new();
+        let find = |row: usize| {
+            let key = self.keys.find(input.hashes[row], &input.keys, row)?;
+            content.clear();
+            self.rows.layout().pack(&input.values, row, &mut content);
+            (self.rows.get(key).content() == content).then_some((row as u32, key))
+        };
+        let (rows, keys): (Vec<u32>, Vec<u32>) = (0..input.rows).filter_map(find).unzip();
+        if let Some(expiry) = &mut self.expiry {
+            self.keys.mark(&keys);
+            expiry.touch(&keys, now_ms);
+        }
+        if !self.has_expiring_consumer || rows.is_empty() {
+            return Ok(());
+        }
+        let unchanged = Changes { existed: vec![false; rows.len()], rows, keys };
+        out.emit(Output::Main, Batch::refreshes(self.output(batch, input, &unchanged)?.rows))
     }
 
     /// Returns whether a row beats the current winner of its key.
@@ -292,10 +316,13 @@ impl Operator for Deduplicate {
     }
 
     fn process(&mut self, batch: Batch, out: &mut dyn Collector) -> Result<()> {
-        only_inserts(&batch)?;
         let input = Input::new(&self.plan, &batch, self.range)?;
         let now_ms = self.now_ms();
         while self.expire(now_ms)? == Progress::More {}
+        if batch.is_refresh() {
+            return self.refresh(&batch, &input, now_ms, out);
+        }
+        only_inserts(&batch)?;
         let changes = self.compete(&input)?;
         if changes.rows.is_empty() {
             return Ok(());
@@ -350,6 +377,10 @@ impl Operator for Deduplicate {
 impl Keyed for Deduplicate {
     fn key_columns(&self, _input: usize) -> &[usize] {
         &self.plan.keys
+    }
+
+    fn set_refresh_role(&mut self, role: RefreshRole) {
+        self.has_expiring_consumer = role.has_expiring_consumer;
     }
 
     fn lifetime_ms(&self, _table: Option<&str>) -> Option<u64> {

@@ -47,8 +47,13 @@ impl Emitted {
 
     /// Queues a row of the current batch, without a rank.
     pub(super) fn push_input_row(&mut self, op: RowOp, row: u32) {
+        self.push_stored_row(op, FRESH | row);
+    }
+
+    /// Queues a stored row, without a rank.
+    pub(super) fn push_stored_row(&mut self, op: RowOp, slot: u32) {
         self.ops.push(op as u8);
-        self.rows.push(FRESH | row);
+        self.rows.push(slot);
     }
 
     /// Queues the removed and then the inserted rows, without ranks. A row that is in both lists is omitted.
@@ -169,7 +174,11 @@ impl Rank {
         let before = &self.before[start..end];
         for place in 0..before.len().max(after.len()) {
             match (before.get(place), after.get(place)) {
-                (Some(before), Some(after)) if self.are_same(before, after) => {}
+                (Some(before), Some(after)) if self.are_same(before, after) => {
+                    if self.needs_refresh(before, after) {
+                        self.emitted.push(RowOp::Refresh, after);
+                    }
+                }
                 (Some(before), Some(after)) => {
                     if self.update_before {
                         self.emitted.push(RowOp::UpdateBefore, before);
@@ -196,6 +205,8 @@ impl Rank {
                     if before.rank != after.rank && self.emitted.rank_column {
                         self.emitted.push(RowOp::Delete, before);
                         come.push(*after);
+                    } else if self.needs_refresh(before, after) {
+                        self.emitted.push(RowOp::Refresh, after);
                     }
                     (old, new) = (old + 1, new + 1);
                 }
@@ -216,6 +227,11 @@ impl Rank {
             }
         }
         come.iter().for_each(|row| self.emitted.push(RowOp::Insert, row));
+    }
+
+    /// Returns whether a row was replaced by an equal one, which restarts its TTL here but not in the consumers.
+    fn needs_refresh(&self, before: &Ranked, after: &Ranked) -> bool {
+        self.has_expiring_consumer && { before.entry.row } != { after.entry.row }
     }
 
     /// Returns whether two rows are the same or have equal contents, as when a row is retracted and inserted again.

@@ -18,6 +18,7 @@ mod emit;
 mod inserts;
 mod partial;
 mod ranks;
+mod refreshes;
 mod windows;
 
 use arrow_schema::{DataType, SchemaRef};
@@ -28,7 +29,7 @@ use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RefreshRole, Timing};
 use crate::operators::sorted::{Changing, FRESH, Input, RowPlan, Sorted, Touched};
 use crate::operators::ttl::StateTtl;
 use crate::partial_keys::PartialKeys;
@@ -48,6 +49,14 @@ struct Pending {
     touched: Vec<(u32, Places)>,
     /// The first key in `touched` whose result has not been compared with its previous one.
     next: usize,
+    /// Whether the batch consists of refreshes, which add and remove no rows.
+    is_refresh: bool,
+}
+
+impl Pending {
+    fn new(input: Input, touched: Vec<(u32, Places)>) -> Self {
+        Self { input, touched, next: 0, is_refresh: false }
+    }
 }
 
 /// The general Top-N operator.
@@ -82,6 +91,8 @@ pub struct Rank {
     pending: Option<Pending>,
     /// Whether some keys are partial, whose known rows must not expire between a request and its batch.
     is_expiry_paused: bool,
+    /// See [`RefreshRole::has_expiring_consumer`].
+    has_expiring_consumer: bool,
 }
 
 /// Creates the Top-N or deduplication operator for a specification.
@@ -137,6 +148,7 @@ impl Rank {
             emitted: Emitted::new(output, spec.rank_column),
             pending: None,
             is_expiry_paused: false,
+            has_expiring_consumer: false,
         })
     }
 
@@ -209,6 +221,11 @@ impl Operator for Rank {
     fn process_input(&mut self, _input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
         let input = Input::new(&self.sorted.plan, &batch, self.range)?;
         while self.expire_state()? == Progress::More {}
+        if batch.is_refresh() {
+            self.refresh(&input);
+            self.pending = Some(Pending { is_refresh: true, ..Pending::new(input, Vec::new()) });
+            return self.resume(out);
+        }
         self.before.clear();
         if self.emits_all
             && let Some(changing) = &mut self.changing
@@ -218,7 +235,7 @@ impl Operator for Rank {
                 self.emitted.push_input_row(RowOp::Delete, row);
             }
             self.emitted.push_net_changes(changing.came_and_gone());
-            self.pending = Some(Pending { input, touched: Vec::new(), next: 0 });
+            self.pending = Some(Pending::new(input, Vec::new()));
             return self.resume(out);
         }
         if let Some(changing) = &mut self.changing {
@@ -235,7 +252,7 @@ impl Operator for Rank {
                 self.forward_unknown_retractions(&input);
             }
             let touched = self.in_emission_order(&input, touched);
-            self.pending = Some(Pending { input, touched, next: 0 });
+            self.pending = Some(Pending::new(input, touched));
             return self.resume(out);
         }
         only_inserts(&batch)?;
@@ -244,7 +261,7 @@ impl Operator for Rank {
             return self.keep_fresh(&input).map(|()| Progress::Done);
         }
         let touched = self.in_emission_order(&input, self.touched.iter().copied().collect());
-        self.pending = Some(Pending { input, touched, next: 0 });
+        self.pending = Some(Pending::new(input, touched));
         self.resume(out)
     }
 
@@ -256,6 +273,7 @@ impl Operator for Rank {
             return Ok(Progress::More);
         }
         match &mut self.changing {
+            _ if pending.is_refresh => {}
             Some(changing) => changing.sweep(&mut self.sorted)?,
             None => self.keep_fresh(&pending.input)?,
         }
@@ -293,6 +311,10 @@ impl Keyed for Rank {
 
     fn order_by_last_rows(&mut self) {
         self.emitted.last_rows = Some(Default::default());
+    }
+
+    fn set_refresh_role(&mut self, role: RefreshRole) {
+        self.has_expiring_consumer = role.has_expiring_consumer;
     }
 
     fn reports_origins(&self) -> bool {

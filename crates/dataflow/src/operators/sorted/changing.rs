@@ -48,6 +48,11 @@ impl<T> Changing<T> {
         self.identity.as_ref()
     }
 
+    /// Like [`Changing::identity`], for lookups.
+    pub(crate) fn identity_mut(&mut self) -> Option<&mut Identity> {
+        self.identity.as_mut()
+    }
+
     /// Returns whether a new row replaces the row with the same identity.
     pub(crate) fn upserts(&self) -> bool {
         self.upserts

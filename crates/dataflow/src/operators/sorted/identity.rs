@@ -145,6 +145,37 @@ impl Identity {
         self.index.find(hash, |&slot| rows.owner(slot) == key && rows.get(slot).content() == self.packed).copied()
     }
 
+    /// Returns all stored rows that a row of the batch could retract, without removing them.
+    pub(crate) fn matching(
+        &mut self,
+        rows: &RowTable,
+        values: &[Values],
+        key: u32,
+        row: usize,
+    ) -> impl Iterator<Item = u32> + use<'_> {
+        let identity = if self.fallback.is_some() { self.fallback.as_deref_mut() } else { Some(self) };
+        identity.map(|identity| identity.chain_of(rows, values, key, row)).into_iter().flatten()
+    }
+
+    fn chain_of(
+        &mut self,
+        rows: &RowTable,
+        values: &[Values],
+        key: u32,
+        row: usize,
+    ) -> impl Iterator<Item = u32> + use<'_> {
+        let hash = self.hash(rows, values, key, row);
+        let equal = |&slot: &u32| {
+            rows.owner(slot) == key
+                && match &self.columns {
+                    None => rows.get(slot).content() == self.packed,
+                    Some((columns, _)) => columns.iter().all(|&column| same(rows, slot, &values[column], column, row)),
+                }
+        };
+        let first = self.index.find(hash, equal).copied();
+        std::iter::successors(first, |slot| Some(self.next[*slot as usize]).filter(|next| *next != NONE))
+    }
+
     /// Indexes a row of the batch that has been stored in `slot`.
     pub(crate) fn add(&mut self, rows: &RowTable, values: &[Values], slot: u32, row: usize) {
         if let Some(fallback) = &mut self.fallback {

@@ -28,11 +28,11 @@ impl<'a> RowLookup<'a> {
         ItemTable { name: name.to_owned(), lookup_columns, do_rows_expire: true }
     }
 
-    /// Returns those of `rows` that may remove a stored row, each with the item of that row. With `upserts`, an insert
+    /// Returns those of `rows` that may remove or refresh a stored row, each with the item of that row. With `upserts`, an insert
     /// replaces the row with the same identity.
     pub(crate) fn removed_items(&self, batch: &Batch, rows: &[usize], upserts: bool) -> Result<Vec<(usize, Item)>> {
-        let is_retraction = |op| op == RowOp::UpdateBefore as u8 || op == RowOp::Delete as u8;
-        let removes = |row: &usize| upserts || batch.ops.as_ref().is_some_and(|ops| is_retraction(ops[*row]));
+        let needs_row = |op| op != RowOp::Insert as u8 && op != RowOp::UpdateAfter as u8;
+        let removes = |row: &usize| upserts || batch.ops.as_ref().is_some_and(|ops| needs_row(ops[*row]));
         if !rows.iter().any(removes) {
             return Ok(Vec::new());
         }

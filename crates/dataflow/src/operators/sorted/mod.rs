@@ -11,6 +11,7 @@ pub(crate) mod list;
 mod lookup;
 pub(crate) mod order;
 mod plan;
+mod refreshes;
 mod row_columns;
 pub(crate) mod snapshot;
 
@@ -35,6 +36,7 @@ use list::{Entry, List, Spot};
 pub(crate) use lookup::RowLookup;
 use order::{View, is_unambiguous};
 pub(crate) use plan::{ColumnLocation, RowPlan};
+pub(crate) use refreshes::RefreshedRows;
 pub(crate) use row_columns::Picked;
 
 /// The offset that marks a row number as an index into the input batch. Smaller numbers are slots of stored rows.

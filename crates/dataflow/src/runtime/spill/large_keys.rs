@@ -72,7 +72,7 @@ impl Spilling {
     /// # Errors
     /// `INTERNAL` if the batch does not have the planned schema.
     pub fn group_by_key(&mut self, input: usize, mut batch: Batch) -> Result<(Batch, Option<Batch>)> {
-        let must_keep_order = !self.reordering.is_allowed;
+        let must_keep_order = !self.reordering.is_allowed && !batch.is_refresh();
         let is_possible = self.reordering.window.is_none() && (!must_keep_order || self.operator.reports_origins());
         let Some(batch_bytes) = self.reload_batch_bytes().filter(|_| is_possible) else { return Ok((batch, None)) };
         self.hash_rows(input, &batch, BatchLimits::default().rows)?;

@@ -25,6 +25,7 @@ use super::channel_groups::channel_groups;
 use super::deferred_watermark::DeferredWatermark;
 use super::handover::PendingHandover;
 use super::mini_batch::MiniBatcher;
+use super::refreshes::accepts_refreshes;
 use super::row_order::{is_reorderable, needs_last_row_order, needs_time_order};
 use super::snapshot::Snapshots;
 use super::{Input, Phase, Subtask, SubtaskContext, keyed};
@@ -225,6 +226,7 @@ impl<'a> Builder<'a> {
             node.report_bad_rows_of(warnings);
             rejections.into_iter().for_each(|rejections| node.emit_letters_of(rejections));
             node.report_as(operator.id);
+            node.set_accepts_refreshes(accepts_refreshes(&self.plan.graph, operator));
             if matches!(operator.spec, OperatorSpec::LookupJoin(_))
                 && let Some(input) = InputEdges::chained(self.plan, operator)
             {

@@ -1,13 +1,13 @@
 //! Creates keyed operators. An operator that spills needs a new, empty instance after every spill.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow_schema::SchemaRef;
-use weir_types::graph::{Edge, JobGraph, Operator, OperatorSpec, Output, WindowSpec};
+use weir_types::graph::{JobGraph, Operator, OperatorSpec, WindowSpec};
 use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
+use super::refreshes::refresh_role;
 use crate::clock::Clock;
 use crate::dead_letters::{ErrorHandler, Rejections};
 use crate::operator::Keyed;
@@ -54,7 +54,7 @@ pub(super) fn maker_with_functions(
     let input = |input| input_schema(graph, operator, input).cloned();
     let output = Arc::clone(&operator.schema);
     let output = move || Arc::clone(&output);
-    Ok(Some(match &operator.spec {
+    let make: Make = match &operator.spec {
         OperatorSpec::WindowAggregate(spec) => {
             let spec = spec.clone();
             let input = input(0)?;
@@ -79,10 +79,9 @@ pub(super) fn maker_with_functions(
             let spec = spec.clone();
             let input = input(0)?;
             let user_calls = UserAggregate::all(&spec.aggregates, functions)?;
-            let refreshes = has_expiring_consumer(graph, operator);
             boxed(move || {
                 let groups = GroupAggregate::new(&spec, &input, output(), range)?.with_user_calls(user_calls.clone());
-                Ok(groups.with_ttl(&ttl)?.refreshing_consumers(refreshes))
+                groups.with_ttl(&ttl)
             })
         }
         OperatorSpec::Rank(spec) => {
@@ -120,26 +119,13 @@ pub(super) fn maker_with_functions(
         | OperatorSpec::Unnest(_)
         | OperatorSpec::Call(_)
         | OperatorSpec::Sink(_) => return Ok(None),
-    }))
-}
-
-/// Returns whether an operator downstream of `producer` has state with a TTL.
-fn has_expiring_consumer(graph: &JobGraph, producer: &Operator) -> bool {
-    let mut reached = BTreeSet::from([producer.id]);
-    let is_consumer = |operator: &&Operator| {
-        let is_fed = |edge: &Edge| edge.output == Output::Main && reached.contains(&edge.from);
-        graph.inputs(operator.id).any(is_fed) && reached.insert(operator.id)
     };
-    graph.operators.iter().filter(is_consumer).any(|consumer| {
-        let uid = consumer.uid.as_deref().unwrap_or_default();
-        match &consumer.spec {
-            OperatorSpec::Join(_) => graph.options.join_ttls_ms(uid) != [None; 2],
-            OperatorSpec::GroupAggregate(_) | OperatorSpec::Rank(_) | OperatorSpec::Over(_) => {
-                graph.options.state_ttl_ms(uid).is_some()
-            }
-            _ => false,
-        }
-    })
+    let Some(role) = refresh_role(graph, operator) else { return Ok(Some(make)) };
+    Ok(Some(Box::new(move || {
+        let mut operator = make()?;
+        operator.set_refresh_role(role);
+        Ok(operator)
+    })))
 }
 
 fn boxed<T: Keyed + 'static>(make: impl Fn() -> Result<T> + 'static) -> Make {

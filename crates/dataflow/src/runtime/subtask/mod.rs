@@ -28,6 +28,7 @@ mod handover;
 mod keyed;
 mod lineage;
 mod mini_batch;
+mod refreshes;
 mod row_order;
 mod run;
 mod snapshot;

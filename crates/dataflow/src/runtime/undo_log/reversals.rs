@@ -66,6 +66,7 @@ impl FirstChanges {
                 RowOp::UpdateBefore | RowOp::Delete => RowOp::Insert,
                 RowOp::UpdateAfter if !self.has_old_rows => continue,
                 RowOp::Insert | RowOp::UpdateAfter => RowOp::Delete,
+                RowOp::Refresh => continue,
             };
             rows.push(row as u32);
             ops.push(reversal as u8);

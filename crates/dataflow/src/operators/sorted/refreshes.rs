@@ -1,0 +1,51 @@
+//! Finds the stored rows to which [refreshes](crate::element::RowOp::Refresh) refer.
+
+use std::cmp::Ordering;
+
+use hashbrown::HashSet;
+
+use super::{FRESH, Identity, Input, Sorted};
+
+/// Stored rows that have been refreshed.
+pub(crate) struct RefreshedRows {
+    pub(crate) slots: HashSet<u32>,
+    /// The keys of these rows, each once.
+    pub(crate) keys: Vec<u32>,
+}
+
+impl Sorted {
+    /// Restarts the TTL of the stored rows that equal a row of the batch. Without `identity`, they are found by their order.
+    pub(crate) fn refresh(&mut self, input: &Input, mut identity: Option<&mut Identity>) -> RefreshedRows {
+        let mut slots = HashSet::new();
+        let mut keys = Vec::new();
+        for row in 0..input.rows {
+            let Some(key) = self.keys.find(input.hashes[row], &input.keys, row) else { continue };
+            let known = slots.len();
+            match &mut identity {
+                // An earlier row of the batch that has found the first of these has found all of them.
+                Some(identity) => {
+                    _ = identity.matching(&self.rows, &input.values, key, row).all(|slot| slots.insert(slot))
+                }
+                None => slots.extend(self.equal_rows(input, key, row)),
+            }
+            keys.extend((slots.len() > known).then_some(key));
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        if self.clock.is_some() {
+            slots.iter().for_each(|slot| self.rows.mark(*slot));
+            self.renew(&keys);
+        }
+        RefreshedRows { slots, keys }
+    }
+
+    fn equal_rows(&self, input: &Input, key: u32, row: usize) -> impl Iterator<Item = u32> {
+        let mut content = Vec::new();
+        self.rows.layout().pack(&input.values, row, &mut content);
+        let entry = input.entry(row, FRESH | row as u32);
+        let list = &self.lists[key as usize];
+        let first = list.find(|other| self.compare(input, other, entry) == Ordering::Less);
+        let ties = list.iter_from(first).take_while(move |other| self.compare(input, *other, entry) == Ordering::Equal);
+        ties.map(|tie| tie.row).filter(move |slot| self.rows.get(*slot).content() == content)
+    }
+}

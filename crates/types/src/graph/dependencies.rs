@@ -1,0 +1,47 @@
+//! The ways in which the operators of a graph depend on each other and on time.
+
+use std::collections::BTreeSet;
+
+use super::{JobGraph, Operator, OperatorSpec, Output, OverMode};
+use crate::ids::OperatorId;
+
+impl OperatorSpec {
+    /// Returns whether the progress of time makes the operator emit or drop rows.
+    pub fn is_timed(&self) -> bool {
+        match self {
+            Self::WindowAggregate(_) | Self::Pattern(_) => true,
+            Self::GroupAggregate(group) => group.window_end.is_some(),
+            Self::Rank(rank) => rank.window_end.is_some(),
+            Self::Over(over) => !matches!(over.mode, OverMode::Updates { .. }),
+            Self::Join(join) => join.bounds.is_some(),
+            _ => false,
+        }
+    }
+}
+
+impl JobGraph {
+    /// Returns the operators that receive the results of `start`, directly or indirectly, in the order of the graph.
+    pub fn downstream(&self, start: OperatorId) -> Vec<&Operator> {
+        let mut reached = BTreeSet::from([start]);
+        let mut found = Vec::new();
+        for operator in &self.operators {
+            if self.inputs(operator.id).any(|edge| edge.output != Output::DeadLetters && reached.contains(&edge.from)) {
+                reached.insert(operator.id);
+                found.push(operator);
+            }
+        }
+        found
+    }
+
+    /// Returns whether a state TTL applies to the operator.
+    pub fn has_ttl(&self, operator: &Operator) -> bool {
+        let uid = operator.uid.as_deref().unwrap_or_default();
+        match &operator.spec {
+            OperatorSpec::Over(_) => self.options.state_ttl_ms(uid).is_some(),
+            spec if spec.is_timed() => false,
+            OperatorSpec::Join(_) => self.options.join_ttls_ms(uid) != [None; 2],
+            OperatorSpec::GroupAggregate(_) | OperatorSpec::Rank(_) => self.options.state_ttl_ms(uid).is_some(),
+            _ => false,
+        }
+    }
+}
