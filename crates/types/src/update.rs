@@ -228,6 +228,9 @@ pub struct UpdateRecipe {
     /// The tables whose first rows of the new version cannot be removed exactly, so that the switch should be completed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub irreversible_tables: Vec<String>,
+    /// The sorts that the new version lacks, each with the window operators whose results it must have passed on at the switch.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub removed_sorts: BTreeMap<OperatorUid, Vec<OperatorUid>>,
 }
 
 /// The state that a rollback takes from the savepoint of the version to which it returns.

@@ -20,7 +20,7 @@ use super::{Awaited, Core};
 use crate::checkpoint::{Contents, Trigger};
 use crate::metadata::{Command, JobRecord, JobVersion, State, UpdateChange, UpdateState};
 use crate::scheduler::{self, JobPlan};
-use crate::update::{TimeIndex, choose_cuts, has_equal_event_times, is_caught_up};
+use crate::update::{TimeIndex, are_removed_sorts_empty, choose_cuts, has_equal_event_times, is_caught_up};
 
 /// The first pause between two checkpoints of a rebuild. It doubles up to the checkpoint interval.
 const PAUSE_MS_MIN: u64 = 100;
@@ -62,6 +62,7 @@ pub(super) struct UpdateDriver {
     slow_checkpoints: u32,
     failures: u32,
     has_equal_event_times: bool,
+    are_removed_sorts_empty: bool,
     /// The cuts with which the update would switch at the newest snapshot.
     cuts: WindowCuts,
     /// Whether the versions were not aligned when the sources last paused.
@@ -80,6 +81,7 @@ impl UpdateDriver {
             slow_checkpoints: 0,
             failures: 0,
             has_equal_event_times: false,
+            are_removed_sorts_empty: false,
             cuts: WindowCuts::new(),
             has_missed_switch: false,
             first_missed_at: None,
@@ -278,6 +280,8 @@ impl Core {
             let plan = driver.known.update.as_ref().and_then(|update| update.plan.as_ref());
             driver.has_equal_event_times =
                 plan.is_some_and(|plan| has_equal_event_times(&plan.recipe, &contents.operators));
+            driver.are_removed_sorts_empty =
+                plan.is_some_and(|plan| are_removed_sorts_empty(&plan.recipe, &contents.operators));
             driver.cuts = plan.map(|plan| choose_cuts(plan, &contents.operators, turn.now.machine)).unwrap_or_default();
         }
     }
@@ -315,7 +319,8 @@ impl Core {
             driver.next = NextStep::Propose(UpdateChange::Saved(entry.id.clone()));
         } else if entry.trigger == Trigger::UpdatePause {
             // Otherwise the next checkpoint follows at once and resumes the sources.
-            driver.has_missed_switch = !(is_aligned && (is_saving || driver.has_equal_event_times));
+            driver.has_missed_switch =
+                !(is_aligned && driver.are_removed_sorts_empty && (is_saving || driver.has_equal_event_times));
             if !driver.has_missed_switch {
                 turn.reach(if is_saving && plan.combined.is_some() { "update.saved" } else { "update.paused" });
                 driver.next = NextStep::Propose(if driver.cuts.is_empty() {

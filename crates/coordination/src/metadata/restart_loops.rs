@@ -95,6 +95,9 @@ impl State {
         if !plan.recipe.window_changes.is_empty() {
             return Err("the windows change, and the time of that change is chosen at a new checkpoint");
         }
+        if !plan.recipe.removed_sorts.is_empty() {
+            return Err("a sort is removed, and only a new checkpoint shows that no rows wait in it");
+        }
         // A correction compares state, and would miss the rows that were in flight.
         if job.graph.options.unaligned_after_ms().is_some() {
             return Err("its checkpoints are unaligned");

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::connector::{Replay, SinkStorage, TableRelation};
 use weir_types::graph::{JobGraph, JoinKind, Operator, OperatorSpec, OverMode, TimeBounds};
+use weir_types::ids::OperatorUid;
 use weir_types::snapshot::SplitPosition;
 use weir_types::update::{ShadowRole, UpdateRecipe};
 use weir_types::{Error, Result};
@@ -55,8 +56,13 @@ pub(super) fn check(input: &UpdateInput<'_>, old: &Operator, new: &Operator) -> 
 
 /// Rejects the rebuild of an operator that would emit the unchanged results of a sink at other times. That happens if
 /// another sink makes a shared window join wait for the end of its windows, or no longer does. Also rejects the removal
-/// of a sort, whose waiting rows would be lost.
-pub(super) fn check_kept_sinks(input: &UpdateInput<'_>, next: &Branch, sinks: &SinkPlan) -> Result<()> {
+/// of an operator whose waiting rows would be lost, unless the switch can wait until it has none.
+pub(super) fn check_kept_sinks(
+    input: &UpdateInput<'_>,
+    next: &Branch,
+    sinks: &SinkPlan,
+    recipe: &mut UpdateRecipe,
+) -> Result<()> {
     for Sink { operator: sink, .. } in Sink::all(input.graph).filter(|sink| sink.storage() != SinkStorage::Discarded) {
         let is_retimed = input.timings.get(uid(sink)).is_some_and(|timing| timing.is_changed);
         if !is_retimed || sinks.effect(sink.id) != SinkEffect::Kept {
@@ -71,11 +77,29 @@ pub(super) fn check_kept_sinks(input: &UpdateInput<'_>, next: &Branch, sinks: &S
         let new = upstream(input.graph, sink.id, |_| false);
         let origins: Vec<_> = new.into_iter().filter_map(|operator| origin(input, &next.rebuilt, operator)).collect();
         let is_removed = |old: &&Operator| delays(old) && origins.iter().all(|origin| *origin != uid(old));
-        if let Some(removed) = upstream(old_graph, old_sink.id, |_| false).into_iter().find(is_removed) {
-            return Err(held_rows_obstacle(removed, sink));
+        for removed in upstream(old_graph, old_sink.id, |_| false).into_iter().filter(is_removed) {
+            let windows = sorted_windows(old_graph, removed).ok_or_else(|| held_rows_obstacle(removed, sink))?;
+            recipe.removed_sorts.insert(uid(removed).to_owned(), windows);
         }
     }
     Ok(())
+}
+
+/// Returns the producers of an operator that only sorts the results of closed windows. Such a sort is empty whenever its
+/// watermark has caught up with theirs.
+fn sorted_windows(graph: &JobGraph, sort: &Operator) -> Option<Vec<OperatorUid>> {
+    let is_calc = |operator: &Operator| matches!(operator.spec, OperatorSpec::Calc(_));
+    let emits_closed_windows = |producer: &&Operator| match &producer.spec {
+        OperatorSpec::GroupAggregate(group) => group.window_end.is_some() && !group.emits_early,
+        OperatorSpec::Rank(rank) => rank.window_end.is_some(),
+        OperatorSpec::Join(join) => join.matches_at_window_end,
+        _ => false,
+    };
+    let mut producers = upstream(graph, sort.id, |operator| !is_calc(operator));
+    producers.retain(|operator| !is_calc(operator));
+    let is_sort = matches!(&sort.spec, OperatorSpec::Over(over) if over.is_event_time_sort());
+    (is_sort && producers.iter().all(emits_closed_windows))
+        .then(|| producers.into_iter().map(|producer| uid(producer).to_owned()).collect())
 }
 
 fn held_rows_obstacle(removed: &Operator, sink: &Operator) -> Error {
@@ -94,7 +118,12 @@ fn retimed_obstacle(rebuilt: &Operator, sink: &Operator) -> Error {
 
 /// Rejects an edit from now on that would lose the rows which an old operator holds back, such as those of open windows, or
 /// that would write past rows again.
-pub(super) fn check_pending_results(input: &UpdateInput<'_>, next: &Branch, sinks: &SinkPlan) -> Result<()> {
+pub(super) fn check_pending_results(
+    input: &UpdateInput<'_>,
+    next: &Branch,
+    sinks: &SinkPlan,
+    recipe: &UpdateRecipe,
+) -> Result<()> {
     let old_graph = &input.job.graph;
     for Sink { operator: sink, .. } in Sink::all(input.graph).filter(|sink| sink.storage() != SinkStorage::Discarded) {
         let is_corrected = matches!(sinks.effect(sink.id), SinkEffect::Corrected | SinkEffect::Rewritten);
@@ -110,7 +139,8 @@ pub(super) fn check_pending_results(input: &UpdateInput<'_>, next: &Branch, sink
         }
         let origins: Vec<_> = waiting.iter().map(|operator| origin(input, &next.rebuilt, operator)).collect();
         let starts_empty = waiting.iter().zip(&origins).any(|(operator, from)| from.is_none() && !is_rebuilt(operator));
-        for old in upstream(old_graph, old_sink.id, |_| false).into_iter().filter(|old| delays(old)) {
+        let may_hold_rows = |old: &&Operator| delays(old) && !recipe.removed_sorts.contains_key(uid(old));
+        for old in upstream(old_graph, old_sink.id, |_| false).into_iter().filter(may_hold_rows) {
             // The rows of a table that the sink no longer receives are not expected there.
             let is_still_read =
                 |source: &SourceRecord| reads(old_graph, old, source) && reads(input.graph, sink, source);

@@ -52,6 +52,18 @@ pub(crate) fn has_equal_event_times(recipe: &UpdateRecipe, parts: &[OperatorSnap
     recipe.event_times.iter().all(|[old, new]| time(old) == time(new))
 }
 
+/// Returns whether no row waits in a sort that the update removes. Idle splits can make one subtask of a window operator
+/// close a window before the others.
+pub(crate) fn are_removed_sorts_empty(recipe: &UpdateRecipe, parts: &[OperatorSnapshot]) -> bool {
+    recipe.removed_sorts.iter().all(|(sort, windows)| {
+        let closed = parts
+            .iter()
+            .filter(|part| windows.contains(&part.uid))
+            .flat_map(|part| part.released.iter().map(|released| released.until_ms).chain([part.watermark_ms]));
+        closed.max() <= parts.iter().filter(|part| part.uid == *sort).map(|part| part.watermark_ms).min()
+    })
+}
+
 /// Returns the number of records that a rebuild has replayed and the number that it must replay, as of the newest snapshot.
 pub fn progress(state: &State, job: &JobRecord) -> (u64, u64) {
     let positions = state.recovery_point(&job.id).map(|entry| entry.sources.as_slice()).unwrap_or_default();
@@ -191,4 +203,25 @@ fn promote_shadows(graph: &JobGraph, parts: &[OperatorSnapshot]) -> Vec<Operator
         );
     }
     promoted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sort_may_have_rows_while_one_subtask_of_its_producer_is_ahead() {
+        let removed_sorts = BTreeMap::from([("sort".to_owned(), vec!["rank".to_owned()])]);
+        let recipe = UpdateRecipe { removed_sorts, ..UpdateRecipe::default() };
+        let is_empty = |times: [i64; 4]| {
+            let part = |(uid, watermark_ms): (&str, i64)| OperatorSnapshot {
+                uid: uid.to_owned(),
+                watermark_ms,
+                ..OperatorSnapshot::default()
+            };
+            let parts: Vec<_> = ["rank", "rank", "sort", "sort"].into_iter().zip(times).map(part).collect();
+            are_removed_sorts_empty(&recipe, &parts)
+        };
+        assert_eq!([[9, 9, 9, 9], [19, 9, 9, 9], [19, 19, 19, 9]].map(is_empty), [true, false, false]);
+    }
 }

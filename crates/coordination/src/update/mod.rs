@@ -47,7 +47,7 @@ use crate::restore::Extent;
 use dead_letters::DeadLetterWriters;
 use former_sources::FormerSources;
 pub use handover::progress;
-pub(crate) use handover::{add_undo, has_equal_event_times, is_caught_up, lay_out_handover};
+pub(crate) use handover::{add_undo, are_removed_sorts_empty, has_equal_event_times, is_caught_up, lay_out_handover};
 pub use history::output_history;
 pub use results::retracts_old_rows;
 pub use resync::{Resync, halted_sources, is_inherent_rejection};
@@ -257,8 +257,8 @@ fn design(input: &UpdateInput<'_>, reuse: StateReuse) -> Result<UpdateDesign> {
         combined = Some(sources::combine(input, both, &starts, &mut recipe)?);
     }
     let approximations = state_reuse::approximations(input, &next, &tables, &mut sinks)?;
-    appends::check_kept_sinks(input, &next, &sinks)?;
-    appends::check_pending_results(input, &next, &sinks)?;
+    appends::check_kept_sinks(input, &next, &sinks, &mut recipe)?;
+    appends::check_pending_results(input, &next, &sinks, &recipe)?;
     overlaps::check(input, &next)?;
     rollback::check_captures(input, &sinks)?;
     window_cuts::inherit(input, &mut graph, &next.rebuilt);

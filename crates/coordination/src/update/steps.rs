@@ -30,7 +30,7 @@ pub(super) fn changes(input: &UpdateInput<'_>) -> String {
         let reason = reason.or(new_window(input, operator).map(|_| "the window has changed"));
         changes.extend(reason.map(|reason| format!("{}: {reason}", operator.name)));
     }
-    if changes.is_empty() { "the query itself is unchanged".to_owned() } else { changes.join("; ") }
+    if changes.is_empty() { "the results of the query are unchanged".to_owned() } else { changes.join("; ") }
 }
 
 /// Describes the effect on every source, stateful operator and sink.

@@ -65,7 +65,7 @@ async fn a_sink_that_changes_the_timing_of_a_shared_window_join_cannot_be_added_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_windows_of_a_running_top_n_can_be_put_in_order_but_waiting_rows_cannot_be_dropped() {
+async fn the_windows_of_a_running_top_n_gain_and_lose_their_sort_without_losing_rows() {
     let version = |mode: &str| {
         format!(
             "SET 'table.exec.sink.upsert-materialize' = '{mode}';
@@ -78,8 +78,10 @@ async fn the_windows_of_a_running_top_n_can_be_put_in_order_but_waiting_rows_can
     };
     let mut job = UpdatedJob::start(&version("NONE"), &[(1, 5), (1, 15), (1, 11)]).await;
     assert!(!job.update(&version("AUTO")).contains(&"rebuilt".to_owned()));
-    job.assert_rejects(&version("NONE"), "Sink(latest) would lose the rows that Sort by k holds back");
-    job.append(&(2..=40).map(|window| (1, window * 10)).collect::<Vec<_>>());
+    job.append(&(2..=39).map(|window| (1, window * 10)).collect::<Vec<_>>());
+    job.committed("test/out").await;
+    assert!(!job.update(&version("NONE")).contains(&"rebuilt".to_owned()));
+    job.append(&[(1, 400)]);
     let values: Vec<i64> = job.committed("test/out").await.iter().filter_map(|record| record["v"].as_i64()).collect();
     assert_eq!(values, [5, 15].into_iter().chain((2..40).map(|window| window * 10)).collect::<Vec<_>>());
 }
