@@ -90,6 +90,16 @@ fn a_filter_from_now_keeps_distinct_values_with_a_ttl() {
 }
 
 #[test]
+fn refreshes_of_distinct_rows_do_not_change_a_spilled_join_and_its_aggregation() {
+    let Some(servers) = Servers::new() else { return };
+    let script = r#"{"seed": 1, "backlog": "Medium", "clauses": {"items": [6, 1, 4], "key": 0},
+        "setup": {"operation": "Group", "input": "LeftJoin", "parallelism": "Two", "settings": "Custom", "interval": "Short",
+            "barriers": "Unaligned", "memory": "Spilling", "ttl": "Week", "duplicates": "Distinct"},
+        "steps": ["Check", {"Feed": ["Medium", "None"]}, {"Restore": "Three"}, {"Feed": ["Medium", "None"]}]}"#;
+    run_script(&servers, script);
+}
+
+#[test]
 fn a_slot_is_dropped_after_a_restore_with_another_address_and_password() {
     let Some(servers) = Servers::new() else { return };
     // Only the third change both leaves the address that owns the slot and invalidates its password.

@@ -6,7 +6,7 @@ use serde_json::json;
 use weir_integration_tests::workload::lines;
 use weir_testkit::duckdb::DuckDb;
 
-use crate::model::data::Dataset;
+use crate::model::data::{Dataset, Row};
 use crate::model::job::Job;
 use crate::model::query::{COLUMNS, CONSTANT_ROWS, Dialect, PERIOD, RESULT_DELAY, views};
 
@@ -117,9 +117,14 @@ fn answer(duckdb: &DuckDb, data: &Dataset, job: &Job) -> Table {
     for table in &data.tables {
         let name = table.name;
         let file = directory.path().join(name);
-        let rows: Vec<_> = table.rows.values().map(|row| json!(row)).collect();
+        let with_arrival = |row: &Row| {
+            let mut columns = json!(row);
+            columns["arrival"] = json!(row.arrival);
+            columns
+        };
+        let rows: Vec<_> = table.rows.values().map(with_arrival).collect();
         std::fs::write(&file, lines(&rows)).expect("a writable directory");
-        script += &DuckDb::table(&format!("{name}_rows"), "id BIGINT, j INT, k INT, g INT, v INT", &file);
+        script += &DuckDb::table(&format!("{name}_rows"), "id BIGINT, j INT, k INT, g INT, v INT, arrival INT", &file);
         script += &format!("CREATE VIEW {name} AS SELECT *, make_timestamp(id * 1000000) AS ts FROM {name}_rows;\n");
     }
     script += &format!("CREATE VIEW c AS SELECT range AS k, range % 4 AS g FROM range({CONSTANT_ROWS});\n");

@@ -28,6 +28,9 @@ pub(crate) struct Row {
     pub(crate) v: Option<u64>,
     #[serde(skip)]
     pub(crate) partition: usize,
+    /// The number of the table's rows that were delivered earlier.
+    #[serde(skip)]
+    pub(crate) arrival: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -157,6 +160,7 @@ impl Dataset {
         due.sort_by_cached_key(|row| row.id + random.below(WATERMARK_DELAY as u64) as i64);
         let mut changes = Vec::new();
         for row in due {
+            let row = Row { arrival: table.rows.len(), ..row };
             table.rows.insert(row.id, row);
             changes.push(Change::Insert(row));
             if self.has_updates && random.below(3) == 0 {
@@ -198,5 +202,6 @@ fn random_row(random: &mut Random, id: i64, partition: usize) -> Row {
         g: random.below(4),
         v: (random.below(10) > 0).then(|| random.below(12)),
         partition,
+        arrival: 0,
     }
 }

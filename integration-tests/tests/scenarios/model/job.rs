@@ -2,7 +2,7 @@
 
 use super::choice::{Choice, choices};
 use super::query::{COLUMNS, Clauses, Dialect, views};
-use super::setup::{Function, Input, Operation, Setup, Sink, SinkMode, Source, Summary, Ttl};
+use super::setup::{Duplicates, Function, Input, Operation, Setup, Sink, SinkKey, SinkMode, Source, Summary, Ttl};
 
 /// Two names of the machine on which all servers run.
 const HOSTS: [&str; 2] = ["127.0.0.1", "localhost"];
@@ -100,6 +100,7 @@ impl Job {
     pub(crate) fn edited_from_now(&self, edit: FromNowEdit, next_id: i64) -> Option<Self> {
         let mut new = self.clone();
         match edit {
+            _ if self.setup.sink_key == SinkKey::Merging => return None,
             FromNowEdit::FilterNewRows if self.filtered_from.is_none() => new.filtered_from = Some(next_id),
             // In event time, the past rows of the second table would be late.
             FromNowEdit::AddOperand if self.setup.input == Input::Table && !self.setup.uses_event_time() => {
@@ -115,6 +116,10 @@ impl Job {
         let Self { setup, clauses, .. } = &mut new;
         let items = clauses.items.len();
         match edit {
+            // A sink that is filled from state receives the keys in no particular order.
+            _ if setup.sink_key == SinkKey::Merging && !matches!(edit, Edit::RenameTables | Edit::RaiseTtl) => {
+                return None;
+            }
             Edit::RenameTables => new.table_prefix = "renamed_",
             Edit::WidenColumns => new.integer_type = "BIGINT",
             Edit::ReorderItems if items > 1 => clauses.items.rotate_left(1),
@@ -162,13 +167,13 @@ impl Job {
 
     /// Returns whether the result is append-only, and all rows with the same time in `c0` are emitted together.
     fn emits_in_time_slices(&self) -> bool {
-        let Setup { operation, input, sink_mode, .. } = self.setup;
+        let Setup { operation, input, sink_mode, duplicates, .. } = self.setup;
         let is_sliced = match operation {
             Operation::Select | Operation::EventTimeOver => input.has_event_time() && input.has_unique_ids(),
             Operation::Session | Operation::Latest => false,
             _ => true,
         };
-        self.setup.is_append_only() && is_sliced && sink_mode != SinkMode::Upsert
+        self.setup.is_append_only() && is_sliced && duplicates == Duplicates::Kept && sink_mode != SinkMode::Upsert
     }
 
     /// Returns whether the manual allows Weir to reject an update with this edit. Any other rejection is a failure.

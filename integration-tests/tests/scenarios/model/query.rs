@@ -7,7 +7,7 @@ use weir_integration_tests::random::Random;
 
 use super::choice::is_default;
 use super::job::Job;
-use super::setup::{Aggregates, Function, Input, Merged, Operation, Summary};
+use super::setup::{Aggregates, Duplicates, Function, Input, Merged, Operation, Rollup, SinkKey, Summary};
 
 /// The number of result columns. They are named `c0`, `c1` and so on, and unused ones are NULL.
 pub(crate) const COLUMNS: usize = 4;
@@ -49,6 +49,9 @@ const PYTHON_CALLS: &[&str] = &[
 /// The number of leading [`CALLS`] that are also used with `OVER`.
 const OVER_CALLS: usize = 6;
 const VALUES: &[&str] = &["id", "k", "g", "v", "v * 2"];
+/// The columns of the distinct rows of a table. `j` and `id` are in the range of the second table's first rows.
+const DISTINCT_COLUMNS: &str =
+    "CAST((k * 4 + g) * 13 + COALESCE(v, 12) AS BIGINT) AS id, k + g + 300 AS j, k, g, v, 0 AS ts";
 const KEYS: &[&str] = &["k", "g", "MOD(id, 5)"];
 
 #[derive(Clone, Copy, PartialEq)]
@@ -84,6 +87,11 @@ impl Clauses {
         select(&[20, 60], self.limit)
     }
 
+    fn filter(&self) -> String {
+        let filters = self.filters.iter().map(|filter| select(FILTERS, *filter));
+        ["TRUE"].into_iter().chain(filters).collect::<Vec<_>>().join(" AND ")
+    }
+
     /// Returns whether a filter on the second table's column turns an outer join into an inner one.
     pub(crate) fn rejects_unmatched_rows(&self) -> bool {
         self.filters.iter().any(|filter| select(FILTERS, *filter).starts_with('g'))
@@ -111,12 +119,20 @@ pub(crate) fn views(job: &Job, dialect: Dialect) -> String {
         let ranked = "SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY ts DESC) n FROM $b";
         views.push(format!("b_versions AS SELECT k, g, ts FROM ({ranked}) t WHERE n = 1"));
     }
-    let mut input = input(job.setup.input, dialect);
+    let mut first_table = "$a";
     if let Some(id) = job.filtered_from {
         views.push(format!("a_filtered AS SELECT * FROM $a WHERE id < {id} OR v > 2"));
-        input = input.replace("$a", "a_filtered");
+        first_table = "a_filtered";
     }
+    if job.setup.duplicates == Duplicates::Distinct {
+        views.push(format!("a_distinct AS SELECT DISTINCT {DISTINCT_COLUMNS} FROM {first_table}"));
+        first_table = "a_distinct";
+    }
+    let input = input(job.setup.input, dialect).replace("$a", first_table);
     views.push(format!("input_rows AS SELECT id, k, g, {value}{time} FROM ({input}) i"));
+    if job.setup.rollup == Rollup::Yes {
+        views.push(format!("short_windows AS {}", row_per_window(job, dialect)));
+    }
     let rows = operation(job, dialect);
     let group = if job.setup.uses_event_time() { format!("c0 - MOD(c0, {PERIOD})") } else { "MOD(c0, 4)".to_owned() };
     views.push(match job.setup.summary {
@@ -166,8 +182,7 @@ fn input(input: Input, dialect: Dialect) -> String {
 fn operation(job: &Job, dialect: Dialect) -> String {
     let key = select(KEYS, job.clauses.key);
     let limit = select(&[1, 2, 3, 4], job.clauses.limit);
-    let filters = job.clauses.filters.iter().map(|filter| select(FILTERS, *filter));
-    let filter = ["TRUE"].into_iter().chain(filters).collect::<Vec<_>>().join(" AND ");
+    let filter = job.clauses.filter();
     let rows = format!("input_rows WHERE {filter}");
     let list = |first: &str, choices: &[&str], suffix: &str| {
         let items = job.clauses.items.iter().map(|item| format!("{}{suffix}", select(choices, *item)));
@@ -185,6 +200,41 @@ fn operation(job: &Job, dialect: Dialect) -> String {
         format!(" OVER (PARTITION BY {key} ORDER BY {order} ROWS {start} PRECEDING)")
     };
     match job.setup.operation {
+        _ if job.setup.sink_key == SinkKey::Merging => {
+            let (rows, arrival) = match dialect {
+                Dialect::Weir => (rows, None),
+                Dialect::DuckDb => (
+                    format!("(SELECT id, arrival FROM $a) a JOIN input_rows USING (id) WHERE {filter}"),
+                    Some("arrival"),
+                ),
+            };
+            let merged = format!("MOD({group} + 1, 2)");
+            let last_change =
+                |time: String| format!(" QUALIFY ROW_NUMBER() OVER (PARTITION BY c0 ORDER BY {time} DESC) = 1");
+            if job.setup.operation == Operation::Group {
+                // The count makes every row a change of its group.
+                let last = arrival.map(|arrival| last_change(format!("MAX({arrival})"))).unwrap_or_default();
+                format!("{} FROM {rows} GROUP BY {key}{last}", list(&merged, calls, " + COUNT(*) * 1000000"))
+            } else {
+                let last = arrival.map(|arrival| last_change(arrival.to_owned())).unwrap_or_default();
+                format!("{} FROM {rows}{last}", list(&merged, VALUES, " + id * 1000"))
+            }
+        }
+        Operation::Latest if job.setup.rollup == Rollup::Yes => {
+            let last_value = |value: &&str| match dialect {
+                Dialect::Weir => format!("LAST_VALUE({value})"),
+                Dialect::DuckDb => format!("LAST({value} ORDER BY id) FILTER ({value} IS NOT NULL)"),
+            };
+            let calls: Vec<String> = VALUES.iter().map(last_value).collect();
+            let windows = match dialect {
+                Dialect::Weir => format!(
+                    "TABLE(TUMBLE(TABLE short_windows, DESCRIPTOR(closed_at), INTERVAL '{PERIOD}' SECOND(3))) \
+                     GROUP BY window_start, window_end, span"
+                ),
+                Dialect::DuckDb => "short_windows GROUP BY span".to_owned(),
+            };
+            format!("{} FROM {windows}", list("span", &calls.iter().map(String::as_str).collect::<Vec<_>>(), ""))
+        }
         Operation::Select => format!("{} FROM {rows}", list("id", VALUES, "")),
         Operation::Group if limit < 3 => format!("{} FROM {rows} GROUP BY {key}", list(&group, calls, "")),
         Operation::Group => {
@@ -200,7 +250,7 @@ fn operation(job: &Job, dialect: Dialect) -> String {
         Operation::Latest => {
             let results = match job.setup.merged {
                 Merged::Over => format!("{} FROM {rows}", list("id - MOD(id, 10)", &calls[..OVER_CALLS], &frame("ts"))),
-                merged => format!("{} FROM ({}) w", list("span", VALUES, ""), row_per_window(merged, &filter, dialect)),
+                _ => format!("{} FROM ({}) w", list("span", VALUES, ""), row_per_window(job, dialect)),
             };
             let span = if job.setup.merged == Merged::Over { 10 } else { PERIOD };
             match job.setup.keeps_last_results() && dialect == Dialect::DuckDb {
@@ -226,19 +276,20 @@ fn operation(job: &Job, dialect: Dialect) -> String {
 }
 
 /// Returns a relation with at most one row for each window of ten seconds. `span` is the start of the row's period.
-fn row_per_window(merged: Merged, filter: &str, dialect: Dialect) -> String {
+fn row_per_window(job: &Job, dialect: Dialect) -> String {
+    let filter = job.clauses.filter();
     let table = match dialect {
         Dialect::Weir => "TABLE(TUMBLE(TABLE input_rows, DESCRIPTOR(ts), INTERVAL '10' SECOND))",
-        Dialect::DuckDb => "(SELECT *, 0 AS window_start, id // 10 AS window_end FROM input_rows)",
+        Dialect::DuckDb => "(SELECT *, 0 AS window_start, id // 10 AS window_end, 0 AS window_time FROM input_rows)",
     };
     let rows = format!("SELECT *, id - MOD(id, {PERIOD}) AS span FROM {table} WHERE");
-    match merged {
+    match job.setup.merged {
         Merged::WindowJoin => format!(
-            "SELECT a.span, a.id, a.k, b.g, b.v FROM ({rows} MOD(id, 10) = 3) a LEFT JOIN ({rows} MOD(id, 10) = 7 AND {filter}) b \
+            "SELECT a.span, a.id, a.k, b.g, b.v, a.window_time AS closed_at FROM ({rows} MOD(id, 10) = 3) a LEFT JOIN ({rows} MOD(id, 10) = 7 AND {filter}) b \
              ON a.span = b.span AND a.window_start = b.window_start AND a.window_end = b.window_end"
         ),
         Merged::WindowTopN | Merged::Over => format!(
-            "SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY window_start, window_end, span ORDER BY id) n \
+            "SELECT span, id, k, g, v, window_time AS closed_at FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY window_start, window_end, span ORDER BY id) n \
              FROM ({rows} {filter}) r) t WHERE n <= 1"
         ),
     }

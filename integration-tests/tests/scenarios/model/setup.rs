@@ -102,6 +102,12 @@ choices! {
     /// With `Yes`, the job also keeps its results in a materialized table, which must have the rows of its sinks.
     /// At the end, a second job reads that table.
     Materialized { No: 2, Yes: 1, }
+    /// With `Yes`, a longer window keeps the last values of the windows that [`Operation::Latest`] merges.
+    Rollup { No: 1, Yes: 1, }
+    /// With `Distinct`, the query reads the distinct rows of the first table, whose duplicates refresh the TTL of its state.
+    Duplicates { Kept: 1, Distinct: 2, }
+    /// With `Merging`, the sink's key merges the keys of an aggregation or a deduplication, and keeps the last change.
+    SinkKey { Unique: 1, Merging: 3, }
 }
 
 macro_rules! setup {
@@ -166,6 +172,9 @@ setup! {
     bad_output: BadOutput,
     materialized: Materialized,
     mini_batches: MiniBatches,
+    rollup: Rollup,
+    duplicates: Duplicates,
+    sink_key: SinkKey,
 }
 
 impl Setup {
@@ -222,7 +231,31 @@ impl Setup {
         // An append-only sink keeps the results of earlier versions, and a table needs aligned checkpoints.
         let table_fits = self.materialized == Materialized::No
             || (self.sink_mode != SinkMode::Append && self.barriers == Barriers::Aligned);
-        table_fits && layout_fits && input_fits && sink_fits && delivery_fits && settings_fit && time_fits && errors_fit
+        let query_fits = input_fits
+            && (self.rollup == Rollup::No || self.merged != Merged::Over)
+            && (self.duplicates == Duplicates::Kept || self.can_read_distinct_rows())
+            && (self.sink_key == SinkKey::Unique || self.has_ordered_changes());
+        table_fits && layout_fits && query_fits && sink_fits && delivery_fits && settings_fit && time_fits && errors_fit
+    }
+
+    /// Returns whether the query has a TTL, and needs none of the columns that distinct rows lack.
+    fn can_read_distinct_rows(&self) -> bool {
+        self.ttl != Ttl::None && !self.uses_event_time() && !matches!(self.input, Input::Union | Input::Lookup)
+    }
+
+    /// Returns whether the order of the first table's rows determines the order in which an upsert sink receives changes.
+    fn has_ordered_changes(&self) -> bool {
+        matches!((self.operation, self.input), (Operation::Group, Input::Table) | (Operation::Select, Input::Latest))
+            && matches!(self.source, Source::Stream | Source::Kafka)
+            && self.sink_mode == SinkMode::Upsert
+            && is_default(&(
+                self.layout,
+                self.parallelism,
+                self.summary,
+                self.function,
+                self.materialized,
+                self.duplicates,
+            ))
     }
 
     /// Returns whether the results wait for the watermark. Their first column is then a time.
@@ -256,12 +289,12 @@ impl Setup {
 
     /// Returns whether the sink's key merges several results, of which it keeps the last.
     pub(crate) fn keeps_last_results(&self) -> bool {
-        self.operation == Operation::Latest && self.sink_mode == SinkMode::Upsert
+        self.operation == Operation::Latest && self.sink_mode == SinkMode::Upsert && self.rollup == Rollup::No
     }
 
     /// Returns whether the output is determined only at parallelism 1.
     pub(crate) fn needs_one_subtask(&self) -> bool {
-        self.keeps_last_results() && self.merged == Merged::Over
+        (self.keeps_last_results() && self.merged == Merged::Over) || self.sink_key == SinkKey::Merging
     }
 
     /// Returns whether the first column can be the key of a sink.
