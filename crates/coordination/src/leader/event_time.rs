@@ -6,7 +6,8 @@
 //!   reports account for every assigned split.
 //! - A request to check for new partitions is confirmed only by a check that began after it, and only once every
 //!   assigned split holds back the watermark of its subtask.
-//! - A subtask that has stopped reporting does not pause the others.
+//! - A subtask that has stopped reporting does not pause the others. If it is or may be idle, it holds back their
+//!   watermarks, because its partitions may have received records.
 //!
 //! Nothing here is replicated, because subtasks repeat their reports.
 
@@ -27,6 +28,8 @@ use crate::metadata::JobRecord;
 
 /// Alignment ignores a subtask whose last report is older than this.
 const REPORT_LIFETIME_MS: u64 = 10_000;
+/// The age that is assumed for the confirmation of a subtask that has not reported to this leader.
+const UNKNOWN_IDLE_AGE_MS: u64 = 24 * 60 * 60 * 1_000;
 /// The shortest interval at which an idle table is checked for new splits on behalf of another table.
 const CHECK_INTERVAL_MIN_MS: u64 = 1_000;
 
@@ -95,10 +98,11 @@ impl Core {
 
 impl SourceTimes {
     fn of(job: &JobRecord, now: Millis) -> Self {
-        let tables = job
-            .sources
-            .iter()
-            .map(|source| (OperatorId(source.chain.0), TableReports::new(source.parallelism.get() as usize, now)));
+        let tables = job.sources.iter().map(|source| {
+            let id = OperatorId(source.chain.0);
+            let reports = TableReports::new(source.parallelism.get() as usize, now);
+            (id, if idle_timeout_ms(&job.graph, id) > 0 { reports.possibly_idle() } else { reports })
+        });
         Self { attempt: Some(job.attempt), tables: tables.collect(), ..Self::default() }
     }
 
@@ -222,6 +226,12 @@ impl TableReports {
         Self { subtasks: vec![(time, now); subtasks], active_at: now }
     }
 
+    /// Treats the subtasks as idle until they report, because they may have become so under an earlier leader.
+    fn possibly_idle(mut self) -> Self {
+        self.subtasks.iter_mut().for_each(|(time, _)| time.idle_age_ms = Some(UNKNOWN_IDLE_AGE_MS));
+        self
+    }
+
     fn record(&mut self, index: usize, time: SourceTime, now: Millis) -> Option<()> {
         let (previous, _) = std::mem::replace(self.subtasks.get_mut(index)?, (time, now));
         if previous.unfinished_ms.is_some() || previous.splits != time.splits {
@@ -265,8 +275,7 @@ impl TableReports {
 
     /// Returns the age of the oldest confirmation by which a subtask is idle.
     fn idle_age_ms(&self, now: Millis) -> Option<u64> {
-        let recent = self.subtasks.iter().filter(|(_, at)| now.since(*at) < REPORT_LIFETIME_MS);
-        recent.filter_map(|(time, at)| Some(time.idle_age_ms?.saturating_add(now.since(*at)))).max()
+        self.subtasks.iter().filter_map(|(time, at)| Some(time.idle_age_ms?.saturating_add(now.since(*at)))).max()
     }
 
     fn slowest_ms(&self, alignment: Alignment, except: Option<usize>, now: Millis) -> Option<i64> {
@@ -312,13 +321,18 @@ mod tests {
     }
 
     #[test]
-    fn the_confirmation_of_an_idle_subtask_ages_until_its_reports_stop() {
+    fn the_confirmation_of_an_idle_subtask_ages_until_its_next_report() {
         let mut table = TableReports::new(2, Millis(0));
         assert_eq!(table.idle_age_ms(Millis(5)), None);
         table.record(0, SourceTime { idle_age_ms: Some(30), ..SourceTime::default() }, Millis(0));
         table.record(1, SourceTime { idle_age_ms: Some(10), ..SourceTime::default() }, Millis(50));
         let ages = [60, REPORT_LIFETIME_MS, REPORT_LIFETIME_MS + 50].map(|now| table.idle_age_ms(Millis(now)));
-        assert_eq!(ages, [Some(90), Some(REPORT_LIFETIME_MS - 40), None]);
+        assert_eq!(ages, [Some(90), Some(REPORT_LIFETIME_MS + 30), Some(REPORT_LIFETIME_MS + 80)]);
+
+        let mut table = TableReports::new(2, Millis(0)).possibly_idle();
+        let ages =
+            [0, 1].map(|index| table.record(index, SourceTime::default(), Millis(0)).and(table.idle_age_ms(Millis(0))));
+        assert_eq!(ages, [Some(UNKNOWN_IDLE_AGE_MS), None]);
     }
 
     #[test]

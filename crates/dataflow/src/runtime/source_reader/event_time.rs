@@ -135,7 +135,7 @@ impl SourceReader {
         guard.record(self.unguarded.0, now);
         let own = self.summary.confirmed_at.map(|at| at.checked_sub(WRITE_SKEW).unwrap_or(at));
         let peers = self.rules.peers.as_ref().filter(|_| self.rules.may_have_idle_peers);
-        guard.confirm(least(own, peers.and_then(|peers| peers.confirmed_until(now))));
+        guard.confirm(least(own, peers.map(PeerLink::confirmed_until)));
         self.unguarded.0.min(guard.limit_ms())
     }
 

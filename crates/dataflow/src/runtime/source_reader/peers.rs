@@ -91,9 +91,10 @@ impl PeerLink {
         self.ignored_for.is_some_and(|duration| duration >= ANSWER_LIFETIME)
     }
 
-    /// Returns the time up to which no idle peer has missed records. Without a JobManager, event time does not wait.
-    pub(super) fn confirmed_until(&self, now: Instant) -> Option<Instant> {
-        self.is_current(now).then_some(self.confirmed_until)
+    /// Returns the time up to which no idle peer has missed records. It does not advance without a JobManager,
+    /// because a peer may have become idle since the last answer.
+    pub(super) fn confirmed_until(&self) -> Instant {
+        self.confirmed_until
     }
 
     /// Revokes the permission to become idle, because the table has new splits.

@@ -569,7 +569,8 @@ fn new_rows_pass_an_idle_peer_only_after_a_newer_confirmation() {
     assert_eq!(exchange(&mut reader, 1_000, Some(950)), NOTHING);
     assert_eq!(exchange(&mut reader, 1_050, Some(100)), ["watermark 490"]);
     assert_eq!(reader.rows(0, &[900], 1_100), ["rows [900]", "watermark 499"]);
-    assert_eq!(reader.timer(7_000), ["watermark 890"], "the JobManager has stopped answering");
+    assert_eq!(reader.timer(7_000), NOTHING, "a peer may be idle while the JobManager does not answer");
+    assert_eq!(exchange(&mut reader, 7_100, None), ["watermark 890"]);
 }
 
 #[test]
