@@ -312,12 +312,16 @@ pub enum Timing {
 }
 
 /// The part that a keyed operator plays in keeping state with a TTL alive. See [`RowOp::Refresh`](crate::element::RowOp).
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct RefreshRole {
     /// Whether an operator downstream has a TTL, so that rows which are written but not changed must be emitted too.
     pub has_expiring_consumer: bool,
     /// For each input, whether it follows a `SELECT DISTINCT` with a TTL. It then has refreshes even if it is insert-only.
     pub follows_distinct: [bool; 2],
+    /// For each input, the columns in which a refresh may differ from its row, because they are computed again.
+    pub volatile: [Vec<usize>; 2],
+    /// Whether all consumers have the same results for one copy of a row as for several.
+    pub consumers_ignore_duplicates: bool,
 }
 
 /// An operator whose keys are independent of each other, so that its state can be spilled ([`crate::spill`]).
@@ -387,7 +391,7 @@ pub trait Keyed: Operator {
     fn order_by_last_rows(&mut self) {}
 
     /// Prepares an operator without state for batches of refreshes.
-    fn set_refresh_role(&mut self, _role: RefreshRole) {}
+    fn set_refresh_role(&mut self, _role: &RefreshRole) {}
 
     /// Returns whether the operator calls [`Collector::set_origins`] before it emits the results of input rows. The
     /// runtime can then process a batch in another order, and restore the order of the results.

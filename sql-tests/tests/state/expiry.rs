@@ -68,13 +68,20 @@ impl Pipeline {
     async fn insert(&mut self, rows: &[(i64, i64)]) {
         let graph = self.subject.graph.clone();
         let mut emitted = VecDeque::new();
-        for source in graph.operators.iter().filter(|operator| matches!(operator.spec, OperatorSpec::Source(_))) {
-            let columns = source.schema.fields().iter().map(|field| {
+        for source in &graph.operators {
+            let OperatorSpec::Source(scan) = &source.spec else { continue };
+            let columns = scan.scan_schema.fields().iter().map(|field| {
                 let values: Int64Array = rows.iter().map(|(k, v)| if field.name() == "k" { *k } else { *v }).collect();
                 cast(&(Arc::new(values) as ArrayRef), field.data_type()).expect("a type that numbers can be")
             });
-            let rows = RecordBatch::try_new(Arc::clone(&source.schema), columns.collect()).expect("rows");
-            emitted.push_back((source.id, Batch::inserts(rows)));
+            let rows =
+                Batch::inserts(RecordBatch::try_new(Arc::clone(&scan.scan_schema), columns.collect()).expect("rows"));
+            let calc = scan
+                .calc
+                .as_ref()
+                .map(|calc| Calc::from_spec(calc, &scan.scan_schema, &source.schema).expect("a plan"));
+            let rows = calc.map_or(Some(rows.clone()), |calc| calc.apply(rows).expect("no failure"));
+            emitted.extend(rows.map(|rows| (source.id, rows)));
         }
         while let Some((producer, batch)) = emitted.pop_front() {
             for edge in graph.outputs(producer) {
@@ -142,7 +149,20 @@ fn queries_that_absorb_repeated_rows() -> Vec<String> {
         format!("SELECT k, v FROM {rows} x WHERE {test} (SELECT 1 FROM {DISTINCT_C} y WHERE y.k = x.k AND y.v > x.v)")
     };
     let maxima = "(SELECT k, MAX(v) AS v FROM a GROUP BY k, v)";
+    let stamped = format!("(SELECT k, v, RAND() AS r FROM {DISTINCT_A})");
     let mut queries = vec![
+        totals(format!("SELECT x.k, y.v FROM {stamped} x JOIN {DISTINCT_C} y ON x.k = y.k AND x.r < y.v")),
+        totals(format!(
+            "SELECT k, v FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY v, r) AS n FROM {stamped}) WHERE n <= 2"
+        )),
+        totals(format!(
+            "SELECT k, v FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY v, r) AS n FROM {stamped}) WHERE n = 1"
+        )),
+        "SELECT k, v FROM a EXCEPT SELECT k, v + 5 FROM c".to_owned(),
+        format!("SELECT DISTINCT a.k, y.v FROM a LEFT JOIN {DISTINCT_C} y ON a.k = y.k AND a.v = y.v + 5"),
+        format!(
+            "SELECT k, MIN(v) AS v FROM a WHERE NOT EXISTS (SELECT 1 FROM {DISTINCT_C} y WHERE y.k = a.k AND y.v + 5 = a.v AND a.v < 20) AND v > 5 GROUP BY k"
+        ),
         format!("SELECT COUNT(*) AS n FROM {DISTINCT_A}"),
         format!("SELECT k, v, COUNT(*) OVER (PARTITION BY k ORDER BY v) AS n FROM {DISTINCT_A}"),
         totals(format!("SELECT k, SUM(v) AS v FROM {DISTINCT_A} GROUP BY k, MOD(v, 2)")),

@@ -560,7 +560,7 @@ impl Keyed for GroupAggregate {
         self.touched.is_by_last_rows = true;
     }
 
-    fn set_refresh_role(&mut self, role: RefreshRole) {
+    fn set_refresh_role(&mut self, role: &RefreshRole) {
         if role.has_expiring_consumer {
             self.keep_consumers_alive();
         }

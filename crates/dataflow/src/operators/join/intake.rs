@@ -72,6 +72,7 @@ impl Join {
         }
         let key_slots = self.look_up_keys(&keys, &hashes, &matchable)?;
         self.sides[input].prefetch(&values, &key_slots);
+        let duplicates = self.find_duplicates((input, &batch), (&key_slots, &values), &mut row_slots);
         let netted = self.net((input, &batch), (&key_slots, &values), &mut row_slots)?;
         self.update_indexes(1 - input, &key_slots)?;
 
@@ -93,7 +94,7 @@ impl Join {
             Some(ends) => self.store_time_bounded(rows, ends)?,
         }
         let pending = Pending::new(input, batch, key_slots, row_slots, first_candidates);
-        Ok(pending.judged(ends, partition_watermark).with_netted(netted))
+        Ok(pending.judged(ends, partition_watermark).with_netted(netted, duplicates))
     }
 
     /// Stores the rows of an input that event time does not expire, and removes the rows that are retracted.

@@ -93,6 +93,8 @@ pub struct Join {
     rejections: Option<Rejections>,
     /// See [`RefreshRole::has_expiring_consumer`].
     has_expiring_consumer: bool,
+    /// For each input, whether a row refreshes the stored rows that equal it.
+    refreshes_duplicates: [bool; 2],
 }
 
 impl Join {
@@ -120,6 +122,7 @@ impl Join {
             rejections: None,
             clock: None,
             has_expiring_consumer: false,
+            refreshes_duplicates: [false; 2],
         })
     }
 
@@ -381,11 +384,8 @@ impl Keyed for Join {
         &self.plan.inputs[input.min(1)].keys
     }
 
-    fn set_refresh_role(&mut self, role: RefreshRole) {
-        self.has_expiring_consumer = role.has_expiring_consumer;
-        for input in (0..2).filter(|input| role.follows_distinct[*input] && !self.plan.only_keys_of(*input)) {
-            self.sides[input].index_rows(&self.plan, input);
-        }
+    fn set_refresh_role(&mut self, role: &RefreshRole) {
+        self.prepare_refreshes(role);
     }
 
     fn reports_origins(&self) -> bool {

@@ -28,7 +28,7 @@ impl PartialKeys for Join {
         for (table, (stored_input, lookup)) in self.lookups().enumerate() {
             let rows = requests.partial_rows(table);
             if stored_input == input {
-                let items = lookup.removed_items(batch, &rows, false)?;
+                let items = lookup.removed_items(batch, &rows, self.refreshes_duplicates[input])?;
                 items.into_iter().for_each(|(row, item)| requests.item(table, row, item));
             } else {
                 rows.into_iter().for_each(|row| requests.all_rows(table, row, hashes[row]));

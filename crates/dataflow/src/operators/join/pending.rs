@@ -46,6 +46,8 @@ pub(super) struct Pending {
     /// The watermark that the batch's partition had reached before it. It determines the matches of late rows.
     pub(super) passed: i64,
     pub(super) netted: Netted,
+    /// The rows that refresh equal stored rows.
+    pub(super) duplicates: Vec<u32>,
     /// The upper and lower range limits of each row. Computed at the first index search.
     pub(super) limits: [Vec<Value>; 2],
     /// The row whose candidates are being listed.
@@ -74,6 +76,7 @@ impl Pending {
             ends: None,
             passed: i64::MIN,
             netted: Netted::default(),
+            duplicates: Vec::new(),
             limits: Default::default(),
             row: 0,
             candidate,
@@ -88,9 +91,9 @@ impl Pending {
         Self { ends, passed, ..self }
     }
 
-    /// Sets the result of netting the batch.
-    pub(super) fn with_netted(self, netted: Netted) -> Self {
-        Self { netted, ..self }
+    /// Sets the result of netting the batch, and its duplicates of stored rows.
+    pub(super) fn with_netted(self, netted: Netted, duplicates: Vec<u32>) -> Self {
+        Self { netted, duplicates, ..self }
     }
 
     pub(super) fn is_done(&self) -> bool {

@@ -7,12 +7,48 @@ use weir_types::Result;
 use weir_types::graph::JoinKind;
 
 use super::Join;
-use super::pending::{LEFT_OUT, Pending};
+use super::pending::{LEFT_OUT, Pending, adds};
 use super::side::NONE;
 use crate::element::Batch;
+use crate::operator::RefreshRole;
 use crate::operators::portion::take_rows;
 
 impl Join {
+    pub(super) fn prepare_refreshes(&mut self, role: &RefreshRole) {
+        self.has_expiring_consumer = role.has_expiring_consumer;
+        for (input, side) in self.sides.iter_mut().enumerate() {
+            // A consumer such as `SELECT DISTINCT` keeps a row until all of its copies are retracted, and the join cannot retract
+            // expired ones. Other consumers need every copy, so a repeated row would make their state grow for ever.
+            self.refreshes_duplicates[input] = role.consumers_ignore_duplicates
+                && self.plan.emits_unmatched(input)
+                && side.rows.lifetime_ms().is_some();
+            if self.refreshes_duplicates[input] || (role.follows_distinct[input] && !self.plan.only_keys_of(input)) {
+                side.index_rows(&self.plan.inputs[input], &role.volatile[input]);
+            }
+        }
+    }
+
+    /// Returns the inserts of a batch that refresh an equal stored row. In an insert-only input they do nothing else, and are
+    /// marked as [`LEFT_OUT`].
+    pub(super) fn find_duplicates(
+        &mut self,
+        (input, batch): (usize, &Batch),
+        (keys, values): (&[u32], &[Values]),
+        row_slots: &mut [u32],
+    ) -> Vec<u32> {
+        if !self.refreshes_duplicates[input] {
+            return Vec::new();
+        }
+        let side = &mut self.sides[input];
+        let is_duplicate =
+            |row: &usize| adds(batch, *row) && keys[*row] != NONE && side.find(values, keys[*row], *row).is_some();
+        let rows: Vec<u32> = (0..batch.len()).filter(is_duplicate).map(|row| row as u32).collect();
+        if !self.plan.retracting[input] {
+            rows.iter().for_each(|row| row_slots[*row as usize] = LEFT_OUT);
+        }
+        rows
+    }
+
     /// Refreshes the stored rows, and returns the batch ready to be matched.
     pub(super) fn apply_refreshes(&mut self, input: usize, batch: Batch) -> Result<Pending> {
         let batch = batch.normalize_nested()?;
@@ -61,15 +97,15 @@ impl Join {
         Ok(Pending::new(input, batch, key_slots, row_slots, first_candidates))
     }
 
-    /// Returns refreshes for the rows that a batch has written again, and whose results [netting](super::netting) has
+    /// Returns refreshes for the duplicates in a batch, and for the rows whose results [netting](super::netting) has
     /// suppressed.
     pub(super) fn unchanged_rows(&self, pending: &Pending) -> Result<Option<Batch>> {
-        if !self.has_expiring_consumer || pending.batch.ops.is_none() || pending.is_refresh {
-            return Ok(None);
+        let mut rows = pending.duplicates.clone();
+        if self.has_expiring_consumer && self.plan.retracting[pending.input] && !pending.is_refresh {
+            let is_netted = |row: usize| pending.kept[row] == LEFT_OUT || pending.netted.twin(row).is_some();
+            let netted = (0..pending.batch.len()).filter(|row| pending.adds(*row) && is_netted(*row));
+            rows.extend(netted.map(|row| row as u32));
         }
-        let is_netted = |row: usize| pending.kept[row] == LEFT_OUT || pending.netted.twin(row).is_some();
-        let rows = (0..pending.batch.len()).filter(|row| pending.adds(*row) && is_netted(*row));
-        let rows: Vec<u32> = rows.map(|row| row as u32).collect();
         if rows.is_empty() {
             return Ok(None);
         }

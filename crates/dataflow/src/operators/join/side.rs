@@ -16,7 +16,7 @@ use super::late::Passed;
 use super::pending::{BATCH_BYTES, PAIRS_MAX};
 use super::plan::JoinPlan;
 use super::window_end::DeferredRows;
-use crate::operators::sorted::Identity;
+use crate::operators::sorted::{Identity, RowPlan};
 use crate::operators::ttl::FORGOTTEN_MAX;
 
 /// The sentinel for a missing row or key, and for the end of a list.
@@ -74,8 +74,8 @@ impl Side {
     }
 
     /// Indexes the rows of an insert-only input, so that refreshes can find them. There must be no rows yet.
-    pub(super) fn index_rows(&mut self, plan: &JoinPlan, input: usize) {
-        self.identity.get_or_insert_with(|| Identity::with_volatile(&plan.inputs[input], &plan.volatile[input]));
+    pub(super) fn index_rows(&mut self, plan: &RowPlan, volatile: &[usize]) {
+        self.identity.get_or_insert_with(|| Identity::with_volatile(plan, volatile));
     }
 
     /// Restarts the TTL of the stored rows that equal a row of a batch, or of the only row of its key with `by_key`, and adds

@@ -518,8 +518,9 @@ impl Keyed for Updating {
         &self.sorted.plan.keys
     }
 
-    fn set_refresh_role(&mut self, role: RefreshRole) {
+    fn set_refresh_role(&mut self, role: &RefreshRole) {
         self.has_expiring_consumer = role.has_expiring_consumer;
+        self.sorted.plan.volatile.clone_from(&role.volatile[0]);
     }
 
     fn lifetime_ms(&self, _table: Option<&str>) -> Option<u64> {

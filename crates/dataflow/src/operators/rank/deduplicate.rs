@@ -171,12 +171,9 @@ impl Deduplicate {
 
     /// Restarts the TTL of the stored rows to which refreshes refer, and passes those refreshes on.
     fn refresh(&mut self, batch: &Batch, input: &Input, now_ms: i64, out: &mut dyn Collector) -> Result<()> {
-        let mut content = Vec::new();
         let find = |row: usize| {
             let key = self.keys.find(input.hashes[row], &input.keys, row)?;
-            content.clear();
-            self.rows.layout().pack(&input.values, row, &mut content);
-            (self.rows.get(key).content() == content).then_some((row as u32, key))
+            self.plan.is_refreshed_by(self.rows.get(key), input, row).then_some((row as u32, key))
         };
         let (rows, keys): (Vec<u32>, Vec<u32>) = (0..input.rows).filter_map(find).unzip();
         if let Some(expiry) = &mut self.expiry {
@@ -379,8 +376,9 @@ impl Keyed for Deduplicate {
         &self.plan.keys
     }
 
-    fn set_refresh_role(&mut self, role: RefreshRole) {
+    fn set_refresh_role(&mut self, role: &RefreshRole) {
         self.has_expiring_consumer = role.has_expiring_consumer;
+        self.plan.volatile.clone_from(&role.volatile[0]);
     }
 
     fn lifetime_ms(&self, _table: Option<&str>) -> Option<u64> {

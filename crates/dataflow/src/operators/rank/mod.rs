@@ -313,8 +313,9 @@ impl Keyed for Rank {
         self.emitted.last_rows = Some(Default::default());
     }
 
-    fn set_refresh_role(&mut self, role: RefreshRole) {
+    fn set_refresh_role(&mut self, role: &RefreshRole) {
         self.has_expiring_consumer = role.has_expiring_consumer;
+        self.sorted.plan.volatile.clone_from(&role.volatile[0]);
     }
 
     fn reports_origins(&self) -> bool {

@@ -3,7 +3,7 @@
 use std::hint::black_box;
 
 use hashbrown::HashTable;
-use weir_state::rows::{Layout, RowTable};
+use weir_state::rows::{Layout, PackedRow, RowTable};
 use weir_state::values::Values;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -260,8 +260,12 @@ impl Identity {
 
 /// Returns whether a stored row and a row of the batch are equal in one column.
 fn same(rows: &RowTable, slot: u32, values: &Values, column: usize, row: usize) -> bool {
+    has_value(rows.get(slot), values, column, row)
+}
+
+/// Returns whether a value column of a stored row has the value of a row of the batch.
+pub(super) fn has_value(kept: PackedRow<'_>, values: &Values, column: usize, row: usize) -> bool {
     use weir_state::values::Data;
-    let kept = rows.get(slot);
     if values.is_null(row) || kept.is_null(column) {
         return values.is_null(row) && kept.is_null(column);
     }

@@ -140,6 +140,11 @@ impl Order {
         self.columns.first().map(|column| column.value)
     }
 
+    /// Returns the value columns by which rows are sorted.
+    pub(crate) fn values(&self) -> impl Iterator<Item = usize> {
+        self.columns.iter().map(|column| column.value)
+    }
+
     /// Computes the sort prefixes of all rows of a batch.
     pub(crate) fn leads(&self, values: &[Values], rows: usize, into: &mut Vec<u64>) {
         into.clear();

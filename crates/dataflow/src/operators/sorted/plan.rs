@@ -32,6 +32,8 @@ pub(crate) struct RowPlan {
     pub(crate) order: Order,
     /// The fields of the state table.
     pub(crate) fields: RowFields,
+    /// The input columns in which a refresh may differ from its row.
+    pub(crate) volatile: Vec<usize>,
 }
 
 impl RowPlan {
@@ -68,6 +70,7 @@ impl RowPlan {
             order,
             fields: RowFields::new(keys, input, several),
             values,
+            volatile: Vec::new(),
         })
     }
 

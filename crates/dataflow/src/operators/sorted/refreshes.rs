@@ -3,14 +3,28 @@
 use std::cmp::Ordering;
 
 use hashbrown::HashSet;
+use weir_state::rows::PackedRow;
 
-use super::{FRESH, Identity, Input, Sorted};
+use super::identity::has_value;
+use super::{FRESH, Identity, Input, RowPlan, Sorted};
 
 /// Stored rows that have been refreshed.
 pub(crate) struct RefreshedRows {
     pub(crate) slots: HashSet<u32>,
     /// The keys of these rows, each once.
     pub(crate) keys: Vec<u32>,
+}
+
+impl RowPlan {
+    /// Returns whether a row of the batch refers to a stored row that has the same key.
+    pub(crate) fn is_refreshed_by(&self, stored: PackedRow<'_>, input: &Input, row: usize) -> bool {
+        let mut values = input.values.iter().enumerate();
+        values.all(|(value, values)| self.is_volatile(value) || has_value(stored, values, value, row))
+    }
+
+    fn is_volatile(&self, value: usize) -> bool {
+        self.volatile.contains(&self.values[value])
+    }
 }
 
 impl Sorted {
@@ -39,13 +53,15 @@ impl Sorted {
         RefreshedRows { slots, keys }
     }
 
-    fn equal_rows(&self, input: &Input, key: u32, row: usize) -> impl Iterator<Item = u32> {
-        let mut content = Vec::new();
-        self.rows.layout().pack(&input.values, row, &mut content);
+    fn equal_rows(&self, input: &Input, key: u32, row: usize) -> Vec<u32> {
         let entry = input.entry(row, FRESH | row as u32);
         let list = &self.lists[key as usize];
+        let is_equal = |slot: &u32| self.plan.is_refreshed_by(self.rows.get(*slot), input, row);
+        if self.plan.order.values().any(|value| self.plan.is_volatile(value)) {
+            return list.iter().map(|other| other.row).filter(is_equal).collect();
+        }
         let first = list.find(|other| self.compare(input, other, entry) == Ordering::Less);
-        let ties = list.iter_from(first).take_while(move |other| self.compare(input, *other, entry) == Ordering::Equal);
-        ties.map(|tie| tie.row).filter(move |slot| self.rows.get(*slot).content() == content)
+        let ties = list.iter_from(first).take_while(|other| self.compare(input, *other, entry) == Ordering::Equal);
+        ties.map(|tie| tie.row).filter(is_equal).collect()
     }
 }

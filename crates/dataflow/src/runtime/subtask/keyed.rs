@@ -120,10 +120,10 @@ pub(super) fn maker_with_functions(
         | OperatorSpec::Call(_)
         | OperatorSpec::Sink(_) => return Ok(None),
     };
-    let Some(role) = refresh_role(graph, operator) else { return Ok(Some(make)) };
+    let Some(role) = refresh_role(graph, operator)? else { return Ok(Some(make)) };
     Ok(Some(Box::new(move || {
         let mut operator = make()?;
-        operator.set_refresh_role(role);
+        operator.set_refresh_role(&role);
         Ok(operator)
     })))
 }

@@ -3,9 +3,16 @@
 //! An operator such as `SELECT DISTINCT` restarts its TTL for a row that it does not emit again. Without a refresh, the state
 //! that later operators have derived from the row would expire first, and nothing would ever restore it.
 
-use weir_types::graph::{JobGraph, Operator, OperatorSpec};
+use std::collections::{BTreeMap, BTreeSet};
 
+use weir_functions::codec::decode_logical;
+use weir_types::Result;
+use weir_types::graph::{AggregateFunction, AggregateSpec, JobGraph, Operator, OperatorSpec, Output};
+use weir_types::ids::OperatorId;
+
+use super::keyed::input_schema;
 use crate::operator::RefreshRole;
+use crate::operators::calc::Expr;
 
 /// Returns whether refreshes are of use to an operator, or to one that it can pass them to.
 pub(super) fn accepts_refreshes(graph: &JobGraph, operator: &Operator) -> bool {
@@ -14,7 +21,10 @@ pub(super) fn accepts_refreshes(graph: &JobGraph, operator: &Operator) -> bool {
 }
 
 /// Returns the role of a keyed operator, or `None` if it has nothing to do with refreshes.
-pub(super) fn refresh_role(graph: &JobGraph, operator: &Operator) -> Option<RefreshRole> {
+pub(super) fn refresh_role(graph: &JobGraph, operator: &Operator) -> Result<Option<RefreshRole>> {
+    if !accepts_refreshes(graph, operator) {
+        return Ok(None);
+    }
     let follows_distinct = |input: usize| {
         let feeds_input = |distinct: &Operator| {
             let consumers = graph.downstream(distinct.id);
@@ -23,9 +33,88 @@ pub(super) fn refresh_role(graph: &JobGraph, operator: &Operator) -> Option<Refr
         };
         graph.operators.iter().filter(|other| is_distinct(other) && graph.has_ttl(other)).any(feeds_input)
     };
-    accepts_refreshes(graph, operator).then(|| RefreshRole {
+    let follows_distinct = [0, 1].map(follows_distinct);
+    let volatile =
+        if follows_distinct.contains(&true) { VolatileColumns::of(graph)? } else { VolatileColumns::default() };
+    Ok(Some(RefreshRole {
         has_expiring_consumer: has_expiring_consumer(graph, operator),
-        follows_distinct: [0, 1].map(follows_distinct),
+        follows_distinct,
+        volatile: [0, 1].map(|input| volatile.entering(graph, operator, input).into_iter().collect()),
+        consumers_ignore_duplicates: consumers_ignore_duplicates(graph, operator),
+    }))
+}
+
+/// For each operator, the output columns that can have another value whenever the same input row passes it again.
+#[derive(Default)]
+struct VolatileColumns(BTreeMap<OperatorId, BTreeSet<usize>>);
+
+impl VolatileColumns {
+    fn of(graph: &JobGraph) -> Result<Self> {
+        let mut all = Self::default();
+        for operator in &graph.operators {
+            let flags = all.of_output(graph, operator)?;
+            all.0.insert(operator.id, (0..flags.len()).filter(|column| flags[*column]).collect());
+        }
+        Ok(all)
+    }
+
+    fn entering(&self, graph: &JobGraph, operator: &Operator, input: usize) -> BTreeSet<usize> {
+        let edges = graph.inputs(operator.id).filter(|edge| edge.input == input && edge.output == Output::Main);
+        edges.filter_map(|edge| self.0.get(&edge.from)).flatten().copied().collect()
+    }
+
+    /// Returns whether each of the leading output columns is volatile.
+    fn of_output(&self, graph: &JobGraph, operator: &Operator) -> Result<Vec<bool>> {
+        let input = self.entering(graph, operator, 0);
+        let any = |columns: &[usize]| columns.iter().any(|column| input.contains(column));
+        let copied = |columns: &[usize]| columns.iter().map(|column| input.contains(column)).collect::<Vec<_>>();
+        Ok(match &operator.spec {
+            OperatorSpec::Calc(calc) => {
+                let schema = input_schema(graph, operator, 0)?;
+                let is_volatile = |expr| {
+                    let (reads, _) = Expr::decode(expr, schema)?.over_what_it_reads()?;
+                    Ok(any(&reads) || decode_logical(expr)?.is_volatile())
+                };
+                calc.projection.iter().map(is_volatile).collect::<Result<_>>()?
+            }
+            OperatorSpec::Call(call) => {
+                [copied(&call.input_columns), call.calls.iter().map(|call| any(&call.arguments)).collect()].concat()
+            }
+            OperatorSpec::Unnest(unnest) => {
+                [copied(&unnest.input_columns), vec![any(&[unnest.column]); unnest.element_columns.len()]].concat()
+            }
+            OperatorSpec::LookupJoin(lookup) => {
+                [copied(&lookup.input_columns), vec![true; lookup.table_columns.len()]].concat()
+            }
+            OperatorSpec::Join(join) => {
+                let width = input_schema(graph, operator, 0)?.fields().len();
+                let right = self.entering(graph, operator, 1);
+                let is_volatile = |column: &usize| {
+                    column.checked_sub(width).map_or(input.contains(column), |own| right.contains(&own))
+                };
+                join.output.iter().map(is_volatile).collect()
+            }
+            OperatorSpec::Rank(_) => {
+                (0..operator.schema.fields().len()).map(|column| input.contains(&column)).collect()
+            }
+            _ => Vec::new(),
+        })
+    }
+}
+
+fn consumers_ignore_duplicates(graph: &JobGraph, producer: &Operator) -> bool {
+    let ignores_duplicates = |call: &AggregateSpec| {
+        matches!(call.function, AggregateFunction::Min | AggregateFunction::Max)
+            || (call.distinct && call.function.is_commutative())
+    };
+    let is_stable = |expr| decode_logical(expr).is_ok_and(|expr| !expr.is_volatile());
+    let edges = graph.outputs(producer.id).filter(|edge| edge.output == Output::Main);
+    edges.filter_map(|edge| graph.operator(edge.to)).all(|consumer| match &consumer.spec {
+        OperatorSpec::Calc(calc) => {
+            calc.predicate.iter().chain(&calc.projection).all(is_stable) && consumers_ignore_duplicates(graph, consumer)
+        }
+        OperatorSpec::GroupAggregate(group) => group.aggregates.iter().all(ignores_duplicates),
+        _ => false,
     })
 }
 
