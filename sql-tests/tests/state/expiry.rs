@@ -158,6 +158,12 @@ fn queries_that_absorb_repeated_rows() -> Vec<String> {
         totals(format!(
             "SELECT k, v FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY v, r) AS n FROM {stamped}) WHERE n = 1"
         )),
+        "SELECT DISTINCT k, v FROM a WHERE v NOT IN (SELECT v + 5 FROM c)".to_owned(),
+        format!(
+            "SELECT DISTINCT a.k, y.v, z.v AS w FROM a LEFT JOIN {DISTINCT_C} y ON a.k = y.k AND a.v = y.v + 5 LEFT JOIN {DISTINCT_C} z ON a.k = z.k AND a.v = z.v - 30"
+        ),
+        "SELECT DISTINCT a.k, a.v, m FROM a JOIN (SELECT k, MAX(v) AS m FROM c GROUP BY k) y ON a.k = y.k".to_owned(),
+        "SELECT DISTINCT k, v FROM a WHERE v IN (SELECT MAX(v) FROM c GROUP BY k)".to_owned(),
         "SELECT k, v FROM a EXCEPT SELECT k, v + 5 FROM c".to_owned(),
         format!("SELECT DISTINCT a.k, y.v FROM a LEFT JOIN {DISTINCT_C} y ON a.k = y.k AND a.v = y.v + 5"),
         format!(

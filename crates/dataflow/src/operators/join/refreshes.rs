@@ -19,10 +19,13 @@ impl Join {
         for (input, side) in self.sides.iter_mut().enumerate() {
             // A consumer such as `SELECT DISTINCT` keeps a row until all of its copies are retracted, and the join cannot retract
             // expired ones. Other consumers need every copy, so a repeated row would make their state grow for ever.
+            let has_retractable_results = self.plan.emits_unmatched(input) || self.plan.retracting[1 - input];
+            let stores_copies = !self.plan.only_keys_of(input);
             self.refreshes_duplicates[input] = role.consumers_ignore_duplicates
-                && self.plan.emits_unmatched(input)
+                && has_retractable_results
+                && stores_copies
                 && side.rows.lifetime_ms().is_some();
-            if self.refreshes_duplicates[input] || (role.follows_distinct[input] && !self.plan.only_keys_of(input)) {
+            if self.refreshes_duplicates[input] || (role.follows_distinct[input] && stores_copies) {
                 side.index_rows(&self.plan.inputs[input], &role.volatile[input]);
             }
         }

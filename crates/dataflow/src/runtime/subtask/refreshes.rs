@@ -40,7 +40,8 @@ pub(super) fn refresh_role(graph: &JobGraph, operator: &Operator) -> Result<Opti
         has_expiring_consumer: has_expiring_consumer(graph, operator),
         follows_distinct,
         volatile: [0, 1].map(|input| volatile.entering(graph, operator, input).into_iter().collect()),
-        consumers_ignore_duplicates: consumers_ignore_duplicates(graph, operator),
+        consumers_ignore_duplicates: !outlives_consumer(graph, operator)
+            && consumers_ignore_duplicates(graph, operator),
     }))
 }
 
@@ -102,20 +103,49 @@ impl VolatileColumns {
     }
 }
 
+/// Returns whether an operator downstream has a shorter TTL. It needs a duplicate if its own copy of the row has expired.
+fn outlives_consumer(graph: &JobGraph, producer: &Operator) -> bool {
+    let ttls_ms = |operator: &Operator| {
+        let uid = operator.uid.as_deref().unwrap_or_default();
+        match operator.spec {
+            OperatorSpec::Join(_) => graph.options.join_ttls_ms(uid),
+            _ => [graph.options.state_ttl_ms(uid), None],
+        }
+    };
+    let longest_ms = ttls_ms(producer).into_iter().max().flatten();
+    let consumers = graph.downstream(producer.id).into_iter().filter(|consumer| graph.has_ttl(consumer));
+    consumers.flat_map(ttls_ms).flatten().any(|ttl_ms| Some(ttl_ms) < longest_ms)
+}
+
+/// Returns whether all rows of an operator reach aggregations that ignore duplicates, through operators that treat all
+/// copies of a row alike.
 fn consumers_ignore_duplicates(graph: &JobGraph, producer: &Operator) -> bool {
     let ignores_duplicates = |call: &AggregateSpec| {
         matches!(call.function, AggregateFunction::Min | AggregateFunction::Max)
             || (call.distinct && call.function.is_commutative())
     };
     let is_stable = |expr| decode_logical(expr).is_ok_and(|expr| !expr.is_volatile());
-    let edges = graph.outputs(producer.id).filter(|edge| edge.output == Output::Main);
-    edges.filter_map(|edge| graph.operator(edge.to)).all(|consumer| match &consumer.spec {
-        OperatorSpec::Calc(calc) => {
-            calc.predicate.iter().chain(&calc.projection).all(is_stable) && consumers_ignore_duplicates(graph, consumer)
+    let is_deterministic = |id| graph.function(id).is_ok_and(|function| function.signature.is_deterministic);
+    let mut visited = BTreeSet::new();
+    let mut pending = vec![producer.id];
+    while let Some(id) = pending.pop() {
+        for edge in graph.outputs(id).filter(|edge| edge.output == Output::Main) {
+            let Some(consumer) = graph.operator(edge.to) else { return false };
+            let treats_copies_alike = match &consumer.spec {
+                OperatorSpec::GroupAggregate(group) if group.aggregates.iter().all(ignores_duplicates) => continue,
+                OperatorSpec::Calc(calc) => calc.predicate.iter().chain(&calc.projection).all(is_stable),
+                OperatorSpec::Join(join) => join.bounds.is_none() && join.condition.iter().all(is_stable),
+                OperatorSpec::Unnest(unnest) => unnest.condition.iter().all(is_stable),
+                OperatorSpec::Call(call) => call.calls.iter().all(|call| is_deterministic(call.function)),
+                _ => false,
+            };
+            if !treats_copies_alike {
+                return false;
+            }
+            pending.extend(visited.insert(consumer.id).then_some(consumer.id));
         }
-        OperatorSpec::GroupAggregate(group) => group.aggregates.iter().all(ignores_duplicates),
-        _ => false,
-    })
+    }
+    true
 }
 
 fn is_distinct(operator: &Operator) -> bool {
