@@ -61,10 +61,6 @@ pub(crate) struct Calls {
 
 impl AsyncFunction for FunctionCaller {
     fn start(&mut self, batch: Batch) -> Result<PendingBatches> {
-        // Only a deterministic function can reproduce the rows to which refreshes refer.
-        if batch.is_refresh() && !self.0.functions.iter().all(|function| function.signature.is_deterministic) {
-            return Ok(Box::pin(ok(Box::new(std::iter::empty()) as Results)));
-        }
         let attempt = self.0.attempt(&batch)?;
         let calls = Rc::clone(&self.0);
         Ok(Box::pin(async move { Ok(Box::new(calls.complete(batch, attempt).await?.into_iter().map(Ok)) as Results) }))
@@ -217,18 +213,19 @@ impl Calls {
         Ok(())
     }
 
+    /// Returns whether an exception affects only its row. A refresh that fails is dropped, because it changes no result.
+    fn catches(&self, batch: &Batch) -> bool {
+        self.errors.is_some() || batch.is_refresh()
+    }
+
     /// Starts all calls for a batch.
     fn attempt(&self, batch: &Batch) -> Result<Attempt<Batch>> {
         let results = &self.output.fields()[self.spec.input_columns.len()..];
         let mut replies = Vec::with_capacity(results.len());
         for ((call, function), result) in self.spec.calls.iter().zip(&self.functions).zip(results) {
             let selected = self.selected_rows(call, function, batch)?;
-            replies.push(self.call_selected(
-                function,
-                &columns(batch, &call.arguments),
-                selected,
-                result.data_type(),
-            )?);
+            let invocation = Invocation { function, result: result.data_type(), catches: self.catches(batch) };
+            replies.push(invocation.call_selected(&columns(batch, &call.arguments), selected)?);
         }
         let mut output = columns(batch, &self.spec.input_columns);
         let schema = SchemaRef::clone(&self.output);
@@ -247,7 +244,9 @@ impl Calls {
     /// Awaits the results of a batch. After an exception, it calls the functions again for each half of the rows, until
     /// the failing rows are isolated. Returns `None` if all rows have failed.
     async fn isolate_failures(&self, batch: Batch, attempt: Attempt<Batch>) -> Result<Option<Batch>> {
-        let Some(errors) = &self.errors else { return attempt.await?.map(Some) };
+        if !self.catches(&batch) {
+            return attempt.await?.map(Some);
+        }
         let rows = batch.len();
         let is_refresh = batch.is_refresh();
         let mut pending = vec![(batch, attempt)];
@@ -268,7 +267,7 @@ impl Calls {
                 }
             }
         }
-        if !is_refresh {
+        if let Some(errors) = self.errors.as_ref().filter(|_| !is_refresh) {
             errors.borrow_mut().record(rows - letters.len(), letters)?;
         }
         if results.len() > 1 { Batch::concat(&results).map(Some) } else { Ok(results.pop()) }
@@ -291,28 +290,32 @@ impl Calls {
         };
         guarded_rows(call, batch, rows)
     }
+}
 
-    /// Calls a function for the selected rows. The results of the other rows are NULL.
-    fn call_selected(
-        &self,
-        function: &UserFunction,
-        arguments: &[ArrayRef],
-        selected: BooleanBuffer,
-        result: &DataType,
-    ) -> Result<Attempt<ArrayRef>> {
+/// The call of one function for one batch.
+struct Invocation<'a> {
+    function: &'a UserFunction,
+    result: &'a DataType,
+    /// Whether an exception is returned in the [`Attempt`], instead of failing the job.
+    catches: bool,
+}
+
+impl Invocation<'_> {
+    /// Calls the function for the selected rows. The results of the other rows are NULL.
+    fn call_selected(&self, arguments: &[ArrayRef], selected: BooleanBuffer) -> Result<Attempt<ArrayRef>> {
         let rows = selected.count_set_bits();
         if rows == 0 {
-            return Ok(Box::pin(ok(Ok(new_null_array(result, selected.len())))));
+            return Ok(Box::pin(ok(Ok(new_null_array(self.result, selected.len())))));
         }
         if rows == selected.len() {
-            return self.call_all(function, arguments, rows, result);
+            return self.call_all(arguments, rows);
         }
         let mut next = 0_u32..;
         let positions: UInt32Array =
             selected.iter().map(|is_selected| if is_selected { next.next() } else { None }).collect();
         let selected = BooleanArray::from(selected);
         let arguments = arguments.iter().map(|values| filter(values, &selected).map_err(mismatch));
-        let reply = self.call_all(function, &arguments.collect::<Result<Vec<_>>>()?, rows, result)?;
+        let reply = self.call_all(&arguments.collect::<Result<Vec<_>>>()?, rows)?;
         Ok(Box::pin(async move {
             match reply.await? {
                 Ok(values) => take(&values, &positions, None).map(Ok).map_err(mismatch),
@@ -321,15 +324,10 @@ impl Calls {
         }))
     }
 
-    fn call_all(
-        &self,
-        function: &UserFunction,
-        arguments: &[ArrayRef],
-        rows: usize,
-        result: &DataType,
-    ) -> Result<Attempt<ArrayRef>> {
+    fn call_all(&self, arguments: &[ArrayRef], rows: usize) -> Result<Attempt<ArrayRef>> {
+        let Self { function, result, catches } = *self;
         match function.signature.kind {
-            FunctionKind::Scalar | FunctionKind::Table if self.errors.is_some() => {
+            FunctionKind::Scalar | FunctionKind::Table if catches => {
                 function.try_evaluate(arguments, rows, result.clone())
             }
             FunctionKind::Scalar | FunctionKind::Table => {

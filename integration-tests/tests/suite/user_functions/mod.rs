@@ -1,6 +1,7 @@
 //! Tests of Python and Java functions in jobs.
 
 mod accumulators;
+mod expiry;
 mod exposure;
 mod failures;
 mod java;

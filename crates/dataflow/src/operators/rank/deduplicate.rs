@@ -170,21 +170,27 @@ impl Deduplicate {
     }
 
     /// Restarts the TTL of the stored rows to which refreshes refer, and passes those refreshes on.
-    fn refresh(&mut self, batch: &Batch, input: &Input, now_ms: i64, out: &mut dyn Collector) -> Result<()> {
+    fn refresh(&mut self, input: &Input, now_ms: i64, out: &mut dyn Collector) -> Result<()> {
         let find = |row: usize| {
             let key = self.keys.find(input.hashes[row], &input.keys, row)?;
-            self.plan.is_refreshed_by(self.rows.get(key), input, row).then_some((row as u32, key))
+            self.plan.is_refreshed_by(self.rows.get(key), input, row).then_some(key)
         };
-        let (rows, keys): (Vec<u32>, Vec<u32>) = (0..input.rows).filter_map(find).unzip();
+        let keys: Vec<u32> = (0..input.rows).filter_map(find).collect();
         if let Some(expiry) = &mut self.expiry {
             self.keys.mark(&keys);
             expiry.touch(&keys, now_ms);
         }
-        if !self.has_expiring_consumer || rows.is_empty() {
+        if !self.has_expiring_consumer || keys.is_empty() {
             return Ok(());
         }
-        let unchanged = Changes { existed: vec![false; rows.len()], rows, keys };
-        out.emit(Output::Main, Batch::refreshes(self.output(batch, input, &unchanged)?.rows))
+        // Later operators have the stored rows, whose volatile columns differ from those of the refreshes.
+        out.emit(Output::Main, Batch::refreshes(self.pick(input, &keys)?))
+    }
+
+    /// Returns stored rows by their key slot, and rows of the batch by their index with [`FRESH`].
+    fn pick(&self, input: &Input, rows: &[u32]) -> Result<RecordBatch> {
+        let picked = Picked { plan: &self.plan, input, kept: (&self.keys, &self.rows), rows };
+        RecordBatch::try_new(SchemaRef::clone(&self.output), picked.columns()?).map_err(misfit)
     }
 
     /// Returns whether a row beats the current winner of its key.
@@ -233,9 +239,6 @@ impl Deduplicate {
 
     /// Builds the output batch. Call this before the winners overwrite the stored rows.
     fn output(&self, batch: &Batch, input: &Input, changes: &Changes) -> Result<Batch> {
-        let failed = |error: arrow_schema::ArrowError| {
-            Error::internal("rows do not fit the schema").with_detail(error.to_string())
-        };
         let updates = changes.existed.contains(&true);
         if updates && self.update_before {
             let mut ops = Vec::new();
@@ -248,17 +251,15 @@ impl Deduplicate {
                 ops.push(if existed { RowOp::UpdateAfter } else { RowOp::Insert } as u8);
                 rows.push(FRESH | row);
             }
-            let picked = Picked { plan: &self.plan, input, kept: (&self.keys, &self.rows), rows: &rows };
-            let rows = RecordBatch::try_new(SchemaRef::clone(&self.output), picked.columns()?).map_err(failed)?;
-            return Ok(Batch { rows, ops: Some(ScalarBuffer::from(ops)) });
+            return Ok(Batch { rows: self.pick(input, &rows)?, ops: Some(ScalarBuffer::from(ops)) });
         }
         let all = changes.rows.len() == batch.len() && changes.rows.iter().copied().eq(0..batch.len() as u32);
         let rows = if all {
             batch.rows.clone()
         } else {
-            take_rows(&batch.rows, &UInt32Array::from(changes.rows.clone())).map_err(failed)?
+            take_rows(&batch.rows, &UInt32Array::from(changes.rows.clone())).map_err(misfit)?
         };
-        let rows = rows.with_schema(SchemaRef::clone(&self.output)).map_err(failed)?;
+        let rows = rows.with_schema(SchemaRef::clone(&self.output)).map_err(misfit)?;
         let op = |&existed: &bool| if existed { RowOp::UpdateAfter as u8 } else { RowOp::Insert as u8 };
         Ok(Batch { rows, ops: updates.then(|| changes.existed.iter().map(op).collect()) })
     }
@@ -317,7 +318,7 @@ impl Operator for Deduplicate {
         let now_ms = self.now_ms();
         while self.expire(now_ms)? == Progress::More {}
         if batch.is_refresh() {
-            return self.refresh(&batch, &input, now_ms, out);
+            return self.refresh(&input, now_ms, out);
         }
         only_inserts(&batch)?;
         let changes = self.compete(&input)?;
@@ -384,4 +385,8 @@ impl Keyed for Deduplicate {
     fn lifetime_ms(&self, _table: Option<&str>) -> Option<u64> {
         self.expiry.as_ref().map(Expiry::lifetime_ms)
     }
+}
+
+fn misfit(error: arrow_schema::ArrowError) -> Error {
+    Error::internal("rows do not fit the schema").with_detail(error.to_string())
 }

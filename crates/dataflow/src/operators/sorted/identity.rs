@@ -34,6 +34,29 @@ pub(crate) struct Identity {
     fallback: Option<Box<Identity>>,
 }
 
+/// A row of a batch that is looked up in an [`Identity`].
+struct Probe<'a> {
+    columns: Option<&'a (Vec<usize>, Layout)>,
+    /// The identifying columns of the row, packed.
+    packed: &'a [u8],
+    values: &'a [Values],
+    key: u32,
+    row: usize,
+}
+
+impl Probe<'_> {
+    /// Returns whether the row refers to the stored row in `slot`.
+    #[inline]
+    fn identifies(&self, rows: &RowTable, slot: u32) -> bool {
+        let is_same = |&column: &usize| same(rows, slot, &self.values[column], column, self.row);
+        rows.owner(slot) == self.key
+            && match self.columns {
+                None => rows.get(slot).content() == self.packed,
+                Some((columns, _)) => columns.iter().all(is_same),
+            }
+    }
+}
+
 impl Identity {
     /// Creates an index on the given input columns, or on all columns for `None`.
     pub(crate) fn new(plan: &RowPlan, columns: Option<&[usize]>) -> Self {
@@ -117,14 +140,8 @@ impl Identity {
     fn take_equal(&mut self, rows: &RowTable, values: &[Values], key: u32, row: usize) -> Option<u32> {
         let hash = self.hash(rows, values, key, row);
         let Self { columns, index, hashes, next, previous, packed, .. } = self;
-        let equal = |&slot: &u32| {
-            hashes[slot as usize] == hash
-                && rows.owner(slot) == key
-                && match columns {
-                    None => rows.get(slot).content() == packed.as_slice(),
-                    Some((columns, _)) => columns.iter().all(|&column| same(rows, slot, &values[column], column, row)),
-                }
-        };
+        let probe = Probe { columns: columns.as_ref(), packed, values, key, row };
+        let equal = |&slot: &u32| hashes[slot as usize] == hash && probe.identifies(rows, slot);
         let mut entry = index.find_entry(hash, equal).ok()?;
         let slot = *entry.get();
         match next[slot as usize] {
@@ -165,14 +182,8 @@ impl Identity {
         row: usize,
     ) -> impl Iterator<Item = u32> + use<'_> {
         let hash = self.hash(rows, values, key, row);
-        let equal = |&slot: &u32| {
-            rows.owner(slot) == key
-                && match &self.columns {
-                    None => rows.get(slot).content() == self.packed,
-                    Some((columns, _)) => columns.iter().all(|&column| same(rows, slot, &values[column], column, row)),
-                }
-        };
-        let first = self.index.find(hash, equal).copied();
+        let probe = Probe { columns: self.columns.as_ref(), packed: &self.packed, values, key, row };
+        let first = self.index.find(hash, |&slot| probe.identifies(rows, slot)).copied();
         std::iter::successors(first, |slot| Some(self.next[*slot as usize]).filter(|next| *next != NONE))
     }
 

@@ -19,7 +19,6 @@ use std::cmp::Ordering;
 
 use arrow::array::ArrayRef;
 use weir_state::expiry::Expiry;
-use weir_state::key_hash::hash_values;
 use weir_state::keys::KeyTable;
 use weir_state::rows::RowTable;
 use weir_state::values::Values;
@@ -35,7 +34,7 @@ pub(crate) use identity::Identity;
 use list::{Entry, List, Spot};
 pub(crate) use lookup::RowLookup;
 use order::{View, is_unambiguous};
-pub(crate) use plan::{ColumnLocation, RowPlan};
+pub(crate) use plan::{ColumnLocation, RowPlan, SplitRows};
 pub(crate) use refreshes::RefreshedRows;
 pub(crate) use row_columns::Picked;
 
@@ -69,12 +68,8 @@ impl Input {
     pub(crate) fn new(plan: &RowPlan, batch: &Batch, range: KeyRange) -> Result<Self> {
         let columns = batch.rows.columns();
         let rows = batch.len();
-        let keys = plan.keys.iter().map(|&key| Values::for_key(&columns[key])).collect::<Result<Vec<_>>>()?;
-        let values = plan.values.iter().map(|&value| Values::new(&columns[value])).collect::<Result<Vec<_>>>()?;
-        let mut hashes = Vec::new();
+        let SplitRows { keys, values, hashes } = plan.split(batch, range)?;
         let mut leads = Vec::new();
-        hash_values(&keys, rows, &mut hashes);
-        check_range(range, &hashes)?;
         plan.order.leads(&values, rows, &mut leads);
         Ok(Self { rows, hashes, keys, ties: plan.order.ties(&values, rows), values, leads, columns: columns.to_vec() })
     }

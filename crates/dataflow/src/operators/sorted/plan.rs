@@ -1,13 +1,16 @@
 //! Divides the input columns into keys and values, and defines the sort order of the rows.
 
 use arrow_schema::{Schema, SchemaRef};
+use weir_state::key_hash::hash_values;
 use weir_state::rows::RowFields;
-use weir_state::values::Form;
+use weir_state::values::{Form, Values};
 use weir_types::graph::SortColumn;
+use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
-use super::ROWS;
 use super::order::Order;
+use super::{ROWS, check_range};
+use crate::element::Batch;
 
 /// The location of an input column in state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +37,14 @@ pub(crate) struct RowPlan {
     pub(crate) fields: RowFields,
     /// The input columns in which a refresh may differ from its row.
     pub(crate) volatile: Vec<usize>,
+}
+
+/// The columns of a batch in the form in which state compares and stores them.
+pub(crate) struct SplitRows {
+    pub(crate) keys: Vec<Values>,
+    pub(crate) values: Vec<Values>,
+    /// The hash of each row's key.
+    pub(crate) hashes: Vec<u64>,
 }
 
 impl RowPlan {
@@ -72,6 +83,20 @@ impl RowPlan {
             values,
             volatile: Vec::new(),
         })
+    }
+
+    /// Divides the columns of a batch into keys and values.
+    ///
+    /// # Errors
+    /// `INTERNAL` if a row's key is outside `range`.
+    pub(crate) fn split(&self, batch: &Batch, range: KeyRange) -> Result<SplitRows> {
+        let columns = batch.rows.columns();
+        let keys = self.keys.iter().map(|&key| Values::for_key(&columns[key])).collect::<Result<Vec<_>>>()?;
+        let values = self.values.iter().map(|&value| Values::new(&columns[value])).collect::<Result<_>>()?;
+        let mut hashes = Vec::new();
+        hash_values(&keys, batch.len(), &mut hashes);
+        check_range(range, &hashes)?;
+        Ok(SplitRows { keys, values, hashes })
     }
 
     /// Returns the schema of the state table that stores the rows.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weir_functions::codec::decode_logical;
 use weir_types::Result;
-use weir_types::graph::{AggregateFunction, AggregateSpec, JobGraph, Operator, OperatorSpec, Output};
+use weir_types::graph::{AggregateFunction, AggregateSpec, FunctionCall, JobGraph, Operator, OperatorSpec, Output};
 use weir_types::ids::OperatorId;
 
 use super::keyed::input_schema;
@@ -33,12 +33,10 @@ pub(super) fn refresh_role(graph: &JobGraph, operator: &Operator) -> Result<Opti
         };
         graph.operators.iter().filter(|other| is_distinct(other) && graph.has_ttl(other)).any(feeds_input)
     };
-    let follows_distinct = [0, 1].map(follows_distinct);
-    let volatile =
-        if follows_distinct.contains(&true) { VolatileColumns::of(graph)? } else { VolatileColumns::default() };
+    let volatile = VolatileColumns::of(graph)?;
     Ok(Some(RefreshRole {
         has_expiring_consumer: has_expiring_consumer(graph, operator),
-        follows_distinct,
+        follows_distinct: [0, 1].map(follows_distinct),
         volatile: [0, 1].map(|input| volatile.entering(graph, operator, input).into_iter().collect()),
         consumers_ignore_duplicates: !outlives_consumer(graph, operator)
             && consumers_ignore_duplicates(graph, operator),
@@ -79,7 +77,8 @@ impl VolatileColumns {
                 calc.projection.iter().map(is_volatile).collect::<Result<_>>()?
             }
             OperatorSpec::Call(call) => {
-                [copied(&call.input_columns), call.calls.iter().map(|call| any(&call.arguments)).collect()].concat()
+                let results = call.calls.iter().map(|call| any(&call.arguments) || !is_deterministic(graph, call));
+                [copied(&call.input_columns), results.collect()].concat()
             }
             OperatorSpec::Unnest(unnest) => {
                 [copied(&unnest.input_columns), vec![any(&[unnest.column]); unnest.element_columns.len()]].concat()
@@ -125,7 +124,6 @@ fn consumers_ignore_duplicates(graph: &JobGraph, producer: &Operator) -> bool {
             || (call.distinct && call.function.is_commutative())
     };
     let is_stable = |expr| decode_logical(expr).is_ok_and(|expr| !expr.is_volatile());
-    let is_deterministic = |id| graph.function(id).is_ok_and(|function| function.signature.is_deterministic);
     let mut visited = BTreeSet::new();
     let mut pending = vec![producer.id];
     while let Some(id) = pending.pop() {
@@ -136,7 +134,7 @@ fn consumers_ignore_duplicates(graph: &JobGraph, producer: &Operator) -> bool {
                 OperatorSpec::Calc(calc) => calc.predicate.iter().chain(&calc.projection).all(is_stable),
                 OperatorSpec::Join(join) => join.bounds.is_none() && join.condition.iter().all(is_stable),
                 OperatorSpec::Unnest(unnest) => unnest.condition.iter().all(is_stable),
-                OperatorSpec::Call(call) => call.calls.iter().all(|call| is_deterministic(call.function)),
+                OperatorSpec::Call(call) => call.calls.iter().all(|call| is_deterministic(graph, call)),
                 _ => false,
             };
             if !treats_copies_alike {
@@ -146,6 +144,10 @@ fn consumers_ignore_duplicates(graph: &JobGraph, producer: &Operator) -> bool {
         }
     }
     true
+}
+
+fn is_deterministic(graph: &JobGraph, call: &FunctionCall) -> bool {
+    graph.function(call.function).is_ok_and(|function| function.signature.is_deterministic)
 }
 
 fn is_distinct(operator: &Operator) -> bool {
