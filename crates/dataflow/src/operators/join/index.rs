@@ -158,9 +158,9 @@ impl Join {
         term.values(columns.collect::<Result<_>>()?)
     }
 
-    /// Searches the index for the stored rows in the range of an input row, and appends them to `slots`. Returns
-    /// `false` if the key has no index or the range is unknown.
-    pub(super) fn search(&self, pending: &mut Pending, row: usize, slots: &mut Vec<u32>) -> Result<bool> {
+    /// Searches the index for the stored rows in the range of an input row, and appends them to `slots` until it
+    /// has `limit` elements. Returns `false` if the key has no index or the range is unknown.
+    pub(super) fn search(&self, pending: &mut Pending, row: usize, limit: usize, slots: &mut Vec<u32>) -> Result<bool> {
         let kept = 1 - pending.input;
         let index = self.sides[kept].indexes.by_key.get(&pending.keys[row]);
         let (Some(ranges), Some(index)) = (&self.plan.ranges[kept], index) else { return Ok(false) };
@@ -173,12 +173,12 @@ impl Join {
         }
         let Some([starts, ends]) = ranges.spans(&pending.limits, row) else { return Ok(false) };
         match pending.netted.moved(row).and_then(|twin| ranges.spans(&pending.limits, twin)) {
-            None => index.tree.search(starts, ends, slots),
+            None => index.tree.search(starts, ends, limit, slots),
             // Skip the rows that are in the ranges of both twins, because their results do not change.
             Some([twin_starts, twin_ends]) => {
-                index.tree.search(Span { from: twin_starts.to, ..starts }, ends, slots);
+                index.tree.search(Span { from: twin_starts.to, ..starts }, ends, limit, slots);
                 let shared = Span { from: Cut::First, to: starts.to.min(twin_starts.to) };
-                index.tree.search(shared, Span { to: twin_ends.from, ..ends }, slots);
+                index.tree.search(shared, Span { to: twin_ends.from, ..ends }, limit, slots);
             }
         }
         slots.extend(&index.unknown);

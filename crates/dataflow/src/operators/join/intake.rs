@@ -3,7 +3,6 @@
 //! All joins look up keys in the same way. Regular, time-bounded and temporal joins differ in which rows they store and
 //! for how long, so each of them has its own function for that step.
 
-use weir_state::key_hash::hash_values;
 use weir_state::values::Values;
 use weir_types::Result;
 
@@ -12,7 +11,7 @@ use super::bounds::BoundKind;
 use super::pending::{LEFT_OUT, Pending, adds};
 use super::side::NONE;
 use crate::element::{Batch, RowOp};
-use crate::operators::sorted::check_range;
+use crate::operators::sorted::SplitRows;
 
 /// A batch while its rows are being stored. All vectors but `values` have one element per row.
 struct IncomingRows<'a> {
@@ -45,12 +44,7 @@ impl Join {
     pub(super) fn apply_batch(&mut self, input: usize, batch: Batch, partition_watermark: i64) -> Result<Pending> {
         let batch = batch.normalize_nested()?;
         let columns = batch.rows.columns();
-        let side_plan = &self.plan.inputs[input];
-        let keys = side_plan.keys.iter().map(|&key| Values::for_key(&columns[key])).collect::<Result<Vec<_>>>()?;
-        let values = side_plan.values.iter().map(|&value| Values::new(&columns[value])).collect::<Result<Vec<_>>>()?;
-        let mut hashes = Vec::new();
-        hash_values(&keys, batch.len(), &mut hashes);
-        check_range(self.range, &hashes)?;
+        let SplitRows { keys, values, hashes } = self.plan.inputs[input].split(&batch, self.range)?;
         let bound_kind = self.plan.bounds.as_ref().map(|bounds| bounds.by);
         let ends = match &self.plan.bounds {
             Some(bounds) => bounds.ends(input, |column| &columns[column])?,
@@ -77,6 +71,7 @@ impl Join {
         self.update_indexes(1 - input, &key_slots)?;
 
         let mut first_candidates = self.first_candidates(input, &key_slots, &row_slots);
+        let presence = self.presence(input, &key_slots);
         let rows = IncomingRows {
             input,
             batch: &batch,
@@ -92,6 +87,9 @@ impl Join {
             Some(times) if bound_kind == Some(BoundKind::Version) => self.store_temporal(rows, times)?,
             Some(ends) if self.plan.matches_at_window_end => self.store_until_window_end(rows, ends, &null_keyed)?,
             Some(ends) => self.store_time_bounded(rows, ends)?,
+        }
+        if let Some(before) = presence {
+            self.keep_deciding_changes((&batch, &before), (&key_slots, &row_slots), &mut first_candidates);
         }
         let pending = Pending::new(input, batch, key_slots, row_slots, first_candidates);
         Ok(pending.judged(ends, partition_watermark).with_netted(netted, duplicates))

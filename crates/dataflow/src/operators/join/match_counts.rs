@@ -46,12 +46,21 @@ impl Join {
             return;
         };
         let before = *partners.get(slot);
+        let is_flag = plan.needs_one_match() || plan.matches_by_presence();
         // Whether the stored row gains its first match or loses its last one.
-        let alone = before == u32::from(!adds);
+        let alone = if is_flag { (before > 0) != adds } else { before == u32::from(!adds) };
+        if is_flag && !alone {
+            return;
+        }
         // The exact count is needed only if matches can be retracted. Updating the count also restarts the row's TTL.
         if alone || plan.retracting[pending.input] || clock.is_some() {
-            *partners.get_mut(slot) = if adds { before.saturating_add(1) } else { before.saturating_sub(1) };
+            *partners.get_mut(slot) = match (is_flag, adds) {
+                (true, _) => u32::from(adds),
+                (false, true) => before.saturating_add(1),
+                (false, false) => before.saturating_sub(1),
+            };
             side.rows.mark(slot);
+            side.retire(slot);
         }
         // A time-bounded join emits unmatched rows when they expire.
         let bounded = plan.bounds.is_some();
@@ -88,22 +97,27 @@ impl Join {
     /// the output that depends on them.
     fn finish_rows_before(&mut self, pending: &mut Pending, row: usize) {
         let Self { plan, sides, emitted, gone, .. } = self;
-        let Some(counts) = &mut sides[pending.input].partners else {
+        let side = &mut sides[pending.input];
+        if side.partners.is_none() {
             pending.unsettled = row;
             return;
-        };
+        }
         while pending.unsettled < row {
             let settled = pending.unsettled;
-            let partners = std::mem::take(&mut pending.partners);
+            let mut partners = std::mem::take(&mut pending.partners);
+            if plan.needs_one_match() {
+                partners = u32::from(partners > 0 || pending.probes.has_match(settled));
+            }
             pending.unsettled += 1;
             let kept = pending.kept[settled];
             if kept == LEFT_OUT {
                 continue;
             }
-            if kept != NONE {
+            if let Some(counts) = side.partners.as_mut().filter(|_| kept != NONE) {
                 *counts.get_mut(kept) = partners;
-                if partners > 0 && plan.forgets_matched() {
-                    gone.push(kept);
+                if partners > 0 {
+                    side.retire(kept);
+                    gone.extend(plan.forgets_matched().then_some(kept));
                 }
             }
             let emits = match plan.kind {

@@ -3,7 +3,8 @@
 //! - An inserted row emits one insert per match, and a retracted row emits one delete per match. The consumer applies
 //!   this changelog to obtain the result.
 //! - In an outer join, each row counts its matches. The first match retracts the null-padded row, and the loss of the
-//!   last match emits it again. Semi and anti joins count in the same way, and emit only rows of the left input.
+//!   last match emits it again. Semi and anti joins emit only rows of the left input, and count only if they must
+//!   ([`existence`]).
 //! - Retractions and inserts within one batch are netted, so nothing is emitted for a result that does not change
 //!   ([`netting`]).
 //! - If the condition has an inequality between the two rows, the rows of hot keys are searched through an index
@@ -24,6 +25,7 @@
 //! - Matches are emitted in steps, so that a hot key cannot exhaust memory.
 
 mod bounds;
+mod existence;
 mod index;
 mod intake;
 mod late;
@@ -247,7 +249,7 @@ impl Join {
     fn forget_keys(&mut self, mut keys: Vec<u32>) -> Result<()> {
         keys.sort_unstable();
         keys.dedup();
-        let empty = |key: &u32| *key != NONE && self.sides.iter().all(|side| side.first(*key) == NONE);
+        let empty = |key: &u32| *key != NONE && self.sides.iter().all(|side| !side.has_rows(*key));
         keys.retain(empty);
         keys.into_iter().try_for_each(|key| self.keys.forget(key))
     }

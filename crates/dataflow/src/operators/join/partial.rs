@@ -5,6 +5,7 @@ use weir_state::spill::ItemTable;
 use weir_types::Result;
 
 use super::Join;
+use super::pending::adds;
 use super::snapshot::TABLES;
 use crate::element::Batch;
 use crate::operators::sorted::RowLookup;
@@ -30,6 +31,11 @@ impl PartialKeys for Join {
             if stored_input == input {
                 let items = lookup.removed_items(batch, &rows, self.refreshes_duplicates[input])?;
                 items.into_iter().for_each(|(row, item)| requests.item(table, row, item));
+                if input == 1 && self.plan.matches_by_presence() && !batch.is_refresh() {
+                    // A retraction may remove the key's last row.
+                    let retractions = rows.into_iter().filter(|row| !adds(batch, *row));
+                    retractions.for_each(|row| requests.all_rows(table, row, hashes[row]));
+                }
             } else {
                 rows.into_iter().for_each(|row| requests.all_rows(table, row, hashes[row]));
             }

@@ -9,6 +9,7 @@ use datafusion::logical_expr::ColumnarValue;
 use weir_types::{Code, Error, Result};
 
 use super::Join;
+use super::existence::Probes;
 use super::netting::Netted;
 use super::paired_columns::{GatherCache, Pairs, failed};
 use super::plan::Condition;
@@ -50,6 +51,7 @@ pub(super) struct Pending {
     pub(super) duplicates: Vec<u32>,
     /// The upper and lower range limits of each row. Computed at the first index search.
     pub(super) limits: [Vec<Value>; 2],
+    pub(super) probes: Probes,
     /// The row whose candidates are being listed.
     row: usize,
     /// The slot of the next candidate for `row`.
@@ -78,6 +80,7 @@ impl Pending {
             netted: Netted::default(),
             duplicates: Vec::new(),
             limits: Default::default(),
+            probes: Probes::default(),
             row: 0,
             candidate,
             open_row: 0,
@@ -225,13 +228,11 @@ impl Join {
     pub(super) fn pair(&mut self, pending: &mut Pending) -> Result<()> {
         let mut candidates = std::mem::take(&mut self.candidates);
         self.next_candidates(pending, &mut candidates)?;
-        self.leave_out_over(pending, &mut candidates);
-        if let Some(deferred) = &self.sides[1 - pending.input].deferred {
-            // A waiting row finds this partner itself when it is released.
-            candidates.retain(|_, slot| !*deferred.waits.get(slot));
-        }
-        self.compared_pairs += candidates.rows.len() as u64;
+        self.leave_comparable(pending, &mut candidates);
         self.leave_matching(pending, &mut candidates)?;
+        if self.probes(pending) && candidates.rows.last() == Some(&(pending.row as u32)) {
+            pending.candidate = NONE;
+        }
         if pending.netted.has_twins {
             self.ask_twins(pending, &mut candidates)?;
         }
@@ -260,6 +261,23 @@ impl Join {
         Ok(())
     }
 
+    /// Retains the pairs on which the condition must be evaluated, and counts them.
+    pub(super) fn leave_comparable(&mut self, pending: &Pending, candidates: &mut Candidates) {
+        self.leave_out_over(pending, candidates);
+        if let Some(deferred) = &self.sides[1 - pending.input].deferred {
+            // A waiting row finds this partner itself when it is released.
+            candidates.retain(|_, slot| !*deferred.waits.get(slot));
+        }
+        self.compared_pairs += candidates.rows.len() as u64;
+    }
+
+    /// Returns the candidate that follows `slot` among the stored rows of input `kept`.
+    #[inline]
+    pub(super) fn candidate_after(&self, kept: usize, slot: u32) -> u32 {
+        let side = &self.sides[kept];
+        if self.plan.matches_at_window_end { side.newer(slot) } else { side.next(slot) }
+    }
+
     /// Fills `candidates` with at most one batch of pairs.
     fn next_candidates(&mut self, pending: &mut Pending, candidates: &mut Candidates) -> Result<()> {
         let mut listed = std::mem::take(&mut self.listed);
@@ -283,25 +301,35 @@ impl Join {
         let kept = 1 - pending.input;
         // One candidate suffices if only the key's existence matters, or if a temporal join has already chosen the
         // version.
-        let first_only = self.plan.only_keys_of(kept) || self.plan.has_versions();
+        let first_only =
+            self.plan.only_keys_of(kept) || self.plan.has_versions() || (kept == 1 && self.plan.matches_by_presence());
+        let has_retired_rows = kept == 0 && self.plan.retires_matched();
+        let mut end = pending.firsts.len();
+        if self.probes(pending) {
+            if pending.row == pending.probes.rows() {
+                self.probe(pending)?;
+                pending.candidate = pending.firsts.get(pending.row).copied().unwrap_or(NONE);
+            }
+            end = pending.probes.rows();
+        }
         let has_ranges = self.plan.ranges[kept].is_some();
-        while pending.row < pending.firsts.len() && rows.len() < PAIRS_MAX {
+        while pending.row < end && rows.len() < PAIRS_MAX {
             let row = pending.row;
             let before = rows.len();
             let other = &self.sides[kept];
+            if has_retired_rows && pending.candidate != NONE && pending.candidate == pending.firsts[row] {
+                pending.candidate = other.first(pending.keys[row]);
+                pending.firsts[row] = pending.candidate;
+            }
             let begins = has_ranges && pending.candidate != NONE && pending.candidate == pending.firsts[row];
-            if begins && other.indexes.has(pending.keys[row]) && self.search(pending, row, slots)? {
+            if begins && other.indexes.has(pending.keys[row]) && self.search(pending, row, usize::MAX, slots)? {
                 rows.resize(slots.len(), row as u32);
                 pending.candidate = NONE;
             }
             while pending.candidate != NONE && rows.len() < PAIRS_MAX {
                 rows.push(row as u32);
                 slots.push(pending.candidate);
-                pending.candidate = match (first_only, self.plan.matches_at_window_end) {
-                    (true, _) => NONE,
-                    (false, true) => other.newer(pending.candidate),
-                    (false, false) => other.next(pending.candidate),
-                };
+                pending.candidate = if first_only { NONE } else { self.candidate_after(kept, pending.candidate) };
             }
             if begins && self.sides[kept].indexes.scanned(pending.keys[row], rows.len() - before) {
                 self.update_indexes(kept, &[pending.keys[row]])?;
@@ -351,6 +379,21 @@ impl Join {
 
     /// Returns a mask of the pairs that satisfy the join condition. `None` means that all do.
     fn test(&self, pending: &Pending, rows: &[u32], slots: &[u32]) -> Result<Option<BooleanBuffer>> {
+        let failures = match &self.rejections {
+            _ if pending.is_refresh => FailedPairs::Ignored,
+            Some(rejections) => FailedPairs::Reported(rejections),
+            None => FailedPairs::Fatal,
+        };
+        self.test_with(pending, (rows, slots), failures)
+    }
+
+    /// Like [`Join::test`], with another treatment of the pairs on which the condition fails.
+    pub(super) fn test_with(
+        &self,
+        pending: &Pending,
+        (rows, slots): (&[u32], &[u32]),
+        failures: FailedPairs<'_>,
+    ) -> Result<Option<BooleanBuffer>> {
         let Some(condition) = self.plan.condition.as_ref().filter(|_| !rows.is_empty()) else { return Ok(None) };
         let kept = 1 - pending.input;
         let plan = &self.plan;
@@ -363,18 +406,13 @@ impl Join {
         let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
         let tested = RecordBatch::try_new_with_options(condition.schema.clone(), columns, &options);
         drop(found);
-        let failures = match &self.rejections {
-            _ if pending.is_refresh => FailedPairs::Ignored,
-            Some(rejections) => FailedPairs::Reported(rejections),
-            None => FailedPairs::Fatal,
-        };
         condition.test(&tested.map_err(|error| failed(&error))?, failures)
     }
 }
 
 /// The treatment of the pairs on which a condition fails. Unless they fail the job, they do not match.
 #[derive(Clone, Copy)]
-enum FailedPairs<'a> {
+pub(super) enum FailedPairs<'a> {
     Fatal,
     Reported(&'a Rejections),
     /// The pairs have been reported before.

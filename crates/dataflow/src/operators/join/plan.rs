@@ -135,6 +135,23 @@ impl JoinPlan {
         self.kind.is_filter() && input == 1 && !self.retracting[1] && self.condition.is_none() && self.bounds.is_none()
     }
 
+    /// Returns whether the first match of a left row is final. This holds for a semi or anti join with an append-only right
+    /// input.
+    pub(super) fn needs_one_match(&self) -> bool {
+        self.kind.is_filter() && !self.retracting[1] && !self.has_versions()
+    }
+
+    /// Returns whether a left row is no candidate for later right rows once it has matched. With volatile columns, a row may be
+    /// retracted before its own batch has been matched. A join that waits for its windows matches the right rows first.
+    pub(super) fn retires_matched(&self) -> bool {
+        self.needs_one_match() && !self.matches_at_window_end && self.volatile[0].is_empty()
+    }
+
+    /// Returns whether the left rows of a key match exactly while it has a right row, although right rows are retracted.
+    pub(super) fn matches_by_presence(&self) -> bool {
+        self.kind.is_filter() && self.retracting[1] && self.condition.is_none() && self.bounds.is_none()
+    }
+
     /// Returns whether a left row can be removed as soon as it has matched.
     pub(super) fn forgets_matched(&self) -> bool {
         self.kind.is_filter() && self.retracting == [false; 2] && self.bounds.is_none()

@@ -1,7 +1,6 @@
 //! Restarts the TTL of the rows to which [refreshes](crate::element::RowOp::Refresh) refer, and passes their results on as refreshes.
 
 use hashbrown::HashSet;
-use weir_state::key_hash::hash_values;
 use weir_state::values::Values;
 use weir_types::Result;
 use weir_types::graph::JoinKind;
@@ -12,6 +11,7 @@ use super::side::NONE;
 use crate::element::Batch;
 use crate::operator::RefreshRole;
 use crate::operators::portion::take_rows;
+use crate::operators::sorted::SplitRows;
 
 impl Join {
     pub(super) fn prepare_refreshes(&mut self, role: &RefreshRole) {
@@ -25,8 +25,10 @@ impl Join {
                 && has_retractable_results
                 && stores_copies
                 && side.rows.lifetime_ms().is_some();
-            if self.refreshes_duplicates[input] || (role.follows_distinct[input] && stores_copies) {
+            if role.follows_distinct[input] && stores_copies {
                 side.index_rows(&self.plan.inputs[input], &role.volatile[input]);
+            } else if self.refreshes_duplicates[input] {
+                side.index_rows(&self.plan.inputs[input], &[]);
             }
         }
     }
@@ -55,12 +57,7 @@ impl Join {
     /// Refreshes the stored rows, and returns the batch ready to be matched.
     pub(super) fn apply_refreshes(&mut self, input: usize, batch: Batch) -> Result<Pending> {
         let batch = batch.normalize_nested()?;
-        let columns = batch.rows.columns();
-        let side_plan = &self.plan.inputs[input];
-        let keys = side_plan.keys.iter().map(|&key| Values::for_key(&columns[key])).collect::<Result<Vec<_>>>()?;
-        let values = side_plan.values.iter().map(|&value| Values::new(&columns[value])).collect::<Result<Vec<_>>>()?;
-        let mut hashes = Vec::new();
-        hash_values(&keys, batch.len(), &mut hashes);
+        let SplitRows { keys, values, hashes } = self.plan.inputs[input].split(&batch, self.range)?;
         let mut key_slots = vec![NONE; batch.len()];
         let row_slots = vec![NONE; batch.len()];
         let mut first_candidates = vec![NONE; batch.len()];

@@ -22,6 +22,9 @@ use crate::operators::ttl::FORGOTTEN_MAX;
 /// The sentinel for a missing row or key, and for the end of a list.
 pub(super) const NONE: u32 = u32::MAX;
 
+/// The value of `previous` for a row that has been [retired](Side::retire).
+const RETIRED: u32 = NONE - 1;
+
 /// The stored rows of one join input.
 #[derive(Debug)]
 pub(super) struct Side {
@@ -32,6 +35,8 @@ pub(super) struct Side {
     next: Pages<u32>,
     /// For each row slot, the next newer row with the same key. `None` if rows are never removed.
     previous: Option<Pages<u32>>,
+    /// For each key slot, the number of its rows that have left its list. `None` if rows are never retired.
+    retired: Option<Pages<u32>>,
     /// The index that finds the stored row for a retraction or a refresh.
     identity: Option<Identity>,
     /// For each row slot, its number of matches in the other input. `None` if the join does not count them.
@@ -52,12 +57,14 @@ impl Side {
     pub(super) fn new(plan: &JoinPlan, input: usize) -> Self {
         let rows = &plan.inputs[input];
         let go = plan.rows_go(input);
+        let retires = input == 0 && plan.retires_matched();
         let table = RowTable::new(&rows.key_forms, &rows.value_forms);
         Self {
             rows: if go { table } else { table.growing() },
             first: Pages::new(),
             next: Pages::new(),
-            previous: go.then(Pages::new),
+            previous: (go || retires).then(Pages::new),
+            retired: retires.then(Pages::new),
             identity: plan.retracts_rows(input).then(|| Identity::with_volatile(rows, &plan.volatile[input])),
             partners: plan.kind.counts(input).then(Pages::new),
             deleted: (input == 1 && plan.versions_end).then(Pages::new),
@@ -103,6 +110,27 @@ impl Side {
     /// Allocates list heads for `keys` key slots.
     pub(super) fn reserve(&mut self, keys: usize) {
         self.first.grow(keys, &NONE);
+        if let Some(retired) = &mut self.retired {
+            retired.grow(keys, &0);
+        }
+    }
+
+    /// Returns whether a key has any stored row.
+    pub(super) fn has_rows(&self, key: u32) -> bool {
+        self.first(key) != NONE || self.retired.as_ref().is_some_and(|retired| *retired.get(key) > 0)
+    }
+
+    /// Takes a matched row out of the list and the index of its key, so that no later row is compared with it. The row stays
+    /// in state. It keeps its successor, because a traversal of the list may have stopped at it.
+    pub(super) fn retire(&mut self, slot: u32) {
+        if self.retired.is_none() || self.newer(slot) == RETIRED {
+            return;
+        }
+        self.unlink(slot);
+        if let (Some(retired), Some(previous)) = (&mut self.retired, &mut self.previous) {
+            *retired.get_mut(self.rows.owner(slot)) += 1;
+            *previous.get_mut(slot) = RETIRED;
+        }
     }
 
     /// Returns the newest row of a key.
@@ -154,6 +182,9 @@ impl Side {
         }
         if let Some(all) = &mut self.partners {
             *all.get_mut(slot) = u32::try_from(partners).unwrap_or(u32::MAX);
+        }
+        if partners > 0 {
+            self.retire(slot);
         }
         Ok(slot)
     }
@@ -230,6 +261,15 @@ impl Side {
         if !self.passed.is_empty() {
             self.passed.remove(&slot);
         }
+        let is_retired = self.newer(slot) == RETIRED;
+        match self.retired.as_mut().filter(|_| is_retired) {
+            Some(retired) => *retired.get_mut(self.rows.owner(slot)) -= 1,
+            None => self.unlink(slot),
+        }
+        self.rows.remove(slot, keys)
+    }
+
+    fn unlink(&mut self, slot: u32) {
         let older = self.next(slot);
         let newer = self.newer(slot);
         let key = self.rows.owner(slot);
@@ -243,7 +283,6 @@ impl Side {
         {
             *previous.get_mut(older) = newer;
         }
-        self.rows.remove(slot, keys)
     }
 
     /// Sets the state TTL, which counts from a row's last write.
@@ -288,7 +327,7 @@ impl Side {
         let links = self.first.bytes() + self.next.bytes() + self.previous.as_ref().map_or(0, Pages::bytes);
         let identity = self.identity.as_ref().map_or(0, Identity::bytes);
         let late = self.passed.capacity() * size_of::<(u32, i64)>() + self.deleted.as_ref().map_or(0, Pages::bytes);
-        let partners = self.partners.as_ref().map_or(0, Pages::bytes);
+        let partners: usize = self.partners.iter().chain(&self.retired).map(Pages::bytes).sum();
         let timers = self.ends.bytes() + self.deferred.as_ref().map_or(0, DeferredRows::bytes);
         self.rows.bytes() + links + identity + partners + timers + late + self.indexes.bytes()
     }

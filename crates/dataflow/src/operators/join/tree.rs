@@ -109,13 +109,14 @@ impl Tree {
         }
     }
 
-    /// Appends the slots of the rows whose start is in `starts` and whose end is in `ends`, ordered by start.
-    pub(super) fn search<'a>(&self, mut starts: Span<'a>, ends: Span<'a>, slots: &mut Vec<u32>) {
+    /// Appends the slots of the rows whose start is in `starts` and whose end is in `ends`, ordered by start, until
+    /// `slots` has `limit` elements.
+    pub(super) fn search<'a>(&self, mut starts: Span<'a>, ends: Span<'a>, limit: usize, slots: &mut Vec<u32>) {
         if self.ends.is_empty() {
             starts = Span { from: starts.from.max(ends.from), to: starts.to.min(ends.to) };
         }
         if starts.from < starts.to && ends.from < ends.to {
-            self.search_below(self.root, &starts, Some(&ends).filter(|_| !self.ends.is_empty()), slots);
+            self.search_below(self.root, &starts, Some(&ends).filter(|_| !self.ends.is_empty()), limit, slots);
         }
     }
 
@@ -140,15 +141,22 @@ impl Tree {
         (&self.node(a).start, a) < (&self.node(b).start, b)
     }
 
-    fn search_below(&self, mut id: u32, starts: &Span<'_>, ends: Option<&Span<'_>>, slots: &mut Vec<u32>) {
-        while id != NONE {
+    fn search_below(
+        &self,
+        mut id: u32,
+        starts: &Span<'_>,
+        ends: Option<&Span<'_>>,
+        limit: usize,
+        slots: &mut Vec<u32>,
+    ) {
+        while id != NONE && slots.len() < limit {
             let node = self.node(id);
             if ends.is_some_and(|ends| !ends.meets(self.end(node.least), self.end(node.most))) {
                 return;
             }
             if !starts.from.is_behind(&node.start) {
-                self.search_below(node.left, starts, ends, slots);
-                if !starts.to.is_behind(&node.start) {
+                self.search_below(node.left, starts, ends, limit, slots);
+                if !starts.to.is_behind(&node.start) || slots.len() >= limit {
                     return;
                 }
                 if ends.is_none_or(|ends| ends.meets(self.end(id), self.end(id))) {
@@ -275,7 +283,7 @@ mod tests {
                 let points = cuts.map(|cut| point(cut / 2));
                 let cut = |index: usize| Cut::At { point: &points[index], behind: cuts[index] % 2 == 1 };
                 let mut found = Vec::new();
-                tree.search(Span { from: cut(0), to: cut(1) }, Span { from: cut(2), to: cut(3) }, &mut found);
+                tree.search(Span { from: cut(0), to: cut(1) }, Span { from: cut(2), to: cut(3) }, usize::MAX, &mut found);
                 found.sort_unstable();
                 let within = |value: u8, first: usize| (cuts[first]..cuts[first + 1]).contains(&(2 * value));
                 let expected = model.iter().filter(|(_, _, start, end)| within(*start, 0) && within(*end, 2));

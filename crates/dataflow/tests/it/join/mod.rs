@@ -3,6 +3,7 @@
 
 mod bounded;
 mod changing;
+mod existence;
 mod netting;
 mod ranges;
 mod subtasks;
