@@ -27,14 +27,14 @@ struct Counted {
 
 /// A value in key form.
 #[derive(Debug, PartialEq)]
-enum Value {
+pub(super) enum Value {
     Word(i64),
     Wide(i128),
     Bytes(Box<[u8]>),
 }
 
 impl Value {
-    fn at(values: &Values, row: usize) -> Self {
+    pub(super) fn at(values: &Values, row: usize) -> Self {
         match &values.data {
             Data::Words(words) => Self::Word(words[row]),
             Data::Floats(floats) => Self::Word(floats[row].to_bits() as i64),
@@ -43,7 +43,7 @@ impl Value {
         }
     }
 
-    fn is_at(&self, values: &Values, row: usize) -> bool {
+    pub(super) fn is_at(&self, values: &Values, row: usize) -> bool {
         match (self, &values.data) {
             (Self::Word(word), Data::Words(words)) => *word == words[row],
             (Self::Wide(wide), Data::Wides(wides)) => *wide == wides[row],

@@ -12,6 +12,7 @@ use weir_types::{Error, Result};
 
 use super::balanced::Balanced;
 use super::distinct::DistinctValues;
+use super::first_occurrences::FirstOccurrences;
 use super::queue::{self, FrameState};
 use crate::operators::aggregate::accumulator::{Accumulator, Kind, Mean, add_wide, replaces};
 use crate::operators::aggregate::plan::{Call, Plan};
@@ -105,7 +106,7 @@ impl Calls {
     /// have `rows` rows, which the frames index.
     ///
     /// Frames that only move forward cost amortised constant time per row, regardless of their length. A call that
-    /// cannot [slide](slides) is recomputed in full for every frame.
+    /// cannot [slide](slides) is recomputed for every frame, from its distinct values if it is `DISTINCT`.
     pub(crate) fn over(&self, columns: &[ArrayRef], rows: usize, frames: &[Range<usize>]) -> Result<Vec<ArrayRef>> {
         self.over_numbered(columns, rows, frames, None)
     }
@@ -126,16 +127,23 @@ impl Calls {
     ) -> Result<Vec<ArrayRef>> {
         let input = Input::new(&self.plan, columns, rows)?;
         if frames.is_empty() || !self.plan.calls.iter().any(|call| call.of_set && !slides(call)) {
-            return self.over_some(&input, frames, numbers);
+            let members = (0..).zip(frames).flat_map(|(slot, frame)| frame.clone().map(move |row| (row as u32, slot)));
+            return self.over_some(&input, frames, numbers, members);
         }
+        let recomputed = (0..self.plan.calls.len()).filter(|call| !slides(&self.plan.calls[*call]));
+        let mut first_occurrences = FirstOccurrences::new(&self.plan, recomputed, &input);
         let mut parts = Vec::new();
         let mut first = 0;
-        let mut members = 0;
+        let mut members = Vec::new();
         for (index, frame) in frames.iter().enumerate() {
-            members += frame.len();
-            if members >= MEMBERS_MAX || index + 1 == frames.len() {
-                parts.push(self.over_some(&input, &frames[first..=index], numbers)?);
-                (first, members) = (index + 1, 0);
+            let slot = (index - first) as u32;
+            match &mut first_occurrences {
+                Some(occurrences) => members.extend(occurrences.of(frame).map(|row| (row, slot))),
+                None => members.extend(frame.clone().map(|row| (row as u32, slot))),
+            }
+            if members.len() >= MEMBERS_MAX || index + 1 == frames.len() {
+                parts.push(self.over_some(&input, &frames[first..=index], numbers, members.drain(..))?);
+                first = index + 1;
             }
         }
         let failed = |error: arrow_schema::ArrowError| {
@@ -146,7 +154,14 @@ impl Calls {
         (0..self.plan.calls.len()).map(call).collect()
     }
 
-    fn over_some(&self, input: &Input, frames: &[Range<usize>], numbers: Option<&[i64]>) -> Result<Vec<ArrayRef>> {
+    /// `members` are the rows that the calls which cannot slide must aggregate, each with the index of its frame.
+    fn over_some(
+        &self,
+        input: &Input,
+        frames: &[Range<usize>],
+        numbers: Option<&[i64]>,
+        members: impl Iterator<Item = (u32, u32)>,
+    ) -> Result<Vec<ArrayRef>> {
         let mut table = GroupTable::new(&self.plan, 0)?;
         table.accumulators.iter_mut().for_each(|accumulator| accumulator.grow(frames.len()));
         let mut slide = vec![false; self.plan.calls.len()];
@@ -158,11 +173,10 @@ impl Calls {
             };
         }
         if slide.contains(&false) {
-            // Accumulate every row of every frame into that frame's slot. Sliding calls keep the results from above.
+            // Accumulate the members of every frame into that frame's slot. Sliding calls keep the results from above.
             let mut scratch = Scratch::default();
             let mut counted = GroupTable::new(&self.plan, 0)?;
             counted.accumulators.iter_mut().for_each(|accumulator| accumulator.grow(frames.len()));
-            let members = (0..).zip(frames).flat_map(|(slot, frame)| frame.clone().map(move |row| (row as u32, slot)));
             let mut members = members.peekable();
             while members.peek().is_some() {
                 let (some, slots): (Vec<u32>, Vec<u32>) = members.by_ref().take(MEMBERS_MAX).unzip();
@@ -401,11 +415,27 @@ fn slide<T: Clone>(
 mod tests {
     use std::sync::Arc;
 
-    use arrow::array::{AsArray, StringArray};
+    use arrow::array::{AsArray, BooleanArray, StringArray};
     use arrow_schema::{DataType, Field};
     use proptest::prelude::*;
 
     use super::*;
+
+    /// Returns frames that move forward by the first two numbers of each step, and start again if the third is 0.
+    fn moving_frames(steps: Vec<(usize, usize, usize)>, rows: usize) -> Vec<Range<usize>> {
+        let mut start = 0;
+        let mut end = 0;
+        let mut frames = Vec::new();
+        for (forward, longer, dice) in steps {
+            if dice == 0 {
+                (start, end) = (0, 0);
+            }
+            start = (start + forward).min(rows);
+            end = (end + longer).max(start).min(rows);
+            frames.push(start..end);
+        }
+        frames
+    }
 
     #[test]
     fn long_frames_are_counted_out_some_rows_at_a_time() {
@@ -435,21 +465,38 @@ mod tests {
 
     proptest! {
         #[test]
+        fn distinct_lists_have_the_first_occurrences_of_their_frames(
+            rows in prop::collection::vec((prop::option::weighted(0.8, "[a-d]"), any::<bool>()), 1..60),
+            steps in prop::collection::vec((0usize..4, 0usize..6, 0usize..20), 1..60),
+        ) {
+            let input: SchemaRef =
+                Arc::new(Schema::new(vec![Field::new("text", DataType::Utf8, true), Field::new("f", DataType::Boolean, true)]));
+            let filters = [None, Some(1)];
+            let calls = filters.map(|filter| AggregateSpec {
+                function: AggregateFunction::ArrayAgg,
+                argument: Some(0),
+                distinct: true,
+                filter,
+            });
+            let list = Arc::new(Field::new("all", DataType::List(Field::new("element", DataType::Utf8, true).into()), true));
+            let calls = Calls::new(&calls, &input, &[Arc::clone(&list), list]).unwrap();
+            let frames = moving_frames(steps, rows.len());
+            let columns: [ArrayRef; 2] = [
+                Arc::new(rows.iter().map(|(text, _)| text.as_deref()).collect::<StringArray>()),
+                Arc::new(rows.iter().map(|(_, passes)| Some(*passes)).collect::<BooleanArray>()),
+            ];
+            let found = calls.over(&columns, rows.len(), &frames).unwrap();
+            let input = Input::new(&calls.plan, &columns, rows.len()).unwrap();
+            let all_rows = (0..).zip(&frames).flat_map(|(slot, frame)| frame.clone().map(move |row| (row as u32, slot)));
+            prop_assert_eq!(found, calls.over_some(&input, &frames, None, all_rows).unwrap());
+        }
+
+        #[test]
         fn sliding_combines_each_frame_in_order(
             values in prop::collection::vec(prop::option::of(0u32..100), 1..60),
             steps in prop::collection::vec((0usize..4, 0usize..4, 0usize..20), 1..60),
         ) {
-            let mut start = 0;
-            let mut end = 0;
-            let mut frames = Vec::new();
-            for (forward, longer, dice) in steps {
-                if dice == 0 {
-                    (start, end) = (0, 0);
-                }
-                start = (start + forward).min(values.len());
-                end = (end + longer).max(start).min(values.len());
-                frames.push(start..end);
-            }
+            let frames = moving_frames(steps, values.len());
             // The combining function is associative but not commutative, so it detects reordering.
             let texts: Vec<Option<(u64, u32)>> = values.iter().map(|value| value.map(|value| (value.into(), 1))).collect();
             let combine = |(a, _): (u64, u32), (b, digits): (u64, u32)| {

@@ -12,7 +12,8 @@
 //! - The operator keeps only the rows that a future frame can include. For frames that start at the first row, it keeps
 //!   running accumulators instead.
 //! - Nearly all aggregates are updated incrementally as the frame slides ([`running`]). The exceptions are arrays and
-//!   sums of distinct non-integer numbers. If a query has one of those, each frame is read in full.
+//!   sums of distinct non-integer numbers. If a query has one of those, the frames of a key are read once for all of its due
+//!   rows, and a `DISTINCT` call then aggregates only the [first occurrence](first_occurrences) of each value.
 //! - A user-defined aggregate receives only the rows that enter and leave its frame ([`accumulators`]).
 
 mod accumulators;
@@ -21,6 +22,7 @@ mod balanced;
 mod compared;
 mod distinct;
 mod fill;
+mod first_occurrences;
 mod frame_bounds;
 pub(crate) mod frames;
 mod inserts;
