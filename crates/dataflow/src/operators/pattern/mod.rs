@@ -24,7 +24,7 @@ use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RowTimes, Timing, WaitingRows};
 use crate::operators::sorted::{EventTime, Input, RowPlan, Sorted, keep};
 use paths::Paths;
-use search::{Limit, PatternMatches, Scratch, Search};
+use search::{Limit, LoopedRows, PatternMatches, Scratch, Search};
 use values::{Values, column};
 
 /// The `MATCH_RECOGNIZE` operator.
@@ -57,6 +57,7 @@ struct Begun {
     expires_ms: Option<i64>,
     /// The event time that the search has reached, or the number of its latest row if rows are in arrival order.
     examined: Option<i64>,
+    looped: LoopedRows,
 }
 
 impl Matches {

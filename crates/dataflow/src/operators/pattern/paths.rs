@@ -131,6 +131,13 @@ impl Rules {
         self.rules.len()
     }
 
+    /// Returns the current variable if there is only one path, and the variable's quantifier no longer counts its rows.
+    pub(super) fn looping_variable(&self, paths: &Paths) -> Option<usize> {
+        let path = (paths.variables.len() == 1).then(|| paths.get(0, self.len()))?;
+        let rule = self.rules[path.variable];
+        (rule.rows_max == u32::MAX && path.rows - path.start() >= rule.rows_min).then_some(path.variable)
+    }
+
     /// Advances all paths by one row. `test` returns whether a variable's condition holds for that row.
     ///
     /// Returns the end offsets of the variables if the row completes a match. Leaves `paths` empty if no match is

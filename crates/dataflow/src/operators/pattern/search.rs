@@ -3,6 +3,11 @@
 //! The search tries each start row in turn, and examines the following rows until it finds a match or no match is
 //! possible. Only the rows from the current start row onward have to be stored. After a restore, the progress of the
 //! search is recomputed from them.
+//!
+//! A pattern such as `A B*? C` passes the same rows again from each start row while no `C` arrives. The search therefore
+//! remembers the latest [run of rows](LoopedRows) that has only prolonged a variable, and skips it the next time.
+
+use std::ops::Range;
 
 use weir_state::values::Form;
 use weir_types::graph::{PatternSpec, PatternVariable, SkipTo};
@@ -42,6 +47,31 @@ pub(super) struct Search {
     skip: SkipTo,
     within_ms: Option<i64>,
     by_event_time: bool,
+}
+
+/// Consecutive rows that have prolonged the only path in a variable, and would do so from any start row.
+#[derive(Debug, Default)]
+pub(super) struct LoopedRows {
+    variable: u32,
+    /// The offsets of the rows from the start row.
+    rows: Range<u32>,
+}
+
+impl LoopedRows {
+    /// Returns the first row from `row` onward that a path in `variable` has to examine.
+    fn skip(&self, variable: usize, row: u32) -> u32 {
+        if self.variable as usize == variable && self.rows.contains(&row) { self.rows.end } else { row }
+    }
+
+    fn add(&mut self, variable: usize, row: u32) {
+        let start = if self.variable as usize == variable && self.rows.end == row { self.rows.start } else { row };
+        *self = Self { variable: variable as u32, rows: start..row + 1 };
+    }
+
+    /// Adjusts the offsets to a start row that is later by `rows`.
+    fn shift(&mut self, rows: u32) {
+        self.rows = self.rows.start.saturating_sub(rows)..self.rows.end.saturating_sub(rows);
+    }
 }
 
 /// The point up to which a search may proceed.
@@ -182,7 +212,7 @@ impl Search {
         &self,
         (kept, time): (&Sorted, Option<&EventTime>),
         key: u32,
-        Begun { paths, examined, .. }: &mut Begun,
+        Begun { paths, examined, looped, .. }: &mut Begun,
         limit: Limit,
         scratch: &mut Scratch,
         found: &mut PatternMatches,
@@ -190,21 +220,27 @@ impl Search {
         let mut rows = Rows { kept, list: &kept.lists[key as usize], start: 0, lead: limit.lead };
         let time_of = |entry: Entry| time.map_or(0, |time| time.of(kept.rows.get(entry.row)));
         scratch.lines.clear();
-        let again = |rows: &mut Rows<'_>, paths: &mut Paths, lines: &mut Vec<Line>, by: usize| {
-            rows.start += by;
-            paths.clear();
-            lines.clear();
-        };
+        let again =
+            |rows: &mut Rows<'_>, (paths, looped): (&mut Paths, &mut LoopedRows), lines: &mut Vec<Line>, by: usize| {
+                looped.shift(by as u32);
+                rows.start += by;
+                paths.clear();
+                lines.clear();
+            };
         while let Some(first) = rows.get(0) {
             if found.is_full() {
                 return Ok(Reached { gone: rows.start, done: false, expires_ms: None });
+            }
+            let looping = self.looping_variable(paths);
+            if let Some(variable) = looping {
+                paths.rows = looped.skip(variable, paths.rows);
             }
             let next = rows.get(paths.rows as usize);
             let expires_ms = self.within_ms.map(|within_ms| time_of(first).saturating_add(within_ms));
             let next_ms = next.map_or(limit.next_ms, time_of);
             if paths.rows > 0 && expires_ms.is_some_and(|expires_ms| next_ms >= expires_ms) {
                 *examined = (*examined).max(expires_ms.filter(|_| self.by_event_time));
-                again(&mut rows, paths, &mut scratch.lines, 1);
+                again(&mut rows, (paths, looped), &mut scratch.lines, 1);
                 continue;
             }
             let Some(next) = next else { return Ok(Reached { gone: rows.start, done: true, expires_ms }) };
@@ -216,12 +252,21 @@ impl Search {
             if let Some(ends) = self.rules.step(paths, &mut scratch.next, test)? {
                 found.add(rows, &ends, latest);
                 let by = self.skipped(&ends)?;
-                again(&mut rows, paths, &mut scratch.lines, by);
+                again(&mut rows, (paths, looped), &mut scratch.lines, by);
             } else if paths.is_new() {
-                again(&mut rows, paths, &mut scratch.lines, 1);
+                again(&mut rows, (paths, looped), &mut scratch.lines, 1);
+            } else if let Some(variable) = looping.filter(|_| self.looping_variable(paths) == looping) {
+                looped.add(variable, paths.rows - 1);
             }
         }
         Ok(Reached { gone: rows.start, done: true, expires_ms: None })
+    }
+
+    /// Returns the variable in which the only path loops, if its future depends on no earlier row.
+    fn looping_variable(&self, paths: &Paths) -> Option<usize> {
+        let reads_only_own_row =
+            |variable: &usize| self.takers[*variable..].iter().all(|taker| taker.condition.is_none());
+        self.rules.looping_variable(paths).filter(reads_only_own_row)
     }
 
     /// Returns whether the next row satisfies the conditions of the variable `taker`.
