@@ -229,6 +229,11 @@ impl Planner {
         // Renaming a table is also the way to discard its positions.
         let renamed = held.plan.as_ref().map(|old| weir_migration::renamed_tables(old, graph, !held.may_discard));
         let mut renamed = renamed.unwrap_or_default();
+        if let Some(old) = held.plan.as_ref().filter(|_| !held.may_discard) {
+            for (new, old) in captured_tables::in_renamed_databases(old, graph) {
+                renamed.entry(new).or_insert(old);
+            }
+        }
         let candidates = aliases::candidates(&wanted, &recorded);
         renamed.retain(|new, old| candidates.iter().all(|candidate| candidate.0 != new && candidate.1 != old));
         if candidates.is_empty() {

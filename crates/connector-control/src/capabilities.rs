@@ -332,8 +332,17 @@ pub trait OutputCommitter: Send + Sync {
         transactions: &[PreparedTransaction],
     ) -> Result<()>;
 
+    /// Returns whether the destination has hidden output, transactions or markers of `job`. Their names contain the job's
+    /// id, so the destination is then the one that the job has written to, or a copy of it.
+    ///
+    /// # Errors
+    /// If the destination cannot be reached, or rejects the login.
+    async fn has_traces(&self, _job: &JobRecord, _sink: &CommittedSink) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Makes the rows visible that a sink has committed but still holds back. It is called for a sink that an update
-    /// has removed without a final barrier.
+    /// has removed without a final barrier, and for the sinks of an ended job that another job continues.
     async fn publish_committed(&self, _job: &JobRecord, _sink: &CommittedSink) -> Result<()> {
         Ok(())
     }

@@ -66,7 +66,7 @@ impl SlotPosition {
 /// The metadata of one slot.
 #[derive(Debug)]
 pub struct SlotUsage {
-    /// The table of the newest job, whose credentials are the most likely to be valid.
+    /// The table of a job that has not ended, or else of the newest job. Its credentials are the most likely to be valid.
     pub(crate) table: ConnectorSpec,
     /// The objects that Weir has created.
     pub ownership: Option<SlotOwnership>,
@@ -106,6 +106,10 @@ impl SlotUsage {
         }
     }
 
+    fn has_reader(&self) -> bool {
+        self.positions.iter().any(|position| matches!(position.user, SlotUser::Source(..)))
+    }
+
     /// Returns whether Weir has created the slot at this address. Two such slots are different ones, even if their servers
     /// are copies with the same log id.
     fn owns_slot(&self) -> bool {
@@ -114,7 +118,7 @@ impl SlotUsage {
 
     /// Decides the next step. The metadata must have been read after `status`.
     pub(crate) fn action(&self, status: &SlotStatus) -> SlotAction {
-        let has_reader = self.positions.iter().any(|position| matches!(position.user, SlotUser::Source(..)));
+        let has_reader = self.has_reader();
         // The address may lead to a standby for a while, which says nothing about the slot on the primary.
         let is_unknown = status.is_standby && status.state == SlotState::Missing;
         let ownership = self.ownership.as_ref().filter(|ownership| ownership.log_id == status.log_id);
@@ -164,6 +168,9 @@ pub fn collect(slot_of: SlotOfTable, state: &State) -> BTreeMap<ReplicationSlotI
             let unused = || SlotUsage { table: table.clone(), ownership: None, positions: Vec::new() };
             let usage = slots.entry(slot).or_insert_with(unused);
             if !job.state.is_terminal() {
+                if !usage.has_reader() {
+                    usage.table = table.clone();
+                }
                 let restart = state.recovery_point(&job.id).map(|entry| unfinished_splits(&entry.sources, &source.uid));
                 let splits = restart.filter(|splits| !splits.is_empty()).unwrap_or_else(|| source.splits.clone());
                 usage.add(SlotUser::Source(job.id.clone(), source.uid.clone()), &job.namespace, splits);
@@ -213,11 +220,9 @@ pub(crate) fn snapshots_at_former_addresses(
     usage: &SlotUsage,
     status: &SlotStatus,
 ) -> Vec<SlotPosition> {
-    let is_unread =
-        |usage: &SlotUsage| usage.positions.iter().all(|position| !matches!(position.user, SlotUser::Source(..)));
     // A restore through another name of the server leaves the ownership at the old address, as long as that works.
     let may_be_same = |other: &&SlotUsage| !(usage.owns_slot() && other.owns_slot());
-    let unread = namesakes(others, slot).filter(may_be_same).filter(|other| is_unread(other));
+    let unread = namesakes(others, slot).filter(may_be_same).filter(|other| !other.has_reader());
     let positions = unread.flat_map(|other| &other.positions);
     positions.filter(|position| position.holds(status)).cloned().collect()
 }

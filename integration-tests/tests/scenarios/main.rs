@@ -109,6 +109,17 @@ fn a_slot_is_dropped_after_a_restore_with_another_address_and_password() {
 }
 
 #[test]
+fn nothing_is_left_behind_after_the_passwords_of_a_running_job_have_changed() {
+    let Some(servers) = Servers::new() else { return };
+    for renewal in ["Update", "Resume"] {
+        let script = r#"{"seed": 1, "backlog": "Small", "clauses": {"items": [0]},
+            "setup": {"source": "PostgresCdc", "operation": "Group", "sink_mode": "Upsert", "sink": "Postgres"},
+            "steps": ["Check", "ChangeAccess", "Check", {"RotatePasswords": "RENEWAL"}]}"#;
+        run_script(&servers, &script.replace("RENEWAL", renewal));
+    }
+}
+
+#[test]
 fn the_staging_table_of_a_removed_sink_is_dropped_after_a_crash_at_the_switch() {
     let Some(servers) = Servers::new() else { return };
     let script = r#"{"seed": 1, "backlog": "Small", "clauses": {"items": [0]},

@@ -132,6 +132,25 @@ impl SlotReservations {
         Ok(())
     }
 
+    /// Records that the objects which Weir has created for a slot are reached with the login of `table`.
+    pub(crate) async fn renew_login(
+        &self,
+        node: &Node<Machine>,
+        slot: &ReplicationSlotId,
+        table: &ConnectorSpec,
+    ) -> Result<()> {
+        let outdated = || {
+            let ownership = node.read(|machine| machine.0.owned_slots.get(slot).cloned());
+            ownership.filter(|ownership| ownership.table.with_login_of(table).is_some())
+        };
+        if outdated().is_none() {
+            return Ok(());
+        }
+        let _reservation = self.acquire([slot.clone()].into()).await?;
+        let Some(ownership) = outdated() else { return Ok(()) };
+        record(node, slot, Some(SlotOwnership { table: table.clone(), ..ownership })).await
+    }
+
     /// Records that the objects which Weir has created for a slot are reached through the address of `table`.
     pub(crate) async fn move_ownership(
         &self,

@@ -13,7 +13,7 @@ use super::context::Context;
 use super::{Leader, Then, drafts, verifying};
 use crate::snapshots::undo_logs;
 use snapshot_io::SnapshotIo;
-use table_io::TableIo;
+use table_io::{FormerWriter, TableIo};
 
 impl Leader {
     pub(super) fn carry_out(&mut self, effect: Effect) {
@@ -83,11 +83,11 @@ impl Leader {
                 );
             }
             Effect::RollBack { record, restored, placements, prepared } => {
-                let imported_writer = self.cx.state(|state| state.imported_writer(&record));
+                let former_writer = self.cx.state(|state| FormerWriter::of(state, &record));
                 self.cx.work_for_core(table_io(&self.cx).roll_back(
                     record,
                     restored,
-                    imported_writer,
+                    former_writer,
                     placements,
                     prepared,
                 ))

@@ -143,12 +143,17 @@ impl Planner {
         changes
     }
 
-    /// Lets Weir drop the slots that it owns through their new addresses.
-    pub(super) async fn move_owned_slots(&self, changes: &[AddressChange]) -> Result<()> {
+    /// Lets Weir advance and drop the slots that it owns through their new addresses, and with the logins of `graph`.
+    pub(super) async fn renew_owned_slots(&self, changes: &[AddressChange], graph: &JobGraph) -> Result<()> {
         for AddressChange { old, new } in changes {
             if let (Some(from), Some(to)) = (replication_slot(old), replication_slot(new)) {
                 self.slots.move_ownership(&self.node, &from, &to, new).await?;
             }
+        }
+        let tables = captured(graph).map(|(_, spec)| &spec.connector);
+        let by_slot: BTreeMap<_, _> = tables.filter_map(|table| Some((replication_slot(table)?, table))).collect();
+        for (slot, table) in by_slot {
+            self.slots.renew_login(&self.node, &slot, table).await?;
         }
         Ok(())
     }
@@ -196,6 +201,32 @@ impl Planner {
         reservation.hold_until(SlotProtector::Update(job.id.clone(), number));
         Ok(())
     }
+}
+
+/// Returns the old uids of the tables whose database has been renamed. A slot belongs to one database, so a table that keeps
+/// its slot on the same server is the same table. The restore checks the server, as after any change of its address.
+pub(super) fn in_renamed_databases(old: &JobGraph, new: &JobGraph) -> BTreeMap<OperatorUid, OperatorUid> {
+    let old_uid = |spec: &SourceSpec| {
+        let is_same = |before: &SourceSpec| {
+            before.table == spec.table && differs_only_in_database(&before.connector, &spec.connector)
+        };
+        let mut matches = added(new, old).filter(|(_, before)| is_same(before));
+        matches.next().filter(|_| matches.next().is_none())?.0.uid.clone()
+    };
+    added(old, new).filter_map(|(operator, spec)| Some((operator.uid.clone()?, old_uid(spec)?))).collect()
+}
+
+/// Returns whether two tables read slots of the same name, and their other names differ only where they locate the slot.
+fn differs_only_in_database(old: &ConnectorSpec, new: &ConnectorSpec) -> bool {
+    let (Some(old_slot), Some(new_slot)) = (replication_slot(old), replication_slot(new)) else { return false };
+    let locates_slot = |key: &str| {
+        let mut edited = old.clone();
+        edited.options.insert(key.to_owned(), new.text(key).unwrap_or_default().to_owned());
+        replication_slot(&edited).is_some_and(|slot| slot != old_slot)
+    };
+    let names = old.kind.descriptor().identity.iter();
+    let changed: Vec<_> = names.filter(|key| old.non_default(key) != new.non_default(key)).collect();
+    old_slot.name == new_slot.name && !changed.is_empty() && changed.into_iter().all(|key| locates_slot(key))
 }
 
 /// Returns the sources of `old` whose slots `new` does not read, with these slots.

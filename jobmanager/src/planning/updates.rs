@@ -29,6 +29,7 @@ use super::resyncs::{self, ResyncOrder};
 use super::{Planner, STORE_PATIENCE, UidAliases, captured_tables, replications, script, stored};
 use crate::access::AccessScope;
 use crate::snapshots::fit::AGGREGATE_RULES;
+use crate::tables::renewal::{NewerTables, with_new_login};
 use crate::tables::{checks, extents, identities, output, sources};
 
 /// The default lifetime of the savepoint that an update takes.
@@ -161,7 +162,7 @@ impl Planner {
         self.prepare_changelogs(&job.namespace, &script.graph, Some(&job.id)).await?;
         let store = &self.store.only(home.as_ref())?;
         let addresses = Box::pin(self.adopt_addresses(store, &mut order.job, &script.graph)).await;
-        let renews_logins = Box::pin(identities::renew_logins(store, &mut order.job.graph, &script.graph)).await;
+        let renews_logins = Box::pin(NewerTables::of_update(&script.graph).renew(store, &mut order.job)).await;
         let UpdateOrder { id, request, job, number, .. } = &order;
         // A new login may be all that the commit needs.
         if let Some(cause) = order.output_error.as_ref().filter(|_| !renews_logins) {
@@ -187,7 +188,7 @@ impl Planner {
         };
         let (mut design, explain) = designed?;
         if !request.plan_only {
-            Box::pin(self.move_owned_slots(&addresses)).await?;
+            Box::pin(self.renew_owned_slots(&addresses, &script.graph)).await?;
             Box::pin(self.prepare_captured_tables(store, job, *number, &mut design)).await?;
         }
         let UpdateDesign { combined, mut new, mut recipe, steps } = design;
@@ -399,7 +400,7 @@ async fn check_restartable(store: &StoreClient, old: &JobGraph, script: &NewScri
             .with_hint("The job is unchanged. Divide the edit into two updates.")
     };
     for (name, table) in old.operators.iter().filter_map(|operator| operator.spec.table()) {
-        if identities::with_new_login(table, &script.graph).is_some() && !script.identities.of(table).is_confirmed() {
+        if with_new_login(table, &script.graph).is_some() && !script.identities.of(table).is_confirmed() {
             return Err(obstacle(format!("its login for table {name} may no longer be valid")));
         }
     }

@@ -3,21 +3,19 @@
 //! Each version records the identities of its sinks. A later answer for the same options can then show that a table has
 //! been replaced, and a table that no longer responds can still be recognised.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::StreamExt;
 use weir_connector_control::of;
 use weir_coordination::metadata::State;
 use weir_store_client::StoreClient;
-use weir_types::connector::{OptionEffect, TableIdentities, TableIdentity, TableRelation};
+use weir_types::connector::{TableIdentities, TableIdentity, TableRelation};
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SinkSpec};
-use weir_types::ids::OperatorId;
 use weir_types::output::{CommittedSink, OutputTarget};
 use weir_types::update::OutputHistory;
 use weir_types::{Code, Error, Result};
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a submission waits for identities. The job can start without them.
 const RECORDING_TIMEOUT: Duration = Duration::from_secs(2);
 const CONCURRENT_REQUESTS: usize = 8;
@@ -168,82 +166,14 @@ pub(crate) async fn unreachable_table(
     None
 }
 
-/// Returns the sinks of `old` that no longer respond, each with the address at which `new` reaches the same table.
-async fn moved_sinks(store: &StoreClient, old: &JobGraph, new: &JobGraph) -> Vec<(OperatorId, ConnectorSpec)> {
-    let place = |table: &ConnectorSpec| {
-        let options = table.options_affecting(&[OptionEffect::Location, OptionEffect::Address]).into_iter();
-        options.map(|(key, value)| (key.to_owned(), value.to_owned())).collect::<BTreeMap<_, _>>()
-    };
-    let mut moved = Vec::new();
-    for (operator, sink) in sinks(old) {
-        let table = &sink.connector;
-        let recorded = operator.uid.as_ref().and_then(|uid| old.recorded_identity(uid));
-        let Some(recorded) = recorded.filter(TableIdentity::is_confirmed) else { continue };
-        let mut successors = sinks(new).map(|(_, other)| other);
-        let successor = successors.find(|other| other.table == sink.table && other.connector.kind == table.kind);
-        let Some(successor) = successor
-            .map(|other| &other.connector)
-            .filter(|other| place(other) != place(table) && has_same_encoding(table, other))
-        else {
-            continue;
-        };
-        if request(store, successor).await.is_ok_and(|identity| recorded.relation(&identity) == TableRelation::Same)
-            && request(store, table).await.is_err()
-        {
-            let mut renewed = table.with_login_of(successor).unwrap_or_else(|| table.clone());
-            renewed.options.retain(|key, _| !place(table).contains_key(key));
-            renewed.options.extend(place(successor));
-            moved.push((operator.id, renewed));
-        }
-    }
-    moved
-}
-
-/// Gives the tables of `old` the logins that `new` has for them, and its sinks their addresses, if only those still work.
-/// Returns whether it has changed any.
-pub(crate) async fn renew_logins(store: &StoreClient, old: &mut JobGraph, new: &JobGraph) -> bool {
-    let moved = moved_sinks(store, old, new).await;
-    let mut is_changed = !moved.is_empty();
-    for (id, renewed) in moved {
-        let sinks = old.operators.iter_mut().filter(|operator| operator.id == id);
-        sinks.filter_map(|sink| sink.spec.table_mut()).for_each(|table| table.clone_from(&renewed));
-    }
-    for operator in &mut old.operators {
-        let Some(table) = operator.spec.table_mut() else { continue };
-        let Some(renewed) = with_new_login(table, new) else { continue };
-        if request(store, table).await.is_err() && request(store, &renewed).await.is_ok() {
-            *table = renewed;
-            is_changed = true;
-        }
-    }
-    is_changed
-}
-
-/// Returns an old table with the login that `new` has for the same data at the same address, if that is another login.
-pub(crate) fn with_new_login(table: &ConnectorSpec, new: &JobGraph) -> Option<ConnectorSpec> {
-    let identity = table.kind.identity(table);
-    let mut successors: Vec<_> = new.operators.iter().filter_map(|operator| Some(operator.spec.table()?.1)).collect();
-    successors
-        .retain(|new| new.kind == table.kind && identity.relation(&new.kind.identity(new)) == TableRelation::Same);
-    // A script can use several logins for one table.
-    let renewed: Option<Vec<_>> = successors.into_iter().map(|new| table.with_login_of(new)).collect();
-    renewed?.into_iter().next().filter(|renewed| has_same_encoding(table, renewed))
-}
-
-/// Returns whether two locations have the same settings for the encoding of rows. The old version must not receive other
-/// settings with a login or an address, because the update would then not notice their change.
-fn has_same_encoding(one: &ConnectorSpec, other: &ConnectorSpec) -> bool {
-    one.kind.embedded_options(one) == other.kind.embedded_options(other)
-}
-
-fn sinks(graph: &JobGraph) -> impl Iterator<Item = (&Operator, &SinkSpec)> {
+pub(super) fn sinks(graph: &JobGraph) -> impl Iterator<Item = (&Operator, &SinkSpec)> {
     graph.operators.iter().filter_map(|operator| match &operator.spec {
         OperatorSpec::Sink(sink) => Some((operator, sink)),
         _ => None,
     })
 }
 
-async fn request(store: &StoreClient, table: &ConnectorSpec) -> Result<TableIdentity> {
+pub(super) async fn request(store: &StoreClient, table: &ConnectorSpec) -> Result<TableIdentity> {
     let Some(identifier) = of(store, table.kind).identity else { return Ok(table.kind.identity(table)) };
     let response = tokio::time::timeout(TIMEOUT, identifier.identify(table)).await;
     response.unwrap_or_else(|_| Err(Error::unavailable("its server did not respond")))

@@ -5,5 +5,6 @@ pub(crate) mod duplicates;
 pub(crate) mod extents;
 pub(crate) mod identities;
 pub(crate) mod output;
+pub(crate) mod renewal;
 pub(crate) mod schemas;
 pub(crate) mod sources;

@@ -148,6 +148,19 @@ pub(crate) async fn abort_imported(store: &StoreClient, successor: &JobRecord, i
     Ok(())
 }
 
+/// Publishes the rows that an ended job has committed but still holds back in the destinations of its successor. The ended
+/// job does that itself, unless its login or address no longer works.
+///
+/// # Errors
+/// The error of the first sink whose rows stay hidden.
+pub(crate) async fn publish_inherited(store: &StoreClient, successor: &JobRecord, ended: JobId) -> Result<()> {
+    let record = JobRecord { id: ended, ..successor.clone() };
+    for sink in record.committed_sinks() {
+        connector(store, &sink)?.publish_committed(&record, &sink).await?;
+    }
+    Ok(())
+}
+
 /// Publishes the committed rows of the sinks that an update has removed without pausing the job. A failure does not hold
 /// up the update, whose purpose may be to remove a broken sink.
 pub(crate) async fn release_removed_sinks(store: &StoreClient, record: &JobRecord) {

@@ -280,10 +280,18 @@ impl OutputCommitter for Files {
         .await
     }
 
+    async fn has_traces(&self, job: &JobRecord, sink: &CommittedSink) -> Result<bool> {
+        let (path, family) = directory(job, sink)?;
+        on_own_thread(move || marker::is_there(&path, &family, Attempt(0))).await
+    }
+
     async fn publish_committed(&self, job: &JobRecord, sink: &CommittedSink) -> Result<()> {
         let (path, family) = directory(job, sink)?;
         let bounds = Bounds::of(&sink.table);
         on_own_thread(move || {
+            if segments::committed(&path, &family).map_err(|error| unsettled(&path, error))?.is_empty() {
+                return Ok(());
+            }
             let published = segments::publish(&path, &family, &bounds, None, |_| true);
             published.map(drop).map_err(|error| unsettled(&path, error))
         })

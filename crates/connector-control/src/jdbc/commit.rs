@@ -151,6 +151,13 @@ impl OutputCommitter for Jdbc {
         })
     }
 
+    async fn has_traces(&self, job: &JobRecord, sink: &CommittedSink) -> Result<bool> {
+        let mut session = connect(&sink.table).await?;
+        let tables = staging_tables(&mut session, job, sink).await?;
+        session.close();
+        Ok(!tables.is_empty())
+    }
+
     fn records_all_commits(&self) -> bool {
         true
     }

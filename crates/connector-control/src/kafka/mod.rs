@@ -136,6 +136,10 @@ impl OutputCommitter for Kafka {
         output::restore_warning(&client(&sink.table).ok()?, sink, transactions).await
     }
 
+    async fn has_traces(&self, job: &JobRecord, sink: &CommittedSink) -> Result<bool> {
+        output::has_traces(&client(&sink.table)?, job, sink).await
+    }
+
     async fn server_addresses(&self, sink: &CommittedSink) -> Vec<String> {
         let Ok(client) = client(&sink.table) else { return Vec::new() };
         client.broker_addresses().await.unwrap_or_default()

@@ -82,6 +82,11 @@ pub(super) async fn restore_warning(
     is_replaced.then(|| crate::replaced_destination_warning(sink))
 }
 
+/// See [`crate::OutputCommitter::has_traces`].
+pub(super) async fn has_traces(client: &Client, job: &JobRecord, sink: &CommittedSink) -> Result<bool> {
+    client.knows_transactions(&family(&sink.table, &job.id, &sink.uid)).await
+}
+
 /// Returns `OUTPUT_LOST` if a topic to which these transactions have written no longer exists.
 async fn check_topics(client: &Client, sink: &CommittedSink, transactions: &[Prepared]) -> Result<()> {
     let deleted = client.deleted_topics(transactions).await?;

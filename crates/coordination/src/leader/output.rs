@@ -160,6 +160,15 @@ impl Core {
         turn.act(Effect::RollBack { record, restored, placements, prepared });
     }
 
+    /// Settles and cleans up after the job from whose snapshot `job` starts, which may need the logins of `job` for that.
+    fn retry_ended_writer(&mut self, turn: &mut Turn<'_>, job: &JobId) {
+        let Some(writer) = turn.job(job).and_then(|record| Some(turn.state.ended_writer(record)?.id.clone())) else {
+            return;
+        };
+        self.commit_output(turn, &writer);
+        self.forget_output(turn, &writer);
+    }
+
     pub(super) fn on_rolled_back(
         &mut self,
         turn: &mut Turn<'_>,
@@ -171,6 +180,9 @@ impl Core {
         // The job may have been cancelled in the meantime.
         self.forget_output(turn, &job);
         let is_untouched = turn.job(&job).is_some_and(|record| record.output.is_untouched);
+        if is_untouched && prepared.is_ok() {
+            self.retry_ended_writer(turn, &job);
+        }
         match prepared {
             Ok(prepared) if is_untouched && self.scheduler.wants(&job, attempt) => {
                 turn.commit(

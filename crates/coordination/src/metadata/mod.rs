@@ -74,7 +74,7 @@ pub use imports::{Import, Origin};
 pub use job_imports::{ImportedJob, JobImport};
 pub use job_keys::RetiredJobKey;
 pub use job_quotas::slots_needed;
-pub use output::Output;
+pub use output::{LaterWriter, Output};
 pub use policy::{PolicyRecord, Retention};
 pub use record::{JobRecord, ReaderGroup, RestoreRecord, SnapshotEntry, SourceRecord, Taken};
 pub use recovery::{Fallback, PassedOver, Recovery, RecoveryPoint};

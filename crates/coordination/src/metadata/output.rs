@@ -38,6 +38,19 @@ pub struct Output {
     pub is_detached: bool,
 }
 
+/// The number of later jobs whose logins and addresses are tried for the output of an ended job.
+const LATER_WRITERS_MAX: usize = 4;
+
+/// A job whose logins and addresses can settle the output of an ended job.
+#[derive(Debug)]
+pub struct LaterWriter<'a> {
+    /// The later job.
+    pub job: &'a JobRecord,
+    /// Whether the output may be settled in a copy of its destination. A commit may be only if the ended job cannot be resumed
+    /// at the original any more, which would then lack the rows.
+    pub accepts_copy: bool,
+}
+
 impl JobRecord {
     /// Returns whether a user has ended the job without waiting for its pending output.
     pub fn is_output_detached(&self) -> bool {
@@ -101,6 +114,40 @@ impl State {
             !other.state.is_terminal() || self.snapshots_of(&other.id).iter().any(is_kept)
         };
         !self.jobs.values().any(|other| goes_on(other) && !own.is_disjoint(&sinks(other)))
+    }
+
+    /// Returns the job of this cluster from whose snapshot `job` has started, if that job has ended.
+    pub fn ended_writer(&self, job: &JobRecord) -> Option<&JobRecord> {
+        let writer = self.jobs.get(&self.taken(job.restore.as_ref()?)?.job)?;
+        (writer.state.is_terminal() && writer.import.is_none()).then_some(writer)
+    }
+
+    /// Returns the later jobs of the same user that may write the tables of an ended job, starting with the newest. After a
+    /// password or an address has changed, only they can reach the output that the ended job has left.
+    pub fn later_writers(&self, ended: &JobRecord) -> Vec<LaterWriter<'_>> {
+        if !ended.state.is_terminal() {
+            return Vec::new();
+        }
+        let own = ended.committed_sinks();
+        let is_own = |sink: &CommittedSink| own.iter().any(|own| own.place.name == sink.place.name);
+        let is_later = |job: &&JobRecord| {
+            (&job.namespace, &job.owner) == (&ended.namespace, &ended.owner)
+                && job.id != ended.id
+                && job.submitted_at >= ended.submitted_at
+                && job.import.is_none()
+        };
+        let has_commit = ended.output.pending.as_ref().is_some_and(|pending| pending.commit.is_some());
+        let mut writers = Vec::new();
+        for job in self.jobs.values().filter(is_later) {
+            let is_successor = self.predecessors(&job.id).any(|predecessor| *predecessor == ended.id);
+            let is_restored = self.ended_writer(job).is_some_and(|writer| writer.id == ended.id);
+            if is_successor || is_restored || job.committed_sinks().iter().any(is_own) {
+                writers.push(LaterWriter { job, accepts_copy: is_successor || (is_restored && !has_commit) });
+            }
+        }
+        writers.sort_by_key(|writer| std::cmp::Reverse(writer.job.submitted_at));
+        writers.truncate(LATER_WRITERS_MAX);
+        writers
     }
 
     /// Rejects a restored job that would duplicate committed output in the same targets. That output may come from the

@@ -81,6 +81,28 @@ impl Client {
         }
     }
 
+    /// Returns whether a coordinator remembers a transactional id that begins with `prefix`, in any state.
+    ///
+    /// # Errors
+    /// As for [`Client::open_transactions`]. The request is not retried.
+    pub async fn knows_transactions(&self, prefix: &str) -> Result<bool> {
+        for broker in self.cluster.brokers().await? {
+            if !self.ids_at(To::Broker(broker), prefix, &[]).await?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the transactional ids with a prefix that a broker coordinates. An empty list of `states` matches all.
+    async fn ids_at(&self, to: To, prefix: &str, states: &[&'static str]) -> Result<Vec<String>> {
+        let filters = states.iter().copied().map(StrBytes::from_static_str).collect();
+        let request = ListTransactionsRequest::default().with_state_filters(filters);
+        let (code, listed) = self.cluster.ask(to, (0, 1), &request, |fields, _| answers::transactions(fields)).await?;
+        check(code, || "transactions could not be listed".to_owned())?;
+        Ok(listed.into_iter().map(|(id, _)| id).filter(|id| id.starts_with(prefix)).collect())
+    }
+
     async fn list_once(&self, prefix: &str) -> Result<Vec<OpenTransaction>> {
         // A deposed coordinator still answers the probes, and may not know the broker that has replaced it.
         self.try_avoid_fenced_brokers().await?;
@@ -130,11 +152,8 @@ impl Client {
 
     async fn list_at(&self, to: To, prefix: &str) -> Result<Vec<OpenTransaction>> {
         let states = ["Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence", "CompleteAbort"];
-        let request =
-            ListTransactionsRequest::default().with_state_filters(states.map(StrBytes::from_static_str).to_vec());
-        let (code, listed) = self.cluster.ask(to, (0, 1), &request, |fields, _| answers::transactions(fields)).await?;
-        check(code, || "transactions could not be listed".to_owned())?;
-        let ids: Vec<&str> = listed.iter().map(|(id, _)| id.as_str()).filter(|id| id.starts_with(prefix)).collect();
+        let listed = self.ids_at(to, prefix, &states).await?;
+        let ids: Vec<&str> = listed.iter().map(String::as_str).collect();
         if ids.is_empty() {
             return Ok(Vec::new());
         }

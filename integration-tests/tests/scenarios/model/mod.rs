@@ -16,7 +16,7 @@ use choice::{Choice, generator};
 use job::{Edit, FromNowEdit, Job};
 use query::Clauses;
 use setup::Setup;
-use step::{Process, Step, UpdateState, Volume};
+use step::{Process, Renewal, Step, UpdateState, Volume};
 
 /// A job and the events of its life. Its text form is one line of JSON, the scenario's *script*.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -64,6 +64,7 @@ impl Scenario {
         scenario.add_expiry_and_rollback(&mut generator(seed, "expiry"));
         scenario.add_resync(&mut generator(seed, "resync"));
         scenario.add_cancellation(&mut generator(seed, "cancellation"));
+        scenario.add_rotation(&mut generator(seed, "rotation"));
         scenario
     }
 
@@ -97,6 +98,13 @@ impl Scenario {
             && random.below(4) == 0
         {
             self.steps.splice(position..position, [Step::CancelUpdate(edits, UpdateState::draw(random)), Step::Check]);
+        }
+    }
+
+    /// Ends with new passwords, which a later rollback would undo. The first change leaves the administrator's login valid.
+    fn add_rotation(&mut self, random: &mut Random) {
+        if (self.setup.source.is_database() || self.setup.uses_postgres()) && random.below(4) == 0 {
+            self.steps.extend([Step::ChangeAccess, Step::RotatePasswords(Renewal::draw(random))]);
         }
     }
 

@@ -26,6 +26,8 @@ choices! {
     UpdateState { Saving: 1, Rebuilding: 1, Switching: 1, }
     /// A fail point of the JobManager that every update reaches.
     UpdateStage { Paused: 1, Switched: 1, }
+    /// The command that gives a running job its new passwords.
+    Renewal { Update: 1, Resume: 1, }
     /// A change of the captured table `a`.
     Migration {
         /// Adds a column that the job does not read, in the middle if the database can.
@@ -75,6 +77,8 @@ pub(crate) enum Step {
     Outage,
     /// Stops the job, and restores it with other names of its servers and with other passwords.
     ChangeAccess,
+    /// Changes the passwords while the job runs, and then gives it the new ones.
+    RotatePasswords(Renewal),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -151,6 +155,7 @@ impl Step {
             Self::Migrate(_) => setup.source.is_database(),
             Self::Resume | Self::Rescale(_) | Self::RollingRestart => tolerates_replay,
             Self::Kill(_) | Self::Crash(_) | Self::Outage => tolerates_faults,
+            Self::RotatePasswords(_) => tolerates_faults,
             Self::Disconnect => tolerates_faults && setup.uses_postgres(),
         }
     }

@@ -237,15 +237,20 @@ impl<'a> Run<'a> {
                 let savepoint = self.stop()?;
                 self.feed(Volume::Small, Lag::None);
                 self.job.rename_hosts();
-                self.origin.change_password();
-                self.constants.iter_mut().for_each(Database::change_password);
-                self.destinations.values_mut().for_each(|destination| destination.change_password());
+                self.change_passwords();
                 let sql = self.prepare(&self.job.clone());
                 self.deployment.submit(&sql, self.job.setup.parallelism, &["-s", &savepoint])?;
             }
+            Step::RotatePasswords(renewal) => return self.rotate_passwords(*renewal),
             Step::Disconnect => self.servers.disconnect(&self.prefix),
         }
         Ok(Effect::Applied)
+    }
+
+    fn change_passwords(&mut self) {
+        self.origin.change_password();
+        self.constants.iter_mut().for_each(Database::change_password);
+        self.destinations.values_mut().for_each(|destination| destination.change_password());
     }
 
     fn feed(&mut self, volume: Volume, lag: Lag) {

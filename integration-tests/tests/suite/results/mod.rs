@@ -7,6 +7,7 @@ mod event_time;
 mod exactly_once;
 mod kafka;
 mod kafka_sources;
+mod moved_sinks;
 mod new_files;
 mod parquet;
 mod patterns;

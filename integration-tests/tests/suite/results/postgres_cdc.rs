@@ -50,6 +50,52 @@ async fn write_and_compare(server: &DatabaseServer, round: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_follows_a_renamed_database() {
+    let Some(server) = DatabaseServer::start(Product::Postgres) else { return };
+    server.sql(
+        r"CREATE TABLE totals (total bigint, id int PRIMARY KEY); CREATE DATABASE shop;
+          \connect shop
+          CREATE TABLE orders (id int PRIMARY KEY); CREATE TABLE other (id int PRIMARY KEY);
+          ALTER TABLE orders REPLICA IDENTITY FULL; INSERT INTO orders VALUES (1), (2), (4)",
+    );
+    let login = format!("'username' = 'postgres', 'password' = '{PASSWORD}'");
+    let script = |database: &str, table: &str| {
+        format!(
+            "CREATE TABLE orders (id INT PRIMARY KEY NOT ENFORCED) WITH ('connector' = 'postgres-cdc', {login},
+               'hostname' = '127.0.0.1', 'port' = '{}', 'database-name' = '{database}', 'table-name' = '{table}', 'slot.name' = 's');
+             CREATE TABLE totals (total BIGINT, id INT PRIMARY KEY NOT ENFORCED)
+               WITH ('connector' = 'jdbc', 'url' = '{}', {login}, 'table-name' = 'totals');
+             INSERT INTO totals SELECT SUM(CAST(id AS BIGINT)), id / 100 FROM orders GROUP BY id / 100;",
+            server.port(),
+            server.jdbc_url()
+        )
+    };
+    let cluster = Cluster::start(1, 1);
+    let job = submit(&cluster, &script("shop", "orders"), &[]);
+    has_rows(&server, "SELECT total FROM totals", &["7"]).await;
+    let savepoint = cluster.weir_json(&["stop", &job])["id"].take();
+    let savepoint = savepoint.as_str().expect("an id");
+    server.sql(
+        r"ALTER DATABASE shop RENAME TO store;
+          \connect store
+          DELETE FROM orders WHERE id = 2",
+    );
+    let rejected =
+        cluster.weir(&["run", "-d", "-s", savepoint, &cluster.write("other.sql", &script("store", "other"))]);
+    assert!(rejected.stderr.contains("matches no operator"), "{}", rejected.stderr);
+    submit(&cluster, &script("store", "orders"), &["-s", savepoint]);
+    has_rows(&server, "SELECT total FROM totals", &["5"]).await;
+}
+
+async fn has_rows(server: &DatabaseServer, query: &str, expected: &[&str]) {
+    let deadline = Instant::now() + DEADLINE;
+    while server.sql(query) != expected {
+        assert!(Instant::now() < deadline, "{:?} instead of {expected:?}", server.sql(query));
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn tables_share_a_slot_across_a_rescale_and_a_restore() {
     let Some(server) = DatabaseServer::start(Product::Postgres) else { return };
     server.sql(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 use weir_coordination::checkpoint::SubtaskKey;
 use weir_coordination::leader::{Event, Prepared};
-use weir_coordination::metadata::{JobRecord, SnapshotEntry};
+use weir_coordination::metadata::{JobRecord, SnapshotEntry, State};
 use weir_replication::Node;
 use weir_store_client::StoreClient;
 use weir_types::deployment::Placement;
@@ -18,7 +18,24 @@ use weir_types::{Code, Error, Result};
 
 use crate::cluster::metadata::Machine;
 use crate::leader::prepare;
+use crate::tables::renewal::{NewerTables, renew_ended};
 use crate::tables::{output, sources};
+
+/// The job from whose snapshot a job starts, and whose remaining output it takes care of before its first attempt.
+pub(super) enum FormerWriter {
+    /// A job of another cluster.
+    Imported(JobId),
+    /// A job that has ended, and whose commits are complete.
+    Ended(JobId),
+}
+
+impl FormerWriter {
+    pub(super) fn of(state: &State, job: &JobRecord) -> Option<Self> {
+        let is_committed = |writer: &&JobRecord| writer.output.pending.iter().all(|pending| pending.commit.is_none());
+        let ended = state.ended_writer(job).filter(is_committed).filter(|_| job.output.is_untouched);
+        state.imported_writer(job).map(Self::Imported).or(ended.map(|writer| Self::Ended(writer.id.clone())))
+    }
+}
 
 /// Executes one effect on a job's tables, and returns the event that reports its result, if it has one.
 pub(super) struct TableIo {
@@ -50,14 +67,16 @@ impl TableIo {
         self,
         record: Box<JobRecord>,
         restored: Vec<SinkTransaction>,
-        imported_writer: Option<JobId>,
+        former_writer: Option<FormerWriter>,
         placements: Vec<Placement>,
         prepared: Box<Prepared>,
     ) -> Event {
         let ready = async {
             output::commit_restored(&self.store, &record, &restored).await?;
-            if let Some(writer) = imported_writer {
-                output::abort_imported(&self.store, &record, writer).await?;
+            match former_writer {
+                Some(FormerWriter::Imported(writer)) => output::abort_imported(&self.store, &record, writer).await?,
+                Some(FormerWriter::Ended(writer)) => output::publish_inherited(&self.store, &record, writer).await?,
+                None => {}
             }
             output::resolve_output(&self.store, &record, &record.rollback()).await?;
             output::release_removed_sinks(&self.store, &record).await;
@@ -78,7 +97,8 @@ impl TableIo {
         Event::PartitionsChecked { job: record.id, attempt: record.attempt, source, found }
     }
 
-    pub(super) async fn settle_output(self, record: Box<JobRecord>, settlement: Settlement) -> Event {
+    pub(super) async fn settle_output(self, mut record: Box<JobRecord>, settlement: Settlement) -> Event {
+        self.renew_sinks(&mut record).await;
         let settled = self.resolve_output(&record, &settlement).await;
         // Until the settlement is recorded, a new leader repeats this step. Otherwise the next run of the job could
         // start from old offsets and repeat its exactly-once output.
@@ -130,8 +150,16 @@ impl TableIo {
         sources::note_refusal(&self.store, &record, &snapshot, &error).await;
     }
 
-    pub(super) async fn remove_markers(self, record: Box<JobRecord>, is_abandoned: bool) {
-        output::remove_markers(&self.store, *record, is_abandoned).await;
+    pub(super) async fn remove_markers(self, mut record: Box<JobRecord>, is_abandoned: bool) {
+        // A job that writes the same table through another address may continue the partitions of this one.
+        let has_later_writer = self.renew_sinks(&mut record).await;
+        output::remove_markers(&self.store, *record, is_abandoned && !has_later_writer).await;
+    }
+
+    /// Gives an ended job the logins and addresses of a later one, if its own no longer work. The log keeps the old ones.
+    async fn renew_sinks(&self, record: &mut JobRecord) -> bool {
+        let newer = self.node.read(|machine| NewerTables::of_later_writers(&machine.0, record));
+        Box::pin(renew_ended(&self.store, record, &newer)).await
     }
 }
 

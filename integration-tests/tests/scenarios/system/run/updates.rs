@@ -4,9 +4,9 @@ use super::{Effect, Run};
 use crate::model::job::{Edit, FromNowEdit, Job};
 use crate::model::query::PERIOD;
 use crate::model::setup::{Input, Operation};
-use crate::model::step::{Lag, UpdateFault, UpdateState, Volume};
+use crate::model::step::{Lag, Renewal, UpdateFault, UpdateState, Volume};
 use crate::oracle::FormerVersion;
-use crate::system::deployment::items;
+use crate::system::deployment::{id_of, items};
 use crate::system::{Failure, Result, Symptom};
 
 /// Parts of the errors for edits that must wait until event time has passed a change of the windows.
@@ -113,6 +113,21 @@ impl Run<'_> {
         }
         self.feed(Volume::Small, Lag::None);
         self.complete_update(previous)
+    }
+
+    pub(super) fn rotate_passwords(&mut self, renewal: Renewal) -> Result<Effect> {
+        self.deployment.eventually(|| self.deployment.operate(&["checkpoint"]))?;
+        self.change_passwords();
+        self.feed(Volume::Small, Lag::None);
+        let job = self.job.clone();
+        let file = self.script_file(&job);
+        if renewal == Renewal::Update {
+            self.deployment.weir(&["update", &self.deployment.job_id, &file, "-d"])?;
+            return self.complete_update(job);
+        }
+        self.deployment.operate(&["suspend"])?;
+        self.deployment.job_id = id_of(&self.deployment.weir(&["resume", "-d", &self.deployment.job_id, &file])?);
+        Ok(Effect::Applied)
     }
 
     /// Deletes the records of the first table, once a checkpoint covers all input.
