@@ -218,15 +218,19 @@ async fn state_does_not_expire_while_the_rows_that_it_derives_from_are_repeated(
 
 #[tokio::test]
 async fn a_refresh_keeps_only_its_own_row_alive() {
-    let query = format!("SELECT x.v AS x, y.v AS y FROM {DISTINCT_A} x JOIN {DISTINCT_C} y ON x.k = y.k AND x.v < y.v");
-    let mut pipeline = Pipeline::new(TTL, &query, 1 << 28);
-    pipeline.insert(&[(1, 10), (1, 20)]).await;
-    for round in 1..4 {
-        pipeline.subject.set_clock(START_MS + 500 * round);
-        pipeline.insert(&[(1, 10)]).await;
+    // The cast is always 0, so this volatile column still tells the rows of a key apart.
+    let volatile = format!("(SELECT k, v + CAST(RAND() AS BIGINT) AS v FROM {DISTINCT_A})");
+    for rows in [DISTINCT_A, &volatile] {
+        let query = format!("SELECT x.v AS x, y.v AS y FROM {rows} x JOIN {DISTINCT_C} y ON x.k = y.k AND x.v < y.v");
+        let mut pipeline = Pipeline::new(TTL, &query, 1 << 28);
+        pipeline.insert(&[(1, 10), (1, 20)]).await;
+        for round in 1..4 {
+            pipeline.subject.set_clock(START_MS + 500 * round);
+            pipeline.insert(&[(1, 10)]).await;
+        }
+        pipeline.insert(&[(1, 30)]).await;
+        assert_eq!(pipeline.results.into_keys().collect::<Vec<_>>(), ["10|20|", "10|30|"], "{query}");
     }
-    pipeline.insert(&[(1, 30)]).await;
-    assert_eq!(pipeline.results.into_keys().collect::<Vec<_>>(), ["10|20|", "10|30|"]);
 }
 
 #[tokio::test]

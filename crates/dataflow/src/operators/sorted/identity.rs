@@ -162,7 +162,8 @@ impl Identity {
         self.index.find(hash, |&slot| rows.owner(slot) == key && rows.get(slot).content() == self.packed).copied()
     }
 
-    /// Returns all stored rows that a row of the batch could retract, without removing them.
+    /// Returns all stored rows that a row of the batch could retract, without removing them. Volatile columns are ignored only
+    /// if no row is equal in them too.
     pub(crate) fn matching(
         &mut self,
         rows: &RowTable,
@@ -170,7 +171,8 @@ impl Identity {
         key: u32,
         row: usize,
     ) -> impl Iterator<Item = u32> + use<'_> {
-        let identity = if self.fallback.is_some() { self.fallback.as_deref_mut() } else { Some(self) };
+        let needs_fallback = self.fallback.is_some() && self.find(rows, values, key, row).is_none();
+        let identity = if needs_fallback { self.fallback.as_deref_mut() } else { Some(self) };
         identity.map(|identity| identity.chain_of(rows, values, key, row)).into_iter().flatten()
     }
 

@@ -40,7 +40,7 @@ impl Sorted {
                 Some(identity) => {
                     _ = identity.matching(&self.rows, &input.values, key, row).all(|slot| slots.insert(slot))
                 }
-                None => slots.extend(self.equal_rows(input, key, row)),
+                None => slots.extend(self.closest_rows(input, key, row)),
             }
             keys.extend((slots.len() > known).then_some(key));
         }
@@ -51,6 +51,18 @@ impl Sorted {
             self.renew(&keys);
         }
         RefreshedRows { slots, keys }
+    }
+
+    /// Returns the rows that are equal in all columns, or else those that differ only in volatile ones.
+    fn closest_rows(&self, input: &Input, key: u32, row: usize) -> Vec<u32> {
+        let mut rows = self.equal_rows(input, key, row);
+        let is_identical = |slot: &u32| {
+            input.values.iter().enumerate().all(|(value, values)| has_value(self.rows.get(*slot), values, value, row))
+        };
+        if rows.len() > 1 && rows.iter().any(is_identical) {
+            rows.retain(is_identical);
+        }
+        rows
     }
 
     fn equal_rows(&self, input: &Input, key: u32, row: usize) -> Vec<u32> {
