@@ -94,14 +94,13 @@ impl NewerTables {
     }
 }
 
-/// Renews the sinks of an ended job from the first of `newer` that has anything to offer. Returns whether it has changed any.
+/// Renews the sinks of an ended job from each of `newer` in turn. Returns whether it has changed any.
 pub(crate) async fn renew_ended(store: &StoreClient, job: &mut JobRecord, newer: &[NewerTables]) -> bool {
+    let mut is_changed = false;
     for tables in newer {
-        if tables.renew(store, job).await {
-            return true;
-        }
+        is_changed |= tables.renew(store, job).await;
     }
-    false
+    is_changed
 }
 
 /// Tries other options for one table of a job.

@@ -38,7 +38,7 @@ pub struct Output {
     pub is_detached: bool,
 }
 
-/// The number of later jobs whose logins and addresses are tried for the output of an ended job.
+/// The number of later jobs whose logins and addresses are tried for each sink of an ended job.
 const LATER_WRITERS_MAX: usize = 4;
 
 /// A job whose logins and addresses can settle the output of an ended job.
@@ -122,31 +122,39 @@ impl State {
         (writer.state.is_terminal() && writer.import.is_none()).then_some(writer)
     }
 
-    /// Returns the later jobs of the same user that may write the tables of an ended job, starting with the newest. After a
+    /// Returns the later jobs of the same user that may write the tables of an ended or ending job, starting with the newest. After a
     /// password or an address has changed, only they can reach the output that the ended job has left.
     pub fn later_writers(&self, ended: &JobRecord) -> Vec<LaterWriter<'_>> {
-        if !ended.state.is_terminal() {
+        if !ended.state.is_terminal() && ended.output.ending.is_none() {
             return Vec::new();
         }
-        let own = ended.committed_sinks();
-        let is_own = |sink: &CommittedSink| own.iter().any(|own| own.place.name == sink.place.name);
         let is_later = |job: &&JobRecord| {
             (&job.namespace, &job.owner) == (&ended.namespace, &ended.owner)
                 && job.id != ended.id
                 && job.submitted_at >= ended.submitted_at
                 && job.import.is_none()
         };
+        let mut later: Vec<&JobRecord> = self.jobs.values().filter(is_later).collect();
+        later.sort_by_key(|job| std::cmp::Reverse(job.submitted_at));
         let has_commit = ended.output.pending.as_ref().is_some_and(|pending| pending.commit.is_some());
+        let mut writer_counts: Vec<(String, usize)> =
+            ended.committed_sinks().into_iter().map(|sink| (sink.place.name, 0)).collect();
         let mut writers = Vec::new();
-        for job in self.jobs.values().filter(is_later) {
+        for job in later {
             let is_successor = self.predecessors(&job.id).any(|predecessor| *predecessor == ended.id);
             let is_restored = self.ended_writer(job).is_some_and(|writer| writer.id == ended.id);
-            if is_successor || is_restored || job.committed_sinks().iter().any(is_own) {
+            let sinks = job.committed_sinks();
+            let mut is_needed = false;
+            for (name, count) in &mut writer_counts {
+                if is_successor || is_restored || sinks.iter().any(|sink| sink.place.name == *name) {
+                    *count += 1;
+                    is_needed |= *count <= LATER_WRITERS_MAX;
+                }
+            }
+            if is_needed {
                 writers.push(LaterWriter { job, accepts_copy: is_successor || (is_restored && !has_commit) });
             }
         }
-        writers.sort_by_key(|writer| std::cmp::Reverse(writer.job.submitted_at));
-        writers.truncate(LATER_WRITERS_MAX);
         writers
     }
 

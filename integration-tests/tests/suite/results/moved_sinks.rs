@@ -1,12 +1,14 @@
-//! Tests that no committed row stays hidden or blocked when the address of a sink stops working.
+//! Tests that no committed row stays hidden or blocked when the address or the password of a sink stops working.
 
 use serde_json::json;
 use weir_integration_tests::cluster::Cluster;
-use weir_integration_tests::jobs::job_until;
+use weir_integration_tests::jobs::{job_in_state, job_until};
 use weir_integration_tests::proxy::Proxy;
+use weir_proto::pb::client::v1::JobState;
+use weir_testkit::database::{DatabaseServer, Product};
 use weir_testkit::object_store::ObjectServer;
 
-use crate::support::{covering, drain, submit};
+use crate::support::{append, covering, drain, submit};
 
 /// A job that copies a stream to a bucket, in files that span checkpoints. It reaches the bucket through a proxy.
 struct BucketJob {
@@ -81,4 +83,37 @@ async fn an_update_recognises_its_bucket_at_a_new_endpoint() {
     let update = job.cluster.weir_json(&["update", &job.id, &job.new_script()]);
     assert_eq!(update["state"], "COMPLETED");
     job.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cancellation_ends_with_the_password_of_the_later_job_of_each_table() {
+    let Some(server) = DatabaseServer::start(Product::Postgres) else { return };
+    server.sql("CREATE ROLE writer LOGIN SUPERUSER PASSWORD 'old'; CREATE TABLE a (id int); CREATE TABLE b (id int)");
+    let cluster = Cluster::start(1, 4);
+    append(&cluster, "test/ids", &[json!({ "sensor": "s", "id": 1 })]);
+    let script = |password: &str, tables: &[&str]| {
+        let declare = |table: &&str| {
+            format!(
+                "CREATE TABLE {table} (id INT) WITH ('connector' = 'jdbc', 'url' = '{}', 'table-name' = '{table}',
+                   'username' = 'writer', 'password' = '{password}', 'sink.delivery-guarantee' = 'exactly-once');",
+                server.jdbc_url()
+            )
+        };
+        let insert = |table: &&str| format!("INSERT INTO {table} SELECT id FROM ins;");
+        format!(
+            "CREATE TABLE ins (id INT) WITH ('connector' = 'stream-store', 'stream' = 'test/ids'); {}
+             EXECUTE STATEMENT SET BEGIN {} END;",
+            tables.iter().map(declare).collect::<Vec<_>>().concat(),
+            tables.iter().map(insert).collect::<Vec<_>>().concat()
+        )
+    };
+    let old = submit(&cluster, &script("old", &["a", "b"]), &["-p", "1"]);
+    covering(&cluster, &old, 1).await;
+    server.sql("ALTER ROLE writer PASSWORD 'new'");
+    let mut cancellation = cluster.weir_in_background(&["cancel", &old]);
+    for table in ["a", "b"] {
+        submit(&cluster, &script("new", &[table]), &["-p", "1"]);
+    }
+    job_in_state(&cluster, &old, JobState::Cancelled).await;
+    cancellation.wait().expect("it is a child");
 }
