@@ -120,6 +120,17 @@ fn nothing_is_left_behind_after_the_passwords_of_a_running_job_have_changed() {
 }
 
 #[test]
+fn a_table_that_an_update_has_added_to_a_restored_job_can_be_read_again() {
+    let Some(servers) = Servers::new() else { return };
+    let script = r#"{"seed": 731004, "backlog": "Small",
+        "setup": {"source": "Kafka", "operation": "Group", "sink_mode": "Upsert"},
+        "clauses": {"filters": [78], "items": [12, 79, 2], "key": 49, "limit": 77},
+        "steps": ["Check", {"Restore": "One"}, {"Update": [[["ChangeInput", 17], ["ChangeInput", 81]], null]}, "Check",
+            {"Update": [[["ChangeInput", 17], ["ChangeInput", 81]], null]}]}"#;
+    run_script(&servers, script);
+}
+
+#[test]
 fn the_staging_table_of_a_removed_sink_is_dropped_after_a_crash_at_the_switch() {
     let Some(servers) = Servers::new() else { return };
     let script = r#"{"seed": 1, "backlog": "Small", "clauses": {"items": [0]},

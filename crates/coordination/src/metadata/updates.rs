@@ -262,7 +262,7 @@ impl JobRecord {
     }
 
     /// Returns the first barrier whose snapshot the job's current graph can start from.
-    pub(super) fn first_usable_barrier(&self) -> BarrierId {
+    pub(crate) fn first_usable_barrier(&self) -> BarrierId {
         match &self.update {
             None => BarrierId(0),
             Some(update) if matches!(update.state, UpdateState::Rebuilding | UpdateState::Switching) => {

@@ -42,12 +42,23 @@ pub(super) fn lineage<'a>(state: &'a State, job: &'a JobRecord) -> impl Iterator
     jobs.take(state.jobs.len())
 }
 
+/// Returns a source of a restored job if it cannot have taken a position from the snapshot. Its record then has its start.
+fn added_since_restore<'a>(state: &State, job: &'a JobRecord, uid: &str) -> Option<&'a SourceRecord> {
+    let taken = job.restore.as_ref()?.taken.as_ref()?;
+    // The sources of a job are those of a snapshot only if no update has followed the snapshot.
+    let origin = state.jobs.get(&taken.job).filter(|origin| origin.first_usable_barrier() <= taken.barrier)?;
+    // A source that has disappeared may have passed its position on.
+    let is_other = |old: &SourceRecord| old.uid != uid && record(&job.sources, &old.uid).is_some();
+    record(&job.sources, uid).filter(|_| origin.import.is_none() && origin.sources.iter().all(is_other))
+}
+
 /// Returns the history of each source of a job.
 pub fn source_histories(state: &State, job: &JobRecord) -> BTreeMap<OperatorUid, SourceHistory> {
     let first = lineage(state, job).find(|job| job.restore.is_none());
     let offsets = |splits: &[SplitPosition]| splits.iter().map(|split| (split.split.clone(), split.offset)).collect();
     let history = |source: &SourceRecord| {
-        let start = first.and_then(|first| first.sources.iter().find(|other| other.uid == source.uid));
+        let added = || lineage(state, job).find_map(|job| added_since_restore(state, job, &source.uid));
+        let start = first.and_then(|first| record(&first.sources, &source.uid)).or_else(added);
         let newest =
             state.recovery_point(&job.id).and_then(|entry| entry.sources.iter().find(|other| other.uid == source.uid));
         let positions = newest.map_or(&source.splits, |newest| &newest.splits).iter();
