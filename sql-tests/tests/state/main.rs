@@ -7,6 +7,7 @@
 
 mod accounting;
 mod appends;
+mod distinct_frames;
 mod expiry;
 mod harness;
 mod large_keys;

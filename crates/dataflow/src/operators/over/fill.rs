@@ -1,17 +1,55 @@
 //! Estimates how many rows fit into one output batch together with their results.
 //!
-//! A string result can be as large as any row of the key, and an array result contains all values of its frame.
+//! A string result can be as large as any row of the key, and an array result contains all values of its frame, or
+//! each of them once if it is `DISTINCT`.
 
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use weir_state::key_hash::hash_values;
 use weir_state::keys::KeyValue;
-use weir_state::values::Values;
+use weir_state::values::{Form, Values};
 use weir_types::Result;
 use weir_types::graph::Frame;
 
 use super::inserts::Ordered;
+use super::queue::LONG;
 use crate::element::Batch;
 use crate::operators::portion::Room;
+use crate::operators::sorted::{ColumnLocation, Sorted};
+
+/// A stored value of any form.
+#[derive(PartialEq, Eq, Hash)]
+enum StoredValue<'a> {
+    Number(Option<i128>),
+    Bytes(Option<&'a [u8]>),
+}
+
+/// The values that the `DISTINCT` arrays of one key can contain.
+struct SeenValues<'a> {
+    sorted: &'a Sorted,
+    columns: Vec<usize>,
+    values: HashSet<(usize, StoredValue<'a>)>,
+}
+
+impl SeenValues<'_> {
+    /// Adds the values of a stored row, and returns the size by which the arrays can grow.
+    fn add(&mut self, slot: u32) -> usize {
+        let row = self.sorted.rows.get(slot);
+        let known = self.values.len();
+        for &column in &self.columns {
+            let value = match self.sorted.plan.places[column] {
+                ColumnLocation::Key(_) => StoredValue::Number(None),
+                ColumnLocation::Value(value) => match self.sorted.plan.value_forms[value] {
+                    Form::Word => StoredValue::Number(row.word(value).map(i128::from)),
+                    Form::Float => StoredValue::Number(row.float(value).map(|float| float.to_bits().into())),
+                    Form::Wide => StoredValue::Number(row.wide(value)),
+                    Form::Bytes => StoredValue::Bytes(row.bytes(value)),
+                },
+            };
+            self.values.insert((column, value));
+        }
+        if self.values.len() > known { self.sorted.rows.row_bytes(slot) } else { 0 }
+    }
+}
 
 impl Ordered {
     /// Estimates how many bytes the existing state of a row's key contributes to the row's results.
@@ -21,7 +59,23 @@ impl Ordered {
         }
         let kept = self.sorted.keys.find(hash, keys, row);
         let rows = kept.map_or(0, |key| self.sorted.lists[key as usize].len());
-        self.framed(rows).saturating_mul(self.sorted.rows.mean_row_bytes())
+        match kept.and_then(|key| self.seen_values(key, rows)) {
+            Some((_, bytes)) => bytes,
+            None => self.framed(rows).saturating_mul(self.sorted.rows.mean_row_bytes()),
+        }
+    }
+
+    /// Returns the distinct values of a key's first `rows` rows with their size, if the arrays contain only distinct values
+    /// and the frames are long. Otherwise the rows themselves are a good enough estimate.
+    fn seen_values(&self, key: u32, rows: usize) -> Option<(SeenValues<'_>, usize)> {
+        let list = &self.sorted.lists[key as usize];
+        if self.totals.is_some() || self.framed(list.len()) < LONG {
+            return None;
+        }
+        let columns = self.calls.distinct_list_columns()?;
+        let mut seen = SeenValues { sorted: &self.sorted, columns, values: HashSet::new() };
+        let bytes = list.iter().take(rows).map(|entry| seen.add(entry.row)).sum();
+        Some((seen, bytes))
     }
 
     /// Returns how many of the `rows` preceding rows have their values in a result.
@@ -62,6 +116,17 @@ impl Ordered {
         let keys = &self.sorted.keys;
         let text = |column| if let KeyValue::Bytes(text) = keys.key(column, key) { text.len() } else { 0 };
         let key_bytes: usize = (0..keys.columns()).map(text).sum();
+        let list = &self.sorted.lists[key as usize];
+        let due = list.iter_from(list.spot(emitted)).take_while(|entry| entry.lead <= until);
+        if let Some((mut seen, mut kept)) = self.seen_values(key, emitted) {
+            // The result of another call can be a string of any row.
+            let mut widest = self.sorted.rows.mean_row_bytes();
+            return room.take_some(due.map(|entry| {
+                kept = kept.saturating_add(seen.add(entry.row));
+                widest = widest.max(self.sorted.rows.row_bytes(entry.row));
+                kept.saturating_add(key_bytes + 2 * widest)
+            }));
+        }
         let mut kept = match &self.totals {
             _ if !self.calls.are_wide() => 0,
             Some(totals) => {
@@ -70,8 +135,6 @@ impl Ordered {
             }
             None => self.framed(emitted).saturating_mul(self.sorted.rows.mean_row_bytes()),
         };
-        let list = &self.sorted.lists[key as usize];
-        let due = list.iter_from(list.spot(emitted)).take_while(|entry| entry.lead <= until);
         room.take_some(due.map(|entry| key_bytes + self.result_bytes(&mut kept, self.sorted.rows.row_bytes(entry.row))))
     }
 }

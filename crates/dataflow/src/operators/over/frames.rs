@@ -102,6 +102,13 @@ impl Calls {
         self.plan.calls.iter().any(|call| call.fold.function == AggregateFunction::ArrayAgg)
     }
 
+    /// Returns the input columns whose values the arrays contain, if there are arrays and all of them are `DISTINCT`.
+    pub(super) fn distinct_list_columns(&self) -> Option<Vec<usize>> {
+        let lists = self.plan.calls.iter().filter(|call| call.fold.function == AggregateFunction::ArrayAgg);
+        let column = |call: &Call| Some(self.columns[self.plan.arguments[call.argument.filter(|_| call.of_set)?]]);
+        lists.map(column).collect::<Option<Vec<_>>>().filter(|columns| !columns.is_empty())
+    }
+
     /// Returns one column per call, with the result for each frame. `columns` are the columns that the calls read. They
     /// have `rows` rows, which the frames index.
     ///
