@@ -90,6 +90,28 @@ pub(super) fn implied(condition: &Expr, width: usize, side: Reads) -> Option<Exp
     said.into_iter().reduce(Expr::or)
 }
 
+/// Returns whether a join can find the pairs that satisfy a conjunct through an index, because it compares the two inputs or is
+/// an OR whose branches all do. The left input has `width` columns.
+pub(super) fn is_searchable(condition: &Expr, width: usize) -> bool {
+    let compares = |one: &Expr, other: &Expr| {
+        let sides = (Reads::of(one, width), Reads::of(other, width));
+        matches!(sides, (Reads::Left, Reads::Right) | (Reads::Right, Reads::Left))
+    };
+    let is_bound = |conjunct: &Expr| match conjunct {
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
+            (is_order(*op) || *op == Operator::Eq) && compares(left, right)
+        }
+        Expr::Between(range) => {
+            !range.negated && [&range.low, &range.high].iter().any(|end| compares(&range.expr, end))
+        }
+        _ => false,
+    };
+    disjuncts(condition).into_iter().all(|branch| match branch {
+        Expr::InList(list) => !list.negated && list.list.iter().all(|item| compares(&list.expr, item)),
+        _ => conjuncts(branch).iter().any(is_bound),
+    })
+}
+
 /// Returns the expression that a condition compares with constants, if that is all the condition does. Such a condition
 /// also holds for any equal expression.
 pub(super) fn subject(condition: &Expr) -> Option<&Expr> {

@@ -8,7 +8,7 @@ use weir_functions::budget;
 use weir_types::Result;
 use weir_types::graph::{JoinKind, TimeBounds};
 
-use super::conditions::{factored, following, implied, is_exact, is_movable, is_order};
+use super::conditions::{factored, following, implied, is_exact, is_movable, is_searchable};
 use super::facts::RelStats;
 use super::{Filtered, Optimizer};
 use crate::relations::join::nulls::without_padding;
@@ -99,24 +99,11 @@ impl Optimizer<'_> {
     /// Warns about a join that must compare all pairs of rows, unless one side is known to be small.
     fn remark_pairs(&mut self, join: &Join) {
         let width = join.left.columns.len();
-        let is_range = |condition: Expr| {
-            let compares = |one: &Expr, other: &Expr| {
-                let sides = (Reads::of(one, width), Reads::of(other, width));
-                matches!(sides, (Reads::Left, Reads::Right) | (Reads::Right, Reads::Left))
-            };
-            match &condition {
-                Expr::BinaryExpr(binary) => is_order(binary.op) && compares(&binary.left, &binary.right),
-                Expr::Between(range) => {
-                    !range.negated && [&range.low, &range.high].iter().any(|end| compares(&range.expr, end))
-                }
-                _ => false,
-            }
-        };
         let left = self.facts.of(&join.left);
         let right = self.facts.of(&join.right);
         let is_small = |rel: &Rel, known: &RelStats| known.is_single() || is_of_script(rel);
         if !join.keys.is_empty()
-            || join.condition.iter().flat_map(conjuncts).any(is_range)
+            || join.condition.iter().flat_map(conjuncts).any(|condition| is_searchable(&condition, width))
             || (join.kind.is_filter() && join.condition.is_none())
             || is_small(&join.left, &left)
             || is_small(&join.right, &right)

@@ -123,10 +123,12 @@ fn transitive_equality_becomes_a_join_key() {
 fn all_pairs_are_remarked_on_where_the_query_asks_for_them() {
     let said = "no equality or range condition joins x with y: this is a cross join with parallelism 1";
     assert_eq!(pairs("SELECT x.a FROM x, y"), [said]);
-    assert_eq!(pairs("SELECT x.a FROM x, y WHERE x.a = y.a OR x.b = y.b"), [said]);
+    assert_eq!(pairs("SELECT x.a FROM x, y WHERE x.a = y.a OR x.b <> y.b"), [said]);
     for query in [
         APART,
         "SELECT x.a FROM x, y WHERE x.a BETWEEN y.a AND y.b",
+        "SELECT x.a FROM x, y WHERE x.a = y.a OR x.b = y.b",
+        "SELECT x.a FROM x, y WHERE x.a IN (y.a, y.b)",
         "SELECT a, (SELECT MAX(b) FROM y) FROM x",
         "SELECT a FROM x, (VALUES (1), (2)) AS v (k)",
         "SELECT a FROM x WHERE a NOT IN (SELECT a FROM y) AND b <> ALL (SELECT b FROM z) AND b > ALL (SELECT a FROM z)",

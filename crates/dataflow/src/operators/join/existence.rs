@@ -1,20 +1,18 @@
 //! Decides whether the left rows of a semi or anti join have a match, without listing all of their matches.
 //!
-//! - If the right input is append-only, the first match is final. A new left row is *probed*: it is compared with a few
-//!   candidates at a time until one matches. A matched row is [retired](super::side::Side::retire), so a new right row meets
-//!   only the left rows that are still unmatched.
-//! - If right rows are retracted and there is no condition, only a key that gains its first right row or loses its last one
-//!   visits its left rows.
-//! - Otherwise a retraction may take the only match of any left row, so all matches are counted.
-//!
-//! In the first two cases, the stored match count is 0 or 1. Earlier releases have stored exact counts, which mean the same.
+//! - If one match suffices, a new left row is *probed*: it is compared with a few candidates at a time until one matches. A
+//!   matched row is [retired](super::side::Side::retire), so a new right row meets only the left rows that are still unmatched.
+//!   One match suffices if the right input is append-only, or if the row gets a [witness](super::witnesses).
+//! - With a state TTL, each match restarts the TTL of the left row, so no row is retired. If there is no condition, the right
+//!   changes of one key in one batch are combined, and visit its left rows only once.
 
-use hashbrown::HashSet;
+use hashbrown::HashMap;
 use weir_types::Result;
 
 use super::Join;
 use super::pending::{Candidates, FailedPairs, LEFT_OUT, Pending, adds};
 use super::side::NONE;
+use super::witnesses::UNCOUNTED;
 use crate::element::Batch;
 
 /// The number of rows that are probed together. The remaining candidates of these rows are listed before the next rows are
@@ -23,9 +21,9 @@ const PROBED_ROWS: usize = 256;
 /// The number of candidates of a row in each round of probes.
 const ROUND_CANDIDATES: [usize; 4] = [1, 4, 16, 64];
 
-/// For each leading row of a batch, whether a probe has found a match.
+/// For each leading row of a batch, the slot of a match that has been found, or [`NONE`].
 #[derive(Debug, Default)]
-pub(super) struct Probes(Vec<bool>);
+pub(super) struct Probes(Vec<u32>);
 
 impl Probes {
     /// Returns the number of rows that have been probed.
@@ -33,22 +31,55 @@ impl Probes {
         self.0.len()
     }
 
-    pub(super) fn has_match(&self, row: usize) -> bool {
-        self.0.get(row) == Some(&true)
+    pub(super) fn first_match(&self, row: usize) -> Option<u32> {
+        self.0.get(row).copied().filter(|slot| *slot != NONE)
+    }
+
+    /// Records a match of a row that has been probed, unless it has one.
+    pub(super) fn record(&mut self, row: usize, slot: u32) {
+        if let Some(first) = self.0.get_mut(row).filter(|first| **first == NONE) {
+            *first = slot;
+        }
+    }
+}
+
+/// The effect of consecutive inserts and retractions on a match count, which never becomes negative.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct CountChange {
+    net: i64,
+    /// The count that results from a count of zero.
+    least: i64,
+}
+
+impl CountChange {
+    /// Returns the change after one more insert or retraction.
+    pub(super) fn then(self, adds: bool) -> Self {
+        let step = if adds { 1 } else { -1 };
+        Self { net: self.net + step, least: (self.least + step).max(0) }
+    }
+
+    pub(super) fn applied_to(self, count: u32) -> u32 {
+        (i64::from(count) + self.net).clamp(self.least, i64::from(UNCOUNTED - 1)) as u32
     }
 }
 
 impl Join {
     /// Returns whether the rows of a batch are probed before their candidates are listed.
     pub(super) fn probes(&self, pending: &Pending) -> bool {
-        pending.input == 0 && self.plan.needs_one_match() && !self.plan.only_keys_of(1)
+        let may_stop = self.plan.needs_one_match() || self.plan.has_witnesses();
+        pending.input == 0 && may_stop && !self.plan.only_keys_of(1)
+    }
+
+    /// Returns whether the first match decides a left row of this key, which may be [`NONE`].
+    pub(super) fn stops_at_first_match(&self, key: u32) -> bool {
+        self.plan.needs_one_match() || (key != NONE && self.wants_witness(key))
     }
 
     /// Probes the next rows. Afterwards, `firsts` leads to the candidates that may still decide a row.
     pub(super) fn probe(&mut self, pending: &mut Pending) -> Result<()> {
         let rows = pending.probes.rows()..pending.firsts.len().min(pending.probes.rows() + PROBED_ROWS);
-        pending.probes.0.resize(rows.end, false);
-        let mut undecided: Vec<usize> = rows.collect();
+        pending.probes.0.resize(rows.end, NONE);
+        let mut undecided: Vec<usize> = rows.filter(|row| self.stops_at_first_match(pending.keys[*row])).collect();
         for limit in ROUND_CANDIDATES {
             undecided.retain(|row| pending.firsts[*row] != NONE);
             let mut candidates = Candidates::default();
@@ -59,16 +90,17 @@ impl Join {
             }
             self.leave_comparable(pending, &mut candidates);
             // The listing meets a pair on which the condition fails again, and then reports it.
-            let Ok(matched) = self.matched_rows(pending, &candidates) else { break };
+            let Ok(matched) = self.matching_pairs(pending, &candidates) else { break };
             if let Some(rejections) = self.rejections.as_ref().filter(|_| !candidates.rows.is_empty()) {
                 rejections.record(candidates.rows.len(), Vec::new())?;
             }
             for (&row, remainder) in undecided.iter().zip(remainders) {
                 pending.firsts[row] = remainder;
             }
-            for row in matched {
-                pending.probes.0[row as usize] = true;
-                pending.firsts[row as usize] = NONE;
+            for pair in matched {
+                let row = candidates.rows[pair] as usize;
+                pending.probes.record(row, candidates.slots[pair]);
+                pending.firsts[row] = NONE;
             }
         }
         Ok(())
@@ -89,42 +121,38 @@ impl Join {
         Ok(candidate)
     }
 
-    /// Returns the input row of each matching pair.
-    fn matched_rows(&self, pending: &Pending, Candidates { rows, slots, .. }: &Candidates) -> Result<Vec<u32>> {
+    /// Returns the indexes of the matching pairs.
+    fn matching_pairs(&self, pending: &Pending, Candidates { rows, slots, .. }: &Candidates) -> Result<Vec<usize>> {
         let mut matched = Vec::new();
         let mut start = 0;
         while start < rows.len() {
             let end = start + self.sides[1].batch_len(&pending.bytes, &rows[start..], &slots[start..]);
             match self.test_with(pending, (&rows[start..end], &slots[start..end]), FailedPairs::Fatal)? {
-                Some(passed) => matched.extend(passed.set_indices().map(|index| rows[start + index])),
-                None => matched.extend(&rows[start..end]),
+                Some(passed) => matched.extend(passed.set_indices().map(|index| start + index)),
+                None => matched.extend(start..end),
             }
             start = end;
         }
         Ok(matched)
     }
 
-    /// Returns for each row of a right batch whether its key has right rows, if only that decides the left rows.
-    pub(super) fn presence(&self, input: usize, keys: &[u32]) -> Option<Vec<bool>> {
-        let is_present = |key: &u32| *key != NONE && self.sides[1].has_rows(*key);
-        (input == 1 && self.plan.matches_by_presence()).then(|| keys.iter().map(is_present).collect())
-    }
-
-    /// Takes the candidates from all rows of a stored right batch, except from the last change of each key that has gained its
-    /// first row or has none left. `before` is the [presence](Join::presence) before the batch.
-    pub(super) fn keep_deciding_changes(
-        &self,
-        (batch, before): (&Batch, &[bool]),
-        (keys, row_slots): (&[u32], &[u32]),
+    /// Combines the changes of each key in a right batch into its last one, and takes the candidates from the others. Returns
+    /// the change of each row.
+    pub(super) fn combine_by_key(
+        batch: &Batch,
+        keys: &[u32],
+        row_slots: &[u32],
         firsts: &mut [u32],
-    ) {
-        let mut decided = HashSet::new();
-        for row in (0..batch.len()).rev().filter(|row| keys[*row] != NONE && row_slots[*row] != LEFT_OUT) {
-            let is_present = self.sides[1].has_rows(keys[row]);
-            let decides = !(is_present && before[row]) && adds(batch, row) == is_present && decided.insert(keys[row]);
-            if !decides {
-                firsts[row] = NONE;
+    ) -> Vec<CountChange> {
+        let mut changes = vec![CountChange::default(); batch.len()];
+        let mut last_rows = HashMap::new();
+        for row in (0..batch.len()).filter(|row| keys[*row] != NONE && row_slots[*row] != LEFT_OUT) {
+            if let Some(previous) = last_rows.insert(keys[row], row) {
+                changes[row] = changes[previous];
+                firsts[previous] = NONE;
             }
+            changes[row] = changes[row].then(adds(batch, row));
         }
+        changes
     }
 }

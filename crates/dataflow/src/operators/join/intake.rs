@@ -3,6 +3,7 @@
 //! All joins look up keys in the same way. Regular, time-bounded and temporal joins differ in which rows they store and
 //! for how long, so each of them has its own function for that step.
 
+use hashbrown::HashMap;
 use weir_state::values::Values;
 use weir_types::Result;
 
@@ -71,7 +72,6 @@ impl Join {
         self.update_indexes(1 - input, &key_slots)?;
 
         let mut first_candidates = self.first_candidates(input, &key_slots, &row_slots);
-        let presence = self.presence(input, &key_slots);
         let rows = IncomingRows {
             input,
             batch: &batch,
@@ -88,21 +88,31 @@ impl Join {
             Some(ends) if self.plan.matches_at_window_end => self.store_until_window_end(rows, ends, &null_keyed)?,
             Some(ends) => self.store_time_bounded(rows, ends)?,
         }
-        if let Some(before) = presence {
-            self.keep_deciding_changes((&batch, &before), (&key_slots, &row_slots), &mut first_candidates);
+        let mut count_changes = Vec::new();
+        if input == 1 && self.plan.counts_by_key() {
+            count_changes = Self::combine_by_key(&batch, &key_slots, &row_slots, &mut first_candidates);
         }
         let pending = Pending::new(input, batch, key_slots, row_slots, first_candidates);
-        Ok(pending.judged(ends, partition_watermark).with_netted(netted, duplicates))
+        Ok(pending.judged(ends, partition_watermark).with_netted(netted, duplicates, count_changes))
     }
 
     /// Stores the rows of an input that event time does not expire, and removes the rows that are retracted.
     fn store_regular(&mut self, rows: IncomingRows<'_>) -> Result<()> {
         let needs_one_row_per_key = self.plan.only_keys_of(rows.input);
-        let side = &mut self.sides[rows.input];
+        // With volatile columns, netting misses a row that its own batch retracts. Another row may then reuse its slot.
+        let may_cancel = self.plan.retires_rows() && !self.plan.volatile[rows.input].is_empty();
+        let mut rows_by_slot: HashMap<u32, usize> = HashMap::new();
         for row in 0..rows.batch.len() {
             let Some(key) = rows.key_of(row) else { continue };
+            let side = &mut self.sides[rows.input];
             if !adds(rows.batch, row) {
-                side.retract(&self.keys, rows.values, (key, row), None)?;
+                let removed = side.retract(&self.keys, rows.values, (key, row), None)?;
+                if let Some(cancelled) = removed.filter(|_| may_cancel).and_then(|slot| rows_by_slot.remove(&slot)) {
+                    rows.row_slots[cancelled] = NONE;
+                }
+                if rows.input == 1 && self.plan.has_witnesses() {
+                    self.withdraw_witness(rows.values, (key, row), removed);
+                }
             } else if needs_one_row_per_key && side.first(key) != NONE {
                 // The stored row already has all matches that this row would have, so only its TTL is refreshed.
                 if self.clock.is_some() {
@@ -111,6 +121,9 @@ impl Join {
                 rows.first_candidates[row] = NONE;
             } else {
                 rows.row_slots[row] = side.add(rows.values, key, row)?;
+                if may_cancel {
+                    rows_by_slot.insert(rows.row_slots[row], row);
+                }
             }
         }
         Ok(())
@@ -156,8 +169,8 @@ impl Join {
             let joined_until = self.expired_until.of(rows.hashes[row]);
             let is_retraction = !adds(rows.batch, row);
             if is_retraction && self.plan.retracts_rows(input) {
-                let was_waiting = self.sides[input].retract(&self.keys, rows.values, (key, row), Some(time))?;
-                if !was_waiting && time <= joined_until {
+                let waiting = self.sides[input].retract(&self.keys, rows.values, (key, row), Some(time))?;
+                if waiting.is_none() && time <= joined_until {
                     // The row was already joined, so its result is retracted with the same version.
                     rows.row_slots[row] = NONE;
                     rows.first_candidates[row] = self.version_at(key, time);

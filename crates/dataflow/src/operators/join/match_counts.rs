@@ -5,6 +5,7 @@ use weir_types::graph::JoinKind;
 use super::Join;
 use super::pending::{Candidates, LEFT_OUT, Pending};
 use super::side::NONE;
+use super::witnesses::{Node, UNCOUNTED};
 
 impl Join {
     /// Processes matching pairs in order, updating match counts and queuing the output, including unmatched rows.
@@ -13,6 +14,7 @@ impl Join {
             self.finish_rows_before(pending, row as usize);
             self.emitted.origin = row;
             pending.partners = pending.partners.saturating_add(1);
+            pending.probes.record(row as usize, slot);
             // Retract the null-padded row before emitting the pair that replaces it.
             if self.plan.kind.pads(pending.input)
                 && let Some(twin) = pending.netted.take_owed(row as usize)
@@ -36,32 +38,36 @@ impl Join {
 
     /// Handles a match between input row `row` and the stored row in `slot`.
     fn match_row(&mut self, pending: &mut Pending, row: u32, slot: u32) {
-        let Self { plan, sides, emitted, gone, clock, .. } = self;
-        let side = &mut sides[1 - pending.input];
         let adds = pending.adds(row as usize);
-        let Some(partners) = &mut side.partners else {
+        let own_slot = pending.kept[row as usize];
+        let is_witness = pending.input == 1 && own_slot != NONE && self.wants_witness(pending.keys[row as usize]);
+        let Self { plan, sides, emitted, gone, .. } = self;
+        let side = &mut sides[1 - pending.input];
+        let Some(partners) = &side.partners else {
             if !plan.kind.is_filter() {
                 emitted.push(adds, row, slot);
             }
             return;
         };
         let before = *partners.get(slot);
-        let is_flag = plan.needs_one_match() || plan.matches_by_presence();
-        // Whether the stored row gains its first match or loses its last one.
-        let alone = if is_flag { (before > 0) != adds } else { before == u32::from(!adds) };
-        if is_flag && !alone {
+        if before == UNCOUNTED {
+            // The row has found a witness since the pair was listed.
             return;
         }
+        let after = pending.count_change(row as usize).applied_to(before);
+        // Whether the stored row gains its first match or loses its last one.
+        let alone = (before == 0) != (after == 0);
         // The exact count is needed only if matches can be retracted. Updating the count also restarts the row's TTL.
-        if alone || plan.retracting[pending.input] || clock.is_some() {
-            *partners.get_mut(slot) = match (is_flag, adds) {
-                (true, _) => u32::from(adds),
-                (false, true) => before.saturating_add(1),
-                (false, false) => before.saturating_sub(1),
-            };
+        if alone || plan.retracting[pending.input] || plan.has_ttl {
+            if is_witness {
+                side.set_witness(slot, Node::Right(own_slot));
+            } else {
+                side.set_matches(slot, after);
+            }
             side.rows.mark(slot);
-            side.retire(slot);
         }
+        // A row that stands for all changes of its key need not have their direction.
+        let adds = if alone { after > 0 } else { adds };
         // A time-bounded join emits unmatched rows when they expire.
         let bounded = plan.bounds.is_some();
         if alone && !bounded && !plan.kind.is_filter() && plan.hidden[pending.input] {
@@ -96,29 +102,29 @@ impl Join {
     /// Finishes the input rows before `row`, whose matches have all been found: stores their match counts and queues
     /// the output that depends on them.
     fn finish_rows_before(&mut self, pending: &mut Pending, row: usize) {
-        let Self { plan, sides, emitted, gone, .. } = self;
-        let side = &mut sides[pending.input];
-        if side.partners.is_none() {
+        if self.sides[pending.input].partners.is_none() {
             pending.unsettled = row;
             return;
         }
         while pending.unsettled < row {
             let settled = pending.unsettled;
-            let mut partners = std::mem::take(&mut pending.partners);
-            if plan.needs_one_match() {
-                partners = u32::from(partners > 0 || pending.probes.has_match(settled));
-            }
+            let partners = self.store_matches(pending);
             pending.unsettled += 1;
             let kept = pending.kept[settled];
             if kept == LEFT_OUT {
                 continue;
             }
-            if let Some(counts) = side.partners.as_mut().filter(|_| kept != NONE) {
-                *counts.get_mut(kept) = partners;
-                if partners > 0 {
-                    side.retire(kept);
-                    gone.extend(plan.forgets_matched().then_some(kept));
+            let Self { plan, sides, emitted, .. } = self;
+            if let Some(&origin) = pending.origins.get(settled) {
+                // The row was matched, and stays uncounted if it has a new witness.
+                if partners != UNCOUNTED {
+                    sides[0].rows.mark(kept);
                 }
+                if partners == 0 {
+                    emitted.origin = origin;
+                    emitted.push(plan.kind != JoinKind::Semi, settled as u32, NONE);
+                }
+                continue;
             }
             let emits = match plan.kind {
                 JoinKind::Semi => partners > 0,
@@ -134,5 +140,28 @@ impl Join {
                 (true, Some(_), _) | (false, None, _) => {}
             }
         }
+    }
+
+    /// Stores the match count or the witness of the first unsettled row, if the row itself is stored. Returns the count.
+    fn store_matches(&mut self, pending: &mut Pending) -> u32 {
+        let row = pending.unsettled;
+        let key = pending.keys[row];
+        let slot = pending.kept[row];
+        let mut count = std::mem::take(&mut pending.partners);
+        if count > 0 && self.plan.counts_by_key() {
+            count = self.sides[1].row_count(key);
+        }
+        let witness = pending.probes.first_match(row).filter(|_| self.stops_at_first_match(key));
+        if slot < LEFT_OUT {
+            let side = &mut self.sides[pending.input];
+            match witness {
+                Some(witness) => side.set_witness(slot, Node::Right(witness)),
+                None => side.set_matches(slot, count),
+            }
+            if self.plan.forgets_matched() && (count > 0 || witness.is_some()) {
+                self.gone.push(slot);
+            }
+        }
+        if witness.is_some() { UNCOUNTED } else { count }
     }
 }

@@ -4,11 +4,11 @@
 //!   this changelog to obtain the result.
 //! - In an outer join, each row counts its matches. The first match retracts the null-padded row, and the loss of the
 //!   last match emits it again. Semi and anti joins emit only rows of the left input, and count only if they must
-//!   ([`existence`]).
+//!   ([`existence`], [`witnesses`]).
 //! - Retractions and inserts within one batch are netted, so nothing is emitted for a result that does not change
 //!   ([`netting`]).
-//! - If the condition has an inequality between the two rows, the rows of hot keys are searched through an index
-//!   instead of scanned ([`index`]).
+//! - If the condition has an inequality between the two rows, or an `OR` of comparisons, the rows of hot keys are searched
+//!   through an index instead of scanned ([`index`]).
 //! - A row whose key contains a null matches nothing and is not stored, unless the join treats nulls as equal.
 //! - A time-bounded join has append-only input and output. It removes a row when the watermark shows that no match can
 //!   arrive, and emits unmatched rows at that point. Emitted rows can be older than the watermark by a known amount,
@@ -42,6 +42,7 @@ mod snapshot;
 mod tree;
 mod versions;
 mod window_end;
+mod witnesses;
 
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::buffer::ScalarBuffer;
@@ -65,6 +66,7 @@ use pending::{Candidates, Emitted, LEFT_OUT, Listed, PAIRS_MAX, Pending};
 use plan::{InputColumn, JoinPlan};
 use side::{NONE, Side};
 use versions::VersionIndex;
+use witnesses::UnwitnessedRow;
 
 /// The maximum number of probe rounds before the join yields to the task loop, even if it has no output.
 const ROUNDS_MAX: usize = 16;
@@ -85,6 +87,8 @@ pub struct Join {
     emitted: Emitted,
     /// Left rows that are no longer needed. They are removed only after the batch, whose output still reads them.
     gone: Vec<u32>,
+    /// Left rows that are matched again after the batch.
+    unwitnessed: Vec<UnwitnessedRow>,
     /// All rows that expire at or before this watermark have been removed.
     expired_until: Horizon,
     late_rows: u64,
@@ -118,6 +122,7 @@ impl Join {
             candidates: Candidates::default(),
             emitted: Emitted::default(),
             gone: Vec::new(),
+            unwitnessed: Vec::new(),
             expired_until: Horizon::new(range),
             late_rows: 0,
             compared_pairs: 0,
@@ -134,7 +139,7 @@ impl Join {
         Self { rejections, ..self }
     }
 
-    /// Sets the state TTL of each input. Has no effect on a time-bounded join.
+    /// Sets the state TTL of each input, before there are any rows. Has no effect on a time-bounded join.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if a TTL is zero.
@@ -142,6 +147,8 @@ impl Join {
         if self.plan.bounds.is_some() {
             return Ok(self);
         }
+        self.plan.has_ttl = ttls.iter().any(|ttl| ttl.ttl_ms.is_some());
+        self.sides = [0, 1].map(|input| Side::new(&self.plan, input));
         for (side, ttl) in self.sides.iter_mut().zip(ttls) {
             side.with_ttl(ttl.expiry()?);
             if ttl.ttl_ms.is_some() {
@@ -181,9 +188,11 @@ impl Join {
             self.sides[0].forget(&self.keys, slot)?;
         }
         self.forget_keys(keys)?;
-        let Some(unchanged) = self.unchanged_rows(&pending)? else { return Ok(Progress::Done) };
-        self.pending = Some(self.apply_refreshes(pending.input, unchanged)?);
-        Ok(Progress::More)
+        self.pending = match self.unchanged_rows(&pending)? {
+            Some(unchanged) => Some(self.apply_refreshes(pending.input, unchanged)?),
+            None => self.take_unwitnessed()?,
+        };
+        Ok(if self.pending.is_some() { Progress::More } else { Progress::Done })
     }
 
     /// Emits all queued output by calling [`Join::emit`] repeatedly.

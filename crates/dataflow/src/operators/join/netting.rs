@@ -142,9 +142,12 @@ impl Join {
         });
         let counting = || (0..rows).filter(|&row| kept[row] != LEFT_OUT);
         let mut netted = Netted { rows: vec![Row::default(); rows], ..Netted::default() };
-        if let Some(shown) = &plan.shown[input] {
+        if let Some(shown) = plan.shown[input].as_ref().filter(|_| input == 0 || !plan.counts_by_key()) {
             let packed = |some: &[usize]| Packed::new(some.iter().map(|&column| &columns[column]), rows);
-            let ranges = plan.ranges[1 - input].as_ref().filter(|_| !plan.kind.counts(input));
+            let ranges = match plan.ranges[1 - input].as_slice() {
+                [ranges] if !plan.kind.counts(input) => Some(ranges),
+                _ => None,
+            };
             let rest = ranges.map(|ranges| packed(&ranges.rest_reads)).transpose()?;
             packed(shown)?.pair_off(counting(), |old, new| {
                 let replaces = !comes(old) && comes(new);

@@ -31,8 +31,8 @@ impl PartialKeys for Join {
             if stored_input == input {
                 let items = lookup.removed_items(batch, &rows, self.refreshes_duplicates[input])?;
                 items.into_iter().for_each(|(row, item)| requests.item(table, row, item));
-                if input == 1 && self.plan.matches_by_presence() && !batch.is_refresh() {
-                    // A retraction may remove the key's last row.
+                if input == 1 && self.plan.has_witnesses() && !batch.is_refresh() {
+                    // A retraction may remove a witness, which any other row can replace.
                     let retractions = rows.into_iter().filter(|row| !adds(batch, *row));
                     retractions.for_each(|row| requests.all_rows(table, row, hashes[row]));
                 }

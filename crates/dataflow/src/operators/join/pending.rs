@@ -9,7 +9,7 @@ use datafusion::logical_expr::ColumnarValue;
 use weir_types::{Code, Error, Result};
 
 use super::Join;
-use super::existence::Probes;
+use super::existence::{CountChange, Probes};
 use super::netting::Netted;
 use super::paired_columns::{GatherCache, Pairs, failed};
 use super::plan::Condition;
@@ -49,8 +49,12 @@ pub(super) struct Pending {
     pub(super) netted: Netted,
     /// The rows that refresh equal stored rows.
     pub(super) duplicates: Vec<u32>,
-    /// The upper and lower range limits of each row. Computed at the first index search.
-    pub(super) limits: [Vec<Value>; 2],
+    /// For each row, the combined change of its key. Empty unless the join counts by key.
+    count_changes: Vec<CountChange>,
+    /// If the rows are stored ones that have lost their witness, the rows of the input batch that have retracted these.
+    pub(super) origins: Vec<u32>,
+    /// For each alternative, the upper and lower range limits of each row. Computed at the first index search.
+    pub(super) limits: Vec<[Vec<Value>; 2]>,
     pub(super) probes: Probes,
     /// The row whose candidates are being listed.
     row: usize,
@@ -79,7 +83,9 @@ impl Pending {
             passed: i64::MIN,
             netted: Netted::default(),
             duplicates: Vec::new(),
-            limits: Default::default(),
+            count_changes: Vec::new(),
+            origins: Vec::new(),
+            limits: Vec::new(),
             probes: Probes::default(),
             row: 0,
             candidate,
@@ -94,9 +100,20 @@ impl Pending {
         Self { ends, passed, ..self }
     }
 
-    /// Sets the result of netting the batch, and its duplicates of stored rows.
-    pub(super) fn with_netted(self, netted: Netted, duplicates: Vec<u32>) -> Self {
-        Self { netted, duplicates, ..self }
+    /// Sets the result of netting the batch, its duplicates of stored rows, and the combined changes of its keys.
+    pub(super) fn with_netted(self, netted: Netted, duplicates: Vec<u32>, count_changes: Vec<CountChange>) -> Self {
+        Self { netted, duplicates, count_changes, ..self }
+    }
+
+    /// Sets [`Pending::origins`].
+    pub(super) fn caused_by(self, origins: Vec<u32>) -> Self {
+        Self { origins, ..self }
+    }
+
+    /// Returns the effect of a row on the match counts of the stored rows that it matches.
+    #[inline]
+    pub(super) fn count_change(&self, row: usize) -> CountChange {
+        self.count_changes.get(row).copied().unwrap_or_else(|| CountChange::default().then(self.adds(row)))
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -230,7 +247,10 @@ impl Join {
         self.next_candidates(pending, &mut candidates)?;
         self.leave_comparable(pending, &mut candidates);
         self.leave_matching(pending, &mut candidates)?;
-        if self.probes(pending) && candidates.rows.last() == Some(&(pending.row as u32)) {
+        if self.probes(pending)
+            && candidates.rows.last() == Some(&(pending.row as u32))
+            && self.stops_at_first_match(pending.keys[pending.row])
+        {
             pending.candidate = NONE;
         }
         if pending.netted.has_twins {
@@ -302,8 +322,8 @@ impl Join {
         // One candidate suffices if only the key's existence matters, or if a temporal join has already chosen the
         // version.
         let first_only =
-            self.plan.only_keys_of(kept) || self.plan.has_versions() || (kept == 1 && self.plan.matches_by_presence());
-        let has_retired_rows = kept == 0 && self.plan.retires_matched();
+            self.plan.only_keys_of(kept) || self.plan.has_versions() || (kept == 1 && self.plan.counts_by_key());
+        let has_retired_rows = kept == 0 && self.plan.retires_rows();
         let mut end = pending.firsts.len();
         if self.probes(pending) {
             if pending.row == pending.probes.rows() {
@@ -312,7 +332,7 @@ impl Join {
             }
             end = pending.probes.rows();
         }
-        let has_ranges = self.plan.ranges[kept].is_some();
+        let alternatives = self.plan.ranges[kept].len();
         while pending.row < end && rows.len() < PAIRS_MAX {
             let row = pending.row;
             let before = rows.len();
@@ -321,7 +341,7 @@ impl Join {
                 pending.candidate = other.first(pending.keys[row]);
                 pending.firsts[row] = pending.candidate;
             }
-            let begins = has_ranges && pending.candidate != NONE && pending.candidate == pending.firsts[row];
+            let begins = alternatives > 0 && pending.candidate != NONE && pending.candidate == pending.firsts[row];
             if begins && other.indexes.has(pending.keys[row]) && self.search(pending, row, usize::MAX, slots)? {
                 rows.resize(slots.len(), row as u32);
                 pending.candidate = NONE;
@@ -331,7 +351,7 @@ impl Join {
                 slots.push(pending.candidate);
                 pending.candidate = if first_only { NONE } else { self.candidate_after(kept, pending.candidate) };
             }
-            if begins && self.sides[kept].indexes.scanned(pending.keys[row], rows.len() - before) {
+            if begins && self.sides[kept].indexes.scanned(pending.keys[row], rows.len() - before, alternatives) {
                 self.update_indexes(kept, &[pending.keys[row]])?;
             }
             if pending.candidate == NONE {

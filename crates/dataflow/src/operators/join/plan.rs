@@ -43,8 +43,9 @@ pub(super) struct JoinPlan {
     pub(super) versions_end: bool,
     pub(super) nulls_equal: Vec<bool>,
     pub(super) condition: Option<Condition>,
-    /// For each input, the range predicates by which its stored rows can be searched, if any.
-    pub(super) ranges: [Option<Ranges>; 2],
+    /// For each input, the range predicates by which its stored rows can be searched. A match satisfies at least one of
+    /// these alternatives, unless there are none.
+    pub(super) ranges: [Vec<Ranges>; 2],
     pub(super) output: Vec<InputColumn>,
     /// For each input, its key and output columns, in which twins must be equal. `None` if the input cannot have twins.
     pub(super) shown: [Option<Vec<usize>>; 2],
@@ -54,6 +55,8 @@ pub(super) struct JoinPlan {
     pub(super) bounds: Option<Bounds>,
     /// See [`JoinSpec::matches_at_window_end`].
     pub(super) matches_at_window_end: bool,
+    /// Whether the rows of either input have a state TTL.
+    pub(super) has_ttl: bool,
 }
 
 impl JoinPlan {
@@ -101,7 +104,7 @@ impl JoinPlan {
         let logical = spec.condition.as_ref().map(decode_logical).transpose()?;
         // A temporal join chooses the version before it evaluates the condition, so it uses no ranges.
         let ranged = logical.as_ref().filter(|_| !has_versions);
-        let ranges = ranged.map_or([None, None], |condition| Ranges::of(condition, &joined, width));
+        let ranges = ranged.map(|condition| Ranges::of(condition, &joined, width)).unwrap_or_default();
         let is_volatile = logical.is_some_and(|condition| condition.is_volatile());
         let shown = [0, 1].map(|input| {
             let is_shown = |column: &usize| {
@@ -126,6 +129,7 @@ impl JoinPlan {
             schema,
             bounds,
             matches_at_window_end: spec.matches_at_window_end,
+            has_ttl: false,
         })
     }
 
@@ -141,15 +145,25 @@ impl JoinPlan {
         self.kind.is_filter() && !self.retracting[1] && !self.has_versions()
     }
 
-    /// Returns whether a left row is no candidate for later right rows once it has matched. With volatile columns, a row may be
-    /// retracted before its own batch has been matched. A join that waits for its windows matches the right rows first.
+    /// Returns whether a left row is no candidate for later right rows once it has its final match. A join that waits for its
+    /// windows matches the right rows first, and a TTL is restarted by each match.
     pub(super) fn retires_matched(&self) -> bool {
-        self.needs_one_match() && !self.matches_at_window_end && self.volatile[0].is_empty()
+        self.needs_one_match() && !self.matches_at_window_end && (!self.has_ttl || self.forgets_matched())
     }
 
-    /// Returns whether the left rows of a key match exactly while it has a right row, although right rows are retracted.
-    pub(super) fn matches_by_presence(&self) -> bool {
-        self.kind.is_filter() && self.retracting[1] && self.condition.is_none() && self.bounds.is_none()
+    /// Returns whether left rows can have [witnesses](super::witnesses). With a TTL, only restored rows do.
+    pub(super) fn has_witnesses(&self) -> bool {
+        self.kind.is_filter() && self.retracting[1] && self.bounds.is_none()
+    }
+
+    /// Returns whether left rows can be [retired](super::side::Side::retire).
+    pub(super) fn retires_rows(&self) -> bool {
+        self.retires_matched() || self.has_witnesses()
+    }
+
+    /// Returns whether all matches are counted although each right row matches all left rows of its key.
+    pub(super) fn counts_by_key(&self) -> bool {
+        self.has_witnesses() && self.has_ttl && self.condition.is_none()
     }
 
     /// Returns whether a left row can be removed as soon as it has matched.

@@ -1,5 +1,5 @@
 //! Extracts range predicates from a join condition. These are conjuncts of the form `left < right`, where each side is
-//! an expression over one of the two rows.
+//! an expression over one of the two rows. If there are none, each branch of an `OR` may have its own, including equalities.
 //!
 //! Range predicates only select candidate pairs; the full condition is then evaluated on each candidate. An expression
 //! that fails for a row is therefore not an error here. That row becomes a candidate for all other rows, and the full
@@ -10,7 +10,8 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow_schema::{DataType, SchemaRef};
 use datafusion::common::ScalarValue;
-use datafusion::logical_expr::{Between, BinaryExpr, Case, Expr as Logical, Operator};
+use datafusion::logical_expr::expr::InList;
+use datafusion::logical_expr::{Between, BinaryExpr, Case, Expr as Logical, Operator, lit};
 use weir_functions::{decode_expr, encode_expr};
 use weir_state::values::{Data, Form, Values};
 use weir_types::Result;
@@ -56,8 +57,8 @@ struct Comparison {
 
 /// A bound that a probing row sets on a value of the stored rows that it can match.
 #[derive(Debug)]
-pub(super) struct Limit {
-    pub(super) term: Term,
+struct Limit {
+    term: Term,
     strict: bool,
 }
 
@@ -69,17 +70,37 @@ pub(super) struct Ranges {
     /// `None` if each row's end equals its start.
     pub(super) end: Option<Term>,
     /// The upper limit on the start and the lower limit on the end.
-    pub(super) limits: [Option<Limit>; 2],
+    limits: [Option<Limit>; 2],
     /// The columns of the other input that the rest of the condition reads.
     pub(super) rest_reads: Vec<usize>,
 }
 
 impl Ranges {
-    /// Extracts the ranges for searching each input. `condition` refers to `joined`, whose first `width` columns are
-    /// those of the left input.
-    pub(super) fn of(condition: &Logical, joined: &SchemaRef, width: usize) -> [Option<Self>; 2] {
+    /// Extracts the alternative ranges for searching each input. `condition` refers to `joined`, whose first `width` columns
+    /// are those of the left input.
+    pub(super) fn of(condition: &Logical, joined: &SchemaRef, width: usize) -> [Vec<Self>; 2] {
         let mut all = Vec::new();
         add_conjuncts(condition, &mut all);
+        if let [Some(left), Some(right)] = Self::of_conjuncts(&all, joined, width) {
+            return [vec![left], vec![right]];
+        }
+        let of_branch = |branch: &Logical| {
+            let mut conjuncts = Vec::new();
+            add_conjuncts(without_guards(branch), &mut conjuncts);
+            let conjuncts: Vec<Logical> = conjuncts.into_iter().flat_map(equality_as_range).collect();
+            let [left, right] = Self::of_conjuncts(&conjuncts, joined, width);
+            left.zip(right)
+        };
+        let of_branches = |conjunct: &Logical| -> Option<(Vec<Self>, Vec<Self>)> {
+            let mut branches = Vec::new();
+            add_branches(conjunct, &mut branches);
+            Some(branches).filter(|branches| branches.len() > 1)?.iter().map(of_branch).collect()
+        };
+        all.iter().find_map(of_branches).unwrap_or_default().into()
+    }
+
+    /// Extracts the ranges of a conjunction. Either both inputs have them, or neither does.
+    fn of_conjuncts(all: &[Logical], joined: &SchemaRef, width: usize) -> [Option<Self>; 2] {
         let comparison = |(conjunct, expr): (usize, &Logical)| {
             let Logical::BinaryExpr(BinaryExpr { left, op, right }) = expr else { return None };
             let (less, more) = match op {
@@ -109,6 +130,17 @@ impl Ranges {
             ];
             Some(Self { start, end, limits, rest_reads })
         })
+    }
+
+    /// Returns the upper and the lower limit for each row of the other input.
+    pub(super) fn limit_values(&self, rows: &RecordBatch) -> Result<[Vec<Value>; 2]> {
+        let [upper, lower] = self.limits.each_ref().map(|limit| match limit {
+            Some(Limit { term, .. }) => {
+                term.values(term.reads.iter().map(|&column| ArrayRef::clone(rows.column(column))).collect())
+            }
+            None => Ok(Vec::new()),
+        });
+        Ok([upper?, lower?])
     }
 
     /// Returns the spans in which the starts and the ends of a row's matches must lie, or `None` if a limit is unknown.
@@ -165,6 +197,58 @@ fn add_conjuncts(condition: &Logical, all: &mut Vec<Logical>) {
             add_conjuncts(last, all);
         }
         other => all.push(other.clone()),
+    }
+}
+
+/// Appends the branches of an `OR` or the equalities of an `IN` list to `all`.
+fn add_branches(condition: &Logical, all: &mut Vec<Logical>) {
+    match condition {
+        Logical::BinaryExpr(BinaryExpr { left, op: Operator::Or, right }) => {
+            add_branches(left, all);
+            add_branches(right, all);
+        }
+        Logical::InList(InList { expr, list, negated: false }) => {
+            all.extend(list.iter().map(|item| Logical::clone(expr).eq(item.clone())));
+        }
+        // The planner encodes an OR with fallible branches as such a CASE, whose last result repeats all branches.
+        Logical::Case(Case { expr: None, when_then_expr, else_expr: Some(last) }) => {
+            let mut branches = Vec::new();
+            add_branches(last, &mut branches);
+            let is_repeated = |when: &Logical| {
+                let Logical::IsTrue(tested) = when else { return false };
+                let mut earlier = Vec::new();
+                add_branches(tested, &mut earlier);
+                earlier.iter().all(|branch| branches.contains(branch))
+            };
+            if when_then_expr.iter().all(|(when, _)| is_repeated(when)) {
+                all.append(&mut branches);
+            } else {
+                all.push(condition.clone());
+            }
+        }
+        other => all.push(other.clone()),
+    }
+}
+
+/// Returns the last result of a CASE whose other results are FALSE, which is the planner's form of a fallible AND in a branch.
+fn without_guards(branch: &Logical) -> &Logical {
+    match branch {
+        Logical::Case(Case { when_then_expr, else_expr: Some(last), .. })
+            if when_then_expr.iter().all(|(_, then)| **then == lit(false)) =>
+        {
+            last
+        }
+        other => other,
+    }
+}
+
+/// Rewrites `a = b` as `a <= b` and `a >= b`, and returns any other conjunct unchanged.
+fn equality_as_range(conjunct: Logical) -> Vec<Logical> {
+    match conjunct {
+        Logical::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) => {
+            vec![Logical::clone(&left).lt_eq(Logical::clone(&right)), left.gt_eq(*right)]
+        }
+        other => vec![other],
     }
 }
 

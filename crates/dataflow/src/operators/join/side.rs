@@ -16,6 +16,7 @@ use super::late::Passed;
 use super::pending::{BATCH_BYTES, PAIRS_MAX};
 use super::plan::JoinPlan;
 use super::window_end::DeferredRows;
+use super::witnesses::{Node, UNCOUNTED, Witnesses};
 use crate::operators::sorted::{Identity, RowPlan};
 use crate::operators::ttl::FORGOTTEN_MAX;
 
@@ -35,8 +36,12 @@ pub(super) struct Side {
     next: Pages<u32>,
     /// For each row slot, the next newer row with the same key. `None` if rows are never removed.
     previous: Option<Pages<u32>>,
-    /// For each key slot, the number of its rows that have left its list. `None` if rows are never retired.
-    retired: Option<Pages<u32>>,
+    /// For each key slot, the number of its rows, including retired ones. `None` if the join retires no rows.
+    row_counts: Option<Pages<u32>>,
+    /// Whether every matched row is retired.
+    retires_matched: bool,
+    /// The witnesses of the retired rows. `None` if matches are final.
+    pub(super) witnesses: Option<Witnesses>,
     /// The index that finds the stored row for a retraction or a refresh.
     identity: Option<Identity>,
     /// For each row slot, its number of matches in the other input. `None` if the join does not count them.
@@ -57,14 +62,16 @@ impl Side {
     pub(super) fn new(plan: &JoinPlan, input: usize) -> Self {
         let rows = &plan.inputs[input];
         let go = plan.rows_go(input);
-        let retires = input == 0 && plan.retires_matched();
+        let retires = input == 0 && plan.retires_rows();
         let table = RowTable::new(&rows.key_forms, &rows.value_forms);
         Self {
             rows: if go { table } else { table.growing() },
             first: Pages::new(),
             next: Pages::new(),
             previous: (go || retires).then(Pages::new),
-            retired: retires.then(Pages::new),
+            row_counts: plan.retires_rows().then(Pages::new),
+            retires_matched: input == 0 && plan.retires_matched(),
+            witnesses: (input == 0 && plan.has_witnesses()).then(Witnesses::default),
             identity: plan.retracts_rows(input).then(|| Identity::with_volatile(rows, &plan.volatile[input])),
             partners: plan.kind.counts(input).then(Pages::new),
             deleted: (input == 1 && plan.versions_end).then(Pages::new),
@@ -110,25 +117,54 @@ impl Side {
     /// Allocates list heads for `keys` key slots.
     pub(super) fn reserve(&mut self, keys: usize) {
         self.first.grow(keys, &NONE);
-        if let Some(retired) = &mut self.retired {
-            retired.grow(keys, &0);
+        if let Some(row_counts) = &mut self.row_counts {
+            row_counts.grow(keys, &0);
         }
     }
 
     /// Returns whether a key has any stored row.
     pub(super) fn has_rows(&self, key: u32) -> bool {
-        self.first(key) != NONE || self.retired.as_ref().is_some_and(|retired| *retired.get(key) > 0)
+        self.first(key) != NONE || self.row_count(key) > 0
+    }
+
+    /// Returns the number of a key's rows. It is known only if the join can retire rows.
+    pub(super) fn row_count(&self, key: u32) -> u32 {
+        self.row_counts.as_ref().map_or(0, |row_counts| *row_counts.get(key))
+    }
+
+    /// Sets the match count of a row that has no witness. A retired row becomes a candidate again, unless its match is final.
+    pub(super) fn set_matches(&mut self, slot: u32, count: u32) {
+        let Some(partners) = &mut self.partners else { return };
+        *partners.get_mut(slot) = count;
+        if self.retires_matched && count > 0 {
+            self.retire(slot);
+        } else if self.is_retired(slot) {
+            self.prepend(self.rows.owner(slot), slot);
+        }
+    }
+
+    /// Retires a row that has no witness, and gives it one. A join whose matches are final needs none.
+    pub(super) fn set_witness(&mut self, slot: u32, witness: Node) {
+        let Some((witnesses, partners)) = self.witnesses.as_mut().zip(self.partners.as_mut()) else {
+            return self.set_matches(slot, 1);
+        };
+        *partners.get_mut(slot) = UNCOUNTED;
+        witnesses.add(slot, witness);
+        self.retire(slot);
+    }
+
+    fn is_retired(&self, slot: u32) -> bool {
+        self.row_counts.is_some() && self.newer(slot) == RETIRED
     }
 
     /// Takes a matched row out of the list and the index of its key, so that no later row is compared with it. The row stays
     /// in state. It keeps its successor, because a traversal of the list may have stopped at it.
     pub(super) fn retire(&mut self, slot: u32) {
-        if self.retired.is_none() || self.newer(slot) == RETIRED {
+        if self.is_retired(slot) {
             return;
         }
         self.unlink(slot);
-        if let (Some(retired), Some(previous)) = (&mut self.retired, &mut self.previous) {
-            *retired.get_mut(self.rows.owner(slot)) += 1;
+        if let Some(previous) = &mut self.previous {
             *previous.get_mut(slot) = RETIRED;
         }
     }
@@ -180,16 +216,15 @@ impl Side {
         if let Some(identity) = &mut self.identity {
             identity.add(&self.rows, values, slot, row);
         }
-        if let Some(all) = &mut self.partners {
-            *all.get_mut(slot) = u32::try_from(partners).unwrap_or(u32::MAX);
-        }
-        if partners > 0 {
-            self.retire(slot);
+        match u32::try_from(partners) {
+            Ok(count) => self.set_matches(slot, count),
+            Err(_) => self.set_witness(slot, Node::Key(key)),
         }
         Ok(slot)
     }
 
-    fn link(&mut self, key: u32, slot: u32) {
+    /// Makes a row the first of its key's list.
+    fn prepend(&mut self, key: u32, slot: u32) {
         let older = std::mem::replace(self.first.get_mut(key), slot);
         put(&mut self.next, slot, older);
         if let Some(previous) = &mut self.previous {
@@ -197,6 +232,14 @@ impl Side {
             if older != NONE {
                 *previous.get_mut(older) = slot;
             }
+        }
+    }
+
+    /// Initialises the entries of a new row.
+    fn link(&mut self, key: u32, slot: u32) {
+        self.prepend(key, slot);
+        if let Some(row_counts) = &mut self.row_counts {
+            *row_counts.get_mut(key) += 1;
         }
         if let Some(partners) = &mut self.partners {
             put(partners, slot, 0);
@@ -229,7 +272,7 @@ impl Side {
         self.identity.as_mut()?.find(&self.rows, values, key, row)
     }
 
-    /// Removes a stored row that equals a row of a batch, and returns whether one existed. `end` is the row's expiry
+    /// Removes a stored row that equals a row of a batch, and returns its slot if one existed. `end` is the row's expiry
     /// watermark in a time-bounded join.
     pub(super) fn retract(
         &mut self,
@@ -237,15 +280,15 @@ impl Side {
         values: &[Values],
         (key, row): (u32, usize),
         end: Option<i64>,
-    ) -> Result<bool> {
-        let Some(identity) = &mut self.identity else { return Ok(false) };
-        let Some(slot) = identity.take(&self.rows, values, key, row) else { return Ok(false) };
+    ) -> Result<Option<u32>> {
+        let Some(identity) = &mut self.identity else { return Ok(None) };
+        let Some(slot) = identity.take(&self.rows, values, key, row) else { return Ok(None) };
         if let Some(end) = end {
             let passed = self.passed.get(&slot).copied().unwrap_or(i64::MIN);
             self.ends.remove(end.max(passed), slot);
         }
         self.remove(keys, slot)?;
-        Ok(true)
+        Ok(Some(slot))
     }
 
     /// Removes a row for a reason other than a retraction, such as expiry.
@@ -261,10 +304,13 @@ impl Side {
         if !self.passed.is_empty() {
             self.passed.remove(&slot);
         }
-        let is_retired = self.newer(slot) == RETIRED;
-        match self.retired.as_mut().filter(|_| is_retired) {
-            Some(retired) => *retired.get_mut(self.rows.owner(slot)) -= 1,
-            None => self.unlink(slot),
+        if let Some(row_counts) = &mut self.row_counts {
+            *row_counts.get_mut(self.rows.owner(slot)) -= 1;
+        }
+        if !self.is_retired(slot) {
+            self.unlink(slot);
+        } else if let Some(witnesses) = &mut self.witnesses {
+            witnesses.remove(Node::Left(slot));
         }
         self.rows.remove(slot, keys)
     }
@@ -327,9 +373,10 @@ impl Side {
         let links = self.first.bytes() + self.next.bytes() + self.previous.as_ref().map_or(0, Pages::bytes);
         let identity = self.identity.as_ref().map_or(0, Identity::bytes);
         let late = self.passed.capacity() * size_of::<(u32, i64)>() + self.deleted.as_ref().map_or(0, Pages::bytes);
-        let partners: usize = self.partners.iter().chain(&self.retired).map(Pages::bytes).sum();
+        let partners: usize = self.partners.iter().chain(&self.row_counts).map(Pages::bytes).sum();
+        let indexes = self.indexes.bytes() + self.witnesses.as_ref().map_or(0, Witnesses::bytes);
         let timers = self.ends.bytes() + self.deferred.as_ref().map_or(0, DeferredRows::bytes);
-        self.rows.bytes() + links + identity + partners + timers + late + self.indexes.bytes()
+        self.rows.bytes() + links + identity + partners + timers + late + indexes
     }
 }
 

@@ -1,8 +1,9 @@
 //! The snapshot format of a join: the tables `left` and `right` hold the rows of each input, identified by key and
 //! sequence number.
 //!
-//! If the join counts the matches of a row, the count is the last column. Joins that are bounded by event time, except
-//! window joins, also store the partition watermark that decides the matches of each late row. A window join that
+//! If the join counts the matches of a row, the count is the last column. It is -1 for a matched row of a semi or anti join
+//! whose matches are not counted. Joins that are bounded by event time, except window joins,
+//! also store the partition watermark that decides the matches of each late row. A window join that
 //! matches its rows at the end of their window marks the rows that still wait.
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use weir_state::{RestoredRows, Since, columns};
 use weir_types::{Code, Error, Result};
 
 use super::Join;
+use super::witnesses::UNCOUNTED;
 use crate::clock::Clock;
 use crate::operator::Frozen;
 use crate::operators::aggregate::state::check_rows;
@@ -51,10 +53,8 @@ impl Join {
             }
             if let Some(partners) = &mut side.partners {
                 let partners = Arc::new(vec![partners.freeze(memory)]);
-                table = table.with_column(
-                    partners_field(),
-                    word_cells(DataType::Int64, partners, |count| Some(i64::from(*count))),
-                );
+                let stored = |count: &u32| Some(if *count == UNCOUNTED { -1 } else { i64::from(*count) });
+                table = table.with_column(partners_field(), word_cells(DataType::Int64, partners, stored));
             }
             if let Some(deleted) = &mut side.deleted {
                 let deleted = Arc::new(vec![deleted.freeze(memory)]);

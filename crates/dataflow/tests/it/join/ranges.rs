@@ -36,6 +36,10 @@ fn guarded(guard: Expr) -> Expr {
     when(guard.is_not_true(), lit(false)).otherwise(n("left").gt(lit(12_i64) / n("right"))).unwrap()
 }
 
+fn either_equal() -> Expr {
+    n("left").eq(n("right")).or(ts("left").eq(ts("right")))
+}
+
 fn conditions() -> Vec<(Expr, Matches)> {
     let float = |expr| cast(expr, DataType::Float64);
     let decimal = |expr, digits| cast(expr, DataType::Decimal128(digits, 2));
@@ -60,6 +64,17 @@ fn conditions() -> Vec<(Expr, Matches)> {
                 .and(decimal(ts("left"), 9).gt(decimal(n("right"), 9))),
             |l, r| l.n <= r.n && l.ts.is_some_and(|ts| ts > r.n),
         ),
+        (either_equal(), |l, r| l.n == r.n || (l.ts.is_some() && l.ts == r.ts)),
+        (n("left").in_list(vec![n("right"), ts("right")], false), |l, r| l.n == r.n || Some(l.n) == r.ts),
+        (band().or(ident("left.text").eq(ident("right.text")).and(less())), |l, r| {
+            (l.n >= r.n - 2 && l.n < r.n + 2) || (l.text.is_some() && l.text == r.text && l.n < r.n)
+        }),
+        (when(less().is_true(), lit(true)).otherwise(either_equal()).unwrap(), |l, r| {
+            l.n <= r.n || (l.ts.is_some() && l.ts == r.ts)
+        }),
+        ((float(ts("left")) / float(n("left"))).eq(float(ts("right")) / float(n("right"))).or(less()), |l, r| {
+            l.n < r.n || l.ts.zip(r.ts).is_some_and(|(l_ts, r_ts)| l_ts as f64 / l.n as f64 == r_ts as f64 / r.n as f64)
+        }),
     ]
 }
 
@@ -100,7 +115,7 @@ proptest! {
     fn searched_rows_are_those_that_nested_loops_find(
         first in prop::array::uniform2(prop::collection::vec(row(), 76)),
         batches in prop::collection::vec((0usize..2, prop::collection::vec((row(), 0u8..7, any::<u8>()), 1..20)), 8),
-        shapes in prop::collection::vec((prop::sample::select(JoinKind::ALL.to_vec()), 0usize..4, 0u8..8, any::<bool>()), 8),
+        shapes in prop::collection::vec((prop::sample::select(JoinKind::ALL.to_vec()), 0usize..4, 0u8..8, any::<bool>()), conditions().len()),
     ) {
         for ((condition, matches), (kind, output, retracting, keyed)) in conditions().into_iter().zip(shapes) {
             let retracting = [retracting != 0, retracting != 1];
@@ -125,7 +140,8 @@ proptest! {
 
 #[test]
 fn pairs_that_are_compared_grow_with_the_result_and_not_with_the_square_of_the_rows() {
-    for (condition, each) in [(within(), 3), (band(), 4)] {
+    let neighbours = n("left").eq(n("right")).or(n("left").eq(n("right") + lit(1_i64)));
+    for (condition, each) in [(within(), 3), (band(), 4), (neighbours, 2)] {
         for rows in [500, 2_000] {
             let spec = JoinSpec {
                 output: vec![1],
@@ -159,7 +175,7 @@ fn a_search_that_finds_more_than_a_batch_is_emitted_in_steps() {
 #[test]
 fn only_keys_with_many_rows_that_are_often_asked_for_take_more_memory() {
     let bytes = |condition: Expr, rows_per_key: i64, probes: i64| {
-        let spec = spec(JoinKind::Semi, [true; 2], Some(condition), None);
+        let spec = spec(JoinKind::Inner, [true; 2], Some(condition), None);
         let mut subtasks = Subtasks::new(spec, 1);
         let mut folded = Folded::default();
         let rows = || (0..1_000).map(|n| plain(n / rows_per_key, n));

@@ -244,6 +244,11 @@ impl Subtasks {
         Self { spec: JoinSpec { matches_at_window_end, ..self.spec }, ..self }
     }
 
+    /// Sets the state TTL of each input after the next restore.
+    pub(crate) fn restoring_with_ttl(self, ttls: &[StateTtl; 2]) -> Self {
+        Self { ttls: ttls.clone(), ..self }
+    }
+
     /// Routes changes by key to one input of the subtasks.
     pub(crate) fn process(&mut self, input: usize, changes: &[(RowOp, Row)], out: &mut Folded) {
         let all = batch_of(&changes.iter().map(|(_, row)| row).collect::<Vec<_>>());

@@ -1,0 +1,168 @@
+//! Follows the left rows of a semi or anti join whose right rows can be retracted, without counting their matches.
+//!
+//! Counting compares each right change with all left rows of its key. Once a key has many right rows, a matched left row is
+//! therefore [retired](super::side::Side::retire), and remembers a single match, its *witness*. It is compared again only after
+//! that row has been retracted. Snapshots omit the witnesses, so any retraction in its key does that for a restored row.
+//!
+//! Invariant: a left row has the match count [`UNCOUNTED`] exactly while it is retired. All other counts are exact.
+
+use weir_state::values::Values;
+use weir_types::Result;
+
+use super::Join;
+use super::pending::Pending;
+use crate::element::Batch;
+
+/// The match count of a row that has an unknown number of matches, but at least one.
+pub(super) const UNCOUNTED: u32 = u32::MAX;
+/// The number of a key's right rows up to which matches are counted. A single row that is updated, such as a threshold, would
+/// be the witness of all left rows, whereas counts change only in the rows that the update concerns.
+const COUNTED_ROWS_MAX: u32 = 16;
+
+/// A member of a circular list. Each list consists of one `Right` or `Key`, and of the left rows that depend on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Node {
+    Left(u32),
+    Right(u32),
+    /// The unknown witnesses in a key slot.
+    Key(u32),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Links {
+    previous: Node,
+    next: Node,
+}
+
+/// The retired left rows, by witness.
+#[derive(Debug, Default)]
+pub(super) struct Witnesses {
+    /// The links of each kind of node, by slot. A node beyond the end is in no list.
+    links: [Vec<Links>; 3],
+}
+
+impl Node {
+    fn position(self) -> (usize, usize) {
+        match self {
+            Self::Left(slot) => (0, slot as usize),
+            Self::Right(slot) => (1, slot as usize),
+            Self::Key(slot) => (2, slot as usize),
+        }
+    }
+
+    fn with_slot(self, slot: u32) -> Self {
+        match self {
+            Self::Left(_) => Self::Left(slot),
+            Self::Right(_) => Self::Right(slot),
+            Self::Key(_) => Self::Key(slot),
+        }
+    }
+}
+
+impl Witnesses {
+    /// Returns the neighbours of a node, or `None` if it is alone.
+    fn neighbours(&self, node: Node) -> Option<Links> {
+        let (kind, slot) = node.position();
+        self.links[kind].get(slot).copied().filter(|links| links.next != node)
+    }
+
+    fn links_mut(&mut self, node: Node) -> &mut Links {
+        let (kind, slot) = node.position();
+        let all = &mut self.links[kind];
+        let added = (all.len()..=slot).map(|slot| node.with_slot(slot as u32));
+        all.extend(added.map(|node| Links { previous: node, next: node }));
+        &mut all[slot]
+    }
+
+    fn connect(&mut self, previous: Node, next: Node) {
+        self.links_mut(previous).next = next;
+        self.links_mut(next).previous = previous;
+    }
+
+    /// Makes the left row in `slot`, which has no witness, depend on `witness`.
+    pub(super) fn add(&mut self, slot: u32, witness: Node) {
+        let next = self.links_mut(witness).next;
+        self.connect(witness, Node::Left(slot));
+        self.connect(Node::Left(slot), next);
+    }
+
+    /// Removes a node from its list, if it is in one.
+    pub(super) fn remove(&mut self, node: Node) {
+        if let Some(Links { previous, next }) = self.neighbours(node) {
+            self.connect(previous, next);
+            self.connect(node, node);
+        }
+    }
+
+    /// Removes one of the left rows that depend on `witness`, and returns its slot.
+    fn pop(&mut self, witness: Node) -> Option<u32> {
+        let Node::Left(slot) = self.neighbours(witness)?.next else { return None };
+        self.remove(Node::Left(slot));
+        Some(slot)
+    }
+
+    /// Moves all left rows from one witness to another.
+    fn transfer(&mut self, from: Node, to: Node) {
+        let Some(Links { previous: last, next: first }) = self.neighbours(from) else { return };
+        let next = self.links_mut(to).next;
+        self.connect(to, first);
+        self.connect(last, next);
+        self.connect(from, from);
+    }
+
+    /// Returns the memory usage in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.links.iter().map(Vec::capacity).sum::<usize>() * size_of::<Links>()
+    }
+}
+
+/// A retired left row that has lost its witness.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct UnwitnessedRow {
+    slot: u32,
+    /// The row of the input batch that has retracted the witness.
+    origin: u32,
+}
+
+impl Join {
+    /// Returns whether a left row of this key is retired with a witness when it matches. With a TTL, each match must be found,
+    /// because it restarts the row's TTL.
+    pub(super) fn wants_witness(&self, key: u32) -> bool {
+        self.plan.has_witnesses() && !self.plan.has_ttl && self.sides[1].row_count(key) > COUNTED_ROWS_MAX
+    }
+
+    /// Handles the retraction of a right row by a row of a batch. `removed` is the slot that the row had, if it was stored.
+    pub(super) fn withdraw_witness(&mut self, values: &[Values], (key, row): (u32, usize), removed: Option<u32>) {
+        let [left, right] = &mut self.sides;
+        let Some(witnesses) = &mut left.witnesses else { return };
+        let removed = removed.map(Node::Right).filter(|removed| witnesses.neighbours(*removed).is_some());
+        // A copy of the row has the same matches, unless it can differ in volatile columns.
+        if let Some(removed) = removed.filter(|_| self.plan.volatile[1].is_empty())
+            && let Some(copy) = right.find(values, key, row)
+        {
+            witnesses.transfer(removed, Node::Right(copy));
+        }
+        for witness in removed.into_iter().chain([Node::Key(key)]) {
+            let slots = std::iter::from_fn(|| witnesses.pop(witness));
+            self.unwitnessed.extend(slots.map(|slot| UnwitnessedRow { slot, origin: row as u32 }));
+        }
+    }
+
+    /// Returns one batch of the rows that have lost their witness, ready to be matched again.
+    pub(super) fn take_unwitnessed(&mut self) -> Result<Option<Pending>> {
+        if self.unwitnessed.is_empty() {
+            return Ok(None);
+        }
+        let start = self.unwitnessed.len().saturating_sub(self.sides[0].batch_rows());
+        let rows = self.unwitnessed.drain(start..).map(|row| (row.slot, row.origin));
+        let (slots, origins): (Vec<u32>, Vec<u32>) = rows.unzip();
+        if start == 0 {
+            self.unwitnessed = Vec::new();
+        }
+        let keys: Vec<u32> = slots.iter().map(|&slot| self.sides[0].rows.owner(slot)).collect();
+        self.update_indexes(1, &keys)?;
+        let firsts = keys.iter().map(|&key| self.sides[1].first(key)).collect();
+        let batch = Batch::inserts(self.stored_rows(0, &slots)?);
+        Ok(Some(Pending::new(0, batch, keys, slots, firsts).caused_by(origins)))
+    }
+}
