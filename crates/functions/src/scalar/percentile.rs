@@ -15,6 +15,9 @@ use crate::definition::{Arguments, Definition, Nulls, Param, Returns};
 pub(super) const FUNCTIONS: &[Definition] =
     &[function("$percentile", &[Param::Any, Param::Any], 2, Returns::Computed(result), Nulls::Maybe, percentile)];
 
+/// The number of percentiles of one list up to which selecting each of them is faster than sorting the list.
+const SELECTIONS_MAX: usize = 4;
+
 fn result(types: &[DataType]) -> Option<DataType> {
     Some(match element_of(types.get(1)?) {
         Some(_) => DataType::List(element_field(&DataType::Float64)),
@@ -31,26 +34,25 @@ fn percentile(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let Some(elements) = elements.as_primitive_opt::<Float64Type>() else {
         return exec_err!("PERCENTILE requires numeric values");
     };
-    let frequency = |place: usize| match frequencies {
-        Some(frequencies) => frequencies.is_valid(place).then(|| frequencies.value(place)).filter(|count| *count > 0),
-        None => Some(1),
-    };
-    let sorted = |row: usize| {
+    let sample = |row: usize, percentiles: usize| {
         let places = lists.get(row)?.filter(|place| elements.is_valid(*place));
-        let mut values: Vec<_> = places.filter_map(|place| Some((elements.value(place), frequency(place)?))).collect();
-        values.sort_unstable_by(|one, other| one.0.total_cmp(&other.0));
-        let mut count = 0_i64;
-        for (_, frequency) in &mut values {
-            count = count.saturating_add(*frequency);
-            *frequency = count;
-        }
-        (!values.is_empty()).then_some(values)
+        let sample = match frequencies {
+            None if percentiles <= SELECTIONS_MAX => {
+                Sample::Unsorted(places.map(|place| elements.value(place)).collect())
+            }
+            None => Sample::sorted(places.map(|place| (elements.value(place), 1))),
+            Some(frequencies) => {
+                let counted = places.filter(|place| frequencies.is_valid(*place) && frequencies.value(*place) > 0);
+                Sample::sorted(counted.map(|place| (elements.value(place), frequencies.value(place))))
+            }
+        };
+        (sample.count() > 0).then_some(sample)
     };
     let rows = arguments.rows_to_compute();
     if matches!(arguments.result, DataType::Float64) {
         let fractions = arguments.numbers::<Float64Type>(1)?;
-        let found = (0..rows).map(|row| match (sorted(row), fractions.get(row)) {
-            (Some(values), Some(fraction)) => at(&values, fraction).map(Some),
+        let found = (0..rows).map(|row| match (sample(row, 1), fractions.get(row)) {
+            (Some(mut sample), Some(fraction)) => sample.at(fraction).map(Some),
             _ => Ok(None),
         });
         return arguments.finish(Arc::new(found.collect::<Result<Float64Array>>()?));
@@ -61,31 +63,65 @@ fn percentile(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     };
     let mut out = ListBuilder::new(Float64Builder::new()).with_field(element_field(&DataType::Float64));
     for row in 0..rows {
-        let (Some(values), Some(places)) = (sorted(row), fractions.get(row)) else {
+        let Some((mut sample, places)) =
+            fractions.get(row).and_then(|places| Some((sample(row, places.len())?, places)))
+        else {
             out.append_null();
             continue;
         };
         for place in places {
             let fraction = all.is_valid(place).then(|| all.value(place));
-            out.values().append_option(fraction.map(|fraction| at(&values, fraction)).transpose()?);
+            out.values().append_option(fraction.map(|fraction| sample.at(fraction)).transpose()?);
         }
         out.append(true);
     }
     arguments.finish(Arc::new(out.finish()))
 }
 
-/// Returns the percentile at `fraction`. `sorted` holds the values in ascending order, each with its inclusive
-/// cumulative count.
-fn at(sorted: &[(f64, i64)], fraction: f64) -> Result<f64> {
-    if !(0.0..=1.0).contains(&fraction) {
-        return exec_err!("PERCENTILE takes a fraction from 0 to 1, not {fraction}");
+/// The values of one list.
+enum Sample {
+    Unsorted(Vec<f64>),
+    /// The values in ascending order, each with its inclusive cumulative count.
+    Sorted(Vec<(f64, i64)>),
+}
+
+impl Sample {
+    /// Sorts values, each of which has a positive frequency.
+    fn sorted(values: impl Iterator<Item = (f64, i64)>) -> Self {
+        let mut values: Vec<_> = values.collect();
+        values.sort_unstable_by(|one, other| one.0.total_cmp(&other.0));
+        let mut count = 0_i64;
+        for (_, frequency) in &mut values {
+            count = count.saturating_add(*frequency);
+            *frequency = count;
+        }
+        Self::Sorted(values)
     }
-    let place = fraction * sorted.last().map_or(0, |(_, count)| count - 1) as f64;
-    let below = place.floor();
-    let above = place.ceil();
-    let [low, high] = [below, above].map(|place| {
-        let before = sorted.partition_point(|(_, count)| *count <= place as i64);
-        sorted[before.min(sorted.len() - 1)].0
-    });
-    Ok(if below == above { low } else { (above - place) * low + (place - below) * high })
+
+    fn count(&self) -> i64 {
+        match self {
+            Self::Unsorted(values) => values.len() as i64,
+            Self::Sorted(values) => values.last().map_or(0, |(_, count)| *count),
+        }
+    }
+
+    /// Returns the value that has `rank` others before it in ascending order. The sample must not be empty.
+    fn nth(&mut self, rank: i64) -> f64 {
+        match self {
+            Self::Unsorted(values) => *values.select_nth_unstable_by(rank as usize, f64::total_cmp).1,
+            Self::Sorted(values) => values[values.partition_point(|(_, count)| *count <= rank).min(values.len() - 1)].0,
+        }
+    }
+
+    /// Returns the percentile at `fraction`.
+    fn at(&mut self, fraction: f64) -> Result<f64> {
+        if !(0.0..=1.0).contains(&fraction) {
+            return exec_err!("PERCENTILE takes a fraction from 0 to 1, not {fraction}");
+        }
+        let place = fraction * (self.count() - 1) as f64;
+        let below = place.floor();
+        let above = place.ceil();
+        let low = self.nth(below as i64);
+        Ok(if below == above { low } else { (above - place) * low + (place - below) * self.nth(above as i64) })
+    }
 }
