@@ -6,7 +6,7 @@
 use hashbrown::{HashMap, HashSet};
 use weir_state::key_hash::hash_values;
 use weir_state::keys::KeyValue;
-use weir_state::values::{Form, Values};
+use weir_state::values::Values;
 use weir_types::Result;
 use weir_types::graph::Frame;
 
@@ -16,18 +16,11 @@ use crate::element::Batch;
 use crate::operators::portion::Room;
 use crate::operators::sorted::{ColumnLocation, Sorted};
 
-/// A stored value of any form.
-#[derive(PartialEq, Eq, Hash)]
-enum StoredValue<'a> {
-    Number(Option<i128>),
-    Bytes(Option<&'a [u8]>),
-}
-
 /// The values that the `DISTINCT` arrays of one key can contain.
 struct SeenValues<'a> {
     sorted: &'a Sorted,
     columns: Vec<usize>,
-    values: HashSet<(usize, StoredValue<'a>)>,
+    values: HashSet<(usize, KeyValue<'a>)>,
 }
 
 impl SeenValues<'_> {
@@ -37,13 +30,8 @@ impl SeenValues<'_> {
         let known = self.values.len();
         for &column in &self.columns {
             let value = match self.sorted.plan.places[column] {
-                ColumnLocation::Key(_) => StoredValue::Number(None),
-                ColumnLocation::Value(value) => match self.sorted.plan.value_forms[value] {
-                    Form::Word => StoredValue::Number(row.word(value).map(i128::from)),
-                    Form::Float => StoredValue::Number(row.float(value).map(|float| float.to_bits().into())),
-                    Form::Wide => StoredValue::Number(row.wide(value)),
-                    Form::Bytes => StoredValue::Bytes(row.bytes(value)),
-                },
+                ColumnLocation::Key(_) => KeyValue::Null,
+                ColumnLocation::Value(value) => row.key_value(value, self.sorted.plan.value_forms[value]),
             };
             self.values.insert((column, value));
         }
