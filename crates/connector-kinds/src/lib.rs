@@ -36,7 +36,6 @@ use std::collections::BTreeMap;
 
 use weir_types::connector::ConnectorKind;
 use weir_types::graph::ConnectorSpec;
-use weir_types::subscription::Subscription;
 
 pub use formats::{DEBEZIUM_SCHEMA, TIMESTAMP_UNIT};
 
@@ -67,11 +66,6 @@ pub const ALL: &[ConnectorKind] = &[
 /// Looks up a connector by name.
 pub fn find(name: &str) -> Option<ConnectorKind> {
     ALL.iter().copied().find(|kind| kind.as_str() == name)
-}
-
-/// Returns the rules by which a restore matches edited tables of a connector, if it has any.
-pub fn subscription(kind: ConnectorKind) -> Option<&'static dyn Subscription> {
-    if [kafka::KIND, kafka::UPSERT_KIND].contains(&kind) { Some(&kafka::positions::TopicSubscription) } else { None }
 }
 
 /// Returns the connectors that a table definition can use, which excludes internal ones.

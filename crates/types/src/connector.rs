@@ -23,10 +23,11 @@ use crate::graph::{ConnectorSpec, SourceSpec};
 use crate::ids::Parallelism;
 use crate::output::OutputTarget;
 use crate::snapshot::{OffsetContext, SplitPosition};
+use crate::subscription::Subscription;
 use crate::time::Millis;
 pub use identity::{Dataset, RECORDED_IDENTITY, TableIdentities, TableIdentity, TableRelation};
 pub use option_spec::{OptionKind, OptionSpec};
-pub use properties::{OptionEffect, Replay, SinkStorage};
+pub use properties::{LegacyOptions, OptionEffect, Replay, SinkStorage};
 
 /// Describes a connector and its tables for planning. All methods are pure: they use no files, sockets or clocks.
 pub trait Connector: Send + Sync {
@@ -157,6 +158,11 @@ pub trait Connector: Send + Sync {
     /// Returns the split generator if the source's splits depend only on its options. Other sources must discover their
     /// splits, such as partitions or files.
     fn generator(&self) -> Option<&dyn Generator> {
+        None
+    }
+
+    /// Returns the rules by which a restore matches edited tables, or `None` if tables match a snapshot by uid only.
+    fn subscription(&self) -> Option<&dyn Subscription> {
         None
     }
 
@@ -307,6 +313,8 @@ pub struct Descriptor {
     pub metadata: &'static [(&'static str, &'static str)],
     /// The keys of the metadata columns that a sink can write.
     pub metadata_written: &'static [&'static str],
+    /// The treatment of options in the style of Flink before 1.11.
+    pub legacy_options: LegacyOptions,
     /// The supported record formats.
     pub formats: &'static [&'static Format],
     /// The prefixes of format options. If record keys have their own format, its options use the prefix `key.`.
@@ -359,6 +367,7 @@ impl Descriptor {
             filter_push_down: &[],
             metadata: &[],
             metadata_written: &[],
+            legacy_options: LegacyOptions::PathAndFormat,
             formats: &[],
             format_prefixes: &[""],
             is_upsert: false,

@@ -3,7 +3,6 @@
 //! The address and the selected logs are part of such a table's uid, but users edit both between a savepoint and its restore. This
 //! trait tells a restore which edits keep the table's state.
 
-use crate::connector::ConnectorKind;
 use crate::graph::ConnectorSpec;
 use crate::snapshot::SplitPosition;
 
@@ -18,6 +17,3 @@ pub trait Subscription: Sync {
     /// Returns whether a log that was deleted and created again is read from its beginning. Otherwise the job fails.
     fn reads_recreated_logs(&self, table: &ConnectorSpec) -> bool;
 }
-
-/// Returns the rules of a connector, or `None` if its tables match a snapshot by uid only.
-pub type SubscriptionLookup = fn(ConnectorKind) -> Option<&'static dyn Subscription>;

@@ -9,7 +9,6 @@
 
 use std::collections::BTreeMap;
 
-use weir_connector_kinds::subscription;
 use weir_coordination::metadata::SourceRecord;
 use weir_state::manifest::TableOperator;
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec};
@@ -27,7 +26,7 @@ pub(crate) fn table_operators(graph: &JobGraph) -> Vec<TableOperator> {
     };
     for operator in &graph.operators {
         match &operator.spec {
-            OperatorSpec::Source(source) if subscription(source.connector.kind).is_some() => {
+            OperatorSpec::Source(source) if source.connector.kind.subscription().is_some() => {
                 add(operator, format!("source|{}|{}", source.table, source.connector.kind));
             }
             OperatorSpec::Sink(sink) => {
@@ -45,7 +44,7 @@ pub(crate) fn table_operators(graph: &JobGraph) -> Vec<TableOperator> {
 
 /// Returns a sink's connector and identity options without its address, or `None` if the address cannot be edited.
 fn sink_target(table: &ConnectorSpec) -> Option<String> {
-    let address = subscription(table.kind)?.address_option();
+    let address = table.kind.subscription()?.address_option();
     let options = table.kind.descriptor().identity.iter().filter(|option| **option != address);
     let values: Vec<&str> = options.map(|option| table.text(option).unwrap_or_default()).collect();
     Some(format!("{}|{}", table.kind, values.join("|")))

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use weir_connector_kinds::subscription;
 use weir_coordination::leader::Unprepared;
 use weir_coordination::metadata::{CommitStatus, SourceRecord, Taken};
 use weir_coordination::restore::{self, Planned, Restoring, Wanted, plan};
@@ -201,7 +200,7 @@ pub(crate) async fn planned(
         tables,
         names: restoring.names.clone(),
     };
-    let wanted = Wanted { graph, tables: kept_tables(graph, &types::name), sources, extents, subscription };
+    let wanted = Wanted { graph, tables: kept_tables(graph, &types::name), sources, extents };
     let mut planned = plan(&held, wanted, terms);
     history::check_restore(store, graph, &mut planned).await;
     Ok(planned)

@@ -12,8 +12,8 @@ use arrow_schema::DataType;
 use weir_types::changelog::Takes;
 use weir_types::connector::OptionEffect::{Location, Operation};
 use weir_types::connector::{
-    Connector, ConnectorKind, Dataset, Declared, Descriptor, OptionKind, OptionSpec, Refusal, Replay, SECRET,
-    TableIdentity,
+    Connector, ConnectorKind, Dataset, Declared, Descriptor, LegacyOptions, OptionKind, OptionSpec, Refusal, Replay,
+    SECRET, TableIdentity,
 };
 use weir_types::graph::ConnectorSpec;
 use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE, OutputTarget};
@@ -137,6 +137,7 @@ static DESCRIPTOR: Descriptor = Descriptor {
     sink: true,
     lookup: true,
     queries_database: true,
+    legacy_options: LegacyOptions::All,
     upsert_hint: Some("Declare a PRIMARY KEY for the table, so that its rows can be updated."),
     replay: Replay::CurrentRows,
     projection_push_down: true,

@@ -13,14 +13,15 @@ use std::time::Duration;
 
 use weir_types::changelog::Takes;
 use weir_types::connector::{
-    Connector, ConnectorKind, DEBEZIUM_JSON, Dataset, Declared, Descriptor, KEY_FIELDS, OptionEffect, OptionSpec,
-    Refusal, Replay, TableIdentity,
+    Connector, ConnectorKind, DEBEZIUM_JSON, Dataset, Declared, Descriptor, KEY_FIELDS, LegacyOptions, OptionEffect,
+    OptionSpec, Refusal, Replay, TableIdentity,
 };
 use weir_types::graph::ConnectorSpec;
 use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE, OutputTarget};
+use weir_types::subscription::Subscription;
 use weir_types::{Error, Result};
 
-use self::positions::{Topics, unwanted};
+use self::positions::{TopicSubscription, Topics, unwanted};
 use self::reset::{OFFSET_RESET, OffsetReset};
 use crate::formats;
 use crate::formats::row_filter::ROW_FILTER;
@@ -88,6 +89,7 @@ const fn descriptor(name: &'static str, options: &'static [OptionSpec]) -> Descr
         replay: Replay::ToOffset,
         sink: true,
         projection_push_down: true,
+        legacy_options: LegacyOptions::None,
         format_prefixes: &["", KEY, VALUE],
         metadata: &[
             ("topic", "STRING NOT NULL"),
@@ -110,6 +112,10 @@ impl Connector for Kafka {
     fn identity(&self, table: &ConnectorSpec) -> TableIdentity {
         let topics = table.text(PATTERN).map_or_else(|| names(table.text(TOPIC)), |pattern| vec![pattern.to_owned()]);
         TableIdentity(topics.iter().map(|topic| dataset(table, topic)).collect())
+    }
+
+    fn subscription(&self) -> Option<&dyn Subscription> {
+        Some(&TopicSubscription)
     }
 
     fn effect(&self, table: &ConnectorSpec, option: &OptionSpec) -> OptionEffect {

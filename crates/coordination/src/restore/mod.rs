@@ -21,7 +21,6 @@ use weir_types::restore::{
     ClaimMode, DroppedState, Lineage, OperatorPlan, OperatorStart, QuotaNeed, Rescale, RestorePlan, Slots, StateTable,
 };
 use weir_types::snapshot::{OperatorSnapshot, SnapshotKind};
-use weir_types::subscription::SubscriptionLookup;
 use weir_types::time::Millis;
 use weir_types::update::ShadowRole;
 use weir_types::{Code, Error};
@@ -75,8 +74,6 @@ pub struct Wanted<'a> {
     pub sources: Vec<SourceRecord>,
     /// The available offset ranges, by source and split.
     pub extents: BTreeMap<OperatorUid, BTreeMap<String, Extent>>,
-    /// Finds the rules for tables whose set of splits may shrink.
-    pub subscription: SubscriptionLookup,
 }
 
 /// The range of offsets that a partition holds.
@@ -116,7 +113,7 @@ pub struct Planned {
 
 /// Plans a restore.
 pub fn plan(held: &SnapshotContents, wanted: Wanted<'_>, terms: Terms) -> Planned {
-    let Wanted { graph, tables, sources, extents, subscription } = wanted;
+    let Wanted { graph, tables, sources, extents } = wanted;
     let Terms { claim, allow_non_restored_state, refused: mut refusals, slots_free, quota } = terms;
     let chains = graph.chain_of_each();
     let subtasks = |operator: &Operator| chains.get(&operator.id).map_or(0, |(_, parallelism)| parallelism.get());
@@ -132,7 +129,7 @@ pub fn plan(held: &SnapshotContents, wanted: Wanted<'_>, terms: Terms) -> Planne
         .map(|source| {
             let extents = extents.get(&source.uid);
             let connector = connector(graph, &source.uid);
-            sources::take_positions(source, &held.operators, connector, extents, subscription)
+            sources::take_positions(source, &held.operators, connector, extents)
         })
         .unzip();
     refusals.extend(source_plans.iter().filter_map(sources::refusal));

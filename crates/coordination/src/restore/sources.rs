@@ -9,7 +9,6 @@ use weir_types::ids::OperatorUid;
 use weir_types::restore::{SourcePlan, SplitFate, SplitPlan};
 use weir_types::snapshot::{OperatorSnapshot, SplitPosition};
 use weir_types::stream::Offset;
-use weir_types::subscription::SubscriptionLookup;
 use weir_types::{Code, Error, listing};
 
 use super::Extent;
@@ -22,7 +21,6 @@ pub(super) fn take_positions(
     held: &[OperatorSnapshot],
     connector: Option<&ConnectorSpec>,
     extents: Option<&BTreeMap<String, Extent>>,
-    subscription: SubscriptionLookup,
 ) -> (SourceRecord, SourcePlan) {
     let mut positions = positions(held, &source.uid);
     let skips_gaps = connector.is_some_and(|table| table.kind.skips_deleted_records(table));
@@ -42,7 +40,7 @@ pub(super) fn take_positions(
     } else {
         // A source can be in the snapshot without positions, for example if its pattern matched no topic yet.
         let is_restored = held.iter().any(|part| part.uid == source.uid);
-        let subscribed = connector.and_then(|table| Some((table, subscription(table.kind)?)));
+        let subscribed = connector.and_then(|table| Some((table, table.kind.subscription()?)));
         let reads_recreated = subscribed.is_some_and(|(table, rules)| rules.reads_recreated_logs(table));
         for split in &mut source.splits {
             match positions.remove(&split.split) {

@@ -163,7 +163,6 @@ fn wanted(graph: &JobGraph) -> Wanted<'_> {
         tables: BTreeMap::from([("win".to_owned(), table(&COUNTS))]),
         sources: vec![source("src", &[("p-0", 0, false), ("p-1", 0, false)])],
         extents: extents(&[("p-0", 10, 100), ("p-1", 10, 100)]),
-        subscription: weir_connector_kinds::subscription,
     }
 }
 

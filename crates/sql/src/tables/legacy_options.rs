@@ -4,6 +4,7 @@
 
 use weir_connector_kinds::secrets;
 use weir_types::access::Secret;
+use weir_types::connector::LegacyOptions;
 use weir_types::{Error, Result};
 
 use crate::error::invalid;
@@ -73,7 +74,9 @@ pub(crate) fn modern(options: &[(TableOption, Secret)]) -> Result<Options> {
             None => Ok(options.to_vec()),
         };
     };
-    if connector == "jdbc" {
+    let kind = weir_connector_kinds::find(connector);
+    let translated = kind.map_or(LegacyOptions::PathAndFormat, |kind| kind.descriptor().legacy_options);
+    if translated == LegacyOptions::All {
         let renamed = |(option, value): &(TableOption, Secret)| {
             Some((TableOption { key: current_key(&option.key, options)?, ..option.clone() }, value.clone()))
         };
@@ -86,7 +89,9 @@ pub(crate) fn modern(options: &[(TableOption, Secret)]) -> Result<Options> {
             continue;
         }
         let known = KEYS.iter().find(|(known, _)| *known == key);
-        let Some((_, today)) = known.filter(|_| connector != "kafka") else { return Err(rejected(option, options)) };
+        let Some((_, today)) = known.filter(|_| translated != LegacyOptions::None) else {
+            return Err(rejected(option, options));
+        };
         let is_json = key == "format.ignore-parse-errors" && value_of(options, "format.type") == Some("json");
         let today = if is_json { "json.ignore-parse-errors" } else { today };
         modern.push((TableOption { key: today.to_owned(), ..option.clone() }, value.clone()));

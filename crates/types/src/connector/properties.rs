@@ -163,3 +163,14 @@ impl ConnectorSpec {
         own.keys().chain(other.keys()).copied().find(|key| own.get(key) != other.get(key)).or(embedded)
     }
 }
+
+/// The options in the style of Flink before 1.11 that are translated for a connector. Any other is rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LegacyOptions {
+    /// None, because the connector's defaults have changed since.
+    None,
+    /// Those that name the connector, a path and a format, and the simple options of a format.
+    PathAndFormat,
+    /// All, because only their names have changed.
+    All,
+}

@@ -78,13 +78,7 @@ impl Leader {
             tables: BTreeMap::new(),
             names: restoring.names,
         };
-        let wanted = Wanted {
-            graph,
-            tables: BTreeMap::new(),
-            sources: new.sources.clone(),
-            extents: BTreeMap::new(),
-            subscription: |_| None,
-        };
+        let wanted = Wanted { graph, tables: BTreeMap::new(), sources: new.sources.clone(), extents: BTreeMap::new() };
         let planned = plan(&held, wanted, restoring.terms);
         planned.plan.check()?;
         Ok(NewJob { sources: planned.sources, restore: Some(restoring.record), ..new })
