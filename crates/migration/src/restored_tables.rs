@@ -16,11 +16,17 @@ pub fn relocate_for_restore(old: &mut JobGraph, new: &JobGraph) {
     let mut successors = BTreeMap::new();
     for before in TableOperator::all(old) {
         let Some(after) = new_tables.iter().find(|after| after.uid == before.uid) else { continue };
-        // The identity of a captured table does not cover its server.
-        if !after.connector.kind.descriptor().captures_changes
-            && relation((old, &before), (new, after)) == TableRelation::Same
-        {
-            successors.insert(after.uid, after.connector);
+        if after.connector.kind.descriptor().captures_changes {
+            // The identity of a captured table does not cover its server, so the address stays. Its names determine its uid, and
+            // differ only if the planner has recognised a renamed database.
+            let names = after.connector.kind.descriptor().identity;
+            let mut renamed = before.connector.clone();
+            renamed.options.retain(|key, _| !names.contains(&key.as_str()));
+            let options = after.connector.options.iter().filter(|(key, _)| names.contains(&key.as_str()));
+            renamed.options.extend(options.map(|(key, value)| (key.clone(), value.clone())));
+            successors.insert(after.uid, renamed);
+        } else if relation((old, &before), (new, after)) == TableRelation::Same {
+            successors.insert(after.uid, after.connector.clone());
         }
     }
     for operator in &mut old.operators {

@@ -75,12 +75,16 @@ pub(super) fn check_exact(restored: &Planned, unfilled_sinks: &BTreeSet<String>)
     if differences.is_empty() {
         return Ok(());
     }
+    let hint = if restored.differences.is_empty() {
+        "If the table has the earlier rows at another address, or does not need them, add --from-now. To fill it, resume with \
+         the old table and then run `weir update`."
+    } else {
+        "Resume with the old query, using TRY_CAST or dead letters to pass bad input, and then run `weir update`. \
+         To apply the edit only to new rows, add --from-now."
+    };
     Err(Error::new(Code::FailedPrecondition, "the job's state and results do not fit the new script")
         .with_detail(differences.join("\n"))
-        .with_hint(
-            "Resume with the old query, using TRY_CAST or dead letters to pass bad input, and then run `weir update`. \
-             To apply the edit only to new rows, add --from-now.",
-        ))
+        .with_hint(hint))
 }
 
 /// Rejects an edit that would retract rows which the state of an operator, or a changelog, has never had.

@@ -50,7 +50,7 @@ async fn write_and_compare(server: &DatabaseServer, round: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_follows_a_renamed_database() {
+async fn a_restore_and_a_resume_follow_a_renamed_database() {
     let Some(server) = DatabaseServer::start(Product::Postgres) else { return };
     server.sql(
         r"CREATE TABLE totals (total bigint, id int PRIMARY KEY); CREATE DATABASE shop;
@@ -83,8 +83,16 @@ async fn a_restore_follows_a_renamed_database() {
     let rejected =
         cluster.weir(&["run", "-d", "-s", savepoint, &cluster.write("other.sql", &script("store", "other"))]);
     assert!(rejected.stderr.contains("matches no operator"), "{}", rejected.stderr);
-    submit(&cluster, &script("store", "orders"), &["-s", savepoint]);
+    let job = submit(&cluster, &script("store", "orders"), &["-s", savepoint]);
     has_rows(&server, "SELECT total FROM totals", &["5"]).await;
+    cluster.weir_json(&["stop", &job]);
+    server.sql(
+        r"ALTER DATABASE store RENAME TO market;
+          \connect market
+          INSERT INTO orders VALUES (8)",
+    );
+    cluster.weir_json(&["resume", &job, &cluster.write("market.sql", &script("market", "orders"))]);
+    has_rows(&server, "SELECT total FROM totals", &["13"]).await;
 }
 
 async fn has_rows(server: &DatabaseServer, query: &str, expected: &[&str]) {
