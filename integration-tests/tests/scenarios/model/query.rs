@@ -7,7 +7,10 @@ use weir_integration_tests::random::Random;
 
 use super::choice::is_default;
 use super::job::Job;
-use super::setup::{Aggregates, Duplicates, Function, Input, Merged, Operation, Rollup, SinkKey, Summary};
+use super::setup::{
+    Aggregates, Arguments, Condition, Duplicates, Function, Input, Merged, Operation, Rollup, Sequence, SinkKey,
+    Summary,
+};
 
 /// The number of result columns. They are named `c0`, `c1` and so on, and unused ones are NULL.
 pub(crate) const COLUMNS: usize = 4;
@@ -46,6 +49,23 @@ const PYTHON_CALLS: &[&str] = &[
     "viewed_count(DISTINCT v) FILTER (WHERE g > 1)",
     "COUNT(DISTINCT MOD(id, 500))",
 ];
+/// Calls with arguments of other types, in the dialects of Weir and DuckDB. A frame replaces [`FRAME`], or follows the call.
+const MIXED_CALLS: &[[&str; 2]] = &[
+    ["COUNT(CAST(id AS STRING))", "COUNT(*)"],
+    [
+        "COALESCE(CHAR_LENGTH(LISTAGG(DISTINCT LPAD(CAST(v AS STRING), 30, '-'), '')$frame) / 30, 0)",
+        "COUNT(DISTINCT v)",
+    ],
+    ["SUM(CAST(v AS DECIMAL(25, 2)))", "SUM(v)"],
+    ["MIN(CAST(v AS DOUBLE))", "MIN(v)"],
+    ["MAX(LPAD(CAST(v AS STRING), 18, '0'))", "MAX(v)"],
+    ["MAX(LPAD(CAST(id AS STRING), 18, '0'))", "MAX(id)"],
+    ["COUNT(DISTINCT REPEAT(CAST(v AS STRING) || 'ä', 9))", "COUNT(DISTINCT v)"],
+    ["COUNT(DISTINCT CAST(g AS DECIMAL(30, 1)))", "COUNT(DISTINCT g)"],
+    ["PERCENTILE(v, 0.5) * 2", "MEDIAN(v) * 2"],
+    ["CARDINALITY(ARRAY_AGG(DISTINCT CAST(MOD(id, 500) AS STRING)))", "COUNT(DISTINCT MOD(id, 500))"],
+];
+const FRAME: &str = "$frame";
 /// The number of leading [`CALLS`] that are also used with `OVER`.
 const OVER_CALLS: usize = 6;
 const VALUES: &[&str] = &["id", "k", "g", "v", "v * 2"];
@@ -128,7 +148,7 @@ pub(crate) fn views(job: &Job, dialect: Dialect) -> String {
         views.push(format!("a_distinct AS SELECT DISTINCT {DISTINCT_COLUMNS} FROM {first_table}"));
         first_table = "a_distinct";
     }
-    let input = input(job.setup.input, dialect).replace("$a", first_table);
+    let input = input(job.setup.input, job.setup.condition, dialect).replace("$a", first_table);
     views.push(format!("input_rows AS SELECT id, k, g, {value}{time} FROM ({input}) i"));
     if job.setup.rollup == Rollup::Yes {
         views.push(format!("short_windows AS {}", row_per_window(job, dialect)));
@@ -145,22 +165,36 @@ pub(crate) fn views(job: &Job, dialect: Dialect) -> String {
 }
 
 /// Returns a relation with the columns `id`, `k`, `g` and `v`, and with `ts` if it has an event time.
-fn input(input: Input, dialect: Dialect) -> String {
+fn input(input: Input, condition: Condition, dialect: Dialect) -> String {
     const PAIRS: &str = "SELECT a.id * 1000000 + b.id AS id, a.k, b.g, a.v FROM";
     const ENRICHED: &str = "SELECT a.id, a.k, b.g, a.v, a.ts FROM";
     const NEARBY: &str = "a.k = b.k AND b.ts BETWEEN a.ts - INTERVAL '5' SECOND AND a.ts + INTERVAL '9' SECOND";
     const RANKED: &str = "SELECT *, ROW_NUMBER() OVER (PARTITION BY k, g ORDER BY id DESC) n FROM $a";
+    // DuckDB compares all pairs for an `OR`, so it gets each alternative separately.
+    let alternatives: &[&str] = match (condition, dialect) {
+        (Condition::Equality, _) if input == Input::AntiJoin => &["b.v = a.v AND b.k = a.k"],
+        (Condition::Inequality, _) if input == Input::AntiJoin => &["b.k = a.k AND b.g = a.g AND b.v > a.v"],
+        (Condition::Equality, _) => &["a.j = b.j"],
+        (Condition::Inequality, _) => &["a.j = b.j AND a.v <> b.v"],
+        (Condition::Alternatives, Dialect::Weir) => &["a.j = b.j OR a.id + 41 = b.id + b.g"],
+        (Condition::Alternatives, Dialect::DuckDb) => &["a.j = b.j", "a.id + 41 = b.id + b.g"],
+    };
+    let each = |format: &dyn Fn(&&str) -> String, separator| {
+        alternatives.iter().map(format).collect::<Vec<_>>().join(separator)
+    };
+    let join = |tables: &str| each(&|condition| format!("{PAIRS} {tables} ON {condition}"), " UNION ");
     match input {
         Input::Table => "SELECT * FROM $a".to_owned(),
         Input::Projection => "SELECT id, k, g, v + 1 AS v, ts FROM $a".to_owned(),
         Input::Union => "SELECT * FROM $a UNION ALL SELECT * FROM $b".to_owned(),
-        Input::Join => format!("{PAIRS} $a a JOIN $b b ON a.j = b.j"),
-        Input::SwappedJoin => format!("{PAIRS} $b b JOIN $a a ON a.j = b.j"),
+        Input::Join => join("$a a JOIN $b b"),
+        Input::SwappedJoin => join("$b b JOIN $a a"),
         Input::FilteredJoin => format!("{PAIRS} $b b JOIN $a a ON a.j = b.j AND a.v > b.g"),
         Input::LeftJoin => format!("{ENRICHED} $a a LEFT JOIN $b b ON a.id + 41 = b.id"),
         Input::RightJoin => format!("{ENRICHED} $b b RIGHT JOIN $a a ON a.id + 41 = b.id"),
         Input::AntiJoin => {
-            "SELECT * FROM $a a WHERE NOT EXISTS (SELECT 1 FROM $b b WHERE b.v = a.v AND b.k = a.k)".to_owned()
+            let filter = each(&|condition| format!("NOT EXISTS (SELECT 1 FROM $b b WHERE {condition})"), " AND ");
+            format!("SELECT * FROM $a a WHERE {filter}")
         }
         Input::Latest => format!("SELECT * FROM ({RANKED}) t WHERE n <= 1"),
         Input::LatestTwo => format!("SELECT * FROM ({RANKED}) t WHERE n <= 2"),
@@ -185,14 +219,21 @@ fn operation(job: &Job, dialect: Dialect) -> String {
     let filter = job.clauses.filter();
     let rows = format!("input_rows WHERE {filter}");
     let list = |first: &str, choices: &[&str], suffix: &str| {
-        let items = job.clauses.items.iter().map(|item| format!("{}{suffix}", select(choices, *item)));
+        let with_suffix =
+            |item: &str| if item.contains(FRAME) { item.replace(FRAME, suffix) } else { format!("{item}{suffix}") };
+        let items = job.clauses.items.iter().map(|item| with_suffix(select(choices, *item)));
         let all = [first.to_owned()].into_iter().chain(items).chain(std::iter::repeat("NULL".to_owned()));
         let named = (0..COLUMNS).zip(all).map(|(number, item)| format!("CAST({item} AS BIGINT) AS c{number}"));
         format!("SELECT {}", named.collect::<Vec<_>>().join(", "))
     };
     let group = format!("COALESCE({key}, -1)");
     let has_python_calls = job.setup.aggregates == Aggregates::Python;
-    let calls = if has_python_calls && dialect == Dialect::Weir { PYTHON_CALLS } else { CALLS };
+    let mixed_calls: Vec<&str> = MIXED_CALLS.iter().map(|dialects| dialects[dialect as usize]).collect();
+    let calls = match job.setup.arguments {
+        Arguments::Mixed => &mixed_calls,
+        Arguments::Integers if has_python_calls && dialect == Dialect::Weir => PYTHON_CALLS,
+        Arguments::Integers => CALLS,
+    };
     let frame = |order| {
         // An updating frame has an accumulator only if it starts at the first row.
         let start =
@@ -246,6 +287,13 @@ fn operation(job: &Job, dialect: Dialect) -> String {
             list(&group, VALUES, "")
         ),
         Operation::Over => format!("{} FROM {rows}", list(&group, &calls[..OVER_CALLS], &frame("id"))),
+        Operation::EventTimeOver if job.setup.sequence == Sequence::Pattern => {
+            format!(
+                "{} FROM {}",
+                list("last_id", VALUES, ""),
+                matches(&format!("SELECT *, {key} AS p FROM {rows}"), dialect)
+            )
+        }
         Operation::EventTimeOver => format!("{} FROM {rows}", list("id", &calls[..OVER_CALLS], &frame("ts"))),
         Operation::Latest => {
             let results = match job.setup.merged {
@@ -311,6 +359,20 @@ fn windows(job: &Job, dialect: Dialect) -> String {
         Dialect::DuckDb => format!(
             "(SELECT *, 0 AS window_start, (id // {slice} + n) * {slice} AS window_end \
              FROM input_rows, (VALUES (1), (2)) slices (n) WHERE {condition})"
+        ),
+    }
+}
+
+/// Returns the `rows` with `g = 0` that a row with `v > 9` follows in their partition `p`. `last_id` is the id of that row.
+fn matches(rows: &str, dialect: Dialect) -> String {
+    match dialect {
+        Dialect::Weir => format!(
+            "({rows}) MATCH_RECOGNIZE (PARTITION BY p ORDER BY ts MEASURES C.id AS last_id, A.id AS id, A.k AS k, A.g AS g, A.v AS v \
+             AFTER MATCH SKIP TO NEXT ROW PATTERN (A B*? C) DEFINE A AS A.g = 0, C AS C.v > 9) m"
+        ),
+        Dialect::DuckDb => format!(
+            "(SELECT *, MIN(id) FILTER (v > 9) OVER (PARTITION BY p ORDER BY id ROWS BETWEEN 1 FOLLOWING AND UNBOUNDED FOLLOWING) \
+             AS last_id FROM ({rows})) WHERE g = 0 AND last_id IS NOT NULL"
         ),
     }
 }

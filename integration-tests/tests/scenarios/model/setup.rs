@@ -108,6 +108,12 @@ choices! {
     Duplicates { Kept: 1, Distinct: 2, }
     /// With `Merging`, the sink's key merges the keys of an aggregation or a deduplication, and keeps the last change.
     SinkKey { Unique: 1, Merging: 3, }
+    /// The condition of an inner join or of `NOT EXISTS`. With `Alternatives`, it is an `OR` of equalities.
+    Condition { Equality: 1, Inequality: 1, Alternatives: 1, }
+    /// With `Mixed`, the aggregates keep strings, decimals, floats and lists, from which they compute the same integers.
+    Arguments { Integers: 2, Mixed: 1, }
+    /// With `Pattern`, `MATCH_RECOGNIZE` replaces the frame of [`Operation::EventTimeOver`].
+    Sequence { Frame: 1, Pattern: 1, }
 }
 
 macro_rules! setup {
@@ -175,6 +181,9 @@ setup! {
     rollup: Rollup,
     duplicates: Duplicates,
     sink_key: SinkKey,
+    condition: Condition,
+    arguments: Arguments,
+    sequence: Sequence,
 }
 
 impl Setup {
@@ -234,8 +243,23 @@ impl Setup {
         let query_fits = input_fits
             && (self.rollup == Rollup::No || self.merged != Merged::Over)
             && (self.duplicates == Duplicates::Kept || self.can_read_distinct_rows())
-            && (self.sink_key == SinkKey::Unique || self.has_ordered_changes());
+            && (self.sink_key == SinkKey::Unique || self.has_ordered_changes())
+            && (is_default(&self.condition)
+                || matches!(self.input, Input::Join | Input::SwappedJoin | Input::AntiJoin))
+            && (is_default(&self.arguments) || self.can_mix_arguments())
+            && (is_default(&self.sequence) || self.can_match_pattern());
         table_fits && layout_fits && query_fits && sink_fits && delivery_fits && settings_fit && time_fits && errors_fit
+    }
+
+    fn can_mix_arguments(&self) -> bool {
+        !matches!(self.operation, Operation::Select | Operation::TopN)
+            && is_default(&(self.aggregates, self.merged, self.sink_key))
+    }
+
+    fn can_match_pattern(&self) -> bool {
+        self.operation == Operation::EventTimeOver
+            && !self.source.has_updates()
+            && is_default(&(self.aggregates, self.arguments))
     }
 
     /// Returns whether the query has a TTL, and needs none of the columns that distinct rows lack.
