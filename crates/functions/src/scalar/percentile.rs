@@ -34,16 +34,16 @@ fn percentile(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let Some(elements) = elements.as_primitive_opt::<Float64Type>() else {
         return exec_err!("PERCENTILE requires numeric values");
     };
+    // A computed NaN can have a sign, with which it would precede all numbers.
+    let value = |place: usize| if elements.value(place).is_nan() { f64::NAN } else { elements.value(place) };
     let sample = |row: usize, percentiles: usize| {
         let places = lists.get(row)?.filter(|place| elements.is_valid(*place));
         let sample = match frequencies {
-            None if percentiles <= SELECTIONS_MAX => {
-                Sample::Unsorted(places.map(|place| elements.value(place)).collect())
-            }
-            None => Sample::sorted(places.map(|place| (elements.value(place), 1))),
+            None if percentiles <= SELECTIONS_MAX => Sample::Unsorted(places.map(value).collect()),
+            None => Sample::sorted(places.map(|place| (value(place), 1))),
             Some(frequencies) => {
                 let counted = places.filter(|place| frequencies.is_valid(*place) && frequencies.value(*place) > 0);
-                Sample::sorted(counted.map(|place| (elements.value(place), frequencies.value(place))))
+                Sample::sorted(counted.map(|place| (value(place), frequencies.value(place))))
             }
         };
         (sample.count() > 0).then_some(sample)
