@@ -1,8 +1,9 @@
 //! Decides whether the left rows of a semi or anti join have a match, without listing all of their matches.
 //!
-//! - If one match suffices, a new left row is *probed*: it is compared with a few candidates at a time until one matches. A
-//!   matched row is [retired](super::side::Side::retire), so a new right row meets only the left rows that are still unmatched.
-//!   One match suffices if the right input is append-only, or if the row gets a [witness](super::witnesses).
+//! - If the right input is append-only, the first match is final. A new left row is *probed*: it is compared with a few
+//!   candidates at a time until one matches. A matched row is [retired](super::side::Side::retire), so a new right row meets
+//!   only the left rows that are still unmatched.
+//! - If right rows are retracted, a left row is probed for a [witness](super::witnesses) instead.
 //! - With a state TTL, each match restarts the TTL of the left row, so no row is retired. If there is no condition, the right
 //!   changes of one key in one batch are combined, and visit its left rows only once.
 
@@ -21,7 +22,7 @@ const PROBED_ROWS: usize = 256;
 /// The number of candidates of a row in each round of probes.
 const ROUND_CANDIDATES: [usize; 4] = [1, 4, 16, 64];
 
-/// For each leading row of a batch, the slot of a match that has been found, or [`NONE`].
+/// For each leading row of a batch, the slot of the match that has decided it, or [`NONE`].
 #[derive(Debug, Default)]
 pub(super) struct Probes(Vec<u32>);
 
@@ -31,15 +32,12 @@ impl Probes {
         self.0.len()
     }
 
-    pub(super) fn first_match(&self, row: usize) -> Option<u32> {
+    pub(super) fn deciding_match(&self, row: usize) -> Option<u32> {
         self.0.get(row).copied().filter(|slot| *slot != NONE)
     }
 
-    /// Records a match of a row that has been probed, unless it has one.
     pub(super) fn record(&mut self, row: usize, slot: u32) {
-        if let Some(first) = self.0.get_mut(row).filter(|first| **first == NONE) {
-            *first = slot;
-        }
+        self.0[row] = slot;
     }
 }
 
@@ -66,20 +64,18 @@ impl CountChange {
 impl Join {
     /// Returns whether the rows of a batch are probed before their candidates are listed.
     pub(super) fn probes(&self, pending: &Pending) -> bool {
-        let may_stop = self.plan.needs_one_match() || self.plan.has_witnesses();
+        let may_stop = self.plan.needs_one_match() || self.plan.seeks_witnesses();
         pending.input == 0 && may_stop && !self.plan.only_keys_of(1)
-    }
-
-    /// Returns whether the first match decides a left row of this key, which may be [`NONE`].
-    pub(super) fn stops_at_first_match(&self, key: u32) -> bool {
-        self.plan.needs_one_match() || (key != NONE && self.wants_witness(key))
     }
 
     /// Probes the next rows. Afterwards, `firsts` leads to the candidates that may still decide a row.
     pub(super) fn probe(&mut self, pending: &mut Pending) -> Result<()> {
         let rows = pending.probes.rows()..pending.firsts.len().min(pending.probes.rows() + PROBED_ROWS);
         pending.probes.0.resize(rows.end, NONE);
-        let mut undecided: Vec<usize> = rows.filter(|row| self.stops_at_first_match(pending.keys[*row])).collect();
+        if self.plan.seeks_witnesses() {
+            return self.seek_witnesses(pending, rows);
+        }
+        let mut undecided: Vec<usize> = rows.collect();
         for limit in ROUND_CANDIDATES {
             undecided.retain(|row| pending.firsts[*row] != NONE);
             let mut candidates = Candidates::default();
@@ -88,12 +84,7 @@ impl Join {
                 remainders.push(self.list_some(pending, row, limit, &mut candidates.slots)?);
                 candidates.rows.resize(candidates.slots.len(), row as u32);
             }
-            self.leave_comparable(pending, &mut candidates);
-            // The listing meets a pair on which the condition fails again, and then reports it.
-            let Ok(matched) = self.matching_pairs(pending, &candidates) else { break };
-            if let Some(rejections) = self.rejections.as_ref().filter(|_| !candidates.rows.is_empty()) {
-                rejections.record(candidates.rows.len(), Vec::new())?;
-            }
+            let Some(matched) = self.probe_pairs(pending, &mut candidates)? else { break };
             for (&row, remainder) in undecided.iter().zip(remainders) {
                 pending.firsts[row] = remainder;
             }
@@ -107,7 +98,13 @@ impl Join {
     }
 
     /// Appends about `limit` candidates of a row to `slots`. Returns the candidate at which the row continues, or [`NONE`].
-    fn list_some(&self, pending: &mut Pending, row: usize, limit: usize, slots: &mut Vec<u32>) -> Result<u32> {
+    pub(super) fn list_some(
+        &self,
+        pending: &mut Pending,
+        row: usize,
+        limit: usize,
+        slots: &mut Vec<u32>,
+    ) -> Result<u32> {
         let end = slots.len() + limit;
         let mut candidate = pending.firsts[row];
         if self.sides[1].indexes.has(pending.keys[row]) && self.search(pending, row, end, slots)? {
@@ -119,6 +116,17 @@ impl Join {
             candidate = self.candidate_after(1, candidate);
         }
         Ok(candidate)
+    }
+
+    /// Evaluates the pairs of one round, and returns the indexes of those that match. Returns `None` if the condition fails on a
+    /// pair, which the listing then meets again and reports.
+    pub(super) fn probe_pairs(&mut self, pending: &Pending, candidates: &mut Candidates) -> Result<Option<Vec<usize>>> {
+        self.leave_comparable(pending, candidates);
+        let Ok(matched) = self.matching_pairs(pending, candidates) else { return Ok(None) };
+        if let Some(rejections) = self.rejections.as_ref().filter(|_| !candidates.rows.is_empty()) {
+            rejections.record(candidates.rows.len(), Vec::new())?;
+        }
+        Ok(Some(matched))
     }
 
     /// Returns the indexes of the matching pairs.

@@ -14,7 +14,6 @@ impl Join {
             self.finish_rows_before(pending, row as usize);
             self.emitted.origin = row;
             pending.partners = pending.partners.saturating_add(1);
-            pending.probes.record(row as usize, slot);
             // Retract the null-padded row before emitting the pair that replaces it.
             if self.plan.kind.pads(pending.input)
                 && let Some(twin) = pending.netted.take_owed(row as usize)
@@ -39,13 +38,9 @@ impl Join {
     /// Handles a match between input row `row` and the stored row in `slot`.
     fn match_row(&mut self, pending: &mut Pending, row: u32, slot: u32) {
         let adds = pending.adds(row as usize);
-        let own_slot = pending.kept[row as usize];
-        let is_witness = pending.input == 1 && own_slot != NONE && self.wants_witness(pending.keys[row as usize]);
-        let Self { plan, sides, emitted, gone, .. } = self;
-        let side = &mut sides[1 - pending.input];
-        let Some(partners) = &side.partners else {
-            if !plan.kind.is_filter() {
-                emitted.push(adds, row, slot);
+        let Some(partners) = &self.sides[1 - pending.input].partners else {
+            if !self.plan.kind.is_filter() {
+                self.emitted.push(adds, row, slot);
             }
             return;
         };
@@ -55,6 +50,10 @@ impl Join {
             return;
         }
         let after = pending.count_change(row as usize).applied_to(before);
+        let own_slot = pending.kept[row as usize];
+        let is_witness = own_slot != NONE && self.wants_witness(slot, after);
+        let Self { plan, sides, emitted, gone, .. } = self;
+        let side = &mut sides[1 - pending.input];
         // Whether the stored row gains its first match or loses its last one.
         let alone = (before == 0) != (after == 0);
         // The exact count is needed only if matches can be retracted. Updating the count also restarts the row's TTL.
@@ -145,13 +144,12 @@ impl Join {
     /// Stores the match count or the witness of the first unsettled row, if the row itself is stored. Returns the count.
     fn store_matches(&mut self, pending: &mut Pending) -> u32 {
         let row = pending.unsettled;
-        let key = pending.keys[row];
         let slot = pending.kept[row];
         let mut count = std::mem::take(&mut pending.partners);
         if count > 0 && self.plan.counts_by_key() {
-            count = self.sides[1].row_count(key);
+            count = self.sides[1].row_count(pending.keys[row]);
         }
-        let witness = pending.probes.first_match(row).filter(|_| self.stops_at_first_match(key));
+        let witness = pending.probes.deciding_match(row);
         if slot < LEFT_OUT {
             let side = &mut self.sides[pending.input];
             match witness {

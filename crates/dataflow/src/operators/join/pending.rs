@@ -247,9 +247,7 @@ impl Join {
         self.next_candidates(pending, &mut candidates)?;
         self.leave_comparable(pending, &mut candidates);
         self.leave_matching(pending, &mut candidates)?;
-        if self.probes(pending)
-            && candidates.rows.last() == Some(&(pending.row as u32))
-            && self.stops_at_first_match(pending.keys[pending.row])
+        if self.probes(pending) && self.plan.needs_one_match() && candidates.rows.last() == Some(&(pending.row as u32))
         {
             pending.candidate = NONE;
         }

@@ -156,6 +156,11 @@ impl JoinPlan {
         self.kind.is_filter() && self.retracting[1] && self.bounds.is_none()
     }
 
+    /// Returns whether rows get witnesses. With a TTL, each match must be found instead, because it restarts the row's TTL.
+    pub(super) fn seeks_witnesses(&self) -> bool {
+        self.has_witnesses() && !self.has_ttl
+    }
+
     /// Returns whether left rows can be [retired](super::side::Side::retire).
     pub(super) fn retires_rows(&self) -> bool {
         self.retires_matched() || self.has_witnesses()

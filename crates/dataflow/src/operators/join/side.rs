@@ -309,8 +309,9 @@ impl Side {
         }
         if !self.is_retired(slot) {
             self.unlink(slot);
-        } else if let Some(witnesses) = &mut self.witnesses {
-            witnesses.remove(Node::Left(slot));
+        }
+        if let Some(witnesses) = &mut self.witnesses {
+            witnesses.forget(slot);
         }
         self.rows.remove(slot, keys)
     }

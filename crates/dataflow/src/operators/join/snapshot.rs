@@ -28,6 +28,8 @@ use crate::operators::sorted::snapshot::written_ms;
 
 /// The names of the state tables.
 pub(super) const TABLES: [&str; 2] = ["left", "right"];
+/// The stored form of [`UNCOUNTED`].
+const STORED_UNCOUNTED: i64 = -1;
 
 impl Join {
     /// See [`crate::operator::Operator::freeze`].
@@ -53,7 +55,7 @@ impl Join {
             }
             if let Some(partners) = &mut side.partners {
                 let partners = Arc::new(vec![partners.freeze(memory)]);
-                let stored = |count: &u32| Some(if *count == UNCOUNTED { -1 } else { i64::from(*count) });
+                let stored = |count: &u32| Some(if *count == UNCOUNTED { STORED_UNCOUNTED } else { i64::from(*count) });
                 table = table.with_column(partners_field(), word_cells(DataType::Int64, partners, stored));
             }
             if let Some(deleted) = &mut side.deleted {
@@ -98,9 +100,14 @@ impl Join {
         let passed = optional_column(batch, &passed_field());
         let passed = passed.and_then(AsArray::as_primitive_opt::<TimestampMillisecondType>);
         let waits = optional_column(batch, &waits_field()).and_then(AsArray::as_boolean_opt);
+        // Some versions have stored 1 for any number of matches in such a join.
+        let may_be_flag = self.plan.has_witnesses() && self.plan.condition.is_none();
         for (row, &key) in slots.iter().enumerate() {
             self.sides[input].rows.set_time(written.as_ref().map_or(now_ms, |written| written[row]));
-            let partners = partners.as_ref().map_or(0, |partners| partners[row]);
+            let partners = match partners.as_ref().map_or(0, |partners| partners[row]) {
+                1 if may_be_flag => STORED_UNCOUNTED,
+                count => count,
+            };
             let slot = self.sides[input].restore(&values, key, row, (numbers[row], partners))?;
             self.index_version(input, slot);
             if let Some(ends) = ends.as_ref().filter(|_| waits.is_some_and(|waits| waits.value(row))) {

@@ -1,23 +1,34 @@
 //! Follows the left rows of a semi or anti join whose right rows can be retracted, without counting their matches.
 //!
-//! Counting compares each right change with all left rows of its key. Once a key has many right rows, a matched left row is
-//! therefore [retired](super::side::Side::retire), and remembers a single match, its *witness*. It is compared again only after
-//! that row has been retracted. Snapshots omit the witnesses, so any retraction in its key does that for a restored row.
+//! Counting compares each right change with all left rows of its key. A left row with many matches is therefore
+//! [retired](super::side::Side::retire), and remembers a single match, its *witness*. It is compared again only after that row
+//! has been retracted. Snapshots omit the witnesses, so any retraction in its key does that for a restored row.
+//!
+//! A row with few matches keeps its count, because the search for another witness could read all right rows. Each long search
+//! raises the number of matches that the row needs, so it has only logarithmically many of them.
 //!
 //! Invariant: a left row has the match count [`UNCOUNTED`] exactly while it is retired. All other counts are exact.
 
+use std::ops::Range;
+
+use hashbrown::HashMap;
 use weir_state::values::Values;
 use weir_types::Result;
 
 use super::Join;
-use super::pending::Pending;
+use super::pending::{Candidates, Pending};
+use super::side::NONE;
 use crate::element::Batch;
 
 /// The match count of a row that has an unknown number of matches, but at least one.
 pub(super) const UNCOUNTED: u32 = u32::MAX;
-/// The number of a key's right rows up to which matches are counted. A single row that is updated, such as a threshold, would
-/// be the witness of all left rows, whereas counts change only in the rows that the update concerns.
-const COUNTED_ROWS_MAX: u32 = 16;
+/// The match count beyond which a counted row gets a witness, until it has had a long search.
+const COUNTED_MATCHES_MAX: u64 = 16;
+/// The number of candidates of a row in each round of the search for a witness. Every round starts with the first candidate.
+const ROUND_CANDIDATES: [usize; 3] = [8, 64, LONG_SEARCH_CANDIDATES];
+const LONG_SEARCH_CANDIDATES: usize = 1024;
+/// The number of matches that a round must find.
+const ROUND_MATCHES_MIN: usize = 4;
 
 /// A member of a circular list. Each list consists of one `Right` or `Key`, and of the left rows that depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +50,8 @@ struct Links {
 pub(super) struct Witnesses {
     /// The links of each kind of node, by slot. A node beyond the end is in no list.
     links: [Vec<Links>; 3],
+    /// The number of long searches of the left rows that have had any, by slot.
+    long_searches: HashMap<u32, u32>,
 }
 
 impl Node {
@@ -86,8 +99,21 @@ impl Witnesses {
         self.connect(Node::Left(slot), next);
     }
 
+    /// Forgets a left row that leaves the state.
+    pub(super) fn forget(&mut self, slot: u32) {
+        self.remove(Node::Left(slot));
+        self.long_searches.remove(&slot);
+    }
+
+    /// Records that a left row needs a long search for a witness. Returns whether this is its first one.
+    fn note_long_search(&mut self, slot: u32) -> bool {
+        let count = self.long_searches.entry(slot).or_default();
+        *count = count.saturating_add(1);
+        *count == 1
+    }
+
     /// Removes a node from its list, if it is in one.
-    pub(super) fn remove(&mut self, node: Node) {
+    fn remove(&mut self, node: Node) {
         if let Some(Links { previous, next }) = self.neighbours(node) {
             self.connect(previous, next);
             self.connect(node, node);
@@ -112,7 +138,7 @@ impl Witnesses {
 
     /// Returns the memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.links.iter().map(Vec::capacity).sum::<usize>() * size_of::<Links>()
+        self.links.iter().map(Vec::capacity).sum::<usize>() * size_of::<Links>() + self.long_searches.allocation_size()
     }
 }
 
@@ -125,10 +151,50 @@ pub(super) struct UnwitnessedRow {
 }
 
 impl Join {
-    /// Returns whether a left row of this key is retired with a witness when it matches. With a TTL, each match must be found,
-    /// because it restarts the row's TTL.
-    pub(super) fn wants_witness(&self, key: u32) -> bool {
-        self.plan.has_witnesses() && !self.plan.has_ttl && self.sides[1].row_count(key) > COUNTED_ROWS_MAX
+    /// Returns whether the counted left row in `slot` gets a witness when it has this many matches.
+    pub(super) fn wants_witness(&self, slot: u32, matches: u32) -> bool {
+        let Some(witnesses) = self.sides[0].witnesses.as_ref().filter(|_| self.plan.seeks_witnesses()) else {
+            return false;
+        };
+        let exceeds_limit = |long_searches: u32| {
+            u64::from(matches) > COUNTED_MATCHES_MAX.saturating_mul(4_u64.saturating_pow(long_searches))
+        };
+        // Without a condition, any right row replaces a witness at once.
+        self.plan.condition.is_none()
+            || (exceeds_limit(0) && exceeds_limit(witnesses.long_searches.get(&slot).copied().unwrap_or(0)))
+    }
+
+    /// Searches witnesses for some left rows of a batch. The rows that find none keep all their candidates, to be counted.
+    pub(super) fn seek_witnesses(&mut self, pending: &mut Pending, rows: Range<usize>) -> Result<()> {
+        let rounds: &[usize] = if self.plan.condition.is_some() { &ROUND_CANDIDATES } else { &[1] };
+        let mut undecided: Vec<usize> = rows.collect();
+        for &limit in rounds {
+            // A round is not worth its cost if counting takes little more.
+            let has_many_rows = |key: u32| self.sides[1].row_count(key).div_ceil(2) as usize >= limit;
+            undecided.retain(|&row| pending.firsts[row] != NONE && has_many_rows(pending.keys[row]));
+            if limit == LONG_SEARCH_CANDIDATES
+                && !pending.origins.is_empty()
+                && let Some(witnesses) = &mut self.sides[0].witnesses
+            {
+                undecided.retain(|&row| witnesses.note_long_search(pending.kept[row]));
+            }
+            let mut candidates = Candidates::default();
+            for row in std::mem::take(&mut undecided) {
+                let remainder = self.list_some(pending, row, limit, &mut candidates.slots)?;
+                candidates.rows.resize(candidates.slots.len(), row as u32);
+                undecided.extend((remainder != NONE).then_some(row));
+            }
+            let Some(matched) = self.probe_pairs(pending, &mut candidates)? else { break };
+            for pairs in matched.chunk_by(|one, other| candidates.rows[*one] == candidates.rows[*other]) {
+                let row = candidates.rows[pairs[0]] as usize;
+                if pairs.len() >= ROUND_MATCHES_MIN.min(limit) || !pending.adds(row) {
+                    // Rows choose different matches, so that one retraction does not concern all of them.
+                    pending.probes.record(row, candidates.slots[pairs[row % pairs.len()]]);
+                    pending.firsts[row] = NONE;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Handles the retraction of a right row by a row of a batch. `removed` is the slot that the row had, if it was stored.
@@ -143,9 +209,15 @@ impl Join {
             witnesses.transfer(removed, Node::Right(copy));
         }
         for witness in removed.into_iter().chain([Node::Key(key)]) {
-            let slots = std::iter::from_fn(|| witnesses.pop(witness));
-            self.unwitnessed.extend(slots.map(|slot| UnwitnessedRow { slot, origin: row as u32 }));
+            self.release_dependants(witness, row);
         }
+    }
+
+    /// Queues the left rows that depend on a witness, to be matched again because of a row of a batch.
+    pub(super) fn release_dependants(&mut self, witness: Node, row: usize) {
+        let Some(witnesses) = &mut self.sides[0].witnesses else { return };
+        let slots = std::iter::from_fn(|| witnesses.pop(witness));
+        self.unwitnessed.extend(slots.map(|slot| UnwitnessedRow { slot, origin: row as u32 }));
     }
 
     /// Returns one batch of the rows that have lost their witness, ready to be matched again.

@@ -122,16 +122,51 @@ fn without_a_condition_a_right_row_does_not_visit_all_left_rows() {
 }
 
 #[test]
+fn a_rare_match_that_comes_and_goes_visits_each_left_row_once() {
+    let differs = ident("left.n").not_eq(ident("right.n"));
+    let mut subtasks = Subtasks::new(spec(JoinKind::Anti, [true; 2], Some(differs), None), 1);
+    let mut folded = Folded::default();
+    subtasks.process(1, &inserts((0..300).map(|_| plain(1, 0)).chain([plain(1, 1)])), &mut folded);
+    subtasks.process(0, &inserts((0..200).map(|_| plain(1, 0))), &mut folded);
+    let before = subtasks.compared_pairs();
+    for (op, unmatched) in [(RowOp::Delete, 200), (RowOp::Insert, 0), (RowOp::Delete, 200)] {
+        subtasks.process(1, &[(op, plain(1, 1))], &mut folded);
+        assert_eq!(folded.rows.values().sum::<usize>(), unmatched);
+    }
+    assert_eq!(subtasks.compared_pairs() - before, 3 * 200);
+}
+
+#[test]
+fn a_row_whose_matches_have_run_out_needs_more_of_them_for_another_witness() {
+    let differs = ident("left.n").not_eq(ident("right.n"));
+    let mut subtasks = Subtasks::new(spec(JoinKind::Semi, [true; 2], Some(differs), None), 1);
+    let mut folded = Folded::default();
+    subtasks.process(1, &inserts((0..3_000).map(|_| plain(1, 0))), &mut folded);
+    subtasks.process(0, &inserts([plain(1, 0)].into_iter()), &mut folded);
+    for round in 0..3 {
+        let before = subtasks.compared_pairs();
+        for (op, matched) in [(RowOp::Insert, 1), (RowOp::Delete, 0)] {
+            subtasks.process(1, &(1..=20).map(|n| (op, plain(1, n))).collect::<Vec<_>>(), &mut folded);
+            assert_eq!(folded.rows.len(), matched);
+        }
+        assert_eq!(subtasks.compared_pairs() - before == 40, round > 0);
+    }
+}
+
+#[test]
 fn each_match_restarts_the_ttl_of_a_left_row() {
     for (has_right_updates, condition) in [(true, None), (true, Some(less())), (false, Some(less()))] {
-        let hand = Arc::default();
+        let hand = Arc::new(AtomicI64::new(0));
         let spec = spec(JoinKind::Semi, [true, has_right_updates], condition, None);
-        let mut subtasks = Subtasks::with_ttl(spec, 1, &ttls(&hand));
+        let mut subtasks = Subtasks::new(spec, 1);
         let mut folded = Folded::default();
         subtasks.process(0, &inserts([plain(1, -1)].into_iter()), &mut folded);
         for number in 0..3 {
             hand.store(number * 600, Ordering::Relaxed);
             subtasks.process(1, &inserts(batch(number).into_iter()), &mut folded);
+            if number == 0 {
+                subtasks = subtasks.restoring_with_ttl(&ttls(&hand)).rescale(1, false);
+            }
         }
         assert_eq!(subtasks.rows_kept(), 1 + 2 * BATCH_ROWS as u64);
     }
