@@ -2,7 +2,9 @@
 
 use super::choice::{Choice, choices};
 use super::query::{COLUMNS, Clauses, Dialect, views};
-use super::setup::{Duplicates, Function, Input, Operation, Setup, Sink, SinkKey, SinkMode, Source, Summary, Ttl};
+use super::setup::{
+    Duplicates, Function, Input, Operation, Sequence, Setup, Sink, SinkKey, SinkMode, Source, Summary, Ttl,
+};
 
 /// Two names of the machine on which all servers run.
 const HOSTS: [&str; 2] = ["127.0.0.1", "localhost"];
@@ -185,6 +187,8 @@ impl Job {
             Edit::MoveSink | Edit::RenameSinkHost | Edit::AddTopic | Edit::ChangeParameter => true,
             Edit::ResizeWindow if self.setup.sink_mode == SinkMode::Append => false,
             Edit::ChangeInput if self.setup.uses_event_time() => true,
+            // Another pattern can emit the same match at another time, so no cut separates the rows of the versions.
+            _ if self.setup.sequence == Sequence::Pattern && self.setup.is_append_only() => true,
             // A table may return whose earlier rows only one of the sinks has.
             Edit::ChangeInput if self.setup.is_append_only() && self.destinations.len() > 1 => true,
             _ => !is_replayable,
