@@ -106,15 +106,6 @@ fn find_own_address(config: &mut Config) -> bool {
     own.is_some()
 }
 
-/// Allows huge pages while the state is large enough for their faster access to outweigh the memory that they waste.
-/// This cannot wait for a periodic check, because pages that are in use already stay small.
-async fn use_huge_pages_for_state(memory: Arc<MemoryBudget>) {
-    for is_large in [true, false].into_iter().cycle() {
-        memory.until_state_is_large(is_large).await;
-        weir_service::runtime::allow_huge_pages(is_large);
-    }
-}
-
 /// Registers with the JobManager and runs the subtasks that it deploys, until `shutdown` is requested. The blocking
 /// threads of `spill` write and read spilled state.
 ///
@@ -141,7 +132,6 @@ pub async fn run(
     };
     tracing::info!(%id, slots = config.slots, memory_budget = %config.memory_budget, "task manager started");
     let memory = MemoryBudget::spilling(config.memory_budget.0, config.state.open(spill)?);
-    tokio::spawn(shutdown.token().clone().run_until_cancelled_owned(use_huge_pages_for_state(memory.clone())));
     let io = Handle::current();
     let data_plane = Arc::new(DataPlane::new(id.clone(), config.exchange.settings(), memory.clone(), io.clone()));
     let copies = config.local_copies.open()?;

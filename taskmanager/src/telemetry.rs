@@ -21,6 +21,9 @@ use weir_types::ids::SubtaskId;
 
 use crate::tasks::{Task, Tasks};
 
+/// The memory usage from which the faster access of huge pages outweighs the memory that they waste.
+const HUGE_PAGES_FROM: u64 = 64 << 20;
+
 /// One subtask, as `/subtasks` shows it.
 #[derive(Clone, Debug, Serialize)]
 struct View {
@@ -58,12 +61,14 @@ pub(crate) struct Telemetry {
     slots: u32,
     /// The counter values of each subtask that have already been added to the process metrics.
     counted: HashMap<SubtaskId, [u64; 6]>,
+    /// Whether huge pages are enabled. They are disabled at startup.
+    huge_pages: bool,
 }
 
 impl Telemetry {
     pub(crate) fn new(memory: Arc<MemoryBudget>, copies: Arc<LocalCopies>, slots: u32) -> Self {
         let subtasks = watch::Sender::new(Vec::new());
-        Self { subtasks, memory, copies, slots, counted: HashMap::new() }
+        Self { subtasks, memory, copies, slots, counted: HashMap::new(), huge_pages: false }
     }
 
     /// Returns the HTTP routes that are specific to the TaskManager.
@@ -103,6 +108,10 @@ impl Telemetry {
             }
         }
         self.counted = counted;
+        let huge_pages = self.memory.used() >= HUGE_PAGES_FROM;
+        if std::mem::replace(&mut self.huge_pages, huge_pages) != huge_pages {
+            weir_service::runtime::allow_huge_pages(huge_pages);
+        }
         metrics::gauge!("weir_taskmanager_slots").set(f64::from(self.slots));
         metrics::gauge!("weir_taskmanager_memory_budget_bytes").set(self.memory.limit() as f64);
         metrics::gauge!("weir_taskmanager_subtasks").set(f64::from(running));

@@ -23,18 +23,12 @@ use crate::runtime::spill::SpillSpace;
 
 /// Snapshots may hold this much even if state fills the budget. Without it, a small budget would allow no snapshot at all.
 const SNAPSHOT_RESERVE: u64 = 64 << 20;
-/// The size of all operators' state from which it exceeds the reach of the CPU's address translation cache.
-const LARGE_STATE_BYTES: u64 = 4 << 20;
 
 /// A limit that all subtasks and channels of one TaskManager share.
 #[derive(Debug)]
 pub struct MemoryBudget {
     limit: u64,
     used: AtomicU64,
-    /// The part of `used` that operators hold.
-    state: AtomicU64,
-    /// Notified when `state` crosses [`LARGE_STATE_BYTES`].
-    state_crossed: Notify,
     /// The part of `used` that can be spilled.
     spillable: AtomicU64,
     /// The disk space for spilled state.
@@ -57,8 +51,8 @@ impl MemoryBudget {
     }
 
     fn with(limit: u64, spill: Option<Arc<SpillSpace>>) -> Arc<Self> {
-        let (used, state, state_crossed, spillable, snapshots, crowded) = Default::default();
-        Arc::new(Self { limit, used, state, state_crossed, spillable, spill, snapshots, crowded })
+        let (used, spillable, snapshots, crowded) = Default::default();
+        Arc::new(Self { limit, used, spillable, spill, snapshots, crowded })
     }
 
     /// Returns the disk space for spilled state, if spilling is enabled.
@@ -84,28 +78,6 @@ impl MemoryBudget {
     /// Returns the bytes that snapshots hold in addition to channels and state.
     pub fn used_by_snapshots(&self) -> u64 {
         self.snapshots.load(Ordering::Relaxed)
-    }
-
-    /// Waits until the operators hold several megabytes of state or, if `is_large` is false, until they no longer do.
-    /// Only one task may wait at a time.
-    pub async fn until_state_is_large(&self, is_large: bool) {
-        while (self.state.load(Ordering::Relaxed) >= LARGE_STATE_BYTES) != is_large {
-            self.state_crossed.notified().await;
-        }
-    }
-
-    /// Records that an operator's memory usage has changed from `before` to `after`.
-    fn change_state(&self, before: u64, after: u64) {
-        let change = after.wrapping_sub(before);
-        let total = self.state.fetch_add(change, Ordering::Relaxed);
-        if after > before {
-            self.add(after - before)
-        } else {
-            self.sub(before - after)
-        }
-        if (total >= LARGE_STATE_BYTES) != (total.wrapping_add(change) >= LARGE_STATE_BYTES) {
-            self.state_crossed.notify_one();
-        }
     }
 
     /// Returns whether channels, state and snapshots together exceed the limit.
@@ -175,7 +147,11 @@ impl MemoryAccount {
         // Apply only the differences, so that other threads never see bytes counted twice. This order also ensures that
         // they never overestimate the unspillable memory.
         self.budget.spillable.fetch_add(spillable.bytes.saturating_sub(self.spillable), Ordering::Relaxed);
-        self.budget.change_state(self.held, bytes);
+        if bytes > self.held {
+            self.budget.add(bytes - self.held)
+        } else {
+            self.budget.sub(self.held - bytes)
+        }
         self.budget.spillable.fetch_sub(self.spillable.saturating_sub(spillable.bytes), Ordering::Relaxed);
         (self.held, self.spillable) = (bytes, spillable.bytes);
         let used = self.budget.used();
@@ -268,7 +244,7 @@ impl SnapshotMemory for SnapshotAccount {
 
 impl Drop for MemoryAccount {
     fn drop(&mut self) {
-        self.budget.change_state(self.held, 0);
+        self.budget.sub(self.held);
         self.budget.spillable.fetch_sub(self.spillable, Ordering::Relaxed);
     }
 }
@@ -292,22 +268,6 @@ mod tests {
         second.set(10).unwrap();
         drop(first);
         assert_eq!(budget.used(), 10);
-    }
-
-    #[test]
-    fn state_is_large_by_the_sum_of_all_operators_and_without_channels() {
-        let budget = MemoryBudget::unlimited();
-        let mut large = std::pin::pin!(budget.until_state_is_large(true));
-        let [mut first, mut second] = ["first", "second"].map(|name| MemoryAccount::new(Arc::clone(&budget), name));
-        budget.add(LARGE_STATE_BYTES);
-        first.set(LARGE_STATE_BYTES - 1).unwrap();
-        assert!(large.as_mut().now_or_never().is_none());
-        second.set(1).unwrap();
-        assert!(large.now_or_never().is_some());
-        let mut small = std::pin::pin!(budget.until_state_is_large(false));
-        assert!(small.as_mut().now_or_never().is_none());
-        drop(first);
-        assert!(small.now_or_never().is_some());
     }
 
     #[tokio::test]
