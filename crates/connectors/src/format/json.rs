@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::absent_columns::RowPlace;
 use super::columns::{Count, ValueEncoding, Values};
 use super::json_text::{Cursor, push_without_blanks};
-use super::members::{ABSENT_MAX, Member, MemberPosition};
+use super::members::{Member, MemberPosition, next_known};
 use super::row_filter::Verdict;
 use super::rows::{Decoder, Misfits, Read, Rows};
 use super::times::{SECONDS_A_DAY, Units};
@@ -192,16 +192,10 @@ impl Objects {
     ) -> Result<(), DecodeError> {
         // The loop never takes the address of this cursor, so it stays in registers.
         let mut here = cursor.advanced(1);
-        let mut position = MemberPosition::default();
+        let mut expected = columns.members.as_slice();
+        let mut members = 0;
         let mut filled = 0;
-        for (index, known) in columns.members.iter().enumerate() {
-            let found = here.behind(&known.prefix).filter(|_| known.is_first == (position.members == 0));
-            let Some((value, first)) = found else {
-                if index - position.next >= ABSENT_MAX {
-                    break;
-                }
-                continue;
-            };
+        while let Some((known, later, (value, first))) = next_known(expected, here, members == 0) {
             if let Member::Column(place) = known.member {
                 let column = &mut columns.all[place];
                 if column.len() > at {
@@ -229,13 +223,15 @@ impl Objects {
                 cursor.pass_value()?;
                 here.go_to(*cursor);
             }
-            position = MemberPosition { members: position.members + 1, next: index + 1 };
+            members += 1;
+            expected = later;
         }
         if filled == columns.all.len() && here.rest().first() == Some(&b'}') {
             cursor.go_to(here.advanced(1));
             return Ok(());
         }
         cursor.go_to(here);
+        let position = MemberPosition { members, next: columns.members.len() - expected.len() };
         self.other_members(columns, at, position, filled, cursor, misfits)
     }
 

@@ -15,7 +15,7 @@ const SEARCHED_MAX: usize = 16;
 const MEMBERS_MAX: usize = 1024;
 const MEMBER_BYTES_MAX: usize = 128;
 /// The number of consecutive known members that are compared with the input, because they may be optional.
-pub(super) const ABSENT_MAX: usize = 8;
+const ABSENT_MAX: usize = 8;
 /// The distance within which a member is searched among the known ones.
 const SEARCHED_MEMBERS: usize = 64;
 
@@ -36,10 +36,46 @@ pub(super) struct Columns {
 /// A member that earlier objects had.
 pub(super) struct KnownMember {
     /// The text from the end of the preceding value through the colon.
-    pub(super) prefix: Expected,
+    prefix: Expected,
     /// Whether the prefix is valid only for the first member of an object, because it has no comma.
-    pub(super) is_first: bool,
+    is_first: bool,
     pub(super) member: Member,
+}
+
+/// The cursor at a value, and the value's first byte.
+type ValueStart<'a> = (Cursor<'a>, u8);
+
+impl KnownMember {
+    /// Returns the start of this member's value if the member is at `cursor`.
+    #[inline(always)]
+    fn value_at<'a>(&self, cursor: Cursor<'a>, is_first: bool) -> Option<ValueStart<'a>> {
+        if self.is_first == is_first { cursor.behind(&self.prefix) } else { None }
+    }
+}
+
+/// Returns the member at `cursor` if it is among the first of those `expected`, with the ones that follow it and its value.
+#[inline(always)]
+pub(super) fn next_known<'k, 'a>(
+    expected: &'k [KnownMember],
+    cursor: Cursor<'a>,
+    is_first: bool,
+) -> Option<(&'k KnownMember, &'k [KnownMember], ValueStart<'a>)> {
+    let (known, later) = expected.split_first()?;
+    if let Some(value) = known.value_at(cursor, is_first) {
+        return Some((known, later, value));
+    }
+    let (known, later) = without_absent(later, cursor, is_first).split_first()?;
+    Some((known, later, known.value_at(cursor, is_first)?))
+}
+
+/// Skips the members that an object lacks. Returns none if too many precede the one at `cursor`.
+///
+/// Inlined, this loop would cost the decoder its registers for all objects, including those that have every member.
+#[cold]
+#[inline(never)]
+fn without_absent<'k>(expected: &'k [KnownMember], cursor: Cursor<'_>, is_first: bool) -> &'k [KnownMember] {
+    let absent = expected.iter().take(ABSENT_MAX).position(|known| known.value_at(cursor, is_first).is_some());
+    absent.map_or(&[], |absent| &expected[absent..])
 }
 
 /// The progress through the members of one object.
