@@ -10,6 +10,7 @@ use weir_types::load::{BadRows, OperatorProgress};
 
 use super::{Link, Node, OperatorChain, Stage, Visited};
 use crate::runtime::load::{LoadMeter, micros};
+use crate::runtime::subtask::merge_trial::RowCounts;
 use crate::warnings::SourceWarnings;
 
 /// Metrics summed over the operators of a chain.
@@ -125,6 +126,11 @@ impl OperatorChain {
                 head.rows_in = rows_in;
             }
         });
+    }
+
+    /// Returns the numbers of rows that the first operator has received and emitted.
+    pub(crate) fn head_counts(&self) -> RowCounts {
+        RowCounts { input: self.root.counters.rows_in, output: self.root.counters.rows_out }
     }
 
     /// Returns the metrics summed over all operators.

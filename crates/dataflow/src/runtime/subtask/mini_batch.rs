@@ -16,6 +16,7 @@ use weir_types::debloat::DebloatTarget;
 use weir_types::graph::{JobGraph, MiniBatching, Operator, OperatorSpec};
 
 use super::Work;
+use super::merge_trial::{MergeTrial, RowCounts};
 use crate::ConnectorFactory;
 use crate::batch_size::BatchSizer;
 use crate::element::{Batch, Watermark};
@@ -49,6 +50,10 @@ pub(super) struct MiniBatcher {
     wait: Wait,
     /// The number of rows that the job has requested.
     fixed_rows: Option<usize>,
+    /// Present if mini-batches are worth their cost only if they reduce the number of changes.
+    trial: Option<MergeTrial>,
+    /// Whether a batch has reached its size since the trial last observed the operator.
+    was_full: bool,
     sizer: BatchSizer,
     memory: Arc<MemoryBudget>,
     /// At most one batch for each input.
@@ -99,13 +104,20 @@ impl MiniBatcher {
             MiniBatching::Automatic if has_ttl => Wait::AfterWork,
             MiniBatching::Automatic => Wait::Always(INVISIBLE_WAIT),
         };
-        Self::new(wait, fixed_rows, debloat, memory)
+        let mut batcher = Self::new(wait, fixed_rows, debloat, memory);
+        // The number of an aggregation's changes does not tell their cost, because one result can be a long list.
+        if fixed_rows.is_none() && matches!(head.spec, OperatorSpec::Rank(_)) {
+            batcher.trial = Some(MergeTrial::new(Instant::now()));
+        }
+        batcher
     }
 
     fn new(wait: Wait, fixed_rows: Option<usize>, debloat: DebloatTarget, memory: &Arc<MemoryBudget>) -> Self {
         Self {
             wait,
             fixed_rows,
+            trial: None,
+            was_full: false,
             sizer: BatchSizer::for_mini_batches(debloat, ROWS_MAX),
             memory: Arc::clone(memory),
             open: Vec::new(),
@@ -127,6 +139,13 @@ impl MiniBatcher {
         }
         self.cost += load;
         self.worked_until = now;
+    }
+
+    /// Records the operator's counts at a time when it has processed all queued work.
+    pub(super) fn observe(&mut self, counts: RowCounts, now: Instant) {
+        if let Some(trial) = self.trial.as_mut().filter(|_| self.open.is_empty()) {
+            trial.observe(counts, std::mem::take(&mut self.was_full), now);
+        }
     }
 
     /// Returns the time at which [`MiniBatcher::flush`] is due.
@@ -158,8 +177,10 @@ impl MiniBatcher {
         now: Instant,
         queue: &mut VecDeque<Work>,
     ) {
-        if self.wait == Wait::Never && reload_bytes.is_none() && self.open.is_empty() {
+        let is_suspended = self.trial.as_ref().is_some_and(MergeTrial::lets_rows_pass);
+        if (self.wait == Wait::Never || is_suspended) && reload_bytes.is_none() && self.open.is_empty() {
             self.cost = Duration::ZERO;
+            self.last.take_if(|_| is_suspended);
             return queue.push_back(Work::Rows { input, batch, passed });
         }
         if let Some((rows, bytes)) = self.last.take() {
@@ -191,6 +212,7 @@ impl MiniBatcher {
                     || open.bytes as u64 >= BYTES_MAX.min(self.memory.limit() / MEMORY_PARTS)
             }
         };
+        self.was_full |= is_full;
         let is_memory_low = self.memory.used() > self.memory.limit() - self.memory.limit() / MEMORY_PARTS;
         if deadline <= now || is_memory_low || (is_full && self.open.len() == 1) {
             self.flush(queue);

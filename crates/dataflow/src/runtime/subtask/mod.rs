@@ -27,6 +27,7 @@ mod deferred_watermark;
 mod handover;
 mod keyed;
 mod lineage;
+pub(super) mod merge_trial;
 mod mini_batch;
 mod refreshes;
 mod row_order;

@@ -316,7 +316,13 @@ impl Subtask {
 
     pub(super) fn queue_input(&mut self, work: Work) {
         match &mut self.mini_batcher {
-            Some(batcher) => batcher.push(work, self.chain.reload_batch_bytes(), Instant::now(), &mut self.work),
+            Some(batcher) => {
+                let now = Instant::now();
+                if self.work.is_empty() {
+                    batcher.observe(self.chain.head_counts(), now);
+                }
+                batcher.push(work, self.chain.reload_batch_bytes(), now, &mut self.work);
+            }
             None => self.work.push_back(work),
         }
     }
