@@ -140,6 +140,15 @@ fn the_staging_table_of_a_removed_sink_is_dropped_after_a_crash_at_the_switch() 
 }
 
 #[test]
+fn an_upsert_table_keeps_its_processing_time_for_a_lookup_join() {
+    let Some(servers) = Servers::new() else { return };
+    let script = r#"{"seed": 1, "backlog": "Medium", "clauses": {"items": [0, 2], "key": 1},
+        "setup": {"source": "UpsertKafka", "operation": "Group", "input": "Lookup", "parallelism": "Two"},
+        "steps": ["Check", {"Restore": "Three"}, {"Feed": ["Medium", "None"]}]}"#;
+    run_script(&servers, script);
+}
+
+#[test]
 #[ignore = "`cargo xtask scenarios` runs it"]
 fn long_run() {
     let servers = Servers::new().expect("DuckDB, which .ci/servers fetches");

@@ -281,7 +281,7 @@ fn is_proctime(rel: &Rel, index: usize) -> bool {
             Origin::Computed(expr) => through(expr, &|_| false),
             Origin::Physical | Origin::Metadata { .. } => false,
         },
-        Kind::Window { input, .. } | Kind::Correlate { input, .. } => {
+        Kind::Window { input, .. } | Kind::Correlate { input, .. } | Kind::Rank { input, .. } => {
             index < input.columns.len() && is_proctime(input, index)
         }
         Kind::Union(inputs) => inputs.iter().all(|input| is_proctime(input, index)),
