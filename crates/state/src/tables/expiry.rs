@@ -64,9 +64,14 @@ impl Expiry {
         self.slice_ms.saturating_mul(self.slices + 1).unsigned_abs()
     }
 
+    /// Returns the number of the slice that contains `time_ms`. All writes within one slice expire together.
+    pub fn absolute_slice(&self, time_ms: i64) -> i64 {
+        time_ms.div_euclid(self.slice_ms)
+    }
+
     /// Returns the slice that contains `time_ms`, relative to the origin.
     fn slice_of(&mut self, time_ms: i64) -> u32 {
-        let slice = time_ms.div_euclid(self.slice_ms);
+        let slice = self.absolute_slice(time_ms);
         // Leave a margin for rows restored from a snapshot, which are up to one TTL older.
         let origin = *self.origin.get_or_insert(slice.saturating_sub(2 * SLICES));
         u32::try_from(slice.saturating_sub(origin).max(0)).unwrap_or(NOTHING - 1).min(NOTHING - 1)

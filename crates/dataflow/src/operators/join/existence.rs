@@ -4,8 +4,10 @@
 //!   candidates at a time until one matches. A matched row is [retired](super::side::Side::retire), so a new right row meets
 //!   only the left rows that are still unmatched.
 //! - If right rows are retracted, a left row is probed for a [witness](super::witnesses) instead.
-//! - With a state TTL, each match restarts the TTL of the left row, so no row is retired. If there is no condition, the right
-//!   changes of one key in one batch are combined, and visit its left rows only once.
+//! - With a state TTL, each match restarts the TTL of the left row. Further matches within one [slice](weir_state::expiry) of
+//!   the TTL change nothing, so a row is retired until the slice ends, and then waits for its next match.
+//! - With a state TTL and no condition, matches are counted. The right changes of one key in one batch are combined, and visit
+//!   its left rows only once.
 
 use hashbrown::HashMap;
 use weir_types::Result;

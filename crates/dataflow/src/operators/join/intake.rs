@@ -11,7 +11,6 @@ use super::Join;
 use super::bounds::BoundKind;
 use super::pending::{LEFT_OUT, Pending, adds};
 use super::side::NONE;
-use super::witnesses::Node;
 use crate::element::{Batch, RowOp};
 use crate::operators::sorted::SplitRows;
 
@@ -124,10 +123,6 @@ impl Join {
                 rows.row_slots[row] = side.add(rows.values, key, row)?;
                 if may_cancel {
                     rows_by_slot.insert(rows.row_slots[row], row);
-                }
-                if rows.input == 1 && self.plan.has_ttl {
-                    // Restored rows without a count must be counted, so that their matches restart their TTL.
-                    self.release_dependants(Node::Key(key), row);
                 }
             }
         }

@@ -22,6 +22,8 @@ impl Join {
             }
             if !pairs.stays(index) {
                 self.match_row(pending, row, slot);
+            } else if pending.input == 1 && pending.adds(row as usize) && self.plan.has_witnesses() {
+                self.match_uncounted_row(pending, row, slot);
             }
         }
         self.finish_rows_before(pending, pending.open_row);
@@ -46,8 +48,7 @@ impl Join {
         };
         let before = *partners.get(slot);
         if before == UNCOUNTED {
-            // The row has found a witness since the pair was listed.
-            return;
+            return self.match_uncounted_row(pending, row, slot);
         }
         let after = pending.count_change(row as usize).applied_to(before);
         let own_slot = pending.kept[row as usize];

@@ -66,7 +66,7 @@ use pending::{Candidates, Emitted, LEFT_OUT, Listed, PAIRS_MAX, Pending};
 use plan::{InputColumn, JoinPlan};
 use side::{NONE, Side};
 use versions::VersionIndex;
-use witnesses::UnwitnessedRow;
+use witnesses::{Node, UnwitnessedRow};
 
 /// The maximum number of probe rounds before the join yields to the task loop, even if it has no output.
 const ROUNDS_MAX: usize = 16;
@@ -310,11 +310,15 @@ impl Operator for Join {
         let now_ms = clock.now_ms();
         let mut keys = Vec::new();
         let mut progress = Progress::Done;
-        for side in &mut self.sides {
-            if let Some(some) = side.expire(&self.keys, now_ms)? {
-                keys.extend(some);
-                progress = Progress::More;
+        for input in 0..2 {
+            let Some(expired) = self.sides[input].expire(&self.keys, now_ms)? else { continue };
+            for (slot, key) in expired {
+                if input == 1 {
+                    self.sides[0].expire_witness(Node::Right(slot));
+                }
+                keys.push(key);
             }
+            progress = Progress::More;
         }
         self.forget_keys(keys)?;
         Ok(progress)

@@ -32,9 +32,8 @@ impl PartialKeys for Join {
                 let items = lookup.removed_items(batch, &rows, self.refreshes_duplicates[input])?;
                 items.into_iter().for_each(|(row, item)| requests.item(table, row, item));
                 if input == 1 && self.plan.has_witnesses() && !batch.is_refresh() {
-                    // A retraction may remove a witness, which any other row can replace. With a TTL, an insert may
-                    // start a count.
-                    let searching = rows.into_iter().filter(|row| self.plan.has_ttl || !adds(batch, *row));
+                    // A retraction may remove a witness, which any other row can replace.
+                    let searching = rows.into_iter().filter(|row| !adds(batch, *row));
                     searching.for_each(|row| requests.all_rows(table, row, hashes[row]));
                 }
             } else {

@@ -146,19 +146,19 @@ impl JoinPlan {
     }
 
     /// Returns whether a left row is no candidate for later right rows once it has its final match. A join that waits for its
-    /// windows matches the right rows first, and a TTL is restarted by each match.
+    /// windows matches the right rows first.
     pub(super) fn retires_matched(&self) -> bool {
-        self.needs_one_match() && !self.matches_at_window_end && (!self.has_ttl || self.forgets_matched())
+        self.needs_one_match() && !self.matches_at_window_end
     }
 
-    /// Returns whether left rows can have [witnesses](super::witnesses). With a TTL, only restored rows do.
+    /// Returns whether left rows can have [witnesses](super::witnesses).
     pub(super) fn has_witnesses(&self) -> bool {
         self.kind.is_filter() && self.retracting[1] && self.bounds.is_none()
     }
 
-    /// Returns whether rows get witnesses. With a TTL, each match must be found instead, because it restarts the row's TTL.
+    /// Returns whether rows get witnesses. Otherwise, only restored rows can lack a count.
     pub(super) fn seeks_witnesses(&self) -> bool {
-        self.has_witnesses() && !self.has_ttl
+        self.has_witnesses() && !self.counts_by_key()
     }
 
     /// Returns whether left rows can be [retired](super::side::Side::retire).
@@ -166,7 +166,8 @@ impl JoinPlan {
         self.retires_matched() || self.has_witnesses()
     }
 
-    /// Returns whether all matches are counted although each right row matches all left rows of its key.
+    /// Returns whether all matches are counted although each right row matches all left rows of its key. Unlike a witness, a
+    /// count still includes the right rows that have expired.
     pub(super) fn counts_by_key(&self) -> bool {
         self.has_witnesses() && self.has_ttl && self.condition.is_none()
     }

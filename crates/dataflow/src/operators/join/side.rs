@@ -40,6 +40,10 @@ pub(super) struct Side {
     row_counts: Option<Pages<u32>>,
     /// Whether every matched row is retired.
     retires_matched: bool,
+    /// Whether either input has a TTL. A restored row is then not retired before its next match.
+    has_ttl: bool,
+    /// The slice of the TTL in which the retired rows were written.
+    retired_in: Option<i64>,
     /// The witnesses of the retired rows. `None` if matches are final.
     pub(super) witnesses: Option<Witnesses>,
     /// The index that finds the stored row for a retraction or a refresh.
@@ -71,6 +75,8 @@ impl Side {
             previous: (go || retires).then(Pages::new),
             row_counts: plan.retires_rows().then(Pages::new),
             retires_matched: input == 0 && plan.retires_matched(),
+            has_ttl: plan.has_ttl,
+            retired_in: None,
             witnesses: (input == 0 && plan.has_witnesses()).then(Witnesses::default),
             identity: plan.retracts_rows(input).then(|| Identity::with_volatile(rows, &plan.volatile[input])),
             partners: plan.kind.counts(input).then(Pages::new),
@@ -153,7 +159,7 @@ impl Side {
         self.retire(slot);
     }
 
-    fn is_retired(&self, slot: u32) -> bool {
+    pub(super) fn is_retired(&self, slot: u32) -> bool {
         self.row_counts.is_some() && self.newer(slot) == RETIRED
     }
 
@@ -166,6 +172,27 @@ impl Side {
         self.unlink(slot);
         if let Some(previous) = &mut self.previous {
             *previous.get_mut(slot) = RETIRED;
+        }
+    }
+
+    /// Makes the retired rows candidates again if a new slice of the TTL has begun, so that a match can restart their TTL.
+    fn end_retirements(&mut self) {
+        let slice = self.rows.current_slice();
+        if std::mem::replace(&mut self.retired_in, slice) == slice {
+            return;
+        }
+        for slot in 0..self.rows.slots() as u32 {
+            if self.is_retired(slot) {
+                self.witnesses.iter_mut().for_each(|witnesses| witnesses.remove(Node::Left(slot)));
+                self.prepend(self.rows.owner(slot), slot);
+            }
+        }
+    }
+
+    /// Makes the rows that depend on an expired witness candidates again. They stay matched, because expiry retracts nothing.
+    pub(super) fn expire_witness(&mut self, witness: Node) {
+        while let Some(slot) = self.witnesses.as_mut().and_then(|witnesses| witnesses.pop(witness)) {
+            self.prepend(self.rows.owner(slot), slot);
         }
     }
 
@@ -216,9 +243,10 @@ impl Side {
         if let Some(identity) = &mut self.identity {
             identity.add(&self.rows, values, slot, row);
         }
-        match u32::try_from(partners) {
-            Ok(count) => self.set_matches(slot, count),
-            Err(_) => self.set_witness(slot, Node::Key(key)),
+        match (u32::try_from(partners).unwrap_or(UNCOUNTED), &mut self.partners) {
+            (count, Some(counts)) if self.has_ttl => *counts.get_mut(slot) = count,
+            (UNCOUNTED, _) => self.set_witness(slot, Node::Key(key)),
+            (count, _) => self.set_matches(slot, count),
         }
         Ok(slot)
     }
@@ -309,6 +337,9 @@ impl Side {
         }
         if !self.is_retired(slot) {
             self.unlink(slot);
+        } else if let Some(previous) = &mut self.previous {
+            // A free slot must not count as retired.
+            *previous.get_mut(slot) = NONE;
         }
         if let Some(witnesses) = &mut self.witnesses {
             witnesses.forget(slot);
@@ -340,14 +371,17 @@ impl Side {
         self.rows.set_expiry(expiry);
     }
 
-    /// Removes a bounded number of rows whose TTL has expired and returns their key slots, or `None` if no expired rows
-    /// remain.
-    pub(super) fn expire(&mut self, keys: &KeyTable, now_ms: i64) -> Result<Option<Vec<u32>>> {
+    /// Removes a bounded number of rows whose TTL has expired, and returns the slot of each with that of its key. Returns
+    /// `None` if no expired rows remain.
+    pub(super) fn expire(&mut self, keys: &KeyTable, now_ms: i64) -> Result<Option<Vec<(u32, u32)>>> {
         self.rows.set_time(now_ms);
+        if self.retires_matched || self.witnesses.is_some() {
+            self.end_retirements();
+        }
         let Some(gone) = self.rows.expired(now_ms, FORGOTTEN_MAX) else { return Ok(None) };
-        let owners = gone.iter().map(|&slot| self.rows.owner(slot)).collect();
+        let expired = gone.iter().map(|&slot| (slot, self.rows.owner(slot))).collect();
         gone.into_iter().try_for_each(|slot| self.forget(keys, slot))?;
-        Ok(Some(owners))
+        Ok(Some(expired))
     }
 
     /// Returns how many of the pairs of input `rows` and stored `slots` fit in the next batch. The first pair always

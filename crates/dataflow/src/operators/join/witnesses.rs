@@ -7,7 +7,11 @@
 //! A row with few matches keeps its count, because the search for another witness could read all right rows. Each long search
 //! raises the number of matches that the row needs, so it has only logarithmically many of them.
 //!
-//! Invariant: a left row has the match count [`UNCOUNTED`] exactly while it is retired. All other counts are exact.
+//! With a state TTL, a row returns to the candidates without a witness when its witness expires, when a slice of its own TTL ends,
+//! and after a restore. Its next match restarts its TTL and retires it again. A search finds no expired rows, whereas a count
+//! includes them, so counts are kept until they are really expensive.
+//!
+//! Invariant: a retired row has the match count [`UNCOUNTED`], and without a TTL no other row has. All other counts are exact.
 
 use std::ops::Range;
 
@@ -17,18 +21,46 @@ use weir_types::Result;
 
 use super::Join;
 use super::pending::{Candidates, Pending};
+use super::plan::JoinPlan;
 use super::side::NONE;
 use crate::element::Batch;
 
 /// The match count of a row that has an unknown number of matches, but at least one.
 pub(super) const UNCOUNTED: u32 = u32::MAX;
-/// The match count beyond which a counted row gets a witness, until it has had a long search.
-const COUNTED_MATCHES_MAX: u64 = 16;
-/// The number of candidates of a row in each round of the search for a witness. Every round starts with the first candidate.
-const ROUND_CANDIDATES: [usize; 3] = [8, 64, LONG_SEARCH_CANDIDATES];
 const LONG_SEARCH_CANDIDATES: usize = 1024;
-/// The number of matches that a round must find.
-const ROUND_MATCHES_MIN: usize = 4;
+
+/// The conditions under which a row gets a witness.
+struct Thresholds {
+    /// The number of right rows that the key of an inserted row needs.
+    key_rows_min: u32,
+    /// The match count beyond which a counted row gets a witness, until it has had a long search.
+    counted_matches_max: u64,
+    /// The number of candidates of a row in each round of a search. Every round starts with the first candidate.
+    rounds: &'static [usize],
+    /// The number of matches that a round must find.
+    round_matches_min: usize,
+}
+
+impl Thresholds {
+    fn of(plan: &JoinPlan) -> Self {
+        match (&plan.condition, plan.has_ttl) {
+            // Any right row replaces a witness at once.
+            (None, _) => Self { key_rows_min: 0, counted_matches_max: 0, rounds: &[1], round_matches_min: 1 },
+            (Some(_), false) => Self {
+                key_rows_min: 0,
+                counted_matches_max: 16,
+                rounds: &[8, 64, LONG_SEARCH_CANDIDATES],
+                round_matches_min: 4,
+            },
+            (Some(_), true) => Self {
+                key_rows_min: 1000,
+                counted_matches_max: 64,
+                rounds: &[8, 256, LONG_SEARCH_CANDIDATES],
+                round_matches_min: 65,
+            },
+        }
+    }
+}
 
 /// A member of a circular list. Each list consists of one `Right` or `Key`, and of the left rows that depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +145,7 @@ impl Witnesses {
     }
 
     /// Removes a node from its list, if it is in one.
-    fn remove(&mut self, node: Node) {
+    pub(super) fn remove(&mut self, node: Node) {
         if let Some(Links { previous, next }) = self.neighbours(node) {
             self.connect(previous, next);
             self.connect(node, node);
@@ -121,7 +153,7 @@ impl Witnesses {
     }
 
     /// Removes one of the left rows that depend on `witness`, and returns its slot.
-    fn pop(&mut self, witness: Node) -> Option<u32> {
+    pub(super) fn pop(&mut self, witness: Node) -> Option<u32> {
         let Node::Left(slot) = self.neighbours(witness)?.next else { return None };
         self.remove(Node::Left(slot));
         Some(slot)
@@ -156,18 +188,37 @@ impl Join {
         let Some(witnesses) = self.sides[0].witnesses.as_ref().filter(|_| self.plan.seeks_witnesses()) else {
             return false;
         };
+        let thresholds = Thresholds::of(&self.plan);
         let exceeds_limit = |long_searches: u32| {
-            u64::from(matches) > COUNTED_MATCHES_MAX.saturating_mul(4_u64.saturating_pow(long_searches))
+            u64::from(matches) > thresholds.counted_matches_max.saturating_mul(4_u64.saturating_pow(long_searches))
         };
-        // Without a condition, any right row replaces a witness at once.
-        self.plan.condition.is_none()
-            || (exceeds_limit(0) && exceeds_limit(witnesses.long_searches.get(&slot).copied().unwrap_or(0)))
+        exceeds_limit(0)
+            && self.sides[1].row_count(self.sides[0].rows.owner(slot)) >= thresholds.key_rows_min
+            && exceeds_limit(witnesses.long_searches.get(&slot).copied().unwrap_or(0))
+    }
+
+    /// Handles a match between right row `row` and the left row in `slot`, if that is a candidate without a count.
+    pub(super) fn match_uncounted_row(&mut self, pending: &Pending, row: u32, slot: u32) {
+        let left = &mut self.sides[0];
+        // The row can have been retired since the pair was listed.
+        if left.is_retired(slot) || left.partners.as_ref().is_none_or(|partners| *partners.get(slot) != UNCOUNTED) {
+            return;
+        }
+        left.rows.mark(slot);
+        let right_slot = pending.kept[row as usize];
+        if pending.count_change(row as usize).applied_to(0) == 0 {
+            left.retire(slot);
+            self.unwitnessed.push(UnwitnessedRow { slot, origin: row });
+        } else if right_slot != NONE && self.plan.seeks_witnesses() {
+            left.set_witness(slot, Node::Right(right_slot));
+        }
     }
 
     /// Searches witnesses for some left rows of a batch. The rows that find none keep all their candidates, to be counted.
     pub(super) fn seek_witnesses(&mut self, pending: &mut Pending, rows: Range<usize>) -> Result<()> {
-        let rounds: &[usize] = if self.plan.condition.is_some() { &ROUND_CANDIDATES } else { &[1] };
-        let mut undecided: Vec<usize> = rows.collect();
+        let Thresholds { key_rows_min, rounds, round_matches_min, .. } = Thresholds::of(&self.plan);
+        let mut undecided: Vec<usize> = rows.filter(|row| pending.firsts[*row] != NONE).collect();
+        undecided.retain(|&row| !pending.adds(row) || self.sides[1].row_count(pending.keys[row]) >= key_rows_min);
         for &limit in rounds {
             // A round is not worth its cost if counting takes little more.
             let has_many_rows = |key: u32| self.sides[1].row_count(key).div_ceil(2) as usize >= limit;
@@ -187,7 +238,7 @@ impl Join {
             let Some(matched) = self.probe_pairs(pending, &mut candidates)? else { break };
             for pairs in matched.chunk_by(|one, other| candidates.rows[*one] == candidates.rows[*other]) {
                 let row = candidates.rows[pairs[0]] as usize;
-                if pairs.len() >= ROUND_MATCHES_MIN.min(limit) || !pending.adds(row) {
+                if pairs.len() >= round_matches_min || !pending.adds(row) {
                     // Rows choose different matches, so that one retraction does not concern all of them.
                     pending.probes.record(row, candidates.slots[pairs[row % pairs.len()]]);
                     pending.firsts[row] = NONE;
@@ -209,15 +260,9 @@ impl Join {
             witnesses.transfer(removed, Node::Right(copy));
         }
         for witness in removed.into_iter().chain([Node::Key(key)]) {
-            self.release_dependants(witness, row);
+            let slots = std::iter::from_fn(|| witnesses.pop(witness));
+            self.unwitnessed.extend(slots.map(|slot| UnwitnessedRow { slot, origin: row as u32 }));
         }
-    }
-
-    /// Queues the left rows that depend on a witness, to be matched again because of a row of a batch.
-    pub(super) fn release_dependants(&mut self, witness: Node, row: usize) {
-        let Some(witnesses) = &mut self.sides[0].witnesses else { return };
-        let slots = std::iter::from_fn(|| witnesses.pop(witness));
-        self.unwitnessed.extend(slots.map(|slot| UnwitnessedRow { slot, origin: row as u32 }));
     }
 
     /// Returns one batch of the rows that have lost their witness, ready to be matched again.

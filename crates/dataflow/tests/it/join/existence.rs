@@ -172,6 +172,51 @@ fn each_match_restarts_the_ttl_of_a_left_row() {
     }
 }
 
+/// Returns a semi join whose key has so many right rows that a left row with many matches stops counting them.
+fn hot_key(has_right_updates: bool, condition: Expr, ttls: &[StateTtl; 2], folded: &mut Folded) -> Subtasks {
+    let mut subtasks =
+        Subtasks::with_ttl(spec(JoinKind::Semi, [true, has_right_updates], Some(condition), None), 1, ttls);
+    (0..BATCHES).for_each(|number| subtasks.process(1, &inserts(batch(number).into_iter()), folded));
+    subtasks
+}
+
+#[test]
+fn with_a_ttl_a_matched_row_is_compared_again_only_in_the_next_slice() {
+    for has_right_updates in [false, true] {
+        let hand = Arc::new(AtomicI64::new(0));
+        let mut folded = Folded::default();
+        let mut subtasks = hot_key(has_right_updates, less(), &ttls(&hand), &mut folded);
+        subtasks.process(0, &inserts((-1000..0).map(|n| plain(1, n))), &mut folded);
+        for (number, now_ms, is_new_slice) in [(20, 50, false), (21, 100, true), (22, 199, false), (23, 700, true)] {
+            hand.store(now_ms, Ordering::Relaxed);
+            let before = subtasks.compared_pairs();
+            subtasks.process(1, &inserts(batch(number).into_iter()), &mut folded);
+            let compared = subtasks.compared_pairs() - before;
+            // Listing all pairs takes 100,000 comparisons.
+            assert!(
+                if is_new_slice { (1000..10_000).contains(&compared) } else { compared == 0 },
+                "{now_ms}: {compared}"
+            );
+        }
+        assert_eq!(folded.rows.len(), 1000);
+    }
+}
+
+#[test]
+fn a_row_stays_matched_when_its_witness_expires() {
+    let hand = Arc::new(AtomicI64::new(0));
+    let [_, right_ttl] = ttls(&hand);
+    let mut folded = Folded::default();
+    let mut subtasks = hot_key(true, less(), &[StateTtl::default(), right_ttl], &mut folded);
+    subtasks.process(0, &inserts([plain(1, 0)].into_iter()), &mut folded);
+    hand.store(2000, Ordering::Relaxed);
+    // These rows match nothing, and take the slots of the expired ones.
+    for op in [RowOp::Insert, RowOp::Delete] {
+        subtasks.process(1, &(-2000..0).map(|n| (op, plain(1, n))).collect::<Vec<_>>(), &mut folded);
+    }
+    assert_eq!((subtasks.rows_kept(), folded.rows.len()), (1, 1));
+}
+
 /// The input of a batch, the values that it inserts, the selectors of the rows that it retracts, and whether a restore with or
 /// without a TTL follows.
 type Round = (usize, Vec<i64>, Vec<u8>, Option<bool>);
@@ -184,6 +229,71 @@ fn rounds() -> impl Strategy<Value = Vec<Round>> {
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_left_row_of_a_hot_key_expires_one_ttl_after_its_last_match(
+        steps in prop::collection::vec((0i64..400, 0i64..1300, any::<bool>(), prop::bool::weighted(0.1)), 30),
+        has_right_updates: bool,
+    ) {
+        let hand = Arc::new(AtomicI64::new(0));
+        let [left_ttl, _] = ttls(&hand);
+        let mut folded = Folded::default();
+        let mut subtasks = hot_key(has_right_updates, less(), &[left_ttl, StateTtl::default()], &mut folded);
+        let mut right: Vec<i64> = (0..BATCHES * BATCH_ROWS).collect();
+        // The value of each left row, and the slice of its last match.
+        let mut left: Vec<(i64, i64)> = (0..26).map(|row| (row * 50, 0)).collect();
+        subtasks.process(0, &inserts(left.iter().map(|(n, _)| plain(1, *n))), &mut folded);
+        for (elapsed_ms, value, retracts, restores) in steps {
+            let slice = (hand.fetch_add(elapsed_ms, Ordering::Relaxed) + elapsed_ms) / 100;
+            left.retain(|(_, written)| written + 8 >= slice);
+            let (op, n) = if retracts && has_right_updates {
+                (RowOp::Delete, right.swap_remove(value as usize % right.len()))
+            } else {
+                right.push(value);
+                (RowOp::Insert, value)
+            };
+            subtasks.process(1, &[(op, plain(1, n))], &mut folded);
+            left.iter_mut().filter(|(value, _)| *value < n).for_each(|(_, written)| *written = slice);
+            prop_assert_eq!(subtasks.rows_kept() as usize, left.len() + right.len());
+            if restores {
+                subtasks = subtasks.rescale(1, false);
+            }
+        }
+    }
+
+    #[test]
+    fn results_are_exact_with_a_ttl_while_a_hot_key_loses_its_rows(
+        rounds in prop::collection::vec((prop::collection::vec(any::<u16>(), 0..300), 0i64..40, any::<bool>()), 12),
+        condition in 0usize..3,
+    ) {
+        let (condition, matches) = conditions()[condition].clone();
+        let spec = spec(JoinKind::Semi, [true; 2], Some(condition.clone()), None);
+        let hand = Arc::new(AtomicI64::new(0));
+        let mut folded = Folded::default();
+        let mut subtasks = hot_key(true, condition, &ttls(&hand), &mut folded);
+        let mut right: Vec<Row> = (0..BATCHES).flat_map(batch).collect();
+        let left: Vec<Row> = (0..12).map(|row| plain(1, row * 100)).collect();
+        subtasks.process(0, &inserts(left.iter().cloned()), &mut folded);
+        for (selectors, added, restores) in rounds {
+            hand.fetch_add(60, Ordering::Relaxed);
+            let mut changes = Vec::new();
+            for (index, selector) in (0..).zip(selectors) {
+                let removed = (!right.is_empty()).then(|| right.swap_remove(usize::from(selector) % right.len()));
+                changes.extend(removed.map(|row| (RowOp::Delete, row)));
+                if index < added {
+                    right.push(plain(1, i64::from(selector % 1200)));
+                    changes.extend(right.last().map(|row| (RowOp::Insert, row.clone())));
+                }
+            }
+            subtasks.process(1, &changes, &mut folded);
+            prop_assert_eq!(&folded.rows, &nested_loops(&spec, matches, [&left, &right]));
+            if restores {
+                subtasks = subtasks.rescale(1, true);
+            }
+        }
+        subtasks.process(1, &right.into_iter().map(|row| (RowOp::Delete, row)).collect::<Vec<_>>(), &mut folded);
+        prop_assert!(folded.rows.is_empty());
+    }
 
     #[test]
     fn results_are_exact_while_a_key_changes_between_counts_and_witnesses(

@@ -14,7 +14,7 @@ use weir_dataflow::operator::{Collector, Operator, Progress};
 use weir_dataflow::ttl::StateTtl;
 use weir_state::key_hash::hash_keys;
 use weir_state::memory::uncounted;
-use weir_state::{Since, write_tables};
+use weir_state::{LocalDirectory, Since, write_tables};
 use weir_types::Result;
 use weir_types::graph::{JoinInput, JoinKind, JoinSpec, Output, TimeBounds};
 use weir_types::ids::{Parallelism, SubtaskIndex};
@@ -304,19 +304,19 @@ impl Subtasks {
         self.snapshots.checkpoint(self.list.iter_mut().map(|join| join as &mut dyn Operator), completes);
     }
 
-    fn savepoint(&mut self) -> Vec<Vec<StateFile>> {
-        let store = self.snapshots.store();
+    fn savepoint(&mut self, store: &LocalDirectory) -> Vec<Vec<StateFile>> {
         let joins = self.list.iter_mut().enumerate();
         let files = joins.map(|(index, join)| {
             let tables = join.freeze(Since::Start, &uncounted()).unwrap().tables;
-            write_tables(tables, &store, &format!("s{index}")).unwrap()
+            write_tables(tables, store, &format!("s{index}")).unwrap()
         });
         files.collect()
     }
 
     /// Returns the number of rows in state.
     pub(crate) fn rows_kept(&mut self) -> u64 {
-        self.savepoint().iter().flatten().map(|file| file.rows).sum()
+        let scratch = Snapshots::new();
+        self.savepoint(&scratch.store()).iter().flatten().map(|file| file.rows).sum()
     }
 
     /// Restores `p` subtasks from a checkpoint if `incremental`, otherwise from a savepoint.
@@ -325,7 +325,7 @@ impl Subtasks {
             self.checkpoint(true);
             self.snapshots.newest(self.list.iter().map(|join| join as &dyn Operator))
         } else {
-            let files = self.savepoint();
+            let files = self.savepoint(&self.snapshots.store());
             self.list.iter().zip(files).map(|(join, files)| part_of(join, files)).collect()
         };
         let store = self.snapshots.store();

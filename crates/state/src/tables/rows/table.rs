@@ -84,6 +84,11 @@ impl RowTable {
         }
     }
 
+    /// Returns the [slice](Expiry::absolute_slice) of the current time, or `None` if the table has no TTL.
+    pub fn current_slice(&self) -> Option<i64> {
+        self.expiry.as_ref().map(|(expiry, time)| expiry.absolute_slice(*time))
+    }
+
     /// Returns the slots of up to `rows_max` rows that have expired at `now_ms`, without removing the rows. See
     /// [`Expiry::take_some`].
     pub fn expired(&mut self, now_ms: i64, rows_max: usize) -> Option<Vec<u32>> {
