@@ -14,6 +14,8 @@ const TRIAL_ROWS: u64 = 8192;
 const TRIAL_INTERVAL: Duration = Duration::from_secs(10);
 /// The share of the changes that mini-batches must save.
 const SAVING_MIN: f64 = 0.1;
+/// The number of changes per row that mini-batches must save, if later operators do not multiply the changes.
+const SAVED_PER_ROW_MIN: f64 = 0.001;
 
 /// The numbers of rows that an operator has received and emitted.
 #[derive(Clone, Copy, Debug, Default)]
@@ -48,11 +50,18 @@ pub(super) struct MergeTrial {
     phase: Phase,
     /// The operator's counts at the start of the current mini-batch or trial.
     start: RowCounts,
+    /// Whether one change can have any number of results downstream.
+    has_fan_out: bool,
 }
 
 impl MergeTrial {
-    pub(super) fn new(now: Instant) -> Self {
-        Self { phase: Phase::Merging { until: now }, start: RowCounts::default() }
+    pub(super) fn new(has_fan_out: bool, now: Instant) -> Self {
+        Self { phase: Phase::Merging { until: now }, start: RowCounts::default(), has_fan_out }
+    }
+
+    fn is_worth_merging(&self, merged: RowCounts, passed: RowCounts) -> bool {
+        let saved = passed.changes_per_row() - merged.changes_per_row();
+        saved >= SAVING_MIN * passed.changes_per_row() && (self.has_fan_out || saved >= SAVED_PER_ROW_MIN)
     }
 
     pub(super) fn lets_rows_pass(&self) -> bool {
@@ -66,7 +75,7 @@ impl MergeTrial {
         self.phase = match self.phase {
             Phase::Merging { until } if was_full && until <= now => Phase::Trying { merged: recent },
             Phase::Trying { .. } if recent.input < TRIAL_ROWS => return,
-            Phase::Trying { merged } if merged.changes_per_row() > (1.0 - SAVING_MIN) * recent.changes_per_row() => {
+            Phase::Trying { merged } if !self.is_worth_merging(merged, recent) => {
                 Phase::Passing { until: now + TRIAL_INTERVAL }
             }
             Phase::Trying { .. } => Phase::Merging { until: now + TRIAL_INTERVAL },
@@ -85,7 +94,7 @@ mod tests {
     fn rows_pass_for_a_while_only_if_a_full_mini_batch_has_saved_few_changes() {
         for (merged_changes, keeps_passing) in [(95_000, true), (50_000, false)] {
             let start = Instant::now();
-            let mut trial = MergeTrial::new(start);
+            let mut trial = MergeTrial::new(false, start);
             let mut counts = RowCounts::default();
             let mut passes_after = |input, output, was_full, now| {
                 counts = RowCounts { input: counts.input + input, output: counts.output + output };
@@ -99,6 +108,17 @@ mod tests {
             assert_eq!(passes_after(100_000, 100, !keeps_passing, start), keeps_passing);
             assert!(!passes_after(100, 100, false, start + TRIAL_INTERVAL));
             assert!(passes_after(100_000, 100, true, start + TRIAL_INTERVAL));
+        }
+    }
+
+    #[test]
+    fn rare_changes_are_merged_only_before_a_fan_out() {
+        for has_fan_out in [false, true] {
+            let now = Instant::now();
+            let mut trial = MergeTrial::new(has_fan_out, now);
+            trial.observe(RowCounts { input: 100_000, output: 2 }, true, now);
+            trial.observe(RowCounts { input: 110_000, output: 6 }, false, now);
+            assert_eq!(trial.lets_rows_pass(), !has_fan_out);
         }
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_types::debloat::DebloatTarget;
-use weir_types::graph::{JobGraph, MiniBatching, Operator, OperatorSpec};
+use weir_types::graph::{AggregateFunction, AggregateSpec, JobGraph, MiniBatching, Operator, OperatorSpec};
 
 use super::Work;
 use super::merge_trial::{MergeTrial, RowCounts};
@@ -105,9 +105,9 @@ impl MiniBatcher {
             MiniBatching::Automatic => Wait::Always(INVISIBLE_WAIT),
         };
         let mut batcher = Self::new(wait, fixed_rows, debloat, memory);
-        // The number of an aggregation's changes does not tell their cost, because one result can be a long list.
-        if fixed_rows.is_none() && matches!(head.spec, OperatorSpec::Rank(_)) {
-            batcher.trial = Some(MergeTrial::new(Instant::now()));
+        if fixed_rows.is_none() && wait != Wait::Never && !emits_lists(head) {
+            let is_join = |operator: &Operator| matches!(operator.spec, OperatorSpec::Join(_));
+            batcher.trial = Some(MergeTrial::new(graph.downstream(head.id).into_iter().any(is_join), Instant::now()));
         }
         batcher
     }
@@ -261,6 +261,13 @@ impl Drop for MiniBatcher {
     fn drop(&mut self) {
         self.memory.sub(self.open.iter().map(|open| open.bytes as u64).sum());
     }
+}
+
+/// Returns whether one result of an operator can be a long list, so that the number of its changes does not tell their cost.
+fn emits_lists(operator: &Operator) -> bool {
+    let is_list =
+        |call: &AggregateSpec| matches!(call.function, AggregateFunction::ArrayAgg | AggregateFunction::Collect);
+    matches!(&operator.spec, OperatorSpec::GroupAggregate(group) if group.aggregates.iter().any(is_list))
 }
 
 /// Returns whether an operator emits fewer changes for a larger batch, and computes them in this process.
