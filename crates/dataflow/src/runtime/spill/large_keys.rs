@@ -96,6 +96,13 @@ impl Spilling {
         Ok((take_rows(&batch, rows)?, rest))
     }
 
+    /// Returns whether a batch has the first rows for the large key that was reloaded.
+    pub(super) fn has_first_rows_of_large_key(&mut self, input: usize, batch: &Batch) -> Result<bool> {
+        let Some(hash) = self.large.unused_hash() else { return Ok(false) };
+        self.hash_rows(input, batch, batch.len())?;
+        Ok(self.hashes.contains(&hash))
+    }
+
     /// Passes rows to the operator, and holds their output if they belong to a window.
     pub(super) fn process_rows(&mut self, input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
         let Some(window) = &mut self.reordering.window else { return self.operator.process_input(input, batch, out) };

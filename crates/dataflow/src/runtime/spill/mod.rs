@@ -429,10 +429,16 @@ impl Operator for Spilling {
         self.is_used = true;
         self.fetched = Fetched::Nothing;
         self.progress.lookups += if self.disk.is_empty() { 0 } else { batch.len() as u64 };
-        let before = self.pacer.pause_end_ms().map(|_| self.operator.state_bytes());
+        let is_paused = self.pacer.pause_end_ms().is_some();
+        let uses_large_key = self.has_first_rows_of_large_key(input, &batch)?;
+        let before = (is_paused || uses_large_key).then(|| self.operator.state_bytes());
         let progress = self.process_rows(input, batch, out);
-        if let Some(before) = before {
-            self.pacer.add_growth(self.operator.state_bytes().saturating_sub(before));
+        let growth = before.map_or(0, |before| self.operator.state_bytes().saturating_sub(before));
+        if is_paused {
+            self.pacer.add_growth(growth);
+        }
+        if uses_large_key {
+            self.large.add_first_growth(growth);
         }
         self.count();
         progress

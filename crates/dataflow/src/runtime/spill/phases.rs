@@ -63,6 +63,8 @@ pub(super) struct LargeKeyTracker {
     largest: Option<LargeKey>,
     /// The bytes of the current large key that have been loaded.
     loading_bytes: u64,
+    /// Whether the largest key has received rows since it was loaded.
+    has_received_rows: bool,
 }
 
 impl LargeKeyTracker {
@@ -74,7 +76,20 @@ impl LargeKeyTracker {
         self.loading_bytes += bytes;
         if self.largest.is_none_or(|key| key.bytes <= self.loading_bytes) {
             self.largest = Some(LargeKey { hash, bytes: self.loading_bytes });
+            self.has_received_rows = false;
         }
+    }
+
+    /// Returns the hash of the largest key until that key has received its first rows.
+    pub(super) fn unused_hash(&self) -> Option<u64> {
+        self.largest.filter(|_| !self.has_received_rows).map(|key| key.hash)
+    }
+
+    /// Counts the growth from the first rows as part of the largest key. The operator builds its indexes and cached results
+    /// for these rows, and would build them again after every further load.
+    pub(super) fn add_first_growth(&mut self, bytes: u64) {
+        self.largest.iter_mut().for_each(|key| key.bytes += bytes);
+        self.has_received_rows = true;
     }
 
     pub(super) fn end_loading(&mut self) {
