@@ -23,7 +23,8 @@ impl Run<'_> {
         self.feed(Volume::Medium, Lag::None);
         // The results can be right before the job has noticed the migration, for example if they count distinct values.
         let noticed = if has_read { self.await_update_after(&previous_update) } else { Ok(()) };
-        match noticed.and_then(|()| self.check()).and_then(|()| self.await_no_update()) {
+        match noticed.and_then(|()| self.check()).and_then(|()| self.complete_resync_after(&previous_update, !has_read))
+        {
             Err(failure) if failure.symptom == Symptom::JobFailed && self.may_reject_resync(&failure) => {
                 Ok(Effect::Ended(failure.detail))
             }
@@ -74,12 +75,26 @@ impl Run<'_> {
         })
     }
 
-    /// Waits until the job accepts a checkpoint and its latest update, if it has one, has ended.
-    fn await_no_update(&self) -> Result {
-        self.deployment.operate(&["checkpoint"])?;
-        if self.deployment.weir(&["update", &self.deployment.job_id, "--status"]).is_ok() {
-            self.deployment.update_in("COMPLETED")?;
-        }
-        Ok(())
+    /// Waits until a resync after the update `previous` has completed. If it `is_uncertain` whether the job has copied the table
+    /// before the migration, requests the resync, because an automatic one could otherwise collide with a later step.
+    fn complete_resync_after(&self, previous: &Value, is_uncertain: bool) -> Result {
+        let job_id = &self.deployment.job_id;
+        self.deployment.eventually(|| {
+            self.deployment.job_in("RUNNING")?;
+            let status = self.deployment.weir(&["update", job_id, "--status"]).unwrap_or_default();
+            let has_started = status["number"].as_u64() > previous.as_u64();
+            if has_started && status["state"] == "COMPLETED" {
+                return Ok(());
+            }
+            // An earlier fault can fail the requested resync, which the job does not repeat.
+            if is_uncertain && (!has_started || status["state"] == "FAILED") {
+                match self.deployment.weir(&["resync", job_id, "-d"]) {
+                    Err(failure) if self.may_reject_resync(&failure) => return Ok(()),
+                    result => result?,
+                };
+            }
+            Err(Symptom::NoProgress.with(format!("the resync has not completed: {status}")))
+        })?;
+        self.deployment.operate(&["checkpoint"]).map(drop)
     }
 }
