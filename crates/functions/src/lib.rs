@@ -36,6 +36,7 @@ pub use scalar::decimal::read as read_decimal;
 pub use scalar::json::check_path as check_json_path;
 pub use scalar::maps::multiset_type;
 pub use scalar::nested::fields_of;
+pub use scalar::percentile::{PERCENTILE, percentile_ranks};
 pub use scalar::regular::check as check_regex;
 pub use scalar::time_text::check_pattern as check_time_pattern;
 pub use scalar::watermark::{at_watermark, reads_watermark};

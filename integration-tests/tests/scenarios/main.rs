@@ -149,6 +149,26 @@ fn an_upsert_table_keeps_its_processing_time_for_a_lookup_join() {
 }
 
 #[test]
+fn an_update_follows_the_swap_of_a_table_that_does_not_change_the_results() {
+    let Some(servers) = Servers::new() else { return };
+    let script = r#"{"seed": 920127, "backlog": "Small", "clauses": {"filters": [82], "items": [3], "key": 41},
+        "setup": {"source": "MySqlCdc", "operation": "Group", "sink_mode": "Upsert", "arguments": "Mixed"},
+        "steps": [{"Migrate": "SwapTable"}, {"Kill": "AllTaskManagers"}, "Check", {"Update": [[["AddFilter", 26]], null]}]}"#;
+    run_script(&servers, script);
+}
+
+#[test]
+fn spilled_percentiles_follow_changes_through_a_kill_and_an_update() {
+    let Some(servers) = Servers::new() else { return };
+    let script = r#"{"seed": 1, "backlog": "Medium", "clauses": {"items": [10, 11], "key": 1},
+        "setup": {"source": "ChangeStream", "operation": "Group", "sink_mode": "Upsert", "arguments": "Mixed",
+            "settings": "Custom", "memory": "Spilling", "materialized": "Yes"},
+        "steps": ["Check", {"Feed": ["Medium", "None"]}, {"Kill": "AllTaskManagers"}, "Check",
+            {"Update": [[["MoveSink", 0]], null]}, {"Feed": ["Medium", "None"]}]}"#;
+    run_script(&servers, script);
+}
+
+#[test]
 #[ignore = "`cargo xtask scenarios` runs it"]
 fn long_run() {
     let servers = Servers::new().expect("DuckDB, which .ci/servers fetches");

@@ -109,6 +109,36 @@ fn a_multiset_counts_many_values_that_come_and_go() {
 }
 
 #[test]
+fn incremental_percentiles_equal_those_of_whole_lists() {
+    // A fraction that is not constant needs the whole list, and the filter keeps the two calls from sharing theirs.
+    let is_equal = |value: &str, fraction: &str, frequency: &str| {
+        format!(
+            "PERCENTILE({value}, {fraction}{frequency})
+                = PERCENTILE({value}, CASE WHEN k >= 0 THEN {fraction} END{frequency}) FILTER (WHERE price >= 0)"
+        )
+    };
+    let calls = [
+        is_equal("price / 7e0", "0.95", ""),
+        is_equal("price / 7e0", "0.333", ""),
+        is_equal("CAST(bidder AS DECIMAL(12, 2))", "0.7", ", CAST(price % 4 AS INT)"),
+    ];
+    let latest = "(SELECT auction, MAX(price) AS price, MAX(bidder) AS bidder FROM bid GROUP BY auction)";
+    for input in ["bid", latest] {
+        check(
+            "k BIGINT, twice_median BIGINT, are_equal BOOLEAN",
+            &format!(
+                "SELECT k, CAST(2 * PERCENTILE(price, 0.5) AS BIGINT), {}
+                 FROM (SELECT auction % 2 AS k, price, bidder FROM {input}) GROUP BY k",
+                calls.join(" AND ")
+            ),
+            &format!(
+                "SELECT auction % 2, CAST(2 * MEDIAN(CAST(price AS DOUBLE)) AS BIGINT), TRUE FROM {input} GROUP BY auction % 2"
+            ),
+        );
+    }
+}
+
+#[test]
 fn mini_batches_do_not_change_the_final_result() {
     let query = "SELECT n, COUNT(*), MAX(top) FROM (SELECT COUNT(*) AS n, MAX(price) AS top FROM bid GROUP BY bidder) GROUP BY n";
     let fixed = "SET 'table.exec.mini-batch.enabled' = 'true'; SET 'table.exec.mini-batch.allow-latency' = '1 h';";

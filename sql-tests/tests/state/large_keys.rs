@@ -19,7 +19,8 @@ const STEPS: usize = 80;
 const TTL: &str = "SET 'table.exec.state.ttl' = '1500 ms';";
 const CHANGES: &str = "CREATE TABLE x (id BIGINT, k BIGINT, v BIGINT, s STRING, d DECIMAL(30, 2), f DOUBLE)
         WITH ('connector' = 'filesystem', 'path' = '/changes', 'format' = 'debezium-json');
-    CREATE TABLE y LIKE x;";
+    CREATE TABLE y LIKE x;
+    CREATE TABLE z (t TIMESTAMP(3), WATERMARK FOR t AS t) LIKE x;";
 const DISTINCT_CALLS: &str = "COUNT(*) AS n, COUNT(DISTINCT v) AS kinds, SUM(DISTINCT v) FILTER (WHERE f > 0) AS total,
     COUNT(DISTINCT s) AS strings, COUNT(DISTINCT f) AS floats, COUNT(DISTINCT d) AS decimals";
 
@@ -194,6 +195,19 @@ fn aggregates() -> Vec<String> {
     ]
 }
 
+fn lists() -> Vec<String> {
+    let window = "TABLE(TUMBLE(TABLE z, DESCRIPTOR(t), INTERVAL '2' SECOND)) GROUP BY k, window_start, window_end";
+    vec![
+        "SELECT k, PERCENTILE(f, 0.5) AS median FROM a GROUP BY k".to_owned(),
+        "SELECT k, PERCENTILE(f, ARRAY[0.1, 0.9]) AS tails FROM x GROUP BY k".to_owned(),
+        "SELECT k, FIRST_VALUE(v) AS oldest, LAST_VALUE(s) AS newest FROM x GROUP BY k".to_owned(),
+        "SELECT k, PERCENTILE(DISTINCT f, 0.3) AS p, PERCENTILE(v, 1.0) AS q, LAST_VALUE(f) FILTER (WHERE d > 0) AS newest,
+            FIRST_VALUE(DISTINCT d) AS oldest, MIN(v) AS least FROM x GROUP BY k"
+            .to_owned(),
+        format!("SELECT k, window_end, ARRAY_AGG(v) AS items, LAST_VALUE(s) AS newest FROM {window}"),
+    ]
+}
+
 fn ranks() -> Vec<String> {
     let ranked = |function, order, input, ranks| {
         format!(
@@ -247,6 +261,16 @@ async fn groups_expire_with_all_of_their_values() {
 }
 
 #[tokio::test]
+async fn percentiles_and_ends_of_lists_are_the_same() {
+    check("", &lists()).await;
+}
+
+#[tokio::test]
+async fn groups_expire_with_their_lists() {
+    check(TTL, &lists()[..4]).await;
+}
+
+#[tokio::test]
 async fn ranks_are_the_same() {
     check("", &ranks()).await;
 }
@@ -279,9 +303,10 @@ async fn windows_of_processing_time_are_the_same() {
 #[tokio::test]
 async fn changes_read_a_small_part_of_large_keys() {
     let ranks = ranks();
-    for query in
-        [&aggregates()[..4], &ranks[..1], &ranks[4..], &joins()[..1], &windows("t")[..1], &windows("t")[4..]].concat()
-    {
+    let windows = windows("t");
+    let lists = lists();
+    let of_aggregates = [&aggregates()[..4], &windows[..1], &windows[4..], &lists[2..3], &lists[4..]].concat();
+    for query in [&of_aggregates, &ranks[..1], &ranks[4..], &joins()[..1]].concat() {
         let subject = Subject::last(CHANGES, &query);
         let machine = Machine::new(u64::MAX, 0);
         let mut spilling = subject.spilling(KeyRange::FULL, &machine);
@@ -294,6 +319,37 @@ async fn changes_read_a_small_part_of_large_keys() {
         let progress = spilling.spill_progress();
         assert!(progress.misses > 0 && progress.read_bytes < progress.disk_bytes / 10, "{query}: {progress:?}");
     }
+}
+
+#[tokio::test]
+async fn a_change_of_a_percentile_reads_only_the_values_near_it() {
+    for query in &lists()[..2] {
+        let subject = Subject::last(CHANGES, query);
+        let machine = Machine::new(u64::MAX, 0);
+        let mut spilling = subject.spilling(KeyRange::FULL, &machine);
+        let mut plain = subject.plain();
+        let mut changes = Changes::new(&subject, 1, 2, 1 << 40);
+        for (count, removals) in [(20_000, 0), (100, 3)] {
+            let step = Step::Rows(0, changes.batch(0, count, (removals, 0), START_MS), Watermark::MIN);
+            assert_eq!(net_changes(&mut spilling, &step).await, net_changes(plain.as_mut(), &step).await, "{query}");
+        }
+        assert!(spilling.spill_progress().misses > 0, "{query}");
+        assert!(spilling.spillable().bytes < plain.state_bytes() / 5, "{query}");
+    }
+}
+
+#[tokio::test]
+async fn a_large_key_stays_loaded_although_its_first_rows_build_its_frame() {
+    let query = "SELECT MAX(s) OVER (PARTITION BY k ORDER BY p RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND CURRENT ROW) AS top FROM a";
+    let subject = Subject::new("", query);
+    let machine = Machine::new(u64::MAX, 100_000);
+    let mut spilling = subject.spilling(KeyRange::FULL, &machine);
+    let mut random = Random(1);
+    for count in [10_000].into_iter().chain([10; 20]) {
+        let row = |number| Row { key: 1, time_ms: START_MS, number, string: random.string(60) };
+        take_in_parts(&mut spilling, &subject.insert(0, &(0..count).map(row).collect::<Vec<_>>())).await;
+    }
+    assert_eq!(spilling.spill_progress().misses, 1);
 }
 
 #[tokio::test]

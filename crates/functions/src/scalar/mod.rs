@@ -15,7 +15,7 @@ mod math;
 pub(crate) mod nested;
 mod once;
 mod ordered;
-mod percentile;
+pub(crate) mod percentile;
 mod printf;
 pub(crate) mod random;
 pub(crate) mod regular;

@@ -11,12 +11,24 @@ use super::lists::{Lists, element_field, element_of};
 use super::temporal::function;
 use crate::definition::{Arguments, Definition, Nulls, Param, Returns};
 
-/// `$percentile` takes an array of DOUBLEs or of (value, frequency) ROWs, and a fraction or an array of fractions.
+/// The name of the function. It takes an array of DOUBLEs or of (value, frequency) ROWs, and a fraction or an array of fractions.
+pub const PERCENTILE: &str = "$percentile";
+
 pub(super) const FUNCTIONS: &[Definition] =
-    &[function("$percentile", &[Param::Any, Param::Any], 2, Returns::Computed(result), Nulls::Maybe, percentile)];
+    &[function(PERCENTILE, &[Param::Any, Param::Any], 2, Returns::Computed(result), Nulls::Maybe, percentile)];
 
 /// The number of percentiles of one list up to which selecting each of them is faster than sorting the list.
 const SELECTIONS_MAX: usize = 4;
+
+/// Returns the ranks, counted from zero, of the two values between which the percentile of `count` values is interpolated.
+pub fn percentile_ranks(fraction: f64, count: i64) -> [i64; 2] {
+    let place = place_of(fraction, count);
+    [place.floor() as i64, place.ceil() as i64]
+}
+
+fn place_of(fraction: f64, count: i64) -> f64 {
+    fraction * (count - 1) as f64
+}
 
 fn result(types: &[DataType]) -> Option<DataType> {
     Some(match element_of(types.get(1)?) {
@@ -118,7 +130,7 @@ impl Sample {
         if !(0.0..=1.0).contains(&fraction) {
             return exec_err!("PERCENTILE takes a fraction from 0 to 1, not {fraction}");
         }
-        let place = fraction * (self.count() - 1) as f64;
+        let place = place_of(fraction, self.count());
         let below = place.floor();
         let above = place.ceil();
         let low = self.nth(below as i64);

@@ -64,6 +64,8 @@ const MIXED_CALLS: &[[&str; 2]] = &[
     ["COUNT(DISTINCT CAST(g AS DECIMAL(30, 1)))", "COUNT(DISTINCT g)"],
     ["PERCENTILE(v, 0.5) * 2", "MEDIAN(v) * 2"],
     ["CARDINALITY(ARRAY_AGG(DISTINCT CAST(MOD(id, 500) AS STRING)))", "COUNT(DISTINCT MOD(id, 500))"],
+    ["PERCENTILE(id, 0.25) * 4", "QUANTILE_CONT(id, 0.25) * 4"],
+    ["PERCENTILE(MOD(id * 7919, 1000), 0.5, 2) * 2", "MEDIAN(MOD(id * 7919, 1000)) * 2"],
 ];
 const FRAME: &str = "$frame";
 /// The number of leading [`CALLS`] that are also used with `OVER`.

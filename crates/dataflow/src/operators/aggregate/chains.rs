@@ -28,6 +28,12 @@ fn at(slot: u32) -> Option<u32> {
 impl Chains {
     /// Appends a slot to a group's list. The slot must not be in any list.
     pub(crate) fn push(&mut self, group: u32, slot: u32) {
+        self.insert_after(group, self.last(group), slot);
+    }
+
+    /// Inserts a slot after `previous`, or at the start of a group's list. The slot must not be in any list.
+    #[inline]
+    pub(crate) fn insert_after(&mut self, group: u32, previous: Option<u32>, slot: u32) {
         if self.ends.len() <= group as usize {
             self.ends.resize(group as usize + 1, NOTHING);
         }
@@ -35,12 +41,20 @@ impl Chains {
             self.links.resize(slot as usize + 1, NOTHING);
         }
         let ends = &mut self.ends[group as usize];
-        let before = std::mem::replace(&mut ends.last, slot);
-        match at(before) {
-            None => ends.first = slot,
-            Some(before) => self.links[before as usize].last = slot,
+        let next = match previous {
+            None => std::mem::replace(&mut ends.first, slot),
+            // An append must not wait for a cache miss on the links of its predecessor.
+            Some(previous) if previous == ends.last => {
+                self.links[previous as usize].last = slot;
+                NONE
+            }
+            Some(previous) => std::mem::replace(&mut self.links[previous as usize].last, slot),
+        };
+        match at(next) {
+            None => ends.last = slot,
+            Some(next) => self.links[next as usize].first = slot,
         }
-        self.links[slot as usize] = Ends { first: before, last: NONE };
+        self.links[slot as usize] = Ends { first: previous.unwrap_or(NONE), last: next };
     }
 
     /// Removes a slot from a group's list.
@@ -79,6 +93,11 @@ impl Chains {
     /// Returns the slots of a group in insertion order.
     pub(crate) fn of(&self, group: u32) -> impl Iterator<Item = u32> + '_ {
         std::iter::successors(self.first(group), |slot| at(self.links[*slot as usize].last))
+    }
+
+    /// Returns the slots of a group, starting with the last one.
+    pub(crate) fn backwards(&self, group: u32) -> impl Iterator<Item = u32> + '_ {
+        std::iter::successors(self.last(group), |slot| at(self.links[*slot as usize].first))
     }
 
     /// Returns the memory usage in bytes.

@@ -2,6 +2,7 @@
 //! result columns, and writing snapshots.
 
 pub(crate) mod accumulator;
+pub(crate) mod bands;
 pub(crate) mod chains;
 pub(crate) mod distinct;
 mod grown;
@@ -14,6 +15,7 @@ pub(crate) mod plan;
 pub(crate) mod result_columns;
 pub(crate) mod rows;
 pub(crate) mod state;
+pub(crate) mod summary;
 pub(crate) mod table;
 pub(crate) mod user;
 pub(crate) mod variance;

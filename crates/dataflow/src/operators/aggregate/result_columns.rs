@@ -218,6 +218,9 @@ pub(crate) fn aggregate_column(parts: &[TableSlice<'_>], index: usize, call: &Ca
 
 /// Builds an `ARRAY_AGG` column from lists with a state row per value.
 fn arrays(rows: &Rows, groups: Slots<'_>, element: &FieldRef) -> Result<ArrayRef> {
+    if let Some(summaries) = rows.summary_column(groups.iter())? {
+        return Ok(summaries);
+    }
     let (arrays, lengths) = rows.arrays(groups.iter(), element.data_type())?;
     if arrays.is_empty() {
         return Ok(Arc::new(ListArray::new_null(FieldRef::clone(element), 0)));

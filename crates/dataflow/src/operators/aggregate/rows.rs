@@ -5,13 +5,15 @@
 //! checkpoint then writes only the new values instead of the whole lists. `COLLECT` stores each value once ([`copies`]).
 
 mod copies;
+mod interleaving;
+mod summaries;
 
 use std::ops::Range;
 
 use arrow::array::{ArrayRef, LargeBinaryBuilder};
 use arrow::datatypes::DataType;
 use weir_state::Since;
-use weir_state::keys::KeyTable;
+use weir_state::keys::{KeyTable, KeyValue};
 use weir_state::memory::Memory;
 use weir_state::pages::Pages;
 use weir_state::rows::{FrozenRows, RowTable};
@@ -23,6 +25,8 @@ use super::chains::Chains;
 use super::grown::{Grown, LONG_BYTES};
 use super::list::{Element, column};
 use super::places::Places;
+use interleaving::NumberIndex;
+use summaries::Summaries;
 
 /// The maximum number of values scanned to find a retracted value. Beyond this, the list is indexed in [`Places`].
 const SEARCHED_MAX: usize = 32;
@@ -44,6 +48,9 @@ pub(crate) struct Rows {
     grown: Grown,
     /// The slots of restored values that are not yet linked into a list.
     restored: Vec<u32>,
+    by_number: NumberIndex,
+    /// Present if only `PERCENTILE` reads the results.
+    summaries: Option<Summaries>,
     /// For `COLLECT`, the number of occurrences of the value in each slot.
     copies: Pages<i64>,
 }
@@ -68,6 +75,8 @@ impl Rows {
             gone,
             grown: Grown::default(),
             restored: Vec::new(),
+            by_number: NumberIndex::default(),
+            summaries: None,
             copies: Pages::new(),
         }
     }
@@ -95,6 +104,7 @@ impl Rows {
         let slot = self.rows.insert(group, std::slice::from_ref(values), row)?;
         self.link(group, slot);
         self.grown.push(group, slot, || self.rows.number(slot));
+        self.summaries.iter_mut().for_each(|summaries| summaries.record(group, slot, true));
         if self.places.know(group) {
             self.note_place(group, slot);
         }
@@ -137,6 +147,10 @@ impl Rows {
     /// Links a slot to the end of its group's list.
     fn link(&mut self, group: u32, slot: u32) {
         self.lists.push(group, slot);
+        self.count_bytes(group, slot);
+    }
+
+    fn count_bytes(&mut self, group: u32, slot: u32) {
         if self.bytes.len() <= group as usize {
             self.bytes.resize(group as usize + 1, 0);
         }
@@ -144,12 +158,19 @@ impl Rows {
     }
 
     /// Returns the approximate size in bytes of a group's values as a column.
-    pub(super) fn group_bytes(&self, group: u32) -> usize {
+    fn list_bytes(&self, group: u32) -> usize {
         self.bytes.get(group as usize).copied().unwrap_or(0)
+    }
+
+    /// Returns the approximate memory in bytes that building a group's result needs.
+    pub(super) fn group_bytes(&self, group: u32) -> usize {
+        self.list_bytes(group).min(self.summaries.as_ref().map_or(usize::MAX, Summaries::banded_bytes_min))
     }
 
     fn take_out(&mut self, group: u32, slot: u32) {
         self.grown.remove(group, || self.rows.number(slot));
+        self.by_number.remove(group, || self.rows.number(slot));
+        self.summaries.iter_mut().for_each(|summaries| summaries.record(group, slot, false));
         self.lists.remove(group, slot);
         self.bytes[group as usize] -= self.rows.row_bytes(slot) + CELL_BYTES;
         self.gone.push(slot);
@@ -163,8 +184,10 @@ impl Rows {
     /// Removes all values of a group.
     pub(super) fn reset(&mut self, group: u32) {
         self.grown.forget(group);
+        self.summaries.iter_mut().for_each(|summaries| drop(summaries.take(group)));
         let known = self.places.know(group);
         while let Some(slot) = self.lists.pop(group) {
+            self.by_number.remove(group, || self.rows.number(slot));
             if known {
                 let value = element(&self.rows, self.form, slot);
                 self.places.take(group, value, same(&self.rows, self.form, group, value));
@@ -197,9 +220,30 @@ impl Rows {
         last.into_iter().chain(all.into_iter().flatten()).map(|slot| self.element(slot))
     }
 
+    /// Returns the slot and the sequence number of each value of a group, starting at one end of its list.
+    pub(crate) fn positions(&self, group: u32, from_last: bool) -> impl Iterator<Item = (u32, i64)> {
+        let forwards = (!from_last).then(|| self.lists.of(group)).into_iter().flatten();
+        let backwards = from_last.then(|| self.lists.backwards(group)).into_iter().flatten();
+        forwards.chain(backwards).map(|slot| (slot, self.rows.number(slot)))
+    }
+
+    /// Returns the value in a slot, in the form in which equal values are identical.
+    pub(crate) fn key_value(&self, slot: u32) -> KeyValue<'_> {
+        self.rows.get(slot).key_value(0, self.form)
+    }
+
+    /// Returns whether a group's list has the value at `row`.
+    pub(crate) fn contains(&mut self, values: &Values, row: usize, group: u32) -> bool {
+        self.find(group, Element::at(values, row)).is_some()
+    }
+
+    pub(crate) fn table_mut(&mut self) -> &mut RowTable {
+        &mut self.rows
+    }
+
     /// Builds or extends a group's cached array if its list is long.
     pub(super) fn renew(&mut self, group: u32, data_type: &DataType) -> Result<()> {
-        if self.group_bytes(group) < LONG_BYTES {
+        if self.list_bytes(group) < LONG_BYTES {
             self.grown.forget(group);
             return Ok(());
         }
@@ -263,17 +307,12 @@ impl Rows {
         Ok(())
     }
 
-    /// Links the restored values into their lists, in order of sequence number.
-    pub(crate) fn put_in_order(&mut self) {
-        let mut slots = std::mem::take(&mut self.restored);
-        slots.sort_unstable_by_key(|slot| self.rows.number(*slot));
-        slots.into_iter().for_each(|slot| self.link(self.rows.owner(slot), slot));
-    }
-
     /// Returns the memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         let sizes = self.bytes.len() * size_of::<usize>();
-        self.rows.bytes() + self.lists.bytes() + self.places.bytes() + sizes + self.grown.bytes() + self.copies.bytes()
+        let indexes = self.places.bytes() + self.by_number.bytes();
+        let results = self.grown.bytes() + self.summaries.as_ref().map_or(0, Summaries::bytes);
+        self.rows.bytes() + self.lists.bytes() + sizes + self.copies.bytes() + indexes + results
     }
 }
 

@@ -294,13 +294,17 @@ impl GroupTable {
         self.accumulators.iter_mut().try_for_each(|accumulator| accumulator.record_removals(&self.keys))
     }
 
-    /// Updates the cached arrays of the long lists in `slots`, so that their results can be built.
+    /// Updates the cached arrays or summaries of the long lists in `slots`, so that their results can be built.
     pub(crate) fn renew_lists(&mut self, plan: &Plan, slots: &[u32]) -> Result<()> {
         for (call, accumulator) in plan.calls.iter().zip(&mut self.accumulators) {
             if let (Accumulator::Rows(rows), DataType::List(element), AggregateFunction::ArrayAgg) =
                 (accumulator, &call.output_type, call.fold.function)
             {
-                slots.iter().try_for_each(|&slot| rows.renew(slot, element.data_type()))?;
+                if rows.summarizer().is_some() {
+                    rows.renew_summaries(slots)?;
+                } else {
+                    slots.iter().try_for_each(|&slot| rows.renew(slot, element.data_type()))?;
+                }
             }
         }
         Ok(())

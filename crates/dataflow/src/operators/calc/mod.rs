@@ -37,6 +37,7 @@ use crate::clock::Clock;
 use crate::dead_letters::ErrorHandler;
 use crate::element::{Batch, Watermark, array_bytes};
 use crate::operator::{Collector, Frozen, Operator, Progress, Settled};
+use crate::operators::aggregate::summary::Summarizer;
 use crate::operators::portion::WIDE_BYTES;
 use crate::select::Filter;
 use common_subexpressions::share;
@@ -182,6 +183,8 @@ pub struct Calc {
     errors: Option<ErrorHandler>,
     /// In a rebuild, the calcs of the old version whose failed rows have a dead letter already.
     former: Vec<FormerCalc>,
+    /// The input columns that have summaries instead of lists.
+    summarizers: Vec<Summarizer>,
     /// The operator's current watermark.
     watermark: Watermark,
 }
@@ -271,6 +274,7 @@ impl Calc {
             unsettled: None,
             errors: None,
             former: Vec::new(),
+            summarizers: Vec::new(),
             watermark: Watermark::MIN,
         })
     }
@@ -284,6 +288,12 @@ impl Calc {
             return self;
         }
         Self { unsettled: Unsettled::new(input, key, clock), ..self }
+    }
+
+    /// Declares the input columns that have summaries. An update injects rows from a snapshot, which still have the lists.
+    #[must_use]
+    pub(crate) fn over_summaries(self, summarizers: Vec<Summarizer>) -> Self {
+        Self { summarizers, ..self }
     }
 
     /// Filters and projects as many of the next rows as fit in memory. Returns `None` if none of them passes the
@@ -532,7 +542,7 @@ impl Operator for Calc {
     }
 
     fn process_input(&mut self, _input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
-        self.rest = Some(Rest::new(batch));
+        self.rest = Some(Rest::new(Summarizer::apply_all(&self.summarizers, batch)?));
         self.resume(out)
     }
 

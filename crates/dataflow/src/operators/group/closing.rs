@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use weir_state::Horizon;
 use weir_state::keys::KeyValue;
-use weir_state::values::Data;
+use weir_state::values::{Data, Values};
 use weir_types::Result;
 use weir_types::key_range::KeyRange;
 
@@ -44,14 +44,16 @@ impl Closing {
 
     /// Drops and counts late rows: those whose window is closed, or was already passed by their partition's watermark.
     pub(super) fn leave_out_late(&mut self, input: &Input, changes: &mut Changes, passed: Watermark) {
-        let Data::Words(ends) = &input.keys[self.key].data else { return };
         let before = changes.rows.len();
-        let in_time = |row: &u32| {
-            let row = *row as usize;
-            ends[row].saturating_sub(1) > self.over_until.of(input.hashes[row]).max(passed.0)
-        };
-        changes.rows.retain(in_time);
+        changes.rows.retain(|&row| !self.is_late(&input.keys, row as usize, input.hashes[row as usize], passed));
         self.late_rows += (before - changes.rows.len()) as u64;
+    }
+
+    /// Returns whether a row is late. `hash` is the hash of its `keys`.
+    #[inline]
+    pub(super) fn is_late(&self, keys: &[Values], row: usize, hash: u64, passed: Watermark) -> bool {
+        let Data::Words(ends) = &keys[self.key].data else { return false };
+        ends[row].saturating_sub(1) <= self.over_until.of(hash).max(passed.0)
     }
 }
 

@@ -19,6 +19,7 @@ use crate::operators::aggregate::accumulator::Accumulator;
 use crate::operators::aggregate::chains::Chains;
 use crate::operators::aggregate::distinct::entry_hash;
 use crate::operators::aggregate::plan::{Plan, ValueSet};
+use crate::operators::aggregate::summary::sortable_bits;
 use crate::operators::aggregate::table::Input;
 
 /// The counted values of one [`ValueSet`].
@@ -244,7 +245,7 @@ impl Counted {
     /// Converts a value from key form to a form that compares in the order of `MIN` and `MAX`.
     pub(super) fn sortable<'a>(&self, value: KeyValue<'a>) -> KeyValue<'a> {
         match (value, self.orders.iter().flatten().next()) {
-            (KeyValue::Word(bits), Some(Order::Words { floats: true, .. })) => KeyValue::Word(in_order(bits)),
+            (KeyValue::Word(bits), Some(Order::Words { floats: true, .. })) => KeyValue::Word(sortable_bits(bits)),
             _ => value,
         }
     }
@@ -324,7 +325,7 @@ impl Order {
         }
         match (self, &values.data) {
             (Self::Words { values, floats }, Data::Words(words)) => {
-                let word = if *floats { in_order(words[row]) } else { words[row] };
+                let word = if *floats { sortable_bits(words[row]) } else { words[row] };
                 put(values, (slot, word), gone);
             }
             (Self::Wides(set), Data::Wides(wides)) => put(set, (slot, wides[row]), gone),
@@ -341,7 +342,7 @@ impl Order {
                 slots.iter().for_each(|&slot| *pages.get_mut(slot) = extreme(values, slot, i64::MIN, least).copied());
             }
             (Self::Words { values, floats: true }, Accumulator::Float(pages)) => {
-                let float = |&word: &i64| f64::from_bits(in_order(word) as u64);
+                let float = |&word: &i64| f64::from_bits(sortable_bits(word) as u64);
                 for &slot in slots {
                     *pages.get_mut(slot) = extreme(values, slot, i64::MIN, least).map(float);
                 }
@@ -399,9 +400,4 @@ where
         (false, Some(next)) => within(set, ..(next, bottom), least),
     };
     found.filter(|(owner, _)| *owner == slot).map(|(_, value)| value)
-}
-
-/// Maps the bits of a float to an integer with the same sort order, NaN last. The mapping is its own inverse.
-fn in_order(bits: i64) -> i64 {
-    bits ^ (((bits >> 63) as u64) >> 1) as i64
 }

@@ -15,6 +15,7 @@ mod closing;
 mod counted;
 mod extremes;
 mod partial;
+mod partial_lists;
 mod running;
 #[cfg(test)]
 mod schema_tests;
@@ -45,6 +46,7 @@ use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RefreshRole,
 use crate::operators::aggregate::accumulator::Accumulator;
 use crate::operators::aggregate::plan::{Call, Plan};
 use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column, input_key_column, key_column};
+use crate::operators::aggregate::summary::Summarizer;
 use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 use crate::operators::aggregate::user::UserAggregate;
 use crate::operators::aggregate::views::Views;
@@ -135,6 +137,16 @@ impl GroupAggregate {
             output_slices: OutputSlices::default(),
             closing: window_end.map(|key| Closing::new(key, *emits_early, range)),
         })
+    }
+
+    /// Makes the operator emit summaries instead of some lists. It must have no state yet.
+    pub(crate) fn with_summaries(mut self, summarizers: &[Summarizer]) -> Self {
+        for summarizer in summarizers {
+            if let Accumulator::Rows(list) = &mut self.table.accumulators[summarizer.column - self.plan.keys.len()] {
+                list.summarize_with(summarizer.clone());
+            }
+        }
+        Self { output: Summarizer::schema_with(summarizers, &self.output), ..self }
     }
 
     /// Returns the size in bytes of the strings and lists in the current results of a row's group.

@@ -1,9 +1,11 @@
 //! Lets an updating aggregate work on large spilled groups of which it has only some values.
 //!
-//! A row needs only its own value, and `MIN` and `MAX` also need the [extreme ones](super::extremes). A group is
-//! completed before it is removed, because its other values would otherwise stay on disk.
+//! A row needs only its own value, and `MIN` and `MAX` also need the [extreme ones](super::extremes). The item tables of the value
+//! sets are followed by those of the [lists](super::partial_lists). A group is completed before it is removed, because its other
+//! values would otherwise stay on disk.
 
 use hashbrown::HashMap;
+use weir_state::rows::RowTable;
 use weir_state::spill::{EagerRows, ItemStore, ItemTable};
 use weir_state::values::Values;
 use weir_types::Result;
@@ -13,7 +15,8 @@ use super::changes::retracts;
 use super::extremes::{Extremes, RowChange};
 use crate::element::Batch;
 use crate::operator::Progress;
-use crate::operators::aggregate::items::{PartialValues, keys_of, request_values, value_tables};
+use crate::operators::aggregate::accumulator::Accumulator;
+use crate::operators::aggregate::items::{keys_of, request_values, value_tables};
 use crate::partial_keys::{PartialKeys, Requests};
 
 impl GroupAggregate {
@@ -32,33 +35,37 @@ impl GroupAggregate {
         Ok(partial.is_empty())
     }
 
-    /// Requests the groups that lose their last row or all of their known extreme values.
-    fn request_exhausted_groups(
+    /// Returns those of `rows` that change their groups, and requests the groups that lose their last row.
+    pub(super) fn changes_of_partial_groups(
         &self,
         batch: &Batch,
         keys: &[Values],
-        partial: &PartialValues,
+        rows: &[usize],
         requests: &mut Requests<'_>,
-    ) {
-        let Some(counts) = &self.rows else { return };
+    ) -> Vec<RowChange> {
         let hashes = requests.hashes();
         let mut remaining = HashMap::new();
-        let mut changes = Vec::with_capacity(partial.rows.len());
-        for &row in &partial.rows {
+        let mut changes = Vec::with_capacity(rows.len());
+        for &row in rows {
+            if self.closing.as_ref().is_some_and(|closing| closing.is_late(keys, row, hashes[row], requests.passed())) {
+                continue;
+            }
             let Some(slot) = self.table.keys.find(hashes[row], keys, row) else {
                 // Another key has the same hash.
                 requests.whole_key(row, hashes[row]);
                 continue;
             };
             let is_retraction = batch.ops.as_ref().is_some_and(|ops| retracts(&ops[row]));
-            let count = remaining.entry(slot).or_insert_with(|| *counts.get(slot));
-            *count += if is_retraction { -1 } else { 1 };
-            if *count == 0 {
-                requests.whole_key(row, hashes[row]);
+            if let Some(counts) = &self.rows {
+                let count = remaining.entry(slot).or_insert_with(|| *counts.get(slot));
+                *count += if is_retraction { -1 } else { 1 };
+                if *count == 0 {
+                    requests.whole_key(row, hashes[row]);
+                }
             }
             changes.push(RowChange { row, slot, is_retraction });
         }
-        self.extremes(partial.set).request_exhausted(&changes, &partial.values, requests);
+        changes
     }
 
     fn extremes(&self, set: usize) -> Extremes<'_> {
@@ -68,7 +75,9 @@ impl GroupAggregate {
 
 impl PartialKeys for GroupAggregate {
     fn item_tables(&self) -> Vec<ItemTable> {
-        value_tables(&self.plan, 0, |set| self.set_name(set))
+        let mut tables = value_tables(&self.plan, 0, |set| self.set_name(set));
+        tables.extend(self.list_tables());
+        tables
     }
 
     fn request_rows(&mut self, _input: usize, batch: &Batch, requests: &mut Requests<'_>) -> Result<()> {
@@ -78,9 +87,12 @@ impl PartialKeys for GroupAggregate {
         let partial = request_values(&self.plan, batch, requests)?;
         if self.plan.retracting && !partial.is_empty() {
             let keys = keys_of(&self.plan, batch)?;
-            partial.iter().for_each(|partial| self.request_exhausted_groups(batch, &keys, partial, requests));
+            for partial in partial {
+                let changes = self.changes_of_partial_groups(batch, &keys, &partial.rows, requests);
+                self.extremes(partial.set).request_exhausted(&changes, &partial.values, requests);
+            }
         }
-        Ok(())
+        self.request_list_values(batch, requests)
     }
 
     fn due_keys(&mut self, until_ms: i64, show: &mut dyn FnMut(u64)) {
@@ -89,10 +101,20 @@ impl PartialKeys for GroupAggregate {
     }
 
     fn eager_rows(&self, stores: &[&ItemStore]) -> Vec<EagerRows> {
-        let Some(counts) = &self.rows else { return Vec::new() };
-        let of_set =
-            |(set, store): (usize, &&ItemStore)| self.extremes(set).eager_rows(&self.table.keys, counts, store);
-        stores.iter().enumerate().filter_map(of_set).collect()
+        let (of_sets, of_lists) = stores.split_at(self.plan.sets.len().min(stores.len()));
+        let of_set = |(set, store): (usize, &&ItemStore)| {
+            let counts = self.rows.as_ref()?;
+            self.extremes(set).eager_rows(&self.table.keys, counts, store)
+        };
+        of_sets.iter().enumerate().filter_map(of_set).chain(self.eager_list_values(of_lists)).collect()
+    }
+
+    fn numbered_tables(&mut self) -> Vec<&mut RowTable> {
+        let lists = self.table.accumulators.iter_mut().filter_map(|accumulator| match accumulator {
+            Accumulator::Rows(list) => Some(list.table_mut()),
+            _ => None,
+        });
+        lists.collect()
     }
 
     fn set_has_partial_keys(&mut self, has_partial_keys: bool) {

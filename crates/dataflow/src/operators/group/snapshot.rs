@@ -228,7 +228,7 @@ impl GroupAggregate {
 }
 
 /// Returns the name of the table that stores a call's lists.
-fn list_name(call: usize) -> String {
+pub(super) fn list_name(call: usize) -> String {
     format!("list{call}")
 }
 

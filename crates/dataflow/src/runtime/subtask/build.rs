@@ -25,6 +25,7 @@ use super::channel_groups::channel_groups;
 use super::deferred_watermark::DeferredWatermark;
 use super::handover::PendingHandover;
 use super::mini_batch::MiniBatcher;
+use super::percentiles::summarizers_of_input;
 use super::refreshes::accepts_refreshes;
 use super::row_order::{is_reorderable, needs_last_row_order, needs_time_order};
 use super::snapshot::Snapshots;
@@ -35,6 +36,7 @@ use crate::clock::Clock;
 use crate::dead_letters::{ErrorHandler, Rejections};
 use crate::delivery::{OutputNeeds, Retractions};
 use crate::element::Watermark;
+use crate::operators::aggregate::summary::Summarizer;
 use crate::operators::calc::{Calc, FormerCalc};
 use crate::operators::call;
 use crate::operators::local_aggregate::LocalAggregate;
@@ -267,9 +269,11 @@ impl<'a> Builder<'a> {
         Ok(match &operator.spec {
             OperatorSpec::Source(_) => Stage::Head,
             OperatorSpec::Calc(spec) => {
-                let calc = Calc::from_spec(spec, input()?, &operator.schema)?.handling_errors(errors());
-                let calc = calc.succeeding(FormerCalc::all(&self.plan.graph, operator.id));
-                Stage::Operator(Box::new(self.over_changes(operator, calc, input()?)))
+                let summarizers = summarizers_of_input(&self.plan.graph, operator);
+                let input = Summarizer::schema_with(&summarizers, input()?);
+                let calc = Calc::from_spec(spec, &input, &operator.schema)?.handling_errors(errors());
+                let calc = calc.succeeding(FormerCalc::all(&self.plan.graph, operator.id)).over_summaries(summarizers);
+                Stage::Operator(Box::new(self.over_changes(operator, calc, &input)))
             }
             OperatorSpec::LocalAggregate(spec) => {
                 Stage::Operator(Box::new(LocalAggregate::new(spec, input()?, Arc::clone(&operator.schema))?))

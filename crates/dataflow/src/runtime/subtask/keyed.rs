@@ -7,6 +7,7 @@ use weir_types::graph::{JobGraph, Operator, OperatorSpec, WindowSpec};
 use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
+use super::percentiles::summarizers_of_output;
 use super::refreshes::refresh_role;
 use crate::clock::Clock;
 use crate::dead_letters::{ErrorHandler, Rejections};
@@ -79,9 +80,10 @@ pub(super) fn maker_with_functions(
             let spec = spec.clone();
             let input = input(0)?;
             let user_calls = UserAggregate::all(&spec.aggregates, functions)?;
+            let summarizers = summarizers_of_output(graph, operator);
             boxed(move || {
                 let groups = GroupAggregate::new(&spec, &input, output(), range)?.with_user_calls(user_calls.clone());
-                groups.with_ttl(&ttl)
+                groups.with_summaries(&summarizers).with_ttl(&ttl)
             })
         }
         OperatorSpec::Rank(spec) => {

@@ -29,6 +29,7 @@ mod keyed;
 mod lineage;
 pub(super) mod merge_trial;
 mod mini_batch;
+mod percentiles;
 mod refreshes;
 mod row_order;
 mod run;

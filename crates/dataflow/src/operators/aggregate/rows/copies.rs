@@ -43,7 +43,7 @@ impl Rows {
     }
 
     /// Returns the slot of a value, and indexes the group if its list is too long to scan.
-    fn find(&mut self, group: u32, value: Element<'_>) -> Option<u32> {
+    pub(super) fn find(&mut self, group: u32, value: Element<'_>) -> Option<u32> {
         if !self.places.know(group) {
             match self.search(group, value) {
                 (None, true) => self.index(group),
