@@ -15,6 +15,7 @@ mod asynchronous;
 mod counters;
 mod firing;
 mod injection;
+mod postponed;
 mod refreshes;
 mod rejections;
 mod snapshot;

@@ -120,11 +120,6 @@ impl OperatorChain {
         self.root.watermark_deferral()
     }
 
-    /// See [`Spilling::reload_batch_bytes`].
-    pub(crate) fn reload_batch_bytes(&self) -> Option<usize> {
-        self.root.stage.spilling()?.reload_batch_bytes()
-    }
-
     /// Charges the state of the chain's source to the memory budget.
     ///
     /// # Errors

@@ -1,13 +1,18 @@
 //! Limits how often large keys are loaded. If rows alternate between more such keys than fit in memory, each row would
 //! load its key again. The stage therefore asks for large batches, and orders their rows by key. If a result
 //! depends on their order, the output is [held](super::held_output) and put back into that order. A large batch also combines the watermarks that would each load keys.
+//!
+//! If the order is free, the task loop can *postpone* rows, which are then sorted on disk and need not fit in memory.
+
+use std::task::{Context, Poll, ready};
 
 use weir_state::key_hash::hash_keys;
 use weir_types::Result;
 
 use super::Spilling;
 use super::held_output::HeldOutput;
-use crate::element::Batch;
+use super::sorted_output::{NextRows, SortedOutput};
+use crate::element::{Batch, RowOp};
 use crate::operator::{Collector, Progress, Timing};
 use crate::operators::portion::take_rows;
 use crate::runtime::exchange::BatchLimits;
@@ -25,6 +30,20 @@ const WINDOW_ROWS_MIN: usize = 64;
 const WINDOW_GROWTH: usize = 4;
 /// The number of times that the output of a window should fill its memory. A larger window loads each key less often.
 const WINDOW_FILLS: usize = 4;
+/// The sort of postponed rows uses one part in this many of the size of a batch, because it competes with the loaded keys.
+const SORT_PARTS: usize = 4;
+const SORT_BYTES_MIN: usize = 256 << 10;
+
+/// The facts from which the size of a mini-batch follows, for an operator that reloads large keys.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reloads {
+    /// The size that batches in memory should have.
+    pub(crate) batch_bytes: usize,
+    /// The total size on disk of the state that has been loaded for rows, rather than for timers.
+    pub(crate) loaded_bytes: u64,
+    /// The limit for postponed rows. It is zero if they must keep their order.
+    pub(crate) postponed_bytes_max: u64,
+}
 
 /// The state of processing rows key by key.
 #[derive(Default)]
@@ -33,13 +52,37 @@ pub(super) struct Reordering {
     is_allowed: bool,
     /// For each input, the number of rows whose output is held together.
     window_rows: [usize; 2],
-    pub(super) window: Option<Window>,
+    window: Option<Window>,
+    /// The input rows that wait on disk, by key hash.
+    postponed: Option<SortedOutput>,
+    /// The last sorted row, if it is the first half of an update. It waits for the other half.
+    split_update: Option<Batch>,
+    /// See [`Reloads::loaded_bytes`].
+    pub(super) loaded_bytes: u64,
+}
+
+impl Reordering {
+    /// Returns whether any input or output rows are held.
+    pub(super) fn holds_rows(&self) -> bool {
+        self.window.is_some() || self.postponed.is_some()
+    }
+
+    pub(super) fn memory(&self) -> u64 {
+        self.window.iter().map(|window| &window.output.rows).chain(&self.postponed).map(SortedOutput::memory).sum()
+    }
+
+    pub(super) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        for rows in self.window.iter_mut().map(|window| &mut window.output.rows).chain(&mut self.postponed) {
+            ready!(rows.poll_ready(cx));
+        }
+        Poll::Ready(())
+    }
 }
 
 /// Rows that are being processed key by key, although their output must keep its order.
-pub(super) struct Window {
+struct Window {
     input: usize,
-    pub(super) output: HeldOutput,
+    output: HeldOutput,
     bytes_max: usize,
     /// Whether the operator has more output for the rows that it has received.
     has_more: bool,
@@ -52,8 +95,54 @@ impl Spilling {
         Self { reordering: Reordering { is_allowed, ..Reordering::default() }, ..self }
     }
 
+    /// Returns `None` unless the operator reloads large keys.
+    pub(crate) fn reloads(&self) -> Option<Reloads> {
+        Some(Reloads {
+            batch_bytes: self.reload_batch_bytes()?,
+            loaded_bytes: self.reordering.loaded_bytes,
+            postponed_bytes_max: if self.reordering.is_allowed { self.disk.summary.disk_bytes } else { 0 },
+        })
+    }
+
+    /// Adds a batch of the only input to the postponed rows. If this returns false, the caller waits for
+    /// [`Operator::poll_ready`](crate::operator::Operator::poll_ready) and repeats the call.
+    pub(crate) fn try_postpone(&mut self, batch: &Batch) -> Result<bool> {
+        self.hash_rows(0, batch, batch.len())?;
+        let bytes_max = (self.reload_batch_bytes().unwrap_or(0) / SORT_PARTS).max(SORT_BYTES_MIN);
+        let rows =
+            self.reordering.postponed.get_or_insert_with(|| SortedOutput::new(Some(&self.share.space), bytes_max));
+        if !rows.has_capacity()? {
+            return Ok(false);
+        }
+        // Signed positions must have the order of the hashes.
+        rows.add(batch, self.hashes.iter().map(|hash| hash.cast_signed() ^ i64::MIN).collect()).map(|()| true)
+    }
+
+    /// Returns the next postponed rows. The rows of each key are adjacent, and in their original order.
+    pub(crate) fn next_postponed(&mut self) -> Result<NextRows> {
+        let Reordering { postponed, split_update, .. } = &mut self.reordering;
+        let rows = match postponed.as_mut().map_or(Ok(NextRows::End), SortedOutput::next_rows)? {
+            NextRows::Rows(rows) => rows,
+            NextRows::Pending => return Ok(NextRows::Pending),
+            NextRows::End => {
+                *postponed = None;
+                return Ok(split_update.take().map_or(NextRows::End, NextRows::Rows));
+            }
+        };
+        let rows = match split_update.take() {
+            Some(retraction) => Batch::concat(&[retraction, rows])?,
+            None => rows,
+        };
+        if rows.ops.as_ref().is_none_or(|ops| ops.last() != Some(&(RowOp::UpdateBefore as u8))) {
+            return Ok(NextRows::Rows(rows));
+        }
+        let complete = rows.len() - 1;
+        *split_update = Some(rows.slice(complete, 1));
+        Ok(if complete == 0 { NextRows::Pending } else { NextRows::Rows(rows.slice(0, complete)) })
+    }
+
     /// Returns the size in bytes that batches should have, if the operator reloads large keys.
-    pub(crate) fn reload_batch_bytes(&self) -> Option<usize> {
+    fn reload_batch_bytes(&self) -> Option<usize> {
         let loads_large_keys = self.disk.summary.largest_key_bytes >= LARGE_KEY_BYTES
             && self.loaded_key_bytes.iter().any(|bytes| *bytes >= LARGE_KEY_BYTES);
         let has_large_keys = loads_large_keys || self.loads_eager_rows;

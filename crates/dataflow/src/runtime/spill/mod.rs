@@ -43,6 +43,7 @@ use crate::operators::portion::Portion;
 use crate::runtime::exchange::BatchLimits;
 use crate::runtime::memory::MemoryBudget;
 use disk::Disk;
+pub(crate) use large_keys::Reloads;
 use large_keys::Reordering;
 use pacing::SweepPacer;
 use phases::{ChangeTracker, Eviction, Fetched, LargeKeyTracker};
@@ -289,6 +290,7 @@ impl Spilling {
                 *key_bytes = mean_bytes.max(*key_bytes / 4 * 3);
             }
             self.progress.lookups += if self.sweep.is_some() { loaded.keys } else { 0 };
+            self.reordering.loaded_bytes += if self.sweep.is_some() { 0 } else { loaded.row_bytes };
             self.progress.read_bytes += loaded.read_bytes;
             for rows in loaded.into_rows(&self.horizon) {
                 self.is_used = true;
@@ -406,9 +408,7 @@ impl Operator for Spilling {
         ready!(self.operator.poll_ready(cx));
         ready!(self.disk.poll_ready(cx));
         ready!(self.turn.poll_ready(cx));
-        if let Some(window) = &mut self.reordering.window {
-            ready!(window.output.rows.poll_ready(cx));
-        }
+        ready!(self.reordering.poll_ready(cx));
         self.restoring.as_mut().map_or(Poll::Ready(()), |restoring| restoring.poll_ready(cx))
     }
 
@@ -504,7 +504,7 @@ impl Operator for Spilling {
     }
 
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
-        let is_working = self.disk.is_lent() || self.incomplete.is_some() || self.reordering.window.is_some();
+        let is_working = self.disk.is_lent() || self.incomplete.is_some() || self.reordering.holds_rows();
         if is_working || (self.is_used && !self.disk.is_empty()) {
             return Err(Error::internal("a barrier arrived while state was being spilled or reloaded"));
         }
@@ -519,8 +519,8 @@ impl Operator for Spilling {
     }
 
     fn state_bytes(&self) -> u64 {
-        let held = self.reordering.window.as_ref().map_or(0, |window| window.output.rows.memory());
-        held + self.operator.state_bytes()
+        self.reordering.memory()
+            + self.operator.state_bytes()
             + self.eviction.bytes()
             + self.disk.resident_bytes()
             + self.disk.summary.index_bytes

@@ -1,4 +1,4 @@
-//! A stable external sort of an operator's output by a number that the caller assigns to each row.
+//! A stable external sort of an operator's output, or of its postponed input, by a number that the caller assigns to each row.
 //!
 //! Rows that exceed the memory limit are sorted and written to disk as a run of small blocks. The runs are merged by
 //! loading their blocks in the order of their first rows, so each block is read once.

@@ -17,11 +17,13 @@ use weir_types::graph::{AggregateFunction, AggregateSpec, JobGraph, MiniBatching
 
 use super::Work;
 use super::merge_trial::{MergeTrial, RowCounts};
+use super::postponement::Postponement;
 use crate::ConnectorFactory;
 use crate::batch_size::BatchSizer;
 use crate::element::{Batch, Watermark};
 use crate::runtime::input_gate::have_same_types;
 use crate::runtime::memory::MemoryBudget;
+use crate::runtime::spill::Reloads;
 
 const ROWS_MAX: usize = 128 << 10;
 const BYTES_MAX: u64 = 16 << 20;
@@ -31,7 +33,7 @@ const MEMORY_PARTS: u64 = 64;
 const COST_MIN: Duration = Duration::from_millis(1);
 /// The longest wait of rows whose results are visible at once.
 const VISIBLE_WAIT_MAX: Duration = Duration::from_millis(200);
-/// The longest wait of rows for which large keys are reloaded.
+/// The longest wait of rows for which large keys are reloaded, unless they are [postponed](super::postponement).
 const RELOAD_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The wait of rows whose results become visible only with a checkpoint.
 const INVISIBLE_WAIT: Duration = Duration::from_secs(1);
@@ -58,7 +60,9 @@ pub(super) struct MiniBatcher {
     memory: Arc<MemoryBudget>,
     /// At most one batch for each input.
     open: Vec<OpenBatch>,
-    /// The time at which the open batches are due. `None` if there are none.
+    /// The rows that have left `open` for the disk. It is absent if the operator has several inputs.
+    postponement: Option<Postponement>,
+    /// The time at which the open or postponed batches are due. `None` if there are none.
     deadline: Option<Instant>,
     /// The watermark that waits for the open batches.
     watermark: Option<Watermark>,
@@ -109,6 +113,7 @@ impl MiniBatcher {
             let is_join = |operator: &Operator| matches!(operator.spec, OperatorSpec::Join(_));
             batcher.trial = Some(MergeTrial::new(graph.downstream(head.id).into_iter().any(is_join), Instant::now()));
         }
+        batcher.postponement.take_if(|_| head.spec.inputs() > 1);
         batcher
     }
 
@@ -121,6 +126,7 @@ impl MiniBatcher {
             sizer: BatchSizer::for_mini_batches(debloat, ROWS_MAX),
             memory: Arc::clone(memory),
             open: Vec::new(),
+            postponement: Some(Postponement::default()),
             deadline: None,
             watermark: None,
             last: None,
@@ -143,7 +149,7 @@ impl MiniBatcher {
 
     /// Records the operator's counts at a time when it has processed all queued work.
     pub(super) fn observe(&mut self, counts: RowCounts, now: Instant) {
-        if let Some(trial) = self.trial.as_mut().filter(|_| self.open.is_empty()) {
+        if let Some(trial) = self.trial.as_mut().filter(|_| self.deadline.is_none()) {
             trial.observe(counts, std::mem::take(&mut self.was_full), now);
         }
     }
@@ -153,12 +159,11 @@ impl MiniBatcher {
         self.deadline
     }
 
-    /// Collects `work` or appends it to `queue`. `reload_bytes` is the size of mini-batches for an operator that reloads
-    /// large keys.
-    pub(super) fn push(&mut self, work: Work, reload_bytes: Option<usize>, now: Instant, queue: &mut VecDeque<Work>) {
+    /// Collects `work` or appends it to `queue`. `reloads` is present if the operator reloads large keys.
+    pub(super) fn push(&mut self, work: Work, reloads: Option<Reloads>, now: Instant, queue: &mut VecDeque<Work>) {
         match work {
-            Work::Rows { input, batch, passed } => self.push_rows(input, batch, passed, reload_bytes, now, queue),
-            Work::Watermark(watermark) if !self.open.is_empty() && watermark != Watermark::MAX => {
+            Work::Rows { input, batch, passed } => self.push_rows(input, batch, passed, reloads, now, queue),
+            Work::Watermark(watermark) if self.deadline.is_some() && watermark != Watermark::MAX => {
                 self.watermark = Some(watermark);
             }
             work => {
@@ -173,12 +178,22 @@ impl MiniBatcher {
         input: usize,
         batch: Batch,
         passed: Watermark,
-        reload_bytes: Option<usize>,
+        reloads: Option<Reloads>,
         now: Instant,
         queue: &mut VecDeque<Work>,
     ) {
+        if let Some(postponement) = self.postponement.as_mut().filter(|postponement| postponement.is_active()) {
+            if postponement.accepts(&batch, passed) {
+                queue.push_back(postponement.add(batch));
+                if postponement.is_full() || self.deadline <= Some(now) {
+                    self.flush(queue);
+                }
+                return;
+            }
+            self.flush(queue);
+        }
         let is_suspended = self.trial.as_ref().is_some_and(MergeTrial::lets_rows_pass);
-        if (self.wait == Wait::Never || is_suspended) && reload_bytes.is_none() && self.open.is_empty() {
+        if (self.wait == Wait::Never || is_suspended) && reloads.is_none() && self.open.is_empty() {
             self.cost = Duration::ZERO;
             self.last.take_if(|_| is_suspended);
             return queue.push_back(Work::Rows { input, batch, passed });
@@ -192,7 +207,7 @@ impl MiniBatcher {
         if self.open.iter().any(|open| open.input == input && !fits(open)) {
             self.flush(queue);
         }
-        let deadline = self.deadline.unwrap_or_else(|| self.next_deadline(reload_bytes.is_some(), now));
+        let deadline = self.deadline.unwrap_or_else(|| self.next_deadline(reloads.is_some(), now));
         self.deadline = Some(deadline);
         let index = self.open.iter().position(|open| open.input == input).unwrap_or_else(|| {
             self.open.push(OpenBatch { input, passed, parts: Vec::new(), rows: 0, bytes: 0 });
@@ -205,8 +220,8 @@ impl MiniBatcher {
         open.bytes += bytes;
         open.parts.push(batch);
         // Smaller batches would not shorten the time of reloading, so debloating does not apply to it.
-        let is_full = match reload_bytes {
-            Some(bytes_max) => open.bytes >= bytes_max,
+        let is_full = match reloads {
+            Some(reloads) => open.bytes >= reloads.batch_bytes,
             None => {
                 open.rows >= self.fixed_rows.unwrap_or_else(|| self.sizer.size().rows())
                     || open.bytes as u64 >= BYTES_MAX.min(self.memory.limit() / MEMORY_PARTS)
@@ -214,13 +229,29 @@ impl MiniBatcher {
         };
         self.was_full |= is_full;
         let is_memory_low = self.memory.used() > self.memory.limit() - self.memory.limit() / MEMORY_PARTS;
-        if deadline <= now || is_memory_low || (is_full && self.open.len() == 1) {
+        if deadline <= now || is_memory_low {
             self.flush(queue);
+        } else if is_full && self.open.len() == 1 {
+            self.postpone_or_flush(reloads, queue);
         } else if is_full {
             // The rows of the slower input keep waiting, because they load the keys that the faster one has filled.
             let open = self.open.remove(index);
             self.queue(open, queue);
         }
+    }
+
+    /// Continues the only open batch, which is full, on disk if that is worth its cost.
+    fn postpone_or_flush(&mut self, reloads: Option<Reloads>, queue: &mut VecDeque<Work>) {
+        let (Some(postponement), Some(reloads), [open]) = (&mut self.postponement, reloads, &mut *self.open) else {
+            return self.flush(queue);
+        };
+        if !postponement.begin(reloads, &open.parts[0], open.passed) {
+            return self.flush(queue);
+        }
+        self.memory.sub(open.bytes as u64);
+        queue.extend(open.parts.drain(..).map(|batch| postponement.add(batch)));
+        self.open.clear();
+        self.deadline = self.deadline.max(Some(self.worked_until + self.cost));
     }
 
     /// Returns the time until which rows are collected, if the first of them arrives now.
@@ -241,6 +272,7 @@ impl MiniBatcher {
             return;
         }
         std::mem::take(&mut self.open).into_iter().for_each(|open| self.queue(open, queue));
+        queue.extend(self.postponement.as_mut().and_then(Postponement::end));
         queue.extend(self.watermark.take().map(Work::Watermark));
         self.cost = Duration::ZERO;
     }
@@ -293,21 +325,24 @@ mod tests {
         batcher: MiniBatcher,
         queue: VecDeque<Work>,
         now: Instant,
+        reloads: Option<Reloads>,
     }
 
     impl Subject {
         fn new(wait: Wait, fixed_rows: Option<usize>) -> Self {
             let batcher = MiniBatcher::new(wait, fixed_rows, DebloatTarget::OFF, &MemoryBudget::new(1 << 30));
-            Self { batcher, queue: VecDeque::new(), now: Instant::now() }
+            Self { batcher, queue: VecDeque::new(), now: Instant::now(), reloads: None }
         }
 
         /// Returns the work that is queued as a result.
         fn push(&mut self, work: Work) -> Vec<String> {
-            self.batcher.push(work, None, self.now, &mut self.queue);
+            self.batcher.push(work, self.reloads, self.now, &mut self.queue);
             let name = |work| match work {
                 Work::Rows { batch, .. } => format!("{} rows", batch.len()),
                 Work::MiniBatch { parts, .. } => format!("{} parts", parts.len()),
                 Work::Watermark(watermark) => format!("watermark {}", watermark.0),
+                Work::Postpone(_) => "postpone".to_owned(),
+                Work::Postponed(_) => "postponed".to_owned(),
                 other => format!("{other:?}"),
             };
             self.queue.drain(..).map(name).collect()
@@ -350,12 +385,44 @@ mod tests {
     }
 
     #[test]
+    fn rows_are_postponed_until_they_are_as_large_as_the_last_load() {
+        let row_bytes = batch(&[(1, 1)]).bytes();
+        let late_row = Work::Rows { input: 0, batch: batch(&[(1, 1)]), passed: Watermark(7) };
+        for (last, expected) in [
+            (
+                Work::Rows { input: 0, batch: batch(&[(1, 1)]), passed: Watermark(0) },
+                vec!["postpone", "postponed", "watermark 5"],
+            ),
+            (late_row, vec!["postponed", "watermark 5", "1 rows"]),
+            (Work::Idle, vec!["postponed", "watermark 5", "Idle"]),
+        ] {
+            let mut subject = Subject::new(Wait::Never, None);
+            let loaded_bytes = 7 * row_bytes as u64;
+            subject.reloads = Some(Reloads { batch_bytes: 2 * row_bytes, loaded_bytes, postponed_bytes_max: u64::MAX });
+            subject.batcher.add_load(2 * RELOAD_WAIT_MAX, subject.now);
+            assert!(subject.push_row(0).is_empty());
+            assert_eq!(subject.push_row(0), ["postpone"; 2]);
+            assert_eq!(subject.batcher.deadline(), Some(subject.now + 2 * RELOAD_WAIT_MAX));
+            assert!(subject.push(Work::Watermark(Watermark(5))).is_empty());
+            (0..4).for_each(|_| assert_eq!(subject.push_row(0), ["postpone"]));
+            assert_eq!(subject.push(last), expected);
+
+            // These rows have loaded nothing, so the next ones stay in memory.
+            subject.batcher.add_load(100 * MILLISECOND, subject.now);
+            assert!(subject.push_row(0).is_empty());
+            assert_eq!(subject.push_row(0), ["2 parts"]);
+            assert_eq!(subject.batcher.memory.used(), 0);
+        }
+    }
+
+    #[test]
     fn the_slower_input_and_the_watermark_wait_while_the_faster_input_fills_batches() {
         let mut subject = Subject::new(Wait::Never, None);
         subject.batcher.add_load(100 * MILLISECOND, subject.now);
-        let Subject { batcher, queue, now } = &mut subject;
+        let Subject { batcher, queue, now, .. } = &mut subject;
         let rows = |input| Work::Rows { input, batch: batch(&[(1, 1)]), passed: Watermark::MIN };
-        let two_rows = Some(2 * batch(&[(1, 1)]).bytes());
+        let two_rows =
+            Some(Reloads { batch_bytes: 2 * batch(&[(1, 1)]).bytes(), loaded_bytes: 0, postponed_bytes_max: 0 });
         for work in [rows(1), rows(0), Work::Watermark(Watermark(5)), rows(0), rows(0), rows(0), rows(0)] {
             batcher.push(work, two_rows, *now, queue);
         }

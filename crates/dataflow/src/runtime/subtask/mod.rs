@@ -30,6 +30,7 @@ mod lineage;
 pub(super) mod merge_trial;
 mod mini_batch;
 mod percentiles;
+mod postponement;
 mod refreshes;
 mod row_order;
 mod run;
@@ -214,6 +215,10 @@ pub enum Work {
         /// The partition watermark that determines lateness.
         passed: Watermark,
     },
+    /// Add a batch of the only input to a mini-batch on disk.
+    Postpone(Batch),
+    /// Process the mini-batch on disk key by key. The watermark determines lateness.
+    Postponed(Watermark),
     /// Emit more output for the last batch.
     More,
     /// Emit the results of asynchronous operators.

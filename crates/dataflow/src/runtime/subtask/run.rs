@@ -26,6 +26,7 @@ use crate::operator::Progress;
 use crate::runtime::handover::Injection;
 use crate::runtime::input_gate::GateEvent;
 use crate::runtime::source_reader::ReaderEvent;
+use crate::runtime::spill::NextRows;
 
 /// The longest sleep before the wall clock is read again, in case it was adjusted.
 const TIMER_MS_MAX: i64 = 60_000;
@@ -321,7 +322,7 @@ impl Subtask {
                 if self.work.is_empty() {
                     batcher.observe(self.chain.head_counts(), now);
                 }
-                batcher.push(work, self.chain.reload_batch_bytes(), now, &mut self.work);
+                batcher.push(work, self.chain.reloads(), now, &mut self.work);
             }
             None => self.work.push_back(work),
         }
@@ -341,6 +342,7 @@ impl Subtask {
             work,
             Work::Rows { .. }
                 | Work::MiniBatch { .. }
+                | Work::Postponed(_)
                 | Work::Concatenate(..)
                 | Work::Watermark(_)
                 | Work::Activation(_)
@@ -355,6 +357,19 @@ impl Subtask {
                     self.work.push_front(Work::More);
                 }
             }
+            Work::Postpone(batch) => {
+                if !self.chain.try_postpone(&batch)? {
+                    self.work.push_front(Work::Postpone(batch));
+                }
+            }
+            Work::Postponed(passed) => match self.chain.next_postponed()? {
+                NextRows::Rows(batch) => {
+                    self.work.push_front(Work::Postponed(passed));
+                    self.process(0, batch, passed, now)?;
+                }
+                NextRows::Pending => self.work.push_front(Work::Postponed(passed)),
+                NextRows::End => {}
+            },
             Work::Inject(rows) => {
                 if self.chain.inject(&rows, now)? == Progress::More {
                     self.work.push_front(Work::More);
