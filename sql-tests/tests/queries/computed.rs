@@ -139,6 +139,24 @@ fn incremental_percentiles_equal_those_of_whole_lists() {
 }
 
 #[test]
+fn percentiles_of_frames_are_exact() {
+    let rows = "(SELECT auction % 2 AS k, price, `dateTime` FROM bid)";
+    let calls = |function: &str, fraction: &str| {
+        let call = |filter| format!("CAST(2 * {function}(CAST(price AS DOUBLE){fraction}) {filter} OVER w AS BIGINT)");
+        format!("k, price, {}, {}, COUNT(*) OVER w", call(""), call("FILTER (WHERE price % 3 = 0)"))
+    };
+    for start in ["UNBOUNDED", "INTERVAL '2' SECOND", "INTERVAL '0.1' SECOND"] {
+        let window =
+            format!("WINDOW w AS (PARTITION BY k ORDER BY `dateTime` RANGE BETWEEN {start} PRECEDING AND CURRENT ROW)");
+        check(
+            "k BIGINT, price BIGINT, twice_median BIGINT, filtered BIGINT, n BIGINT",
+            &format!("SELECT {} FROM {rows} {window}", calls("PERCENTILE", ", 0.5")),
+            &format!("SELECT {} FROM {rows} {window}", calls("MEDIAN", "")),
+        );
+    }
+}
+
+#[test]
 fn mini_batches_do_not_change_the_final_result() {
     let query = "SELECT n, COUNT(*), MAX(top) FROM (SELECT COUNT(*) AS n, MAX(price) AS top FROM bid GROUP BY bidder) GROUP BY n";
     let fixed = "SET 'table.exec.mini-batch.enabled' = 'true'; SET 'table.exec.mini-batch.allow-latency' = '1 h';";

@@ -204,6 +204,7 @@ fn lists() -> Vec<String> {
         "SELECT k, PERCENTILE(DISTINCT f, 0.3) AS p, PERCENTILE(v, 1.0) AS q, LAST_VALUE(f) FILTER (WHERE d > 0) AS newest,
             FIRST_VALUE(DISTINCT d) AS oldest, MIN(v) AS least FROM x GROUP BY k"
             .to_owned(),
+        "SELECT k, PERCENTILE(f, 0.8) OVER (PARTITION BY k ORDER BY p) AS high FROM a".to_owned(),
         format!("SELECT k, window_end, ARRAY_AGG(v) AS items, LAST_VALUE(s) AS newest FROM {window}"),
     ]
 }
@@ -267,7 +268,7 @@ async fn percentiles_and_ends_of_lists_are_the_same() {
 
 #[tokio::test]
 async fn groups_expire_with_their_lists() {
-    check(TTL, &lists()[..4]).await;
+    check(TTL, &lists()[..5]).await;
 }
 
 #[tokio::test]
@@ -305,7 +306,7 @@ async fn changes_read_a_small_part_of_large_keys() {
     let ranks = ranks();
     let windows = windows("t");
     let lists = lists();
-    let of_aggregates = [&aggregates()[..4], &windows[..1], &windows[4..], &lists[2..3], &lists[4..]].concat();
+    let of_aggregates = [&aggregates()[..4], &windows[..1], &windows[4..], &lists[2..3], &lists[5..]].concat();
     for query in [&of_aggregates, &ranks[..1], &ranks[4..], &joins()[..1]].concat() {
         let subject = Subject::last(CHANGES, &query);
         let machine = Machine::new(u64::MAX, 0);

@@ -128,7 +128,7 @@ pub(crate) struct Bands {
 
 impl Bands {
     /// Creates the bands of a whole list.
-    pub(super) fn new(mut samples: Vec<Sample>, fractions: &[f64]) -> Self {
+    pub(crate) fn new(mut samples: Vec<Sample>, fractions: &[f64]) -> Self {
         let elements = samples.len();
         Sample::sort(&mut samples);
         let total: i128 = samples.iter().map(|sample| sample.weight).sum();
@@ -143,12 +143,12 @@ impl Bands {
     }
 
     /// Returns the summary as of the last successful [`Bands::refresh`].
-    pub(super) fn summary(&self) -> &[Sample] {
+    pub(crate) fn summary(&self) -> &[Sample] {
         &self.summary
     }
 
     /// Records that the list has gained or lost an element.
-    pub(super) fn change(&mut self, sample: Sample, is_added: bool) {
+    pub(crate) fn change(&mut self, sample: Sample, is_added: bool) {
         let weight = if is_added { sample.weight } else { -sample.weight };
         self.elements = if is_added { self.elements + 1 } else { self.elements.saturating_sub(1) };
         self.total += weight;
@@ -156,7 +156,7 @@ impl Bands {
     }
 
     /// Updates the summary. Returns false if a percentile has left its band.
-    pub(super) fn refresh(&mut self, fractions: &[f64]) -> bool {
+    pub(crate) fn refresh(&mut self, fractions: &[f64]) -> bool {
         let Some(summary) = summary_of(fractions, self.total, |index, rank| self.bands[index].value_at(rank)) else {
             return false;
         };
@@ -204,7 +204,7 @@ impl Bands {
     }
 
     /// Returns the memory usage in bytes.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let bands = self.bands.iter().map(|band| size_of::<Band>() + band.weights.len() * VALUE_BYTES);
         bands.sum::<usize>() + self.summary.capacity() * size_of::<Sample>()
     }

@@ -243,7 +243,7 @@ impl Rows {
 
     /// Builds or extends a group's cached array if its list is long.
     pub(super) fn renew(&mut self, group: u32, data_type: &DataType) -> Result<()> {
-        if self.list_bytes(group) < LONG_BYTES {
+        if self.summaries.is_some() || self.list_bytes(group) < LONG_BYTES {
             self.grown.forget(group);
             return Ok(());
         }

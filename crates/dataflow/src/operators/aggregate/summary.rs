@@ -76,7 +76,7 @@ pub(crate) struct Summarizer {
     /// The index of the column in the output of its aggregation.
     pub(crate) column: usize,
     /// The fractions, each from 0 to 1. There is at least one.
-    pub(super) fractions: Vec<f64>,
+    pub(crate) fractions: Vec<f64>,
     /// A schema with only the column, as it was planned.
     schema: SchemaRef,
     element: FieldRef,
@@ -100,6 +100,11 @@ impl Summarizer {
         })
     }
 
+    /// Returns the summarizer for the same lists in another column.
+    pub(crate) fn moved_to(&self, column: usize) -> Self {
+        Self { column, ..self.clone() }
+    }
+
     /// Returns a schema in which the columns of `summarizers` have the type of summaries.
     pub(crate) fn schema_with(summarizers: &[Self], planned: &SchemaRef) -> SchemaRef {
         let mut fields = planned.fields().to_vec();
@@ -117,7 +122,7 @@ impl Summarizer {
             return Ok(batch);
         }
         let mut columns = batch.rows.columns().to_vec();
-        for summarizer in summarizers {
+        for summarizer in summarizers.iter().filter(|summarizer| has_lists(summarizer)) {
             columns[summarizer.column] = summarizer.summarize_column(&columns[summarizer.column])?;
         }
         let rows = RecordBatch::try_new(Self::schema_with(summarizers, batch.rows.schema_ref()), columns);
@@ -164,7 +169,7 @@ impl Summarizer {
     }
 
     /// Returns the summary of samples in any order.
-    pub(super) fn summarize(&self, samples: &[Sample]) -> Vec<Sample> {
+    pub(crate) fn summarize(&self, samples: &[Sample]) -> Vec<Sample> {
         let mut sorted = samples.to_vec();
         Sample::sort(&mut sorted);
         let mut total = 0;
@@ -202,20 +207,20 @@ pub(super) fn summary_of(
 
 /// A builder of a column of summaries.
 #[derive(Default)]
-pub(super) struct SummaryColumn {
+pub(crate) struct SummaryColumn {
     values: Vec<f64>,
     frequencies: Vec<i64>,
     lengths: Vec<usize>,
 }
 
 impl SummaryColumn {
-    pub(super) fn push(&mut self, summary: &[Sample]) {
+    pub(crate) fn push(&mut self, summary: &[Sample]) {
         self.values.extend(summary.iter().map(|sample| sample.number()));
         self.frequencies.extend(summary.iter().map(|sample| i64::try_from(sample.weight).unwrap_or(i64::MAX)));
         self.lengths.push(summary.len());
     }
 
-    pub(super) fn finish(self) -> Result<ArrayRef> {
+    pub(crate) fn finish(self) -> Result<ArrayRef> {
         let columns: Vec<ArrayRef> =
             vec![Arc::new(Float64Array::from(self.values)), Arc::new(Int64Array::from(self.frequencies))];
         let pairs = Arc::new(StructArray::try_new(pair_fields(), columns, None).map_err(failed)?);

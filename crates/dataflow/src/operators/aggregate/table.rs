@@ -300,14 +300,18 @@ impl GroupTable {
             if let (Accumulator::Rows(rows), DataType::List(element), AggregateFunction::ArrayAgg) =
                 (accumulator, &call.output_type, call.fold.function)
             {
-                if rows.summarizer().is_some() {
-                    rows.renew_summaries(slots)?;
-                } else {
-                    slots.iter().try_for_each(|&slot| rows.renew(slot, element.data_type()))?;
-                }
+                slots.iter().try_for_each(|&slot| rows.renew(slot, element.data_type()))?;
             }
         }
-        Ok(())
+        self.renew_summaries(slots)
+    }
+
+    /// Like [`GroupTable::renew_lists`], for the summaries alone. Unlike a cached array, a summary must always be current.
+    pub(crate) fn renew_summaries(&mut self, slots: &[u32]) -> Result<()> {
+        self.accumulators.iter_mut().try_for_each(|accumulator| match accumulator {
+            Accumulator::Rows(rows) => rows.renew_summaries(slots),
+            _ => Ok(()),
+        })
     }
 
     /// Removes a group, or a part of a group.

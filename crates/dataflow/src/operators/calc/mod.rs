@@ -290,7 +290,8 @@ impl Calc {
         Self { unsettled: Unsettled::new(input, key, clock), ..self }
     }
 
-    /// Declares the input columns that have summaries. An update injects rows from a snapshot, which still have the lists.
+    /// Declares the input columns that have summaries. The calc summarizes the rows that still have lists, such as
+    /// those that an update reads from a snapshot.
     #[must_use]
     pub(crate) fn over_summaries(self, summarizers: Vec<Summarizer>) -> Self {
         Self { summarizers, ..self }

@@ -69,6 +69,7 @@ impl GroupAggregate {
         let mut results: Vec<Vec<ArrayRef>> = vec![Vec::new(); builtins.len()];
         for step in rows.chunk_by(|&a, &b| steps[a as usize] == steps[b as usize]) {
             self.table.update(&self.plan, &input, step, &mut self.scratch)?;
+            self.table.renew_summaries(&self.scratch.slots)?;
             self.note_run();
             let parts = [TableSlice { table: &self.table, slots: Slots::List(&self.scratch.slots) }];
             for (&index, results) in builtins.iter().zip(&mut results) {

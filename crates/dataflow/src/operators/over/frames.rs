@@ -17,6 +17,7 @@ use super::queue::{self, FrameState};
 use crate::operators::aggregate::accumulator::{Accumulator, Kind, Mean, add_wide, replaces};
 use crate::operators::aggregate::plan::{Call, Plan};
 use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column};
+use crate::operators::aggregate::summary::Summarizer;
 use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 use crate::operators::aggregate::variance::{Moments, Sums};
 use crate::operators::sorted::list::Entry;
@@ -70,6 +71,8 @@ pub(crate) struct Calls {
     pub(super) plan: Plan,
     /// The columns of the input that calls read.
     pub(crate) columns: Vec<usize>,
+    /// For each call, the summarizer that replaces its lists, if the operator has one. [`Calls::over`] ignores them.
+    pub(super) summarizers: Vec<Option<Summarizer>>,
 }
 
 impl Calls {
@@ -88,23 +91,33 @@ impl Calls {
         let moved: Vec<AggregateSpec> = moved.collect();
         let read = Schema::new(columns.iter().map(|&column| input.field(column).clone()).collect::<Vec<_>>());
         let plan = Plan::new(&[], &moved, false, &read, &Schema::new(outputs.to_vec()))?;
-        Ok(Self { plan, columns })
+        Ok(Self { plan, columns, summarizers: vec![None; aggregates.len()] })
+    }
+
+    /// Returns the calls whose results are not summaries.
+    fn unsummarized(&self) -> impl Iterator<Item = &Call> {
+        self.plan
+            .calls
+            .iter()
+            .zip(&self.summarizers)
+            .filter(|(_, summarizer)| summarizer.is_none())
+            .map(|(call, _)| call)
     }
 
     /// Returns whether any result has a variable size, such as a string or a list.
     pub(super) fn are_wide(&self) -> bool {
         let wide = |call: &Call| matches!(call.kind, Kind::Value(Form::Bytes) | Kind::List(_) | Kind::Rows(_));
-        self.plan.calls.iter().any(wide)
+        self.unsummarized().any(wide)
     }
 
     /// Returns whether any result contains all values of its frame.
     pub(super) fn make_lists(&self) -> bool {
-        self.plan.calls.iter().any(|call| call.fold.function == AggregateFunction::ArrayAgg)
+        self.unsummarized().any(|call| call.fold.function == AggregateFunction::ArrayAgg)
     }
 
     /// Returns the input columns whose values the arrays contain, if there are arrays and all of them are `DISTINCT`.
     pub(super) fn distinct_list_columns(&self) -> Option<Vec<usize>> {
-        let lists = self.plan.calls.iter().filter(|call| call.fold.function == AggregateFunction::ArrayAgg);
+        let lists = self.unsummarized().filter(|call| call.fold.function == AggregateFunction::ArrayAgg);
         let column = |call: &Call| Some(self.columns[self.plan.arguments[call.argument.filter(|_| call.of_set)?]]);
         lists.map(column).collect::<Option<Vec<_>>>().filter(|columns| !columns.is_empty())
     }

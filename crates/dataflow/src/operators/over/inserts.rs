@@ -47,7 +47,7 @@ pub(super) struct Ordered {
     pub(super) time_key: Option<usize>,
     pub(super) calls: Calls,
     /// The incremental aggregates, if frames are bounded and all calls can slide.
-    running: Option<Running>,
+    pub(super) running: Option<Running>,
     /// The cumulative aggregates, if frames start at the first row.
     pub(super) totals: Option<GroupAggregate>,
     /// The user-defined calls, if frames are bounded.

@@ -11,7 +11,7 @@
 //!   watermark or the clock expires their rows.
 //! - The operator keeps only the rows that a future frame can include. For frames that start at the first row, it keeps
 //!   running accumulators instead.
-//! - Nearly all aggregates are updated incrementally as the frame slides ([`running`]). The exceptions are arrays and
+//! - Nearly all aggregates are updated incrementally as the frame slides ([`running`]). The exceptions are arrays, unless only [`percentiles`] read them, and
 //!   sums of distinct non-integer numbers. If a query has one of those, the frames of a key are read once for all of its due
 //!   rows, and a `DISTINCT` call then aggregates only the [first occurrence](first_occurrences) of each value.
 //! - A user-defined aggregate receives only the rows that enter and leave its frame ([`accumulators`]).
@@ -26,6 +26,7 @@ mod first_occurrences;
 mod frame_bounds;
 pub(crate) mod frames;
 mod inserts;
+mod percentiles;
 mod positional;
 mod queue;
 mod running;
@@ -39,6 +40,7 @@ use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
 use crate::operator::Keyed;
+use crate::operators::aggregate::summary::Summarizer;
 use crate::operators::aggregate::user::UserAggregate;
 use crate::operators::ttl::StateTtl;
 use inserts::Ordered;
@@ -56,10 +58,11 @@ pub fn build(
     range: KeyRange,
     ttl: &StateTtl,
 ) -> Result<Box<dyn Keyed>> {
-    build_with_user_calls(spec, input, output, range, ttl, &[])
+    build_with_user_calls(spec, input, output, range, ttl, &[], &[])
 }
 
-/// Like [`build`], for a specification that may call user-defined functions.
+/// Like [`build`], for a specification that may call user-defined functions. The operator may emit summaries in the columns
+/// of `summarizers`.
 pub(crate) fn build_with_user_calls(
     spec: &OverSpec,
     input: &SchemaRef,
@@ -67,6 +70,7 @@ pub(crate) fn build_with_user_calls(
     range: KeyRange,
     ttl: &StateTtl,
     user_calls: &[UserAggregate],
+    summarizers: &[Summarizer],
 ) -> Result<Box<dyn Keyed>> {
     let width = input.fields().len();
     let same = output.fields().iter().zip(input.fields()).all(|(out, field)| out.data_type() == field.data_type());
@@ -75,7 +79,8 @@ pub(crate) fn build_with_user_calls(
     }
     Ok(match &spec.mode {
         OverMode::EventTime | OverMode::ProcessingTime => {
-            Box::new(Ordered::new(spec, input, output, range, ttl)?.with_user_calls(user_calls))
+            let ordered = Ordered::new(spec, input, output, range, ttl)?.with_user_calls(user_calls);
+            Box::new(ordered.with_summaries(spec, summarizers))
         }
         OverMode::Updates { input: changes, update_before } => {
             let updating = Updating::new(spec, changes, *update_before, (input, output), range)?;

@@ -13,10 +13,12 @@ use weir_types::Result;
 use weir_types::graph::AggregateFunction;
 
 use super::frames::{Calls, Slide, put_total, slide_call, slides};
+use super::percentiles::slide_summaries;
 use super::queue::{AnyFrames, ByKey, FrameState, PartialAggregate, Queue};
 use crate::operators::aggregate::accumulator::{Kind, Mean};
 use crate::operators::aggregate::plan::Call;
 use crate::operators::aggregate::result_columns::{self, Slots, aggregate_column};
+use crate::operators::aggregate::summary::Summarizer;
 use crate::operators::aggregate::table::{GroupTable, Input};
 
 /// The incremental aggregates of all calls, by key.
@@ -79,7 +81,11 @@ pub(super) struct Stretch {
 impl Running {
     /// Creates empty aggregates, or returns `None` if any call cannot slide.
     pub(super) fn new(calls: &Calls) -> Option<Self> {
-        let totals: Option<Vec<Totals>> = calls.plan.calls.iter().map(Totals::of).collect();
+        let of_call = |(call, summarizer): (&Call, &Option<Summarizer>)| match summarizer {
+            Some(_) if !call.of_set => Some(Totals::Frames(None)),
+            _ => Totals::of(call),
+        };
+        let totals: Option<Vec<Totals>> = calls.plan.calls.iter().zip(&calls.summarizers).map(of_call).collect();
         totals.map(|totals| Self { last: Vec::new(), totals })
     }
 
@@ -100,6 +106,7 @@ impl Running {
         let input = Input::new(&calls.plan, columns, rows)?;
         let mut table = GroupTable::new(&calls.plan, 0)?;
         let keys = stretches.iter().map(|stretch| stretch.key as usize + 1).max().unwrap_or(0);
+        let mut summaries = vec![None; self.totals.len()];
         for (index, (results, totals)) in table.accumulators.iter_mut().zip(&mut self.totals).enumerate() {
             results.grow(frames.len());
             match totals {
@@ -125,7 +132,15 @@ impl Running {
                     }
                 }
                 Totals::Frames(known) => {
-                    slide_call((&calls.plan, index), &input, &mut Onward { known, stretches, frames }, results)?;
+                    let call = &calls.plan.calls[index];
+                    let mut slide = Onward { known, stretches, frames };
+                    if let Some((summarizer, argument)) = calls.summarizers[index].as_ref().zip(call.argument) {
+                        let values = &columns[calls.plan.arguments[argument]];
+                        let passes = |row| input.passes(call.filter, row as u32);
+                        summaries[index] = Some(slide_summaries(summarizer, values, passes, &mut slide)?);
+                    } else {
+                        slide_call((&calls.plan, index), &input, &mut slide, results)?;
+                    }
                 }
             }
         }
@@ -135,7 +150,10 @@ impl Running {
             self.last[stretch.key as usize] = known.then_some(stretch.last);
         }
         let parts = [result_columns::TableSlice { table: &table, slots: Slots::Range(0, frames.len()) }];
-        calls.plan.calls.iter().enumerate().map(|(index, call)| aggregate_column(&parts, index, call)).collect()
+        let column = |(index, summary): (usize, Option<ArrayRef>)| {
+            summary.map_or_else(|| aggregate_column(&parts, index, &calls.plan.calls[index]), Ok)
+        };
+        summaries.into_iter().enumerate().map(column).collect()
     }
 
     /// Invalidates the aggregates of key slots that were freed or reused.

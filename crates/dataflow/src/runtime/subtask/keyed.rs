@@ -97,7 +97,10 @@ pub(super) fn maker_with_functions(
             let input = input(0)?;
             let ttl = ttl(graph.options.state_ttl_ms(uid));
             let user_calls = UserAggregate::all(&spec.aggregates, functions)?;
-            Box::new(move || over::build_with_user_calls(&spec, &input, output(), range, &ttl, &user_calls))
+            let summarizers = summarizers_of_output(graph, operator);
+            Box::new(move || {
+                over::build_with_user_calls(&spec, &input, output(), range, &ttl, &user_calls, &summarizers)
+            })
         }
         OperatorSpec::Pattern(spec) => {
             let spec = spec.clone();

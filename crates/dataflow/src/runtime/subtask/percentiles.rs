@@ -1,4 +1,4 @@
-//! Finds the lists of an updating aggregation that only `PERCENTILE` reads, so that [summaries](crate::operators::aggregate::summary)
+//! Finds the lists of an updating aggregation or an `OVER` that only `PERCENTILE` reads, so that [summaries](crate::operators::aggregate::summary)
 //! can replace them.
 //!
 //! The readers must be calcs in the aggregation's chain. No summary then reaches an exchange or a snapshot.
@@ -12,18 +12,22 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::Expr as LogicalExpr;
 use weir_functions::codec::decode_logical;
 use weir_functions::{PERCENTILE, encode_expr};
-use weir_types::graph::{AggregateFunction, Exchange, JobGraph, Operator, OperatorSpec};
+use weir_types::graph::{AggregateFunction, Exchange, JobGraph, Operator, OperatorSpec, OverMode};
 
 use crate::operators::aggregate::summary::Summarizer;
 use crate::operators::calc::Expr;
 
 /// Returns a summarizer for each such column of an operator.
 pub(super) fn summarizers_of_output(graph: &JobGraph, operator: &Operator) -> Vec<Summarizer> {
-    let OperatorSpec::GroupAggregate(group) = &operator.spec else { return Vec::new() };
-    let calls = (group.keys.len()..).zip(&group.aggregates);
+    let calls = match &operator.spec {
+        // A group that is emitted only at the end of its window reads its list only once.
+        OperatorSpec::GroupAggregate(group) if group.window_end.is_none() || group.emits_early => &group.aggregates,
+        OperatorSpec::Over(over) if !matches!(over.mode, OverMode::Updates { .. }) => &over.aggregates,
+        _ => return Vec::new(),
+    };
+    let calls = (operator.schema.fields().len().saturating_sub(calls.len())..).zip(calls);
     let mut lists = calls.filter(|(_, call)| call.function == AggregateFunction::ArrayAgg).peekable();
-    // A group that is emitted only at the end of its window reads its list only once.
-    if lists.peek().is_none() || (group.window_end.is_some() && !group.emits_early) {
+    if lists.peek().is_none() {
         return Vec::new();
     }
     let Some(readers) = chained_expressions(graph, operator) else { return Vec::new() };

@@ -32,7 +32,7 @@ impl Postponement {
     pub(super) fn begin(&mut self, reloads: Reloads, first: &Batch, passed: Watermark) -> bool {
         let before = std::mem::replace(&mut self.loaded_bytes, reloads.loaded_bytes);
         let bytes = reloads.loaded_bytes.saturating_sub(before).min(reloads.postponed_bytes_max);
-        let begins = bytes > LOAD_FACTOR_MIN * reloads.batch_bytes as u64 && !first.is_refresh();
+        let begins = bytes > LOAD_FACTOR_MIN * reloads.batch_bytes as u64;
         self.rows = begins.then(|| PostponedRows { first: first.clone(), passed, bytes_left: bytes });
         begins
     }
