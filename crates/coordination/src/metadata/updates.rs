@@ -14,6 +14,7 @@
 
 use std::sync::Arc;
 
+use weir_types::error::Facts;
 use weir_types::graph::JobGraph;
 use weir_types::ids::{BarrierId, JobId, RequestId, SnapshotId, StoreId};
 use weir_types::job::{JobChange, JobState};
@@ -234,6 +235,10 @@ impl JobRecord {
     }
 
     fn updating(&self) -> Error {
+        if self.update.as_ref().and_then(|update| update.plan.as_ref()).is_some_and(|plan| plan.recipe.is_resync) {
+            return Error::new(Code::FailedPrecondition, format!("job {} is being updated by a resync", self.id))
+                .with_hint("Try again when `weir update JOB --status` shows COMPLETED.");
+        }
         Error::new(Code::FailedPrecondition, format!("job {} is being updated", self.id))
             .with_hint("Wait for the update, or end it with `weir update JOB --cancel`.")
     }
@@ -384,9 +389,21 @@ impl JobRecord {
             self.restart_with(&plan.old_with_added_splits(), update);
         }
         update.state = if failure.is_some() { UpdateState::Failed } else { UpdateState::Cancelled };
-        update.failure = failure;
+        update.failure = failure.map(|error| if plan.recipe.is_resync { error } else { with_repeat_hint(error) });
         update.plan = None;
     }
+}
+
+/// Replaces the hint of an update that has failed because a captured table is out of sync. The old version meets the same
+/// change, and starts a resync or reports the remedies itself.
+fn with_repeat_hint(error: Error) -> Error {
+    if error.facts.as_deref() != Some(&Facts::OutOfSync) {
+        return error;
+    }
+    error.with_hint(
+        "The job continues with its previous version, which by default copies the table again. Repeat the update when \
+         `weir update JOB --status` shows that this resync is COMPLETED.",
+    )
 }
 
 /// Keeps the old version of an update whose switch is final, as the target of a rollback.
@@ -553,5 +570,18 @@ impl State {
         }
         record.update = Some(update);
         Ok(Applied { job: Some(job), ..Applied::default() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_table_that_is_out_of_sync_makes_the_hint_advise_a_repetition() {
+        let error = Error::new(Code::Unsupported, "the table was truncated").with_hint("Run a resync.");
+        assert_eq!(with_repeat_hint(error.clone()), error);
+        let hint = with_repeat_hint(Error { facts: Some(Box::new(Facts::OutOfSync)), ..error }).hint;
+        assert!(hint.unwrap().contains("Repeat the update"));
     }
 }

@@ -94,6 +94,36 @@ fn replaced_mariadb_tables_are_copied_again_and_foreign_rows_stay() {
 }
 
 #[test]
+fn an_update_that_meets_a_truncation_can_be_repeated_after_the_resync() {
+    let Some(site) = &Site::start(Product::Postgres) else { return };
+    let tables = table_pair(site, "items", "n INT", "n INT") + &site.table("totals", &format!("{KEY}, n BIGINT"), "");
+    let script = |least| {
+        format!("{tables} INSERT INTO totals SELECT n % 3, COUNT(*) FROM items WHERE n > {least} GROUP BY n % 3")
+    };
+    let await_totals = |least| {
+        let totals =
+            site.server.sql(&format!("SELECT n % 3, COUNT(*) FROM items WHERE n > {least} GROUP BY 1 ORDER BY 1"));
+        becomes(totals, || site.server.sql("SELECT * FROM totals ORDER BY id"));
+    };
+    site.server.sql(
+        "INSERT INTO items SELECT n, n FROM generate_series(1, 500) n; CREATE TABLE totals (id INT PRIMARY KEY, n BIGINT)",
+    );
+    let job = &submit(&site.cluster, &script(10), &[]);
+    await_totals(10);
+    let file = site.cluster.write("new.sql", &script(20));
+
+    // The frozen TaskManager can neither complete the update nor report the truncation first.
+    site.cluster.freeze("tm-1");
+    asked(&site.cluster, &["update", job, &file, "-d"]);
+    site.server.sql("TRUNCATE items; INSERT INTO items SELECT n, n FROM generate_series(1, 50) n");
+    site.cluster.thaw("tm-1");
+    await_resync(site, job, 2);
+    await_totals(10);
+    asked(&site.cluster, &["update", job, &file]);
+    await_totals(20);
+}
+
+#[test]
 fn a_failed_job_is_resynchronised_and_doubtful_rows_are_reported_until_they_are_pruned() {
     let Some(mut site) = Site::start(Product::Postgres) else { return };
     let script = table_pair(&site, "items", "n INT", "n INT") + "INSERT INTO items_copy SELECT * FROM items";
