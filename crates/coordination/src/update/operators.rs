@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use weir_types::graph::{AggregateFunction, JobGraph, JoinKind, Operator, OperatorSpec, ScalarExpr};
 use weir_types::ids::OperatorId;
+use weir_types::update::ShadowRole;
 
 /// Returns an operator's uid, or an empty string if it has none.
 pub(super) fn uid(operator: &Operator) -> &str {
@@ -37,8 +38,19 @@ pub(super) fn needs_versions(graph: &JobGraph, operator: &Operator) -> bool {
     match &operator.spec {
         OperatorSpec::Rank(_) if stores_call_results(graph, operator) => false,
         OperatorSpec::Rank(rank) if rank.newest_first => operator.spec.is_timed(),
+        // The current rows determine the elements of a list, whose order is that of any arrival. The old version's lists
+        // must have the order that its sinks have received.
+        OperatorSpec::GroupAggregate(group) if !operator.spec.is_timed() && !is_past_shadow(operator) => {
+            let picks_by_order =
+                |function| matches!(function, AggregateFunction::FirstValue | AggregateFunction::LastValue);
+            group.aggregates.iter().any(|call| picks_by_order(call.function))
+        }
         _ => needs_history(operator),
     }
+}
+
+fn is_past_shadow(operator: &Operator) -> bool {
+    matches!(ShadowRole::parse(uid(operator)), Some((ShadowRole::Past, _)))
 }
 
 /// Returns whether the operator stores the results of a function for the retractions of their rows. It has the form of a

@@ -239,6 +239,38 @@ fn a_job_is_unhealthy_until_a_suspected_table_is_copied_again() {
 }
 
 #[test]
+fn lists_and_percentiles_are_rebuilt_from_a_copy() {
+    let Some(site) = &Site::start(Product::Postgres) else { return };
+    let tables = table_pair(site, "items", "n INT", "n INT")
+        + &site.table("lists", &format!("{KEY}, ids STRING, twice INT"), "");
+    let script = |least| {
+        format!(
+            "{tables} INSERT INTO lists SELECT n % 3, LISTAGG(CAST(id AS STRING)) WITHIN GROUP (ORDER BY id),
+                CAST(2 * PERCENTILE(n, 0.5) AS INT) FROM items WHERE n > {least} GROUP BY n % 3"
+        )
+    };
+    let await_groups = |least| {
+        let expected = site.server.sql(&format!(
+            "SELECT n % 3, string_agg(id::text, ',' ORDER BY id), (2 * percentile_cont(0.5) WITHIN GROUP (ORDER BY n))::int
+             FROM items WHERE n > {least} GROUP BY 1 ORDER BY 1"
+        ));
+        becomes(expected, || site.server.sql("SELECT * FROM lists ORDER BY id"));
+    };
+    site.server.sql(
+        "INSERT INTO items SELECT n, n * 7 % 500 FROM generate_series(1, 500) n;
+         CREATE TABLE lists (id INT PRIMARY KEY, ids TEXT, twice INT)",
+    );
+    let job = &submit(&site.cluster, &script(10), &[]);
+    await_groups(10);
+    site.server.sql("TRUNCATE items; INSERT INTO items SELECT n, n * 11 % 400 FROM generate_series(1, 400) n");
+    await_resync(site, job, 1);
+    await_groups(10);
+    asked(&site.cluster, &["update", job, &site.cluster.write("new.sql", &script(200))]);
+    site.server.sql("DELETE FROM items WHERE id % 5 = 0; UPDATE items SET n = n + 1 WHERE id % 7 = 0");
+    await_groups(200);
+}
+
+#[test]
 fn a_job_that_needs_past_changes_fails_at_a_truncation() {
     let Some(site) = &Site::start(Product::Postgres) else { return };
     let insert = "INSERT INTO items_copy SELECT n, FIRST_VALUE(id) FROM items GROUP BY n";
