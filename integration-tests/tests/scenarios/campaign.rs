@@ -63,8 +63,10 @@ impl Campaign {
             return;
         };
         let executed = Scenario { steps: scenario.steps[..outcome.steps_started].to_vec(), ..scenario.clone() };
-        let known =
-            KNOWN_FAULTS.iter().find(|known| known.symptoms.contains(&failure.symptom) && (known.affects)(&executed));
+        let known = KNOWN_FAULTS.iter().find(|known| {
+            let has_message = known.messages.iter().any(|message| failure.detail.contains(message));
+            known.symptoms.contains(&failure.symptom) && has_message && (known.affects)(&executed)
+        });
         if let Some(known) = known {
             println!("{heading}: KNOWN FAULT: {} {}", known.description, failure.detail);
             report().known_failures += 1;
