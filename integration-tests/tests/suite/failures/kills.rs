@@ -68,7 +68,8 @@ async fn a_store_that_is_down_costs_a_pause_and_neither_an_attempt_nor_a_row() {
     let rows = readings(0, ROWS);
     let (first, rest) = rows.split_at(rows.len() / 2);
     append(&cluster, "test/in", first);
-    let job = submit(&cluster, &totals_script("100 ms"), &["-p", "2"]);
+    // A checkpoint that is under way at the kill can wait for the store instead of failing, and no other starts meanwhile.
+    let job = submit(&cluster, &totals_script("100 ms"), &["-p", "2", "-D", "execution.checkpointing.timeout=5s"]);
     let before = checkpoint_after(&cluster, &job, 0).await;
     cluster.kill("store");
     // Keep the store down until several checkpoints have failed. The job must survive that.
