@@ -11,9 +11,10 @@
 //!   watermark or the clock expires their rows.
 //! - The operator keeps only the rows that a future frame can include. For frames that start at the first row, it keeps
 //!   running accumulators instead.
-//! - Nearly all aggregates are updated incrementally as the frame slides ([`running`]). The exceptions are arrays, unless only [`percentiles`] read them, and
-//!   sums of distinct non-integer numbers. If a query has one of those, the frames of a key are read once for all of its due
-//!   rows, and a `DISTINCT` call then aggregates only the [first occurrence](first_occurrences) of each value.
+//! - Nearly all aggregates are updated incrementally as the frame slides ([`running`]). The exceptions are arrays,
+//!   unless only [`percentiles`] read them, and sums of distinct non-integer numbers. If a query has one of those, the
+//!   frames of a key are read once for all of its due rows, and a `DISTINCT` call then aggregates only the
+//!   [first occurrence](first_occurrences) of each value.
 //! - A user-defined aggregate receives only the rows that enter and leave its frame ([`accumulators`]).
 
 mod accumulators;
