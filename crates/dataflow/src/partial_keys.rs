@@ -26,9 +26,20 @@ pub trait PartialKeys {
     /// time advances.
     fn due_keys(&mut self, _until_ms: i64, _show: &mut dyn FnMut(u64)) {}
 
+    /// Returns the time at which a partial key is due, if the operator may have none of the rows that tell it.
+    fn timer_of(&self, _outline: &Outline) -> Option<i64> {
+        None
+    }
+
+    /// Announces the last freeze of an instance. `number` is greater than that of any earlier instance.
+    fn begin_eviction(&mut self, _number: i64) {}
+
     /// Returns the rows that are loaded with every request for their key. Called after the last freeze of an instance.
-    fn eager_rows(&self, _stores: &[&ItemStore]) -> Vec<EagerRows> {
-        Vec::new()
+    ///
+    /// # Errors
+    /// Returns the same errors as [`crate::operator::Operator::process`].
+    fn eager_rows(&mut self, _stores: &[&ItemStore]) -> Result<Vec<EagerRows>> {
+        Ok(Vec::new())
     }
 
     /// Declares whether any key is partial. If so, state that the requests rely on may expire only in

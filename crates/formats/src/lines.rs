@@ -169,6 +169,10 @@ impl<R: Read> RecordReader<R> {
             Framing::Csv { marks, has_empty } => (marks.has_comments, has_empty),
         };
         while self.chunk.len() < records_max {
+            if matches!(self.framing, Framing::Lines { .. }) && self.skip == 0 && self.cut_lines(records_max, has_empty)
+            {
+                break;
+            }
             let line = self.start_line;
             if let Some((start, end)) = self.cut() {
                 let record = &self.chunk.bytes[start..end];
@@ -188,6 +192,32 @@ impl<R: Read> RecordReader<R> {
             }
         }
         Ok(Some(&self.chunk).filter(|chunk| !chunk.is_empty()))
+    }
+
+    /// Adds the buffered lines to the chunk in one pass, because a new search costs as much as a short line. Returns whether the
+    /// chunk is full.
+    fn cut_lines(&mut self, records_max: usize, has_empty: bool) -> bool {
+        let Chunk { bytes, records, .. } = &mut self.chunk;
+        let from = self.seen;
+        let mut start = self.start;
+        let mut line = self.start_line;
+        let mut ends = scan::places(&bytes[from..], self.line_end);
+        while records.len() < records_max
+            && let Some(end) = ends.next().map(|end| from + end)
+        {
+            let has_return = end > start && bytes[end - 1] == b'\r';
+            if has_empty || end - usize::from(has_return) > start {
+                records.push((start, end - usize::from(has_return), line));
+            }
+            start = end + 1;
+            line += 1;
+        }
+        let is_full = records.len() == records_max;
+        self.start = start;
+        self.seen = if is_full { start } else { bytes.len() };
+        self.start_line = line;
+        self.seen_line = line;
+        is_full
     }
 
     /// Discards the consumed bytes from the buffer.

@@ -7,7 +7,7 @@ use datafusion::logical_expr::lit;
 use datafusion::prelude::Expr;
 use weir_functions::{encode_expr, types};
 use weir_state::columns::{self, Role};
-use weir_state::schema::{GROUPS, LATE, NUMBER, RESULTS, VIEWS, operator_tables, value_sets};
+use weir_state::schema::{GROUPS, LATE, LIST_CHUNKS, NUMBER, RESULTS, VIEWS, operator_tables, value_sets};
 use weir_types::graph::{AggregateFunction, AggregateSpec, OperatorSpec};
 use weir_types::migration::TableMigration;
 
@@ -134,16 +134,18 @@ impl StateLayout {
                     table.from = JOIN_TABLES[new.old_input(input)].to_owned();
                     layout.map_rows(old, new, input, substitutes, &mut table)?;
                 }
-                GROUPS | LATE | RESULTS => table.columns.extend(schema.fields().iter().filter_map(|field| {
-                    let id = columns::id(field);
-                    let (call, part) = id.strip_prefix("agg")?.split_once('.')?;
-                    let from = match calls.get(call.parse::<usize>().ok()?)? {
-                        Some(old) => format!("agg{old}.{part}"),
-                        None if part == "value" => TableMigration::NULLS.to_owned(),
-                        None => TableMigration::ZEROS.to_owned(),
-                    };
-                    Some((id.to_owned(), from))
-                })),
+                GROUPS | LATE | LIST_CHUNKS | RESULTS => {
+                    table.columns.extend(schema.fields().iter().filter_map(|field| {
+                        let id = columns::id(field);
+                        let (call, part) = id.strip_prefix("agg")?.split_once('.')?;
+                        let from = match calls.get(call.parse::<usize>().ok()?)? {
+                            Some(old) => format!("agg{old}.{part}"),
+                            None if part == "value" => TableMigration::NULLS.to_owned(),
+                            None => TableMigration::ZEROS.to_owned(),
+                        };
+                        Some((id.to_owned(), from))
+                    }))
+                }
                 "list" | VIEWS => table.from = format!("{kind}{}", calls[number].ok_or_else(other_tables)?),
                 // Only calls that start empty use the table.
                 "distinct" | "late_distinct" if !has_set(old, sets_of(new)[number].0) && calls.contains(&None) => {

@@ -311,6 +311,7 @@ impl<'a> Planner<'a> {
         self.catalog.is_batch = self.settings.is_batch;
         self.catalog.replacements.fixtures.clone_from(&self.settings.fixtures);
         self.catalog.emits_early = self.settings.emits_early();
+        self.catalog.passes_percentile_lists = self.settings.passes_percentile_lists;
         self.catalog.deduplicates_changes = self.settings.deduplicates_changes;
         self.catalog.functions.settings.clone_from(&self.settings.functions);
         match statement {

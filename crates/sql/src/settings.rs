@@ -47,6 +47,8 @@ pub(crate) struct Settings {
     pub(crate) as_they_come: bool,
     /// See [`LEGACY_TYPES`].
     pub(crate) has_legacy_types: bool,
+    /// Whether [`PERCENTILE_PUSHDOWN`] is disabled.
+    pub(crate) passes_percentile_lists: bool,
     /// Whether join reordering is disabled.
     pub(crate) keeps_order: bool,
     /// Whether a restored job chooses its join order like a new job, ignoring the order in its snapshot.
@@ -103,6 +105,10 @@ const DML_SYNC: &str = "table.dml-sync";
 /// The option that restores the behaviour of earlier releases: some decimals are narrower, and writes are not
 /// truncated.
 pub const LEGACY_TYPES: &str = "table.legacy-types";
+
+/// The option that computes the percentiles of an aggregation before the subqueries and `OVER` calls of its query. Earlier
+/// releases passed the lists of values through these operators, which stored them.
+pub const PERCENTILE_PUSHDOWN: &str = "table.optimizer.percentile-pushdown-enabled";
 
 /// The option for the directory against which `FROM 'file'` resolves a relative path.
 pub const WORKING_DIRECTORY: &str = "sql-client.working-directory";
@@ -172,6 +178,10 @@ const TEXTS: &[TextKey] = &[
     ("table.optimizer.join-reorder-enabled", "'true' or 'false'", |settings, value| {
         settings.keeps_order = value.eq_ignore_ascii_case("false");
         // Accept any value, for compatibility with scripts from when this option was ignored.
+        Some(())
+    }),
+    (PERCENTILE_PUSHDOWN, "'true' or 'false'", |settings, value| {
+        settings.passes_percentile_lists = !value.to_lowercase().parse::<bool>().ok()?;
         Some(())
     }),
     ("execution.state-recovery.joins", "'KEEP' or 'PLAN_ANEW'", |settings, value| {

@@ -1,5 +1,6 @@
 //! Gathers the facts from which `weir_coordination::update` plans an update. The job is not changed.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ use weir_types::{Code, Error, Result};
 use super::resyncs::{self, ResyncOrder};
 use super::{Planner, STORE_PATIENCE, UidAliases, captured_tables, replications, script, stored};
 use crate::access::AccessScope;
-use crate::snapshots::fit::AGGREGATE_RULES;
+use crate::snapshots::fit::{AGGREGATE_RULES, lost_columns};
 use crate::tables::renewal::{NewerTables, with_new_login};
 use crate::tables::{checks, extents, identities, output, sources};
 
@@ -350,7 +351,8 @@ impl Planner {
             let uids: BTreeSet<_> = job.graph.operators.iter().filter_map(|operator| operator.uid.as_ref()).collect();
             let continued = |planned: &Planned| {
                 let operators = planned.graph.iter().flat_map(|graph| &graph.operators);
-                operators.filter(|operator| operator.uid.as_ref().is_some_and(|uid| uids.contains(uid))).count()
+                let kept = operators.filter(|operator| operator.uid.as_ref().is_some_and(|uid| uids.contains(uid)));
+                (kept.count(), Reverse(planned.graph.as_ref().map(|graph| lost_columns(&job.graph, graph))))
             };
             if continued(&earlier) > continued(&planned) {
                 planned = earlier;

@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 
 use weir_functions::types;
-use weir_sql::{AGGREGATE_STATE, Joins, KEYLESS_TABLES, LEGACY_TYPES, Planned};
+use weir_sql::{AGGREGATE_STATE, Joins, KEYLESS_TABLES, LEGACY_TYPES, PERCENTILE_PUSHDOWN, Planned};
 use weir_state::schema::kept_tables;
 use weir_types::Result;
 use weir_types::function::FunctionKind;
-use weir_types::graph::JobGraph;
+use weir_types::graph::{AggregateFunction, JobGraph, Operator, OperatorSpec};
 use weir_types::ids::OperatorUid;
 use weir_types::restore::{StateColumn, StateTable};
 
@@ -35,18 +35,28 @@ const NARROW_DECIMALS: EarlierRule = EarlierRule { key: LEGACY_TYPES, value: "tr
 
 const DEFERRABLE_KEYS: EarlierRule = EarlierRule { key: KEYLESS_TABLES, value: "", kept: "the primary keys" };
 
-/// User-defined aggregates never merge accumulators, and store their arguments for `DISTINCT` and for all or most frames.
-pub(crate) const AGGREGATE_RULES: [EarlierRule; 2] = [
+/// User-defined aggregates never merge accumulators, and store their arguments for `DISTINCT` and for all or most frames. The
+/// operators after a `PERCENTILE` store its values.
+pub(crate) const AGGREGATE_RULES: [EarlierRule; 3] = [
     EarlierRule { key: AGGREGATE_STATE, value: "ROWS", kept: "the state of user-defined aggregates" },
     EarlierRule { key: AGGREGATE_STATE, value: "CUMULATIVE", kept: "the state of user-defined aggregates" },
+    EarlierRule { key: PERCENTILE_PUSHDOWN, value: "false", kept: "the copies of the values of PERCENTILE" },
 ];
 
 impl EarlierRule {
     /// Returns whether the rule can change `graph`, and the user has not chosen a value for its option.
     pub(crate) fn is_candidate(self, graph: &JobGraph, is_chosen: impl Fn(&str) -> bool) -> bool {
         let mut kinds = graph.options.functions.values().map(|function| function.signature.kind);
+        let keeps_lists = |operator: &Operator| {
+            let OperatorSpec::GroupAggregate(group) = &operator.spec else { return false };
+            group.aggregates.iter().any(|call| call.function == AggregateFunction::ArrayAgg)
+        };
         !is_chosen(self.key)
-            && (self.key != AGGREGATE_STATE || kinds.any(|kind| matches!(kind, FunctionKind::Aggregate { .. })))
+            && match self.key {
+                AGGREGATE_STATE => kinds.any(|kind| matches!(kind, FunctionKind::Aggregate { .. })),
+                PERCENTILE_PUSHDOWN => graph.operators.iter().any(keeps_lists),
+                _ => true,
+            }
     }
 
     /// Returns the key and the value of the rule's option.
@@ -111,6 +121,11 @@ pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
     best
 }
 
+/// Like [`lost`], for the state that the graph `old` keeps.
+pub(crate) fn lost_columns(old: &JobGraph, new: &JobGraph) -> usize {
+    lost(&kept_tables(old, &types::name), &kept_tables(new, &types::name))
+}
+
 /// Counts the snapshot's state columns that the job would not restore, plus the columns that the job would miss in the
 /// restored tables.
 fn lost(held: &Tables, kept: &Tables) -> usize {
@@ -136,6 +151,20 @@ mod tests {
             {query}"
         );
         kept_tables(&plan(&script, &PlanContext::default()).unwrap().graph.unwrap(), &types::name)
+    }
+
+    #[test]
+    fn only_the_earlier_rule_stores_the_values_of_a_percentile_after_its_aggregation() {
+        let stored_lists = |pushdown: bool| {
+            let query = format!(
+                "SET '{PERCENTILE_PUSHDOWN}' = '{pushdown}';
+                SELECT k, RANK() OVER (ORDER BY PERCENTILE(price, 0.9)), PERCENTILE(price, 0.5) FROM t GROUP BY k
+                HAVING PERCENTILE(price, 0.5) > (SELECT AVG(price) FROM t)"
+            );
+            let tables = state(&query, false).into_values().flatten();
+            tables.flat_map(|table| table.columns).filter(|column| column.data_type.starts_with("ARRAY")).count()
+        };
+        assert_eq!([true, false].map(stored_lists), [0, 2]);
     }
 
     #[test]

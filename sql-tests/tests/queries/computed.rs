@@ -157,6 +157,53 @@ fn percentiles_of_frames_are_exact() {
 }
 
 #[test]
+fn percentiles_of_updating_frames_are_exact() {
+    let rows = "(SELECT auction, auction % 2 AS k, MAX(price) AS price FROM bid GROUP BY auction)";
+    let call = |function: &str, fraction: &str| {
+        format!("CAST(2 * {function}(CAST(price AS DOUBLE){fraction}) OVER w AS BIGINT)")
+    };
+    for frame in ["UNBOUNDED PRECEDING AND CURRENT ROW", "40 PRECEDING AND 2 FOLLOWING"] {
+        let window = format!("WINDOW w AS (PARTITION BY k ORDER BY auction ROWS BETWEEN {frame})");
+        check(
+            "auction BIGINT, twice_median BIGINT",
+            &format!("SELECT auction, {} FROM {rows} {window}", call("PERCENTILE", ", 0.5")),
+            &format!("SELECT auction, {} FROM {rows} {window}", call("MEDIAN", "")),
+        );
+    }
+}
+
+#[test]
+fn distinct_percentiles_of_frames_equal_those_of_whole_lists() {
+    // A fraction that is not constant needs the whole list.
+    let query = |fraction: &str| {
+        format!(
+            "SELECT auction, k, PERCENTILE(DISTINCT price % 50, {fraction}) OVER (PARTITION BY k ORDER BY auction ROWS 60 PRECEDING) AS p
+             FROM (SELECT auction, auction % 2 AS k, MAX(price) AS price FROM bid GROUP BY auction)"
+        )
+    };
+    let [incremental, whole] = ["0.3", "CASE WHEN k >= 0 THEN 0.3 END"].map(query);
+    check(
+        "auction BIGINT, are_equal BOOLEAN",
+        &format!("SELECT a.auction, a.p = b.p FROM ({incremental}) a JOIN ({whole}) b ON a.auction = b.auction"),
+        "SELECT DISTINCT auction, TRUE FROM bid",
+    );
+}
+
+#[test]
+fn percentiles_are_compared_with_subqueries_and_ranked() {
+    let query = |median: &str| {
+        format!(
+            "SELECT auction % 9, CAST(2 * {median} AS BIGINT), RANK() OVER (ORDER BY {median}) FROM bid GROUP BY auction % 9
+             HAVING {median} > (SELECT MIN(price) * 100 FROM bid)"
+        )
+    };
+    for settings in ["", "SET 'table.optimizer.percentile-pushdown-enabled' = 'false';"] {
+        let columns = "k BIGINT, twice_median BIGINT, place BIGINT";
+        check_with(settings, columns, &query("PERCENTILE(price, 0.5)"), &query("MEDIAN(CAST(price AS DOUBLE))"));
+    }
+}
+
+#[test]
 fn mini_batches_do_not_change_the_final_result() {
     let query = "SELECT n, COUNT(*), MAX(top) FROM (SELECT COUNT(*) AS n, MAX(price) AS top FROM bid GROUP BY bidder) GROUP BY n";
     let fixed = "SET 'table.exec.mini-batch.enabled' = 'true'; SET 'table.exec.mini-batch.allow-latency' = '1 h';";

@@ -20,6 +20,7 @@ const TTL: &str = "SET 'table.exec.state.ttl' = '1500 ms';";
 const CHANGES: &str = "CREATE TABLE x (id BIGINT, k BIGINT, v BIGINT, s STRING, d DECIMAL(30, 2), f DOUBLE)
         WITH ('connector' = 'filesystem', 'path' = '/changes', 'format' = 'debezium-json');
     CREATE TABLE y LIKE x;
+    CREATE TABLE e (id BIGINT) LIKE a;
     CREATE TABLE z (t TIMESTAMP(3), WATERMARK FOR t AS t) LIKE x;";
 const DISTINCT_CALLS: &str = "COUNT(*) AS n, COUNT(DISTINCT v) AS kinds, SUM(DISTINCT v) FILTER (WHERE f > 0) AS total,
     COUNT(DISTINCT s) AS strings, COUNT(DISTINCT f) AS floats, COUNT(DISTINCT d) AS decimals";
@@ -36,16 +37,20 @@ struct Changes<'s> {
     /// The current rows of each input, oldest first.
     rows: [Vec<Values>; 2],
     next_id: i64,
+    /// The processing time of the last row. No two rows share one, because peers would depend on how a batch is cut.
+    stamped_ms: i64,
 }
 
 impl<'s> Changes<'s> {
     fn new(subject: &'s Subject, seed: u64, keys: i64, values: i64) -> Self {
-        Self { subject, random: Random(seed), keys, values, rows: Default::default(), next_id: 0 }
+        Self { subject, random: Random(seed), keys, values, rows: Default::default(), next_id: 0, stamped_ms: 0 }
     }
 
     fn row(&mut self, input: usize, now_ms: i64) -> Values {
         self.next_id += 1;
+        self.stamped_ms = now_ms.max(self.stamped_ms + 1);
         let value = |field: &Arc<Field>| match (field.data_type(), field.name().as_str()) {
+            (DataType::Timestamp(..), "p") => Some(self.stamped_ms),
             (DataType::Timestamp(..), _) => Some(now_ms - 100 + self.random.below(400)),
             (DataType::Boolean, _) => Some(self.random.below(2)),
             (_, "id") => Some(self.next_id),
@@ -56,11 +61,12 @@ impl<'s> Changes<'s> {
         self.subject.inputs()[input].fields().iter().map(value).collect()
     }
 
-    /// Removes any row, the oldest one, or one with an extreme value in some column.
+    /// Removes any row, a recent one, the oldest one, or one with an extreme value in some column.
     fn remove(&mut self, input: usize, pattern: i64) -> Option<Values> {
         let rows = &mut self.rows[input];
         let column = pattern as usize % rows.first()?.len();
         let index = match pattern % 4 {
+            _ if pattern >= 45 => rows.len() - 1 - self.random.below(rows.len().min(10) as i64) as usize,
             0 => self.random.below(rows.len() as i64) as usize,
             1 => 0,
             2 => (0..rows.len()).min_by_key(|row| rows[*row][column])?,
@@ -225,6 +231,55 @@ fn ranks() -> Vec<String> {
     ]
 }
 
+/// Returns Top-N queries over inserts.
+fn append_only_ranks() -> Vec<String> {
+    let ranked = |columns, function, order, ranks| {
+        format!(
+            "SELECT {columns} FROM (SELECT *, {function}() OVER (PARTITION BY k ORDER BY {order}) AS n FROM e) WHERE n {ranks}"
+        )
+    };
+    vec![
+        ranked("k, id, s", "ROW_NUMBER", "id DESC", "<= 150"),
+        ranked("k, id, s", "ROW_NUMBER", "v, s DESC", "<= 120"),
+        ranked("k, id, n", "ROW_NUMBER", "v DESC", "BETWEEN 50 AND 60"),
+        ranked("k, id", "RANK", "s", "<= 50"),
+        ranked("k, id, n", "DENSE_RANK", "d DESC", "<= 35"),
+    ]
+}
+
+const FRAME_CALLS: &str = "COUNT(v) OVER w AS n, SUM(v) OVER w AS total, AVG(v) FILTER (WHERE f > 0) OVER w AS mean,
+    SUM(d) OVER w AS wide, SUM(f) OVER w AS floats, MIN(s) OVER w AS least, FIRST_VALUE(v) OVER w AS oldest,
+    LAST_VALUE(v) FILTER (WHERE f > 20) OVER w AS newest, VAR_POP(v) OVER w AS spread";
+const VALUE_CALLS: &str = "COUNT(DISTINCT s) OVER w AS strings, SUM(DISTINCT v) OVER w AS total, MAX(d) OVER w AS most,
+    PERCENTILE(f, 0.5) OVER w AS median, PERCENTILE(DISTINCT v, 0.9) OVER w AS high";
+
+fn over(calls: &str, input: &str, frame: &str) -> String {
+    format!("SELECT k, id, {calls} FROM {input} WINDOW w AS (PARTITION BY k ORDER BY {frame})")
+}
+
+fn sliding_frames() -> Vec<String> {
+    vec![
+        over(FRAME_CALLS, "e", "p ROWS 100000 PRECEDING"),
+        over(FRAME_CALLS, "e", "p RANGE INTERVAL '1' HOUR PRECEDING"),
+        over(FRAME_CALLS, "e", "p ROWS 400 PRECEDING"),
+        over(VALUE_CALLS, "e", "p ROWS 300 PRECEDING"),
+        over(VALUE_CALLS, "e", "p RANGE INTERVAL '1.2' SECOND PRECEDING"),
+    ]
+}
+
+fn updating_frames() -> Vec<String> {
+    let calls = "SUM(v) OVER w AS total, MAX(s) OVER w AS most";
+    vec![
+        over(FRAME_CALLS, "e", "id"),
+        over(calls, "e", "id ROWS BETWEEN 3 PRECEDING AND 2 FOLLOWING"),
+        over(calls, "e", "id DESC RANGE BETWEEN 9 PRECEDING AND CURRENT ROW"),
+        over(VALUE_CALLS, "e", "id ROWS BETWEEN UNBOUNDED PRECEDING AND 2 PRECEDING"),
+        over(calls, "x", "id ROWS BETWEEN 5 PRECEDING AND 1 FOLLOWING"),
+        over("COUNT(DISTINCT v) OVER w AS kinds, MIN(s) OVER w AS least", "x", "id ROWS UNBOUNDED PRECEDING"),
+        over(calls, "(SELECT k, id, MAX(v) AS v, MAX(s) AS s FROM x GROUP BY k, id)", "id ROWS 2 PRECEDING"),
+    ]
+}
+
 fn joins() -> Vec<String> {
     let queries = [
         "SELECT x.id, x.s, y.id AS other FROM x JOIN y ON x.k = y.k AND x.v < y.v",
@@ -236,6 +291,14 @@ fn joins() -> Vec<String> {
 }
 
 fn windows(time: &str) -> Vec<String> {
+    windows_with(time, "COUNT(DISTINCT v) AS kinds, COUNT(DISTINCT s) FILTER (WHERE f > 0) AS strings")
+}
+
+fn window_lists(time: &str) -> Vec<String> {
+    windows_with(time, "ARRAY_AGG(d) AS items, COUNT(*) AS n, LISTAGG(DISTINCT s) FILTER (WHERE f > 0) AS strings")
+}
+
+fn windows_with(time: &str, calls: &str) -> Vec<String> {
     let short = "INTERVAL '1' SECOND";
     let long = "INTERVAL '2' SECOND";
     let windows = [
@@ -245,7 +308,6 @@ fn windows(time: &str) -> Vec<String> {
         format!("SESSION(TABLE a PARTITION BY k, DESCRIPTOR({time}), INTERVAL '0.06' SECOND)"),
         format!("SESSION(TABLE a PARTITION BY k, DESCRIPTOR({time}), INTERVAL '0.4' SECOND)"),
     ];
-    let calls = "COUNT(DISTINCT v) AS kinds, COUNT(DISTINCT s) FILTER (WHERE f > 0) AS strings";
     let query =
         |window| format!("SELECT k, window_end, {calls} FROM TABLE({window}) GROUP BY k, window_start, window_end");
     windows.map(query).into()
@@ -279,6 +341,54 @@ async fn ranks_are_the_same() {
 #[tokio::test]
 async fn ranked_rows_expire_individually() {
     check(TTL, &ranks()).await;
+}
+
+#[tokio::test]
+async fn ranks_of_inserts_are_the_same() {
+    check("", &append_only_ranks()).await;
+}
+
+#[tokio::test]
+async fn ranked_inserts_expire_individually() {
+    check(TTL, &append_only_ranks()).await;
+}
+
+#[tokio::test]
+async fn ranks_of_windows_are_the_same() {
+    let query = "SELECT * FROM (SELECT k, id, window_start, window_end,
+        ROW_NUMBER() OVER (PARTITION BY window_start, window_end, k ORDER BY id DESC) AS n
+        FROM TABLE(TUMBLE(TABLE e, DESCRIPTOR(t), INTERVAL '2' SECOND))) WHERE n <= 70";
+    check("", &[query.to_owned()]).await;
+}
+
+#[tokio::test]
+async fn sliding_frames_are_the_same() {
+    check("", &sliding_frames()).await;
+}
+
+#[tokio::test]
+async fn sliding_frames_expire_with_all_of_their_rows() {
+    check(TTL, &sliding_frames()[2..]).await;
+}
+
+#[tokio::test]
+async fn updating_frames_of_inserts_are_the_same() {
+    check("", &updating_frames()[..4]).await;
+}
+
+#[tokio::test]
+async fn updating_frames_of_changes_are_the_same() {
+    check("", &updating_frames()[4..]).await;
+}
+
+#[tokio::test]
+async fn updating_frames_expire_with_all_of_their_rows() {
+    check(TTL, &updating_frames()[3..5]).await;
+}
+
+#[tokio::test]
+async fn lists_of_windows_are_the_same() {
+    check("", &[window_lists("t"), window_lists("p")].concat()).await;
 }
 
 #[tokio::test]
@@ -323,6 +433,29 @@ async fn changes_read_a_small_part_of_large_keys() {
 }
 
 #[tokio::test]
+async fn appended_rows_read_a_small_part_of_large_keys() {
+    let latest = append_only_ranks()[0].replace("150", "5000");
+    let lists = window_lists("t");
+    for query in
+        [&sliding_frames()[..2], &updating_frames()[..3], &updating_frames()[4..5], &lists[..2], &lists[4..], &[latest]]
+            .concat()
+    {
+        let subject = Subject::last(CHANGES, &query);
+        let machine = Machine::new(u64::MAX, 0);
+        let mut spilling = subject.spilling(KeyRange::FULL, &machine);
+        let mut plain = subject.plain();
+        let mut changes = Changes::new(&subject, 1, 2, 1 << 20);
+        for count in [8000, 2, 2, 2] {
+            let step = Step::Rows(0, changes.batch(0, count, (0, 0), START_MS), Watermark::MIN);
+            assert!(net_changes(&mut spilling, &step).await == net_changes(plain.as_mut(), &step).await, "{query}");
+        }
+        let progress = spilling.spill_progress();
+        assert!(progress.misses > 0, "{query}");
+        assert!(spilling.spillable().bytes < plain.state_bytes() / 4, "{query}: {progress:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_change_of_a_percentile_reads_only_the_values_near_it() {
     for query in &lists()[..2] {
         let subject = Subject::last(CHANGES, query);
@@ -341,16 +474,19 @@ async fn a_change_of_a_percentile_reads_only_the_values_near_it() {
 
 #[tokio::test]
 async fn a_large_key_stays_loaded_although_its_first_rows_build_its_frame() {
-    let query = "SELECT MAX(s) OVER (PARTITION BY k ORDER BY p RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND CURRENT ROW) AS top FROM a";
+    let query = "SELECT MAX(s) OVER (PARTITION BY k ORDER BY p ROWS 9999 PRECEDING) AS top FROM a";
     let subject = Subject::new("", query);
     let machine = Machine::new(u64::MAX, 100_000);
     let mut spilling = subject.spilling(KeyRange::FULL, &machine);
     let mut random = Random(1);
-    for count in [10_000].into_iter().chain([10; 20]) {
+    let mut misses = Vec::new();
+    // The second batch moves the frame beyond the oldest rows, and so loads the whole key.
+    for count in [10_000, 1000].into_iter().chain([10; 20]) {
         let row = |number| Row { key: 1, time_ms: START_MS, number, string: random.string(60) };
         take_in_parts(&mut spilling, &subject.insert(0, &(0..count).map(row).collect::<Vec<_>>())).await;
+        misses.push(spilling.spill_progress().misses);
     }
-    assert_eq!(spilling.spill_progress().misses, 1);
+    assert!(misses[1] > misses[0] && misses[1..].iter().all(|later| *later == misses[1]), "{misses:?}");
 }
 
 #[tokio::test]

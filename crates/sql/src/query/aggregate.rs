@@ -20,6 +20,7 @@ use super::binder::{Binder, Source};
 use super::group_names::written_out;
 use super::order::Selection;
 use super::over::with_calls;
+use super::percentiles::Percentiles;
 use super::projection::{Item, ItemExpr, calls_aggregates};
 use super::scalar::{Scalar, Scalars, with_scalars};
 use crate::bind::grouping::{groupable, set_marker};
@@ -163,11 +164,15 @@ impl Binder<'_> {
         behind: Behind,
     ) -> Result<Arc<Rel>> {
         let Behind { having, overs, scalars } = behind;
-        let predicate = match having {
-            Some((value, place)) => Some(over_aggregate(&value.expr, source, &aggregate, keys, place)?),
-            None => None,
+        let percentiles = Percentiles::after(&aggregate);
+        let has_consumers = !scalars.is_empty() || !overs.is_empty();
+        let extracts =
+            has_consumers && matches!(aggregate.kind, Kind::Group { .. }) && !self.catalog.passes_percentile_lists;
+        let over = |expr: &Expr, place| {
+            let expr = over_aggregate(expr, source, &aggregate, keys, place)?;
+            if extracts { percentiles.extract(expr) } else { Ok(expr) }
         };
-        let over = |expr: &Expr, place| over_aggregate(expr, source, &aggregate, keys, place);
+        let predicate = having.map(|(value, place)| over(&value.expr, place)).transpose()?;
         let in_sets = keys.iter().any(|(key, _)| key.expr == set_marker());
         let values = items.iter().zip(bound).map(|(item, value)| {
             let expr = over(&value.expr, item.at)?;
@@ -182,7 +187,8 @@ impl Binder<'_> {
         let overs = overs.into_iter().map(|call| call.over(over)).collect::<Result<Vec<_>>>()?;
         let scalars = scalars.into_iter().map(|scalar| scalar.over(over)).collect::<Result<Vec<_>>>()?;
         let names = items.iter().map(Item::name).zip(values.iter().map(|value| &value.expr));
-        let (mut input, scalars) = with_scalars(self.closing(named_calls(aggregate, keys.len(), names)), scalars)?;
+        let aggregate = percentiles.append_to(self.closing(named_calls(aggregate, keys.len(), names)))?;
+        let (mut input, scalars) = with_scalars(aggregate, scalars)?;
         let mut filter = predicate.map(|predicate| scalars.resolve(&predicate));
         if !scalars.is_empty() {
             // Apply HAVING now, so that it becomes a condition of the join with the subqueries.

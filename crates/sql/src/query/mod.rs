@@ -20,6 +20,7 @@ mod match_recognize;
 mod on;
 mod order;
 mod over;
+mod percentiles;
 mod projection;
 pub(crate) mod quantified;
 mod scalar;

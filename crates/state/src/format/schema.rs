@@ -28,6 +28,10 @@ use crate::tables::rows::RowFields;
 pub const GROUPS: &str = "groups";
 /// The name of a window aggregate's table for rows that were late for some of their windows, but not all.
 pub const LATE: &str = "late";
+/// The name of a window aggregate's table for the first values of long lists, which spilling has moved out of their groups.
+pub const LIST_CHUNKS: &str = "list_chunks";
+/// The name of the column that orders the [`LIST_CHUNKS`] of a group.
+pub const CHUNK_COLUMN: &str = "chunk_number";
 /// The name, before the index of the call, of a table with the entries of an accumulator's `MapView`s and `ListView`s.
 pub const VIEWS: &str = "views";
 /// The name of the table with the emitted results of the user-defined calls in an updating OVER aggregate.
@@ -139,7 +143,20 @@ pub fn window_tables(spec: &WindowAggregateSpec, input: &Schema, output: &Schema
     if spec.windows().any(|window| window.overlaps()) {
         all.extend(tables(LATE, "late_distinct", Some(first_end_field())));
     }
+    let lists = spec.aggregates.iter().enumerate().filter(|(_, call)| call.function == AggregateFunction::ArrayAgg);
+    let ids: Vec<String> = lists.map(|(index, _)| format!("agg{index}.values")).collect();
+    if !ids.is_empty() {
+        let leading = [hash_field(), part.clone()].into_iter().chain(key_fields(&spec.keys, input));
+        let lists = calls.iter().filter(|field| ids.iter().any(|id| id == columns::id(field))).cloned();
+        let fields = leading.chain([chunk_number_field()]).chain(lists);
+        all.push((LIST_CHUNKS.to_owned(), Schema::new(fields.collect::<Vec<_>>())));
+    }
     all
+}
+
+/// Returns the column that orders the [`LIST_CHUNKS`] of a group.
+pub fn chunk_number_field() -> Field {
+    state_field("chunk", Role::MapKey, CHUNK_COLUMN, DataType::Int64, false)
 }
 
 /// Returns the column that holds the end of the first window that a partly late row contributes to.

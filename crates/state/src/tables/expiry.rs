@@ -111,6 +111,12 @@ impl Expiry {
         self.holds(slot) && i64::from(*self.written.get(slot)) + self.slices < now
     }
 
+    /// Returns the time from which the row in `slot` has expired, or `None` if the slot is empty.
+    pub fn expires_at_ms(&self, slot: u32) -> Option<i64> {
+        let written = self.origin.filter(|_| self.holds(slot))?.saturating_add((*self.written.get(slot)).into());
+        Some(written.saturating_add(self.slices + 1).saturating_mul(self.slice_ms))
+    }
+
     /// Records that the row in `slot` was removed.
     pub fn forget(&mut self, slot: u32) {
         if (slot as usize) < self.written.len() {

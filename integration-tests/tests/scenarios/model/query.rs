@@ -8,8 +8,8 @@ use weir_integration_tests::random::Random;
 use super::choice::is_default;
 use super::job::Job;
 use super::setup::{
-    Aggregates, Arguments, Condition, Duplicates, Function, Input, Merged, Operation, Rollup, Sequence, SinkKey,
-    Summary,
+    Aggregates, Arguments, Condition, Duplicates, Frames, Function, Input, Merged, Operation, Rollup, Sequence,
+    SinkKey, Summary,
 };
 
 /// The number of result columns. They are named `c0`, `c1` and so on, and unused ones are NULL.
@@ -66,6 +66,15 @@ const MIXED_CALLS: &[[&str; 2]] = &[
     ["CARDINALITY(ARRAY_AGG(DISTINCT CAST(MOD(id, 500) AS STRING)))", "COUNT(DISTINCT MOD(id, 500))"],
     ["PERCENTILE(id, 0.25) * 4", "QUANTILE_CONT(id, 0.25) * 4"],
     ["PERCENTILE(MOD(id * 7919, 1000), 0.5, 2) * 2", "MEDIAN(MOD(id * 7919, 1000)) * 2"],
+];
+/// The calls over long frames, as in [`MIXED_CALLS`]. All of them are computed incrementally.
+const LONG_FRAME_CALLS: [[&str; 2]; OVER_CALLS] = [
+    ["COUNT(*)", "COUNT(*)"],
+    ["PERCENTILE(v, 0.5)$frame * 2", "MEDIAN(v)$frame * 2"],
+    ["SUM(v)", "SUM(v)"],
+    ["COUNT(DISTINCT v)", "COUNT(DISTINCT v)"],
+    ["MAX(v)", "MAX(v)"],
+    ["PERCENTILE(id, 0.25)$frame * 4", "QUANTILE_CONT(id, 0.25)$frame * 4"],
 ];
 const FRAME: &str = "$frame";
 /// The number of leading [`CALLS`] that are also used with `OVER`.
@@ -230,16 +239,23 @@ fn operation(job: &Job, dialect: Dialect) -> String {
     };
     let group = format!("COALESCE({key}, -1)");
     let has_python_calls = job.setup.aggregates == Aggregates::Python;
-    let mixed_calls: Vec<&str> = MIXED_CALLS.iter().map(|dialects| dialects[dialect as usize]).collect();
+    let in_dialect = |calls: &[[&'static str; 2]]| calls.iter().map(|call| call[dialect as usize]).collect::<Vec<_>>();
+    let mixed_calls = in_dialect(MIXED_CALLS);
+    let long_frame_calls = in_dialect(&LONG_FRAME_CALLS);
     let calls = match job.setup.arguments {
+        _ if job.setup.frames != Frames::Short => &long_frame_calls,
         Arguments::Mixed => &mixed_calls,
         Arguments::Integers if has_python_calls && dialect == Dialect::Weir => PYTHON_CALLS,
         Arguments::Integers => CALLS,
     };
     let frame = |order| {
-        // An updating frame has an accumulator only if it starts at the first row.
-        let start =
-            if has_python_calls && order == "id" && limit > 1 { "UNBOUNDED".to_owned() } else { limit.to_string() };
+        let start = match job.setup.frames {
+            // An updating frame has an accumulator only if it starts at the first row.
+            Frames::Short if has_python_calls && order == "id" && limit > 1 => "UNBOUNDED".to_owned(),
+            Frames::Short => limit.to_string(),
+            Frames::Long => (300 + limit).to_string(),
+            Frames::Unbounded => "UNBOUNDED".to_owned(),
+        };
         format!(" OVER (PARTITION BY {key} ORDER BY {order} ROWS {start} PRECEDING)")
     };
     match job.setup.operation {

@@ -114,6 +114,8 @@ choices! {
     Arguments { Integers: 2, Mixed: 1, }
     /// With `Pattern`, `MATCH_RECOGNIZE` replaces the frame of [`Operation::EventTimeOver`].
     Sequence { Frame: 1, Pattern: 1, }
+    /// With `Long`, the frames of `OVER` have about 300 rows, and with `Unbounded` all earlier rows. Both kinds have percentiles.
+    Frames { Short: 2, Long: 1, Unbounded: 1, }
 }
 
 macro_rules! setup {
@@ -184,6 +186,7 @@ setup! {
     condition: Condition,
     arguments: Arguments,
     sequence: Sequence,
+    frames: Frames,
 }
 
 impl Setup {
@@ -247,13 +250,19 @@ impl Setup {
             && (is_default(&self.condition)
                 || matches!(self.input, Input::Join | Input::SwappedJoin | Input::AntiJoin))
             && (is_default(&self.arguments) || self.can_mix_arguments())
-            && (is_default(&self.sequence) || self.can_match_pattern());
+            && (is_default(&self.sequence) || self.can_match_pattern())
+            && (is_default(&self.frames) || self.can_lengthen_frames());
         table_fits && layout_fits && query_fits && sink_fits && delivery_fits && settings_fit && time_fits && errors_fit
     }
 
     fn can_mix_arguments(&self) -> bool {
         !matches!(self.operation, Operation::Select | Operation::TopN)
             && is_default(&(self.aggregates, self.merged, self.sink_key))
+    }
+
+    fn can_lengthen_frames(&self) -> bool {
+        matches!(self.operation, Operation::Over | Operation::EventTimeOver)
+            && is_default(&(self.aggregates, self.arguments, self.sequence))
     }
 
     fn can_match_pattern(&self) -> bool {

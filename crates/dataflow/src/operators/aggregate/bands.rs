@@ -4,8 +4,7 @@
 //! below them. The list is read again when a percentile leaves its band. The width of a band is proportional to the list, so
 //! the cost per change stays constant even if the values keep rising. Bands are not part of snapshots.
 
-use std::collections::BTreeMap;
-
+use super::ranked::{Cursor, VALUE_BYTES, Weights, change_weight};
 use super::summary::{Sample, ranks, summary_of};
 
 /// The number of distinct values that a new band has at least on each side of its percentile.
@@ -14,8 +13,6 @@ const WIDTH_MIN: usize = 32;
 const WIDTH_PARTS: usize = 32;
 /// A band is narrowed when it has this many times its width in values.
 const WIDTHS_MAX: usize = 4;
-/// The estimated memory of one value in a band.
-const VALUE_BYTES: usize = 40;
 
 /// The limits of a band, and the weights that locate it among all values.
 #[derive(Clone, Copy, Debug)]
@@ -47,17 +44,15 @@ impl Extent {
 #[derive(Debug)]
 struct Band {
     extent: Extent,
-    weights: BTreeMap<i64, i128>,
-    /// The value at which the last search has ended, and the weight of the band's values before it.
-    cursor: i64,
-    before_cursor: i128,
+    weights: Weights,
+    cursor: Cursor,
 }
 
 impl Band {
     fn new(extent: Extent, sorted: &[Sample]) -> Self {
         let within = sorted.iter().map(|sample| sample.weight).sum();
         let weights = sorted.iter().map(|sample| (sample.value, sample.weight)).collect();
-        Self { extent: Extent { within, ..extent }, weights, cursor: extent.low, before_cursor: 0 }
+        Self { extent: Extent { within, ..extent }, weights, cursor: Cursor::START }
     }
 
     /// Creates a band with `width` values on each side of `rank`. `sorted` has all values within `outer`.
@@ -84,35 +79,15 @@ impl Band {
     }
 
     fn change(&mut self, value: i64, weight: i128) {
-        if !self.extent.change(value, weight) {
-            return;
-        }
-        self.before_cursor += if value < self.cursor { weight } else { 0 };
-        let sum = self.weights.entry(value).or_default();
-        *sum += weight;
-        if *sum == 0 {
-            self.weights.remove(&value);
+        if self.extent.change(value, weight) {
+            self.cursor.change(value, weight);
+            change_weight(&mut self.weights, value, weight);
         }
     }
 
     /// Returns the value at a rank among all values, or `None` if the band lacks it.
     fn value_at(&mut self, rank: i128) -> Option<i64> {
-        let rank = rank - self.extent.below;
-        let mut earlier = self.weights.range(..self.cursor);
-        while rank < self.before_cursor {
-            let (value, weight) = earlier.next_back()?;
-            self.cursor = *value;
-            self.before_cursor -= weight;
-        }
-        for (value, weight) in self.weights.range(self.cursor..) {
-            if rank < self.before_cursor + weight {
-                return Some(*value);
-            }
-            // No float maps to the greatest integer.
-            self.cursor = value + 1;
-            self.before_cursor += weight;
-        }
-        None
+        self.cursor.seek(&self.weights, rank - self.extent.below)
     }
 }
 

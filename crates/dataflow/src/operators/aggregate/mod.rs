@@ -4,6 +4,7 @@
 pub(crate) mod accumulator;
 pub(crate) mod bands;
 pub(crate) mod chains;
+pub(crate) mod chunks;
 pub(crate) mod distinct;
 mod grown;
 pub(crate) mod items;
@@ -12,6 +13,7 @@ pub(crate) mod names;
 pub(crate) mod partials;
 mod places;
 pub(crate) mod plan;
+pub(crate) mod ranked;
 pub(crate) mod result_columns;
 pub(crate) mod rows;
 pub(crate) mod state;

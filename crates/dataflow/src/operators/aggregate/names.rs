@@ -7,10 +7,12 @@ use std::collections::BTreeSet;
 
 use arrow::datatypes::Schema;
 use weir_state::file::HASH_COLUMN;
+use weir_state::schema::CHUNK_COLUMN;
 use weir_types::graph::{AggregateSpec, WindowSpec};
 
 /// The reserved names of the columns other than keys, aggregates and distinct values.
-const OWN: [&str; 7] = [HASH_COLUMN, "window_start", "window_end", "slice_start", "slice_end", "session", SEEN];
+const OWN: [&str; 8] =
+    [HASH_COLUMN, "window_start", "window_end", "slice_start", "slice_end", "session", SEEN, CHUNK_COLUMN];
 /// The name of the column with the mask of filters that a distinct value has passed.
 pub(crate) const SEEN: &str = "seen";
 /// The suffixes that are appended to an aggregate's name to name its state columns.

@@ -100,13 +100,13 @@ impl PartialKeys for GroupAggregate {
         timers.take_while(|(_, due_ms)| *due_ms <= until_ms).for_each(|(slot, _)| show(self.table.keys.hash(slot)));
     }
 
-    fn eager_rows(&self, stores: &[&ItemStore]) -> Vec<EagerRows> {
+    fn eager_rows(&mut self, stores: &[&ItemStore]) -> Result<Vec<EagerRows>> {
         let (of_sets, of_lists) = stores.split_at(self.plan.sets.len().min(stores.len()));
         let of_set = |(set, store): (usize, &&ItemStore)| {
             let counts = self.rows.as_ref()?;
             self.extremes(set).eager_rows(&self.table.keys, counts, store)
         };
-        of_sets.iter().enumerate().filter_map(of_set).chain(self.eager_list_values(of_lists)).collect()
+        Ok(of_sets.iter().enumerate().filter_map(of_set).chain(self.eager_list_values(of_lists)).collect())
     }
 
     fn numbered_tables(&mut self) -> Vec<&mut RowTable> {

@@ -10,8 +10,9 @@ use std::ops::Range;
 use weir_types::Result;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::frame_values::FrameValues;
 use super::frames::{Anew, Slide};
-use super::queue::{FrameState, PartialAggregate, join};
+use super::queue::{PartialAggregate, join};
 
 /// Frames that are aggregated over a treap of their rows.
 pub(super) struct Balanced<'a> {
@@ -88,12 +89,11 @@ impl Slide for Balanced<'_> {
         Ok(())
     }
 
-    fn moving<S: FrameState>(
+    fn moving(
         &mut self,
-        add: impl Fn(&mut S, usize),
-        remove: impl Fn(&mut S, usize),
-        put: impl FnMut(u32, &S) -> Result<()>,
+        change: impl Fn(&mut FrameValues, usize, bool),
+        put: impl FnMut(u32, &mut FrameValues) -> Result<()>,
     ) -> Result<()> {
-        Anew(self.frames).moving(add, remove, put)
+        Anew(self.frames).moving(change, put)
     }
 }

@@ -13,7 +13,7 @@ use crate::operators::sorted::{Input, Sorted};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Change {
     pub(super) key: u32,
-    entry: Entry,
+    pub(super) entry: Entry,
     came: bool,
 }
 
@@ -54,6 +54,8 @@ pub(super) struct Side {
     pub(super) own: Vec<usize>,
     /// The frame of each affected row, as a range of `members`.
     pub(super) frames: Vec<Range<usize>>,
+    /// The keys whose frames continue a [prefix](super::prefixes), by the index of their first member.
+    pub(super) prefixed_keys: HashMap<usize, u32>,
 }
 
 impl Side {
@@ -80,8 +82,8 @@ struct Cluster {
 }
 
 impl Compared {
-    /// Adds the rows that the changes of one key affect.
-    pub(super) fn add(&mut self, sorted: &Sorted, reach: FrameBounds, changes: &[Change]) {
+    /// Adds the rows that the changes of one key affect, except its first `skipped` rows.
+    pub(super) fn add(&mut self, sorted: &Sorted, reach: FrameBounds, changes: &[Change], skipped: usize) {
         let Some(first) = changes.first() else { return };
         let list = &sorted.lists[first.key as usize];
         let nothing = Input::default();
@@ -90,8 +92,10 @@ impl Compared {
         let mut clusters: Vec<Cluster> = Vec::new();
         for &change in changes {
             let rank = list.find(|other| sorted.compare_with_age(&nothing, other, change.entry).is_lt());
-            let around =
-                |reach: FrameBounds| reach.around(sorted, (change.entry, rank), len, |_, before| list.find(before));
+            let around = |reach: FrameBounds| {
+                let ranks = reach.around((sorted, &nothing), (change.entry, rank), len, |_, before| list.find(before));
+                ranks.start.max(skipped)..ranks.end
+            };
             let read = around(reach.read());
             let affected = around(reach.affected());
             match clusters.last_mut().filter(|last| read.start <= last.read.end) {

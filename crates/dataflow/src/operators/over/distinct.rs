@@ -1,24 +1,26 @@
 //! Maintains the distinct values of a sliding frame: the number of occurrences of each value, and their aggregate.
 
 use hashbrown::HashTable;
-use hashbrown::hash_table::Entry;
 use weir_state::values::{Data, Values};
 
-use super::queue::FrameState;
+use super::encoding::{Encoded, read_bytes, write_bytes};
 use crate::operators::aggregate::accumulator::Mean;
 
+/// The tags of encoded values.
+const WORD: u8 = 0;
+const WIDE: u8 = 1;
+const BYTES: u8 = 2;
+
 /// The distinct values of one frame, with their occurrence counts.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct DistinctValues {
     values: HashTable<Counted>,
-    /// The number of rows in the frame, including those that contribute no value.
-    rows: usize,
     /// The sum of the distinct values, if they are integers.
     sum: i64,
     heap_bytes: usize,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Counted {
     hash: u64,
     value: Value,
@@ -26,7 +28,7 @@ struct Counted {
 }
 
 /// A value in key form.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum Value {
     Word(i64),
     Wide(i128),
@@ -61,57 +63,97 @@ impl Value {
     }
 }
 
-impl DistinctValues {
-    /// Adds a row to the frame, and its value if `counts` is true. `values` must be in key form.
-    pub(super) fn add(&mut self, (values, hashes): &(Values, Vec<u64>), row: usize, counts: bool) {
-        self.rows += 1;
-        if !counts {
-            return;
-        }
-        let hash = hashes[row];
-        match self.values.entry(hash, |known| known.value.is_at(values, row), |known| known.hash) {
-            Entry::Occupied(mut known) => known.get_mut().rows += 1,
-            Entry::Vacant(vacant) => {
-                let value = Value::at(values, row);
-                self.sum = self.sum.wrapping_add(value.word());
-                self.heap_bytes += value.heap_bytes();
-                vacant.insert(Counted { hash, value, rows: 1 });
+impl Encoded for Value {
+    fn write(&self, into: &mut Vec<u8>) {
+        match self {
+            Self::Word(word) => {
+                into.push(WORD);
+                word.write(into);
+            }
+            Self::Wide(wide) => {
+                into.push(WIDE);
+                wide.write(into);
+            }
+            Self::Bytes(bytes) => {
+                into.push(BYTES);
+                write_bytes(bytes, into);
             }
         }
     }
 
-    /// Removes a previously added row from the frame.
-    pub(super) fn remove(&mut self, (values, hashes): &(Values, Vec<u64>), row: usize, counts: bool) {
-        self.rows -= 1;
-        if !counts {
-            return;
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        match u8::read(bytes)? {
+            WORD => i64::read(bytes).map(Self::Word),
+            WIDE => i128::read(bytes).map(Self::Wide),
+            _ => read_bytes(bytes).map(|bytes| Self::Bytes(bytes.into())),
         }
-        let Ok(mut known) = self.values.find_entry(hashes[row], |known| known.value.is_at(values, row)) else { return };
-        known.get_mut().rows -= 1;
-        if known.get().rows == 0 {
-            let (Counted { value, .. }, _) = known.remove();
-            self.sum = self.sum.wrapping_sub(value.word());
-            self.heap_bytes -= value.heap_bytes();
+    }
+}
+
+impl DistinctValues {
+    /// Adds or removes one occurrence of a value. Returns whether the value has appeared or disappeared. `values` must be
+    /// in key form.
+    pub(super) fn change(&mut self, (values, hashes): &(Values, Vec<u64>), row: usize, is_added: bool) -> bool {
+        let hash = hashes[row];
+        match self.values.find_entry(hash, |known| known.value.is_at(values, row)) {
+            Ok(known) if !is_added && known.get().rows == 1 => {
+                let (Counted { value, .. }, _) = known.remove();
+                self.sum = self.sum.wrapping_sub(value.word());
+                self.heap_bytes -= value.heap_bytes();
+                true
+            }
+            Ok(known) => {
+                let rows = &mut known.into_mut().rows;
+                *rows = if is_added { *rows + 1 } else { *rows - 1 };
+                false
+            }
+            Err(_) if is_added => {
+                self.insert(Counted { hash, value: Value::at(values, row), rows: 1 });
+                true
+            }
+            Err(_) => false,
         }
+    }
+
+    fn insert(&mut self, new: Counted) {
+        self.sum = self.sum.wrapping_add(new.value.word());
+        self.heap_bytes += new.value.heap_bytes();
+        self.values.insert_unique(new.hash, new, |known| known.hash);
     }
 
     /// Returns the sum and the number of the distinct values.
     pub(super) fn total(&self) -> Mean<i64> {
         Mean { sum: self.sum, count: self.values.len() as i64 }
     }
+
+    pub(super) fn clear(&mut self) {
+        self.values.clear();
+        self.sum = 0;
+        self.heap_bytes = 0;
+    }
+
+    /// Returns the memory usage in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.values.capacity() * (size_of::<Counted>() + 1) + self.heap_bytes
+    }
 }
 
-impl FrameState for DistinctValues {
-    fn clear(&mut self) {
-        self.values.clear();
-        (self.rows, self.sum, self.heap_bytes) = (0, 0, 0);
+impl Encoded for DistinctValues {
+    fn write(&self, into: &mut Vec<u8>) {
+        self.values.len().write(into);
+        for Counted { hash, value, rows } in &self.values {
+            hash.write(into);
+            value.write(into);
+            rows.write(into);
+        }
     }
 
-    fn len(&self) -> usize {
-        self.rows
-    }
-
-    fn bytes(&self) -> usize {
-        self.values.capacity() * (size_of::<Counted>() + 1) + self.heap_bytes
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let count = usize::read(bytes)?;
+        let mut distinct = Self { values: HashTable::with_capacity(count.min(bytes.len())), ..Self::default() };
+        for _ in 0..count {
+            distinct.insert(Counted { hash: u64::read(bytes)?, value: Value::read(bytes)?, rows: u32::read(bytes)? });
+        }
+        Some(distinct)
     }
 }

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use weir_types::graph::Frame;
 
-use crate::operators::sorted::list::Entry;
+use crate::operators::sorted::list::{Entry, Ranked};
 use crate::operators::sorted::{Input, Sorted};
 
 /// The start and end of a frame as offsets from the current row, as in [`Frame::Between`].
@@ -53,13 +53,28 @@ impl FrameBounds {
         Self { start: width.map(|width| -width), end: width, ..self }
     }
 
-    /// Returns the ranks that the bounds cover around `entry`, which has or would have `rank` among `len` rows.
+    /// Returns whether every frame ends at the last row of its key.
+    pub(super) fn ends_with_last(self) -> bool {
+        self.end.is_none()
+    }
+
+    /// Like [`FrameBounds::read`], but omits the rows that a [prefix](super::prefixes) can stand for. These are in all affected
+    /// frames. If frames also end at the last row, their results are assumed to be unchanged.
+    pub(super) fn read_after_prefix(self) -> Self {
+        if self.start.is_some() {
+            return self.read();
+        }
+        Self { start: Some(self.end.map_or(0, |end| -end.abs())), end: None, rows: self.rows || self.end.is_none() }
+    }
+
+    /// Returns the ranks that the bounds cover around `entry`, which has or would have `rank` among `len` rows. `input` has
+    /// the entry's row unless that is stored.
     ///
     /// `find` returns the rank of the first entry for which the predicate is false. Its first argument is 0 for the
     /// start of the range and 1 for the end.
     pub(super) fn around(
         self,
-        sorted: &Sorted,
+        (sorted, input): (&Sorted, &Input),
         (entry, rank): (Entry, usize),
         len: usize,
         mut find: impl FnMut(usize, IsBefore<'_>) -> usize,
@@ -70,18 +85,27 @@ impl FrameBounds {
             }
             let limit = if edge == 0 { Ordering::Equal } else { Ordering::Greater };
             // A distance from null is undefined, so the bound of a null row is that of its peers, the other nulls.
-            let nothing = Input::default();
             if offset == 0 || is_null(entry) {
-                find(edge, &|other| sorted.compare(&nothing, other, entry) < limit)
+                find(edge, &|other| sorted.compare(input, other, entry) < limit)
             } else {
-                let position =
-                    |entry: Entry| sorted.plan.order.position(entry.lead, || sorted.view(&nothing, entry.row));
+                let position = |entry: Entry| sorted.plan.order.position(entry.lead, || sorted.view(input, entry.row));
                 let bound = position(entry) + offset;
                 find(edge, &|other| position(other).cmp(&bound) < limit)
             }
         };
         let start = self.start.map_or(0, |offset| edge(0, offset));
         start..self.end.map_or(len, |offset| edge(1, offset)).max(start)
+    }
+
+    /// Returns the ranks that the bounds cover in `list` around a row, which need not be among them.
+    pub(super) fn around_row(
+        self,
+        (sorted, input): (&Sorted, &Input),
+        list: &Ranked<'_>,
+        entry: Entry,
+    ) -> Range<usize> {
+        let rank = list.find(|other| sorted.compare_with_age(input, other, entry).is_lt());
+        self.around((sorted, input), (entry, rank), list.len(), |_, is_before| list.find(is_before))
     }
 
     /// Returns the frame of each entry in `wanted`. `entries` must be sorted and belong to one key.
@@ -93,8 +117,9 @@ impl FrameBounds {
     ) -> impl Iterator<Item = Range<usize>> + 'a {
         // Both edges only move forward.
         let mut edges = [0; 2];
+        let no_input = Input::default();
         wanted.map(move |rank| {
-            self.around(sorted, (entries[rank], rank), entries.len(), |edge, is_before| {
+            self.around((sorted, &no_input), (entries[rank], rank), entries.len(), |edge, is_before| {
                 edges[edge] += entries[edges[edge]..].iter().take_while(|entry| is_before(**entry)).count();
                 edges[edge]
             })

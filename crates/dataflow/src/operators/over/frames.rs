@@ -11,8 +11,9 @@ use weir_types::graph::{AggregateFunction, AggregateSpec, Frame};
 use weir_types::{Error, Result};
 
 use super::balanced::Balanced;
-use super::distinct::DistinctValues;
 use super::first_occurrences::FirstOccurrences;
+use super::frame_values::FrameValues;
+use super::percentiles::slide_summaries;
 use super::queue::{self, FrameState};
 use crate::operators::aggregate::accumulator::{Accumulator, Kind, Mean, add_wide, replaces};
 use crate::operators::aggregate::plan::{Call, Plan};
@@ -71,7 +72,8 @@ pub(crate) struct Calls {
     pub(super) plan: Plan,
     /// The columns of the input that calls read.
     pub(crate) columns: Vec<usize>,
-    /// For each call, the summarizer that replaces its lists, if the operator has one. [`Calls::over`] ignores them.
+    /// For each call, the summarizer that replaces its lists, if there is one. If there are any, all calls are
+    /// [incremental](Calls::are_incremental).
     pub(super) summarizers: Vec<Option<Summarizer>>,
 }
 
@@ -102,6 +104,44 @@ impl Calls {
             .zip(&self.summarizers)
             .filter(|(_, summarizer)| summarizer.is_none())
             .map(|(call, _)| call)
+    }
+
+    /// Returns whether no call has to be recomputed from all rows of each frame.
+    pub(super) fn are_incremental(&self) -> bool {
+        self.unsummarized().all(slides)
+    }
+
+    /// Computes an incremental call over all `frames`. Returns its summaries, or stores its other results in `results`.
+    pub(super) fn slide(
+        &self,
+        call: usize,
+        (columns, input): (&[ArrayRef], &Input),
+        frames: &mut impl Slide,
+        results: &mut Accumulator,
+    ) -> Result<Option<ArrayRef>> {
+        match &self.summarizers[call] {
+            Some(summarizer) => slide_summaries(summarizer, (&self.plan, call), (columns, input), frames).map(Some),
+            None => slide_call((&self.plan, call), input, frames, results).map(|()| None),
+        }
+    }
+
+    /// Returns one column per call with `frames` results. `compute` is called for each call, and works as [`Calls::slide`].
+    pub(super) fn collect(
+        &self,
+        frames: usize,
+        mut compute: impl FnMut(usize, &mut Accumulator) -> Result<Option<ArrayRef>>,
+    ) -> Result<Vec<ArrayRef>> {
+        let mut table = GroupTable::new(&self.plan, 0)?;
+        let mut summaries = Vec::with_capacity(self.summarizers.len());
+        for (call, results) in table.accumulators.iter_mut().enumerate() {
+            results.grow(frames);
+            summaries.push(compute(call, results)?);
+        }
+        let parts = [TableSlice { table: &table, slots: Slots::Range(0, frames) }];
+        let column = |(call, summaries): (usize, Option<ArrayRef>)| {
+            summaries.map_or_else(|| aggregate_column(&parts, call, &self.plan.calls[call]), Ok)
+        };
+        summaries.into_iter().enumerate().map(column).collect()
     }
 
     /// Returns whether any result has a variable size, such as a string or a list.
@@ -146,9 +186,9 @@ impl Calls {
         numbers: Option<&[i64]>,
     ) -> Result<Vec<ArrayRef>> {
         let input = Input::new(&self.plan, columns, rows)?;
-        if frames.is_empty() || !self.plan.calls.iter().any(|call| call.of_set && !slides(call)) {
+        if frames.is_empty() || !self.unsummarized().any(|call| call.of_set && !slides(call)) {
             let members = (0..).zip(frames).flat_map(|(slot, frame)| frame.clone().map(move |row| (row as u32, slot)));
-            return self.over_some(&input, frames, numbers, members);
+            return self.over_some((columns, &input), frames, numbers, members);
         }
         let recomputed = (0..self.plan.calls.len()).filter(|call| !slides(&self.plan.calls[*call]));
         let mut first_occurrences = FirstOccurrences::new(&self.plan, recomputed, &input);
@@ -162,7 +202,7 @@ impl Calls {
                 None => members.extend(frame.clone().map(|row| (row as u32, slot))),
             }
             if members.len() >= MEMBERS_MAX || index + 1 == frames.len() {
-                parts.push(self.over_some(&input, &frames[first..=index], numbers, members.drain(..))?);
+                parts.push(self.over_some((columns, &input), &frames[first..=index], numbers, members.drain(..))?);
                 first = index + 1;
             }
         }
@@ -177,40 +217,39 @@ impl Calls {
     /// `members` are the rows that the calls which cannot slide must aggregate, each with the index of its frame.
     fn over_some(
         &self,
-        input: &Input,
+        (columns, input): (&[ArrayRef], &Input),
         frames: &[Range<usize>],
         numbers: Option<&[i64]>,
         members: impl Iterator<Item = (u32, u32)>,
     ) -> Result<Vec<ArrayRef>> {
-        let mut table = GroupTable::new(&self.plan, 0)?;
-        table.accumulators.iter_mut().for_each(|accumulator| accumulator.grow(frames.len()));
-        let mut slide = vec![false; self.plan.calls.len()];
+        let mut recomputed =
+            if self.are_incremental() { None } else { Some(self.recompute(input, frames.len(), members)?) };
         let mut balanced = numbers.map(|numbers| Balanced::new(frames, numbers));
-        for (index, accumulator) in table.accumulators.iter_mut().enumerate() {
-            slide[index] = match balanced.as_mut().filter(|_| is_rounded(&self.plan.calls[index])) {
-                Some(balanced) => slide_call((&self.plan, index), input, balanced, accumulator)?,
-                None => slide_call((&self.plan, index), input, &mut Anew(frames), accumulator)?,
-            };
-        }
-        if slide.contains(&false) {
-            // Accumulate the members of every frame into that frame's slot. Sliding calls keep the results from above.
-            let mut scratch = Scratch::default();
-            let mut counted = GroupTable::new(&self.plan, 0)?;
-            counted.accumulators.iter_mut().for_each(|accumulator| accumulator.grow(frames.len()));
-            let mut members = members.peekable();
-            while members.peek().is_some() {
-                let (some, slots): (Vec<u32>, Vec<u32>) = members.by_ref().take(MEMBERS_MAX).unzip();
-                scratch.slots = slots;
-                counted.add(&self.plan, input, &some, &mut scratch)?;
+        self.collect(frames.len(), |index, results| {
+            let call = &self.plan.calls[index];
+            match (&mut recomputed, &mut balanced) {
+                (Some(table), _) if !slides(call) => {
+                    std::mem::swap(results, &mut table.accumulators[index]);
+                    Ok(None)
+                }
+                (_, Some(balanced)) if is_rounded(call) => self.slide(index, (columns, input), balanced, results),
+                _ => self.slide(index, (columns, input), &mut Anew(frames), results),
             }
-            let results = table.accumulators.iter_mut().zip(counted.accumulators).zip(&slide);
-            for ((accumulator, counted), _) in results.filter(|(_, slides)| !**slides) {
-                *accumulator = counted;
-            }
+        })
+    }
+
+    /// Accumulates the members of each of `frames` frames into the slot with that frame's index.
+    fn recompute(&self, input: &Input, frames: usize, members: impl Iterator<Item = (u32, u32)>) -> Result<GroupTable> {
+        let mut scratch = Scratch::default();
+        let mut table = GroupTable::new(&self.plan, 0)?;
+        table.accumulators.iter_mut().for_each(|accumulator| accumulator.grow(frames));
+        let mut members = members.peekable();
+        while members.peek().is_some() {
+            let (some, slots): (Vec<u32>, Vec<u32>) = members.by_ref().take(MEMBERS_MAX).unzip();
+            scratch.slots = slots;
+            table.add(&self.plan, input, &some, &mut scratch)?;
         }
-        let parts = [TableSlice { table: &table, slots: Slots::Range(0, frames.len()) }];
-        let calls = self.plan.calls.iter().enumerate();
-        calls.map(|(index, call)| aggregate_column(&parts, index, call)).collect()
+        Ok(table)
     }
 }
 
@@ -224,12 +263,12 @@ pub(super) trait Slide {
         put: impl FnMut(u32, Option<T>),
     ) -> Result<()>;
 
-    /// Aggregates each frame by adding the rows that enter it and removing those that leave it.
-    fn moving<S: FrameState>(
+    /// Aggregates each frame by adding the rows that enter it and removing those that leave it. The last
+    /// argument of `change` is true for a row that enters.
+    fn moving(
         &mut self,
-        add: impl Fn(&mut S, usize),
-        remove: impl Fn(&mut S, usize),
-        put: impl FnMut(u32, &S) -> Result<()>,
+        change: impl Fn(&mut FrameValues, usize, bool),
+        put: impl FnMut(u32, &mut FrameValues) -> Result<()>,
     ) -> Result<()>;
 }
 
@@ -247,13 +286,12 @@ impl Slide for Anew<'_> {
         Ok(())
     }
 
-    fn moving<S: FrameState>(
+    fn moving(
         &mut self,
-        add: impl Fn(&mut S, usize),
-        remove: impl Fn(&mut S, usize),
-        mut put: impl FnMut(u32, &S) -> Result<()>,
+        change: impl Fn(&mut FrameValues, usize, bool),
+        mut put: impl FnMut(u32, &mut FrameValues) -> Result<()>,
     ) -> Result<()> {
-        let mut state = S::default();
+        let mut state = FrameValues::default();
         let mut start = 0;
         let mut end = 0;
         for (slot, frame) in (0..).zip(self.0) {
@@ -261,10 +299,10 @@ impl Slide for Anew<'_> {
                 state.clear();
                 (start, end) = (frame.start, frame.start);
             }
-            (end..frame.end).for_each(|row| add(&mut state, row));
-            (start..frame.start).for_each(|row| remove(&mut state, row));
+            (end..frame.end).for_each(|row| change(&mut state, row, true));
+            (start..frame.start).for_each(|row| change(&mut state, row, false));
             (start, end) = (frame.start, frame.end);
-            put(slot, &state)?;
+            put(slot, &mut state)?;
         }
         Ok(())
     }
@@ -279,7 +317,7 @@ fn is_rounded(call: &Call) -> bool {
 }
 
 /// Returns whether [`slide_call`] can compute a call incrementally as the frame slides.
-pub(super) fn slides(call: &Call) -> bool {
+fn slides(call: &Call) -> bool {
     use AggregateFunction::{Avg, Count, FirstValue, LastValue, Max, Min, Sum};
     let function = call.fold.function;
     if call.of_set {
@@ -295,25 +333,25 @@ pub(super) fn slides(call: &Call) -> bool {
     }
 }
 
-/// Computes call `index` of the plan over all frames. Returns `false` if the call cannot [slide](slides).
-pub(super) fn slide_call(
+/// Computes call `index` of the plan, which must be able to [slide](slides), over all frames.
+fn slide_call(
     (plan, index): (&Plan, usize),
     input: &Input,
     frames: &mut impl Slide,
     into: &mut Accumulator,
-) -> Result<bool> {
+) -> Result<()> {
     let call = &plan.calls[index];
-    if !slides(call) {
-        return Ok(false);
-    }
     let values = call.argument.map(|argument| &input.arguments[argument]);
     let counts = |row: usize| values.is_none_or(|values| !values.is_null(row)) && input.passes(call.filter, row as u32);
     if let Some(set) = plan.set_of(index) {
         let keys = &input.sets[set];
-        let add = |distinct: &mut DistinctValues, row| distinct.add(keys, row, counts(row));
-        let remove = |distinct: &mut DistinctValues, row| distinct.remove(keys, row, counts(row));
-        frames.moving(add, remove, |slot, distinct| put_total(into, slot, distinct.total()))?;
-        return Ok(true);
+        let change = |frame: &mut FrameValues, row, is_added| {
+            frame.count_row(is_added);
+            if counts(row) {
+                frame.distinct.change(keys, row, is_added);
+            }
+        };
+        return frames.moving(change, |slot, frame| put_total(into, slot, frame.distinct.total()));
     }
     let fold = call.fold;
     match (into, values.map(|values| &values.data)) {
@@ -376,7 +414,7 @@ pub(super) fn slide_call(
         }
         _ => return Err(Error::internal("an aggregate received values of a different type than planned")),
     }
-    Ok(true)
+    Ok(())
 }
 
 fn added<T>(add: impl Fn(T, T) -> T) -> impl Fn(Mean<T>, Mean<T>) -> Mean<T> {
@@ -508,7 +546,7 @@ mod tests {
             let found = calls.over(&columns, rows.len(), &frames).unwrap();
             let input = Input::new(&calls.plan, &columns, rows.len()).unwrap();
             let all_rows = (0..).zip(&frames).flat_map(|(slot, frame)| frame.clone().map(move |row| (row as u32, slot)));
-            prop_assert_eq!(found, calls.over_some(&input, &frames, None, all_rows).unwrap());
+            prop_assert_eq!(found, calls.over_some((&columns, &input), &frames, None, all_rows).unwrap());
         }
 
         #[test]

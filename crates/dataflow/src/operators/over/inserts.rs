@@ -16,6 +16,7 @@ use weir_types::{Error, Result};
 use super::accumulators::{FrameAccumulators, FrameMoves};
 use super::arrival::ArrivedRows;
 use super::frames::{Calls, add_frames};
+use super::gaps::Gaps;
 use super::running::{Running, Stretch};
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RowTimes, Timing, WaitingRows};
@@ -35,7 +36,7 @@ const ROW_DELAY_MAX_MS: u64 = 60_000;
 #[derive(Debug)]
 pub(super) struct Ordered {
     pub(super) output: SchemaRef,
-    range: KeyRange,
+    pub(super) range: KeyRange,
     pub(super) frame: Frame,
     /// The rows that wait for the watermark, and the emitted rows that later frames may still include.
     pub(super) sorted: Sorted,
@@ -48,6 +49,9 @@ pub(super) struct Ordered {
     pub(super) calls: Calls,
     /// The incremental aggregates, if frames are bounded and all calls can slide.
     pub(super) running: Option<Running>,
+    pub(super) gaps: Gaps,
+    /// Whether some keys are partial, which must be completed before they expire.
+    pub(super) is_expiry_paused: bool,
     /// The cumulative aggregates, if frames start at the first row.
     pub(super) totals: Option<GroupAggregate>,
     /// The user-defined calls, if frames are bounded.
@@ -149,6 +153,8 @@ impl Ordered {
             time_key,
             calls,
             running,
+            gaps: Gaps::default(),
+            is_expiry_paused: false,
             totals,
             accumulators: FrameAccumulators::default(),
             pending: None,
@@ -256,7 +262,7 @@ impl Ordered {
         let entries: Vec<Entry> = list.iter().take(read).chain(new).collect();
         let newest = entries[read..].last().copied();
         let Some(last) = newest.or(last.filter(|_| counted && read > 0)) else { return };
-        let frame = match self.frame {
+        let frame = match self.gaps.frame_of(key, self.frame) {
             Frame::Rows { preceding: Some(rows) } => {
                 Frame::Rows { preceding: Some(rows.saturating_sub((emitted - read) as u64)) }
             }
@@ -294,7 +300,7 @@ impl Ordered {
             let read = columns(&due.members, &mut self.calls.columns.iter().copied())?;
             let rows = due.members.len();
             over = match &mut self.running {
-                Some(running) => running.over(&self.calls, (&read, rows), &due.stretches, &due.frames)?,
+                Some(running) => running.over(&self.calls, (&read, rows), &due.stretches, &due.frames, &self.gaps)?,
                 None => self.calls.over(&read, rows, &due.frames)?,
             };
         }
@@ -327,7 +333,7 @@ impl Ordered {
     fn reached(&self, key: u32, until: u64) -> (usize, usize) {
         let list = &self.sorted.lists[key as usize];
         let emitted = list.rank(list.find(|entry| entry.lead <= until));
-        let out_of_reach = match self.frame {
+        let out_of_reach = match self.gaps.frame_of(key, self.frame) {
             Frame::Rows { preceding: None } | Frame::Range { preceding: None } | Frame::Between { .. } => emitted,
             Frame::Rows { preceding: Some(rows) } => {
                 emitted.saturating_sub(usize::try_from(rows).unwrap_or(usize::MAX))
@@ -347,6 +353,7 @@ impl Ordered {
         for entry in list.take_first(out_of_reach) {
             self.sorted.rows.remove(entry.row, &self.sorted.keys)?;
         }
+        self.gaps.remove_first_rows(key, out_of_reach);
         let left = emitted - out_of_reach;
         if list.is_empty() {
             self.sorted.forget(key)?;
@@ -360,6 +367,18 @@ impl Ordered {
             }
             _ => None,
         })
+    }
+
+    /// Removes a bounded number of the keys whose stored rows have expired, unless a row waits for the watermark.
+    pub(super) fn expire_keys(&mut self) -> Result<Progress> {
+        let emitted = self.event_time.as_ref().map(|time| time.last_lead(time.emitted_until.least_ms()));
+        let waits = |list: &List| emitted.is_some_and(|emitted| list.last().is_some_and(|last| last.lead > emitted));
+        let Some(gone) = self.sorted.expire_keys(waits, |_| {})? else { return Ok(Progress::Done) };
+        if let Some(running) = &mut self.running {
+            running.forget(&gone);
+        }
+        gone.into_iter().try_for_each(|key| self.accumulators.forget(key))?;
+        Ok(Progress::More)
     }
 
     /// Records that all rows up to `watermark` have been emitted, unless some remain.
@@ -427,6 +446,7 @@ impl Operator for Ordered {
             totals.finish_restore(horizon.clone())?;
         }
         let keys = self.sorted.put_in_order();
+        keys.iter().for_each(|key| drop(self.gaps.take(*key)));
         if let Some(running) = &mut self.running {
             running.forget(&keys);
         }
@@ -439,7 +459,7 @@ impl Operator for Ordered {
 
     /// Removes expired keys, except those with rows that wait for the watermark.
     fn expire_state(&mut self) -> Result<Progress> {
-        let Self { sorted, totals, running, event_time, .. } = self;
+        let Self { sorted, totals, .. } = self;
         if let Some(totals) = totals {
             let waits = |hash, keys: &[Values], row| {
                 let waiting = sorted.keys.find(hash, keys, row);
@@ -449,14 +469,8 @@ impl Operator for Ordered {
                 return Ok(Progress::More);
             }
         }
-        let emitted = event_time.as_ref().map(|time| time.last_lead(time.emitted_until.least_ms()));
-        let waits = |list: &List| emitted.is_some_and(|emitted| list.last().is_some_and(|last| last.lead > emitted));
-        let Some(gone) = sorted.expire_keys(waits, |_| {})? else { return Ok(Progress::Done) };
-        if let Some(running) = running {
-            running.forget(&gone);
-        }
-        gone.into_iter().try_for_each(|key| self.accumulators.forget(key))?;
-        Ok(Progress::More)
+        sorted.tick();
+        if self.is_expiry_paused { Ok(Progress::Done) } else { self.expire_keys() }
     }
 
     fn portion(&self, batch: &Batch) -> Result<Portion> {
@@ -575,7 +589,7 @@ impl Operator for Ordered {
     }
 
     fn state_bytes(&self) -> u64 {
-        let running = self.running.as_ref().map_or(0, Running::bytes) + self.accumulators.bytes();
+        let running = self.running.as_ref().map_or(0, Running::bytes) + self.gaps.bytes() + self.accumulators.bytes();
         let timers = self.event_time.as_ref().map_or(0, EventTime::bytes);
         (self.sorted.bytes() + running + timers) as u64 + self.totals.as_ref().map_or(0, Operator::state_bytes)
     }
@@ -608,8 +622,14 @@ impl Keyed for Ordered {
     }
 
     fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
-        // In event time, rows reach the totals with a watermark, for which nothing can be requested.
-        self.totals.as_mut().filter(|_| self.event_time.is_none())?.partial_keys()
+        // In event time, rows reach their frames with a watermark, for which nothing can be requested.
+        if self.event_time.is_some() {
+            None
+        } else if self.running.is_some() && self.accumulators.is_empty() {
+            Some(self)
+        } else {
+            self.totals.as_mut()?.partial_keys()
+        }
     }
 
     fn use_entry_stores(&mut self, stores: &mut EntryStores) -> Result<()> {
@@ -622,53 +642,4 @@ impl Keyed for Ordered {
 }
 
 #[cfg(test)]
-mod tests {
-    use arrow::array::AsArray;
-    use arrow::datatypes::Int64Type;
-    use arrow_schema::{DataType, Field};
-    use weir_types::graph::{AggregateFunction, AggregateSpec, SortColumn};
-
-    use super::*;
-    use crate::fixtures::{Collected, batch, schema};
-
-    /// Returns an operator that counts the rows of each frame, ordered by event time.
-    fn counting(frame: Frame) -> Ordered {
-        let count = AggregateSpec { function: AggregateFunction::Count, argument: None, distinct: false, filter: None };
-        let order = vec![SortColumn { column: 1, descending: false, nulls_first: true }];
-        let spec = OverSpec { keys: vec![0], order, frame, aggregates: vec![count], mode: OverMode::EventTime };
-        let count = Field::new("n", DataType::Int64, false);
-        let fields = schema().fields().iter().map(|field| Field::clone(field)).chain([count]).collect::<Vec<_>>();
-        let output = SchemaRef::new(Schema::new(fields));
-        Ordered::new(&spec, &schema(), output, KeyRange::FULL, &StateTtl::default()).unwrap()
-    }
-
-    #[test]
-    fn only_rows_that_enter_or_leave_a_frame_are_read() {
-        let mut over = counting(Frame::Rows { preceding: Some(500) });
-        let mut out = Collected::default();
-        let rows: Vec<(i64, i64)> = (1..=1000).map(|time| (7, time)).collect();
-        over.process(batch(&rows), &mut out).unwrap();
-        assert_eq!(over.advance(Watermark(1000), &mut out).unwrap(), Progress::Done);
-        over.process(batch(&[(7, 1001)]), &mut out).unwrap();
-        let mut due = Due::default();
-        over.add_due(0, 500, u64::MAX, &mut due);
-        assert_eq!((due.rows.len(), due.members.len()), (1, 2));
-        assert_eq!(over.advance(Watermark(1001), &mut out).unwrap(), Progress::Done);
-        let counts = out.0.iter().flat_map(|batch| batch.rows.column(2).as_primitive::<Int64Type>().values().to_vec());
-        assert_eq!(counts.collect::<Vec<_>>(), (1..=1001).map(|row| row.min(501)).collect::<Vec<i64>>());
-    }
-
-    #[test]
-    fn rows_leave_a_frame_even_if_many_share_a_timestamp() {
-        const ROWS: i64 = 10_000;
-        let mut over = counting(Frame::Range { preceding: Some(10) });
-        let mut out = Collected::default();
-        let rows: Vec<(i64, i64)> = std::iter::once((7, 92)).chain((0..ROWS).map(|_| (7, 100))).collect();
-        over.process(batch(&rows), &mut out).unwrap();
-        while over.advance(Watermark(105), &mut out).unwrap() == Progress::More {}
-        over.process(batch(&[(7, 106)]), &mut out).unwrap();
-        while over.advance(Watermark(106), &mut out).unwrap() == Progress::More {}
-        let counts = out.0.last().unwrap().rows.column(2).as_primitive::<Int64Type>().values().to_vec();
-        assert_eq!(counts, [ROWS + 1]);
-    }
-}
+mod tests;

@@ -5,7 +5,8 @@
 //!   both cases its result is final, because no row can be inserted before it. A row that arrives after the watermark
 //!   has passed it is counted as late.
 //! - Results can change if the order is not a time order, if the frame does not end at the current row, or if the input
-//!   is updating. After each batch, every row whose result changed is emitted again ([`updates`]).
+//!   is updating. After each batch, every row whose result changed is emitted again ([`updates`]). The rows before
+//!   a change are not read again ([`prefixes`]).
 //! - With a state TTL, a key's rows and accumulators are removed when the key has received no row within the TTL,
 //!   unless some of its rows are waiting for the watermark. Frames that cover a time range need no TTL, because the
 //!   watermark or the clock expires their rows.
@@ -22,16 +23,21 @@ mod arrival;
 mod balanced;
 mod compared;
 mod distinct;
+mod encoding;
 mod fill;
 mod first_occurrences;
 mod frame_bounds;
+mod frame_values;
 pub(crate) mod frames;
+mod gaps;
 mod inserts;
 mod percentiles;
 mod positional;
+mod prefixes;
 mod queue;
 mod running;
 mod sort;
+mod span_totals;
 mod updates;
 mod user_results;
 
@@ -84,7 +90,7 @@ pub(crate) fn build_with_user_calls(
             Box::new(ordered.with_summaries(spec, summarizers))
         }
         OverMode::Updates { input: changes, update_before } => {
-            let updating = Updating::new(spec, changes, *update_before, (input, output), range)?;
+            let updating = Updating::new(spec, changes, *update_before, (input, output), range, summarizers)?;
             Box::new(updating.with_ttl(ttl)?.with_user_calls(spec, input, user_calls)?)
         }
     })

@@ -1,46 +1,64 @@
-//! The [summaries](crate::operators::aggregate::summary) of frames in time order, from which `PERCENTILE` is computed.
-
-use std::collections::VecDeque;
+//! The [summaries](crate::operators::aggregate::summary) of frames, from which `PERCENTILE` is computed.
 
 use arrow::array::ArrayRef;
-use weir_types::Result;
-use weir_types::graph::OverSpec;
+use weir_types::graph::{AggregateSpec, OverSpec};
+use weir_types::{Error, Result};
 
-use super::frames::Slide;
+use super::frame_values::FrameValues;
+use super::frames::{Calls, Slide};
 use super::inserts::Ordered;
-use super::queue::FrameState;
 use super::running::Running;
-use crate::operators::aggregate::bands::Bands;
-use crate::operators::aggregate::summary::{Sample, Summarizer, SummaryColumn};
-
-/// The number of rows from which a frame has bands. A shorter one is sorted for each result.
-const BANDED_ROWS_MIN: usize = 32;
+use crate::operators::aggregate::plan::Plan;
+use crate::operators::aggregate::summary::{Summarizer, SummaryColumn};
+use crate::operators::aggregate::table::Input;
 
 /// The number of fractions up to which a summary is so small that the size of a batch need not allow for it.
 const FRACTIONS_MAX: usize = 128;
 
+impl Calls {
+    /// Replaces lists by summaries, and returns the summarizers that it has assigned. `is_own` selects these calls among those
+    /// of `spec`, whose first result is the output column `first`.
+    pub(super) fn assign_summarizers(
+        &mut self,
+        summarizers: &[Summarizer],
+        (spec, first): (&OverSpec, usize),
+        is_own: impl Fn(&AggregateSpec) -> bool,
+    ) -> Vec<Summarizer> {
+        let mut summarizers = summarizers.to_vec();
+        summarizers.retain(|summarizer| summarizer.fractions.len() <= FRACTIONS_MAX);
+        for summarizer in &summarizers {
+            let call = spec.aggregates[..summarizer.column - first].iter().filter(|call| is_own(call)).count();
+            self.summarizers[call] = Some(summarizer.clone());
+        }
+        summarizers
+    }
+
+    /// Returns to lists if another call reads whole frames anyway. Returns whether the summarizers remain.
+    pub(super) fn keep_summarizers_if_incremental(&mut self) -> bool {
+        let are_incremental = self.are_incremental();
+        if !are_incremental {
+            self.summarizers.fill(None);
+        }
+        are_incremental
+    }
+}
+
 impl Ordered {
     /// Makes the operator emit summaries instead of lists where it can update them incrementally. It must have no state yet.
     pub(super) fn with_summaries(mut self, spec: &OverSpec, summarizers: &[Summarizer]) -> Self {
-        let mut summarizers = summarizers.to_vec();
-        summarizers.retain(|summarizer| summarizer.fractions.len() <= FRACTIONS_MAX);
+        // The user-defined calls over bounded frames are computed separately.
+        let is_own = |call: &AggregateSpec| self.totals.is_some() || call.user_function().is_none();
+        let summarizers = self.calls.assign_summarizers(summarizers, (spec, self.width), is_own);
         if summarizers.is_empty() {
             return self;
-        }
-        for summarizer in &summarizers {
-            let earlier = spec.aggregates[..summarizer.column - self.width].iter();
-            // The user-defined calls over bounded frames are computed separately.
-            let call = earlier.filter(|call| self.totals.is_some() || call.user_function().is_none()).count();
-            self.calls.summarizers[call] = Some(summarizer.clone());
         }
         if let Some(totals) = self.totals.take() {
             let of_totals =
                 |summarizer: &Summarizer| summarizer.moved_to(summarizer.column - self.width + spec.keys.len());
             self.totals = Some(totals.with_summaries(&Vec::from_iter(summarizers.iter().map(of_totals))));
-        } else if let Some(running) = Running::new(&self.calls) {
-            self.running = Some(running);
+        } else if self.calls.keep_summarizers_if_incremental() {
+            self.running = Running::new(&self.calls);
         } else {
-            self.calls.summarizers.fill(None);
             return self;
         }
         self.output = Summarizer::schema_with(&summarizers, &self.output);
@@ -48,65 +66,31 @@ impl Ordered {
     }
 }
 
-/// The values of one key's frame.
-#[derive(Debug, Default)]
-struct FrameSamples {
-    /// One sample for each row, oldest first.
-    samples: VecDeque<Sample>,
-    bands: Option<Bands>,
-}
-
-impl FrameState for FrameSamples {
-    fn clear(&mut self) {
-        self.samples.clear();
-        self.bands = None;
-    }
-
-    fn len(&self) -> usize {
-        self.samples.len()
-    }
-
-    fn bytes(&self) -> usize {
-        self.samples.capacity() * size_of::<Sample>() + self.bands.as_ref().map_or(0, Bands::bytes)
-    }
-}
-
-impl FrameSamples {
-    /// Updates the bands after a change of `samples`.
-    fn record(&mut self, sample: Sample, is_added: bool, fractions: &[f64]) {
-        self.bands.iter_mut().for_each(|bands| bands.change(sample, is_added));
-        self.bands.take_if(|bands| !bands.refresh(fractions));
-        if self.bands.is_none() && self.samples.len() >= BANDED_ROWS_MIN {
-            let mut bands = Bands::new(self.samples.iter().copied().collect(), fractions);
-            self.bands = bands.refresh(fractions).then_some(bands);
-        }
-    }
-}
-
-/// Returns the summary of each frame. `values` has the argument of each row, and `passes` applies the call's filter.
+/// Returns the summary of each frame for call `index` of the plan. `input` is the converted form of `columns`.
 pub(super) fn slide_summaries(
     summarizer: &Summarizer,
-    values: &ArrayRef,
-    passes: impl Fn(usize) -> bool,
-    slide: &mut impl Slide,
+    (plan, index): (&Plan, usize),
+    (columns, input): (&[ArrayRef], &Input),
+    frames: &mut impl Slide,
 ) -> Result<ArrayRef> {
-    let samples = summarizer.samples(values)?;
-    let add = |frame: &mut FrameSamples, row: usize| {
-        let sample = if passes(row) { samples[row] } else { Sample { weight: 0, ..samples[row] } };
-        frame.samples.push_back(sample);
-        frame.record(sample, true, &summarizer.fractions);
-    };
-    let remove = |frame: &mut FrameSamples, _row: usize| {
-        if let Some(sample) = frame.samples.pop_front() {
-            frame.record(sample, false, &summarizer.fractions);
+    let call = &plan.calls[index];
+    let argument = call.argument.ok_or_else(|| Error::invalid("PERCENTILE needs an argument"))?;
+    let mut samples = summarizer.samples(&columns[plan.arguments[argument]])?;
+    let set = plan.set_of(index).map(|set| &input.sets[set]);
+    if set.is_some() {
+        // The two zeros are one distinct value, which must leave a frame as the sample with which it has entered.
+        samples.iter_mut().filter(|sample| sample.number() == 0.0).for_each(|sample| sample.value = 0);
+    }
+    let change = |frame: &mut FrameValues, row: usize, is_added| {
+        frame.count_row(is_added);
+        let counts = samples[row].weight > 0 && input.passes(call.filter, row as u32);
+        if counts && set.is_none_or(|set| frame.distinct.change(set, row, is_added)) {
+            frame.ranked.change(samples[row], is_added);
         }
     };
     let mut column = SummaryColumn::default();
-    slide.moving(add, remove, |_, frame| {
-        match &frame.bands {
-            Some(bands) => column.push(bands.summary()),
-            None => column.push(&summarizer.summarize(&Vec::from_iter(frame.samples.iter().copied()))),
-        }
+    frames.moving(change, |_, frame| {
+        column.push(&frame.ranked.summary(&summarizer.fractions));
         Ok(())
     })?;
     column.finish()

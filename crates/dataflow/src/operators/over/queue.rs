@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 
+use super::encoding::Encoded;
 use crate::operators::aggregate::accumulator::Mean;
 use crate::operators::aggregate::variance::{Moments, Sums};
 
@@ -21,7 +22,7 @@ pub(super) const LONG: usize = 32;
 const SPARE_BYTES_MAX: usize = 1 << 20;
 
 /// The aggregate of a run of consecutive rows.
-pub(super) trait PartialAggregate: Clone + Debug + 'static {
+pub(super) trait PartialAggregate: Clone + Debug + Encoded + 'static {
     /// Returns the size of the heap allocation in bytes, or 0 if it is shared with the neighbour.
     fn heap_bytes(&self, _neighbour: Option<&Self>) -> usize {
         0
@@ -31,7 +32,9 @@ pub(super) trait PartialAggregate: Clone + Debug + 'static {
 impl PartialAggregate for i64 {}
 impl PartialAggregate for f64 {}
 impl PartialAggregate for i128 {}
-impl<T: Clone + Debug + 'static> PartialAggregate for Mean<T> {}
+impl PartialAggregate for Mean<i64> {}
+impl PartialAggregate for Mean<f64> {}
+impl PartialAggregate for Mean<i128> {}
 impl PartialAggregate for Sums {}
 impl PartialAggregate for Moments {}
 

@@ -12,14 +12,14 @@ use weir_state::values::{Data, Form};
 use weir_types::Result;
 use weir_types::graph::AggregateFunction;
 
-use super::frames::{Calls, Slide, put_total, slide_call, slides};
-use super::percentiles::slide_summaries;
+use super::frame_values::FrameValues;
+use super::frames::{Calls, Slide, put_total};
+use super::gaps::Gaps;
 use super::queue::{AnyFrames, ByKey, FrameState, PartialAggregate, Queue};
+use super::span_totals::SpanTotal;
 use crate::operators::aggregate::accumulator::{Kind, Mean};
 use crate::operators::aggregate::plan::Call;
-use crate::operators::aggregate::result_columns::{self, Slots, aggregate_column};
-use crate::operators::aggregate::summary::Summarizer;
-use crate::operators::aggregate::table::{GroupTable, Input};
+use crate::operators::aggregate::table::Input;
 
 /// The incremental aggregates of all calls, by key.
 #[derive(Debug)]
@@ -40,8 +40,8 @@ enum Totals {
 }
 
 impl Totals {
-    /// Creates the empty state for a call, or returns `None` if the call cannot slide.
-    fn of(call: &Call) -> Option<Self> {
+    /// Creates the empty state for an incremental call.
+    fn of(call: &Call) -> Self {
         let sums = match call.kind {
             Kind::Count => true,
             Kind::Value(Form::Word) | Kind::Mean(Form::Word) => {
@@ -49,7 +49,7 @@ impl Totals {
             }
             _ => false,
         };
-        slides(call).then(|| if sums && !call.of_set { Self::Sums(Vec::new()) } else { Self::Frames(None) })
+        if sums && !call.of_set { Self::Sums(Vec::new()) } else { Self::Frames(None) }
     }
 
     fn frames(&self) -> Option<&dyn AnyFrames> {
@@ -81,12 +81,8 @@ pub(super) struct Stretch {
 impl Running {
     /// Creates empty aggregates, or returns `None` if any call cannot slide.
     pub(super) fn new(calls: &Calls) -> Option<Self> {
-        let of_call = |(call, summarizer): (&Call, &Option<Summarizer>)| match summarizer {
-            Some(_) if !call.of_set => Some(Totals::Frames(None)),
-            _ => Totals::of(call),
-        };
-        let totals: Option<Vec<Totals>> = calls.plan.calls.iter().zip(&calls.summarizers).map(of_call).collect();
-        totals.map(|totals| Self { last: Vec::new(), totals })
+        let totals = calls.plan.calls.iter().map(Totals::of).collect();
+        calls.are_incremental().then_some(Self { last: Vec::new(), totals })
     }
 
     /// Returns whether a key's aggregates include its rows up to the sequence number `last`.
@@ -102,58 +98,37 @@ impl Running {
         (columns, rows): (&[ArrayRef], usize),
         stretches: &[Stretch],
         frames: &[Range<usize>],
+        gaps: &Gaps,
     ) -> Result<Vec<ArrayRef>> {
         let input = Input::new(&calls.plan, columns, rows)?;
-        let mut table = GroupTable::new(&calls.plan, 0)?;
         let keys = stretches.iter().map(|stretch| stretch.key as usize + 1).max().unwrap_or(0);
-        let mut summaries = vec![None; self.totals.len()];
-        for (index, (results, totals)) in table.accumulators.iter_mut().zip(&mut self.totals).enumerate() {
-            results.grow(frames.len());
-            match totals {
-                Totals::Sums(totals) => {
-                    totals.resize(keys.max(totals.len()), Mean::default());
-                    let call = &calls.plan.calls[index];
-                    let add = changes_sum(call, &input, |total, word| {
-                        total.sum = total.sum.wrapping_add(word);
-                        total.count += 1;
-                    });
-                    let remove = changes_sum(call, &input, |total, word| {
-                        total.sum = total.sum.wrapping_sub(word);
-                        total.count -= 1;
-                    });
-                    for stretch in stretches {
-                        let total = &mut totals[stretch.key as usize];
-                        if stretch.anew {
-                            *total = Mean::default();
-                        }
-                        move_on(stretch, frames, total, (&add, &remove), |slot, total| {
-                            put_total(results, slot, *total)
-                        })?;
-                    }
-                }
+        let results = calls.collect(frames.len(), |index, results| {
+            let totals = match &mut self.totals[index] {
+                Totals::Sums(totals) => totals,
                 Totals::Frames(known) => {
-                    let call = &calls.plan.calls[index];
-                    let mut slide = Onward { known, stretches, frames };
-                    if let Some((summarizer, argument)) = calls.summarizers[index].as_ref().zip(call.argument) {
-                        let values = &columns[calls.plan.arguments[argument]];
-                        let passes = |row| input.passes(call.filter, row as u32);
-                        summaries[index] = Some(slide_summaries(summarizer, values, passes, &mut slide)?);
-                    } else {
-                        slide_call((&calls.plan, index), &input, &mut slide, results)?;
-                    }
+                    let mut onward = Onward { known, stretches, frames, gaps, call: index };
+                    return calls.slide(index, (columns, &input), &mut onward, results);
                 }
+            };
+            totals.resize(keys.max(totals.len()), Mean::default());
+            let call = &calls.plan.calls[index];
+            let change = changes_sum(call, &input);
+            for stretch in stretches {
+                let total = &mut totals[stretch.key as usize];
+                if stretch.anew {
+                    *total =
+                        gaps.get(stretch.key).and_then(|gap| sum_of(call, &gap.totals.0[index])).unwrap_or_default();
+                }
+                move_on(stretch, frames, total, &change, |slot, total| put_total(results, slot, *total))?;
             }
-        }
+            Ok(None)
+        })?;
         self.last.resize(keys.max(self.last.len()), None);
         for stretch in stretches {
             let known = self.totals.iter().filter_map(Totals::frames).all(|frames| frames.know(stretch.key));
             self.last[stretch.key as usize] = known.then_some(stretch.last);
         }
-        let parts = [result_columns::TableSlice { table: &table, slots: Slots::Range(0, frames.len()) }];
-        let column = |(index, summary): (usize, Option<ArrayRef>)| {
-            summary.map_or_else(|| aggregate_column(&parts, index, &calls.plan.calls[index]), Ok)
-        };
-        summaries.into_iter().enumerate().map(column).collect()
+        Ok(results)
     }
 
     /// Invalidates the aggregates of key slots that were freed or reused.
@@ -183,6 +158,9 @@ struct Onward<'a> {
     known: &'a mut Option<Box<dyn AnyFrames>>,
     stretches: &'a [Stretch],
     frames: &'a [Range<usize>],
+    gaps: &'a Gaps,
+    /// The index of the call.
+    call: usize,
 }
 
 impl Onward<'_> {
@@ -207,12 +185,16 @@ impl Slide for Onward<'_> {
         combine: impl Fn(T, T) -> T,
         mut put: impl FnMut(u32, Option<T>),
     ) -> Result<()> {
-        let frames = self.frames;
+        let Self { frames, gaps, call, .. } = *self;
         self.each(|stretch, queue: &mut Queue<T>| {
             let mut first = stretch.start;
             let mut next = stretch.start + stretch.emitted;
             if stretch.anew {
-                (first..next).for_each(|row| queue.push(value(row), &combine));
+                let gap = gaps.get(stretch.key);
+                let after_gap = first + gap.map_or(0, |gap| gap.rows_before);
+                (first..after_gap).for_each(|row| queue.push(value(row), &combine));
+                gap.iter().for_each(|gap| queue.push(gap.totals.0[call].partial(), &combine));
+                (after_gap..next).for_each(|row| queue.push(value(row), &combine));
             }
             for slot in stretch.frames.clone() {
                 let frame = &frames[slot];
@@ -226,54 +208,65 @@ impl Slide for Onward<'_> {
         })
     }
 
-    fn moving<S: FrameState>(
+    fn moving(
         &mut self,
-        add: impl Fn(&mut S, usize),
-        remove: impl Fn(&mut S, usize),
-        mut put: impl FnMut(u32, &S) -> Result<()>,
+        change: impl Fn(&mut FrameValues, usize, bool),
+        mut put: impl FnMut(u32, &mut FrameValues) -> Result<()>,
     ) -> Result<()> {
-        let frames = self.frames;
-        self.each::<S>(|stretch, state| move_on(stretch, frames, state, (&add, &remove), &mut put))
+        let Self { frames, gaps, call, .. } = *self;
+        self.each(|stretch, values: &mut FrameValues| {
+            if let Some(gap) = gaps.get(stretch.key).filter(|_| stretch.anew) {
+                values.clone_from(&gap.totals.0[call].values);
+            }
+            move_on(stretch, frames, values, &change, &mut put)
+        })
     }
 }
 
-/// Returns a function that applies `change` to a sum with a row's value, unless the value is null or the call's filter
+/// Returns a function that adds a row's value to a sum or subtracts it, unless the value is null or the call's filter
 /// rejects the row.
-fn changes_sum<'a>(
-    call: &'a Call,
-    input: &'a Input,
-    change: impl Fn(&mut Mean<i64>, i64) + 'a,
-) -> impl Fn(&mut Mean<i64>, usize) + 'a {
+fn changes_sum<'a>(call: &'a Call, input: &'a Input) -> impl Fn(&mut Mean<i64>, usize, bool) + 'a {
     let values = call.argument.map(|argument| &input.arguments[argument]);
     let words = values.and_then(|values| if let Data::Words(words) = &values.data { Some(words) } else { None });
-    move |total, row| {
+    move |total, row, is_added| {
         if values.is_none_or(|values| !values.is_null(row)) && input.passes(call.filter, row as u32) {
-            change(total, words.map_or(0, |words| words[row]));
+            let sign = if is_added { 1 } else { -1 };
+            total.sum = total.sum.wrapping_add(words.map_or(0, |words| words[row]).wrapping_mul(sign));
+            total.count += sign;
         }
     }
 }
 
-/// Slides a frame over one key's rows, and calls `put` with the state for each due row. `state` must be empty if
-/// `stretch.anew` is set.
+/// Converts the total of a span to the form of [`Totals::Sums`]. A plain sum needs its count only to tell whether it is null.
+fn sum_of(call: &Call, total: &SpanTotal) -> Option<Mean<i64>> {
+    match call.kind {
+        Kind::Count => total.partial().map(|count| Mean { sum: 0, count }),
+        Kind::Value(_) => total.partial().map(|sum| Mean { sum, count: 1 }),
+        _ => total.partial(),
+    }
+}
+
+/// Slides a frame over one key's rows, and calls `put` with the state for each due row. If `stretch.anew` is set, `state`
+/// must include none of these rows.
 fn move_on<S>(
     stretch: &Stretch,
     frames: &[Range<usize>],
     state: &mut S,
-    (add, remove): (&impl Fn(&mut S, usize), &impl Fn(&mut S, usize)),
-    mut put: impl FnMut(u32, &S) -> Result<()>,
+    change: &impl Fn(&mut S, usize, bool),
+    mut put: impl FnMut(u32, &mut S) -> Result<()>,
 ) -> Result<()> {
     let mut first = stretch.start;
     let mut next = stretch.start + stretch.emitted;
     if stretch.anew {
-        (first..next).for_each(|row| add(state, row));
+        (first..next).for_each(|row| change(state, row, true));
     }
     for slot in stretch.frames.clone() {
-        (next..frames[slot].end).for_each(|row| add(state, row));
-        (first..frames[slot].start).for_each(|row| remove(state, row));
+        (next..frames[slot].end).for_each(|row| change(state, row, true));
+        (first..frames[slot].start).for_each(|row| change(state, row, false));
         (first, next) = (first.max(frames[slot].start), next.max(frames[slot].end));
         put(slot as u32, state)?;
     }
-    (first..stretch.start + stretch.leaving).for_each(|row| remove(state, row));
+    (first..stretch.start + stretch.leaving).for_each(|row| change(state, row, false));
     Ok(())
 }
 

@@ -5,6 +5,9 @@
 //! are stored ([`super::user_results`]). The work proceeds a few rows at a time and waits for downstream capacity
 //! between steps.
 
+mod partial;
+mod prefixed;
+
 use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -25,13 +28,17 @@ use super::compared::{Change, Compared, Side};
 use super::frame_bounds::FrameBounds;
 use super::frames::Calls;
 use super::positional::{ntile, share};
+use super::prefixes::Prefixes;
 use super::user_results::UserResults;
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RefreshRole};
+use crate::operators::aggregate::summary::Summarizer;
 use crate::operators::aggregate::user::UserAggregate;
 use crate::operators::portion::Room;
 use crate::operators::sorted::{Changing, Input, Picked, RefreshedRows, RowPlan, Sorted};
 use crate::operators::ttl::StateTtl;
+use crate::partial_keys::PartialKeys;
+use prefixed::is_built_in_aggregate;
 
 /// The `OVER` operator that updates its results when rows are inserted or removed.
 #[derive(Debug)]
@@ -47,7 +54,11 @@ pub(super) struct Updating {
     user: Option<UserResults>,
     sorted: Sorted,
     changing: Changing<()>,
+    /// Present if frames start at the first row and can continue the totals of earlier rows.
+    prefixes: Option<Prefixes>,
     pending: Option<Pending>,
+    /// Whether some keys are partial, which must be completed before they expire.
+    is_expiry_paused: bool,
     /// See [`RefreshRole::has_expiring_consumer`].
     has_expiring_consumer: bool,
 }
@@ -100,6 +111,7 @@ impl Updating {
         update_before: bool,
         (input, output): (&SchemaRef, SchemaRef),
         range: KeyRange,
+        summarizers: &[Summarizer],
     ) -> Result<Self> {
         let sorted = Sorted::new(RowPlan::new(&spec.keys, &spec.order, input, true)?);
         let changing = Changing::new(&sorted, changes);
@@ -114,9 +126,12 @@ impl Updating {
                 fields.push(Arc::clone(field));
             }
         }
-        let calls = Calls::new(&aggregates, input, &fields)?;
+        let mut calls = Calls::new(&aggregates, input, &fields)?;
+        let summarizers = calls.assign_summarizers(summarizers, (spec, input.fields().len()), is_built_in_aggregate);
+        let has_summaries = calls.keep_summarizers_if_incremental();
+        let output = if has_summaries { Summarizer::schema_with(&summarizers, &output) } else { output };
         let reach = FrameBounds::of(spec.frame);
-        Ok(Self {
+        let updating = Self {
             output,
             range,
             reach,
@@ -126,9 +141,12 @@ impl Updating {
             user: None,
             sorted,
             changing,
+            prefixes: None,
             pending: None,
+            is_expiry_paused: false,
             has_expiring_consumer: false,
-        })
+        };
+        Ok(Self { prefixes: updating.needs_prefixes(spec).then(Prefixes::default), ..updating })
     }
 
     /// Enables state TTL for idle keys.
@@ -150,27 +168,51 @@ impl Updating {
         Ok(self)
     }
 
+    /// Removes a bounded number of expired keys without emitting retractions, as in Flink.
+    fn expire_keys(&mut self) -> Result<Progress> {
+        let changing = &mut self.changing;
+        let mut rows = Vec::new();
+        let expire = |row| {
+            changing.forget(row);
+            rows.push(row);
+        };
+        let Some(keys) = self.sorted.expire_keys(|_| false, expire)? else { return Ok(Progress::Done) };
+        self.forget_prefixes(&keys);
+        if let Some(user) = &mut self.user {
+            rows.into_iter().try_for_each(|row| user.remove(row))?;
+            keys.into_iter().try_for_each(|key| user.forget_key(key))?;
+        }
+        Ok(Progress::More)
+    }
+
+    fn forget_prefixes(&mut self, keys: &[u32]) {
+        if let Some(prefixes) = &mut self.prefixes {
+            keys.iter().for_each(|key| drop(prefixes.take(*key)));
+        }
+    }
+
     /// Collects the affected rows of the next touched keys, before and after the batch. Returns `None` if no keys
     /// remain.
-    fn compare(&self, Pending { changes, refreshed_keys, next_key, .. }: &mut Pending) -> Option<Compared> {
-        let key_at = |place: usize| match &*refreshed_keys {
+    fn compare(&mut self, Pending { changes, refreshed_keys, next_key, .. }: &mut Pending) -> Result<Option<Compared>> {
+        let key_at = |changing: &Changing<()>, place: usize| match &*refreshed_keys {
             Some(keys) => keys.get(place).copied(),
-            None => self.changing.touched_at(place).map(|(key, ())| *key),
+            None => changing.touched_at(place).map(|(key, ())| *key),
         };
         let mut compared = Compared::default();
         while compared.before.members.len() + compared.after.members.len() < MEMBERS_MAX
-            && let Some(key) = key_at(*next_key)
+            && let Some(key) = key_at(&self.changing, *next_key)
         {
             *next_key += 1;
             let changes = &changes[changes.partition_point(|change| change.key < key)..];
-            compared.add(&self.sorted, self.reach, &changes[..changes.partition_point(|change| change.key == key)]);
+            let changes = &changes[..changes.partition_point(|change| change.key == key)];
+            self.compare_key(&mut compared, changes, refreshed_keys.is_some())?;
         }
         compared.pair_off();
         if refreshed_keys.is_some() {
             // Refreshed rows are compared as if they were new.
             compared.rows.retain(|(old, _)| old.is_none());
         }
-        (!compared.rows.is_empty()).then_some(compared)
+        Ok((!compared.rows.is_empty()).then_some(compared))
     }
 
     /// Selects as many of the next rows as fit in memory with their results.
@@ -204,7 +246,7 @@ impl Updating {
     }
 
     /// Returns the current results of the next refreshed rows.
-    fn next_refreshes(&self, compared: &mut Compared) -> Result<Results> {
+    fn next_refreshes(&mut self, compared: &mut Compared) -> Result<Results> {
         let selected = self.select_rows(compared);
         let places = || compared.rows[selected.clone()].iter().filter_map(|(_, new)| *new);
         let rows: Vec<u32> = places().map(|place| compared.after.row(place)).collect();
@@ -263,7 +305,7 @@ impl Updating {
     }
 
     /// Computes the results of the affected rows at the indices `places`.
-    fn results(&self, side: &Side, places: impl Iterator<Item = usize>) -> Result<Vec<ArrayRef>> {
+    fn results(&mut self, side: &Side, places: impl Iterator<Item = usize>) -> Result<Vec<ArrayRef>> {
         let places: Vec<usize> = places.collect();
         let mut results = self.aggregated(side, &places)?;
         for &(index, function, argument) in &self.positional {
@@ -272,7 +314,7 @@ impl Updating {
         Ok(results)
     }
 
-    fn aggregated(&self, side: &Side, places: &[usize]) -> Result<Vec<ArrayRef>> {
+    fn aggregated(&mut self, side: &Side, places: &[usize]) -> Result<Vec<ArrayRef>> {
         // Adjacent rows often have the same frame, so compute it only once.
         let (mut frames, mut of_place): (Vec<Range<usize>>, _) = (Vec::new(), Vec::with_capacity(places.len()));
         for frame in places.iter().map(|place| &side.frames[*place]) {
@@ -283,13 +325,18 @@ impl Updating {
         }
         let first = frames.iter().map(|frame| frame.start).min().unwrap_or(0);
         let end = frames.iter().map(|frame| frame.end).max().unwrap_or(0);
+        let keys = (!side.prefixed_keys.is_empty())
+            .then(|| frames.iter().map(|frame| side.prefixed_keys.get(&frame.start).copied()).collect::<Vec<_>>());
         frames.iter_mut().for_each(|frame| *frame = frame.start - first..frame.end - first);
         let rows: Vec<u32> = side.members[first..end].iter().map(|member| member.row).collect();
         let columns = self.columns(&rows, &mut self.calls.columns.iter().copied())?;
         // Frames that start at the first row are always summed sequentially, which is already reproducible.
         let numbers = (self.calls.are_rounded() && !self.reach.begins_with_first())
             .then(|| rows.iter().map(|row| self.sorted.rows.number(*row)).collect::<Vec<_>>());
-        let results = self.calls.over_numbered(&columns, rows.len(), &frames, numbers.as_deref())?;
+        let results = match self.prefixes.as_mut().zip(keys) {
+            Some((prefixes, keys)) => prefixes.over(&self.calls, (&columns, rows.len()), &frames, &keys)?,
+            None => self.calls.over_numbered(&columns, rows.len(), &frames, numbers.as_deref())?,
+        };
         if frames.len() == places.len() {
             return Ok(results);
         }
@@ -315,10 +362,12 @@ impl Updating {
             }
             Positional::PercentRank | Positional::CumeDist => {
                 Arc::new(Float64Array::from_iter_values(framed.map(|(all, rank)| {
-                    let peers =
-                        FrameBounds::PEERS.around(&self.sorted, (all[rank], rank), all.len(), |_, is_before| {
-                            all.partition_point(|entry| is_before(*entry))
-                        });
+                    let peers = FrameBounds::PEERS.around(
+                        (&self.sorted, &Input::default()),
+                        (all[rank], rank),
+                        all.len(),
+                        |_, is_before| all.partition_point(|entry| is_before(*entry)),
+                    );
                     share(function, &peers, all.len())
                 })))
             }
@@ -366,7 +415,7 @@ impl Updating {
                 (Some(compared), None) if compared.next < compared.rows.len() => {
                     pending.started = Some(self.start_rows(compared)?);
                 }
-                _ => match self.compare(pending) {
+                _ => match self.compare(pending)? {
                     Some(compared) => pending.compared = Some(compared),
                     None => return Ok(false),
                 },
@@ -424,26 +473,16 @@ impl Operator for Updating {
 
     fn finish_restore(&mut self, _horizon: Horizon) -> Result<()> {
         let keys = self.sorted.put_in_order();
+        self.forget_prefixes(&keys);
         if let Some(user) = &mut self.user {
             user.link(&self.sorted, &keys);
         }
         Ok(())
     }
 
-    /// Removes expired keys without emitting retractions, as in Flink.
     fn expire_state(&mut self) -> Result<Progress> {
-        let changing = &mut self.changing;
-        let mut rows = Vec::new();
-        let expire = |row| {
-            changing.forget(row);
-            rows.push(row);
-        };
-        let Some(keys) = self.sorted.expire_keys(|_| false, expire)? else { return Ok(Progress::Done) };
-        if let Some(user) = &mut self.user {
-            rows.into_iter().try_for_each(|row| user.remove(row))?;
-            keys.into_iter().try_for_each(|key| user.forget_key(key))?;
-        }
-        Ok(Progress::More)
+        self.sorted.tick();
+        if self.is_expiry_paused { Ok(Progress::Done) } else { self.expire_keys() }
     }
 
     fn process(&mut self, batch: Batch, out: &mut dyn Collector) -> Result<()> {
@@ -488,8 +527,10 @@ impl Operator for Updating {
         if pending.refreshed_keys.is_some() {
             return Ok(Progress::Done);
         }
-        let touched: Vec<u32> = self.changing.touched().map(|(key, _)| *key).collect();
+        let mut touched: Vec<u32> = self.changing.touched().map(|(key, _)| *key).collect();
         self.sorted.renew(&touched);
+        touched.retain(|key| self.sorted.lists[*key as usize].is_empty());
+        self.forget_prefixes(&touched);
         if let Some(user) = &mut self.user {
             let [_, gone] = self.changing.came_and_gone();
             gone.iter().try_for_each(|&row| user.remove(row))?;
@@ -509,7 +550,9 @@ impl Operator for Updating {
     }
 
     fn state_bytes(&self) -> u64 {
-        (self.sorted.bytes() + self.changing.bytes() + self.user.as_ref().map_or(0, UserResults::bytes)) as u64
+        let results =
+            self.user.as_ref().map_or(0, UserResults::bytes) + self.prefixes.as_ref().map_or(0, Prefixes::bytes);
+        (self.sorted.bytes() + self.changing.bytes() + results) as u64
     }
 }
 
@@ -521,6 +564,10 @@ impl Keyed for Updating {
     fn set_refresh_role(&mut self, role: &RefreshRole) {
         self.has_expiring_consumer = role.has_expiring_consumer;
         self.sorted.plan.volatile.clone_from(&role.volatile[0]);
+    }
+
+    fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
+        if self.can_have_partial_keys() { Some(self) } else { None }
     }
 
     fn lifetime_ms(&self, _table: Option<&str>) -> Option<u64> {

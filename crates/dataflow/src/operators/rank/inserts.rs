@@ -37,7 +37,9 @@ impl Rank {
         let places = self.ranks.are_places();
         let spot = self.sorted.place(input, key, entry);
         let list = &self.sorted.lists[key as usize];
-        if places && list.len() as u64 >= self.ranks.to && list.is_end(spot) {
+        let spilled_rows = if self.spilled_rows.is_empty() { None } else { self.spilled_rows.get(&key) };
+        let capacity = self.ranks.to.saturating_sub(spilled_rows.copied().unwrap_or(0));
+        if places && list.len() as u64 >= capacity && list.is_end(spot) {
             return;
         }
         if let Some(windows) = self.windows.as_mut().filter(|_| list.is_empty()) {
@@ -46,10 +48,10 @@ impl Rank {
         self.touch(input, key);
         let list = &mut self.sorted.lists[key as usize];
         list.insert(spot, entry);
-        if places && list.len() as u64 > self.ranks.to {
+        if places && list.len() as u64 > capacity {
             self.gone.extend(list.pop().map(|last| last.row).filter(|&row| row < FRESH));
         }
-        if places && list.len() as u64 >= self.ranks.to {
+        if places && list.len() as u64 >= capacity {
             self.worst[key as usize] = list.last().map_or(u64::MAX, |last| last.lead);
         }
     }

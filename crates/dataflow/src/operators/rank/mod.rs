@@ -19,9 +19,11 @@ mod inserts;
 mod partial;
 mod ranks;
 mod refreshes;
+mod tails;
 mod windows;
 
 use arrow_schema::{DataType, SchemaRef};
+use hashbrown::HashMap;
 use weir_state::memory::Memory;
 use weir_state::{Horizon, RestoredRows, Since};
 use weir_types::graph::{RankSpec, RowChanges};
@@ -80,6 +82,8 @@ pub struct Rank {
     /// For each key slot, the sort prefix beyond which a row cannot enter the result. `u64::MAX` until the result is
     /// full.
     worst: Vec<u64>,
+    /// For each partial key of this batch, the number of its rows on disk, if they take places from new rows.
+    spilled_rows: HashMap<u32, u64>,
     windows: Option<Windows>,
     /// The keys that this batch touched, with the ranges of their rows in `before`.
     touched: Touched<Places>,
@@ -141,6 +145,7 @@ impl Rank {
             sorted,
             changing,
             worst: Vec::new(),
+            spilled_rows: HashMap::new(),
             windows,
             touched: Touched::default(),
             before: Vec::new(),
@@ -184,7 +189,12 @@ impl Operator for Rank {
     fn restore(&mut self, state: RestoredRows) -> Result<()> {
         match &mut self.changing {
             Some(changing) => changing.restore(&mut self.sorted, &state),
-            None => self.sorted.restore(&state, |_, _, _, _| {}),
+            None => self.sorted.restore(&state, |sorted, _, slot, _| {
+                let key = sorted.rows.owner(slot);
+                if let Some(windows) = self.windows.as_mut().filter(|_| sorted.lists[key as usize].len() == 1) {
+                    windows.open(&sorted.keys, key);
+                }
+            }),
         }
     }
 
@@ -200,7 +210,6 @@ impl Operator for Rank {
         }
         if let Some(windows) = &mut self.windows {
             windows.fired_until = horizon;
-            keys.into_iter().for_each(|key| windows.open(&self.sorted.keys, key));
         }
         Ok(())
     }
@@ -324,7 +333,8 @@ impl Keyed for Rank {
     }
 
     fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
-        if self.windows.is_none() && self.needed_places().is_some() { Some(self) } else { None }
+        let is_supported = if self.changing.is_some() { self.windows.is_none() } else { !self.emits_all };
+        if is_supported && self.needed_places().is_some() { Some(self) } else { None }
     }
 
     fn timing(&self) -> Timing {

@@ -2,25 +2,23 @@
 //!
 //! A key has a *bound*, which is the [sort key](Sorted::write_sort_key) of a row. All rows up to the bound are eager, and
 //! a change also loads the row that it replaces. The result is correct for as long as enough of the rows up to the bound
-//! remain.
+//! remain. A Top-N over inserts needs its [last rows](super::tails) instead.
 
 use std::cmp::Ordering;
 
 use hashbrown::{HashMap, HashSet};
 use weir_state::rows::RowTable;
-use weir_state::spill::{Bounds, EagerRows, ITEMIZED_ROWS_MIN, Item, ItemStore, ItemTable};
+use weir_state::spill::{Bounds, EagerRows, ITEMIZED_ROWS_MIN, Item, ItemStore, ItemTable, Outline};
 use weir_state::values::Values;
 use weir_types::Result;
 
 use super::Rank;
+use super::tails::Tail;
 use crate::element::Batch;
 use crate::operator::Progress;
 use crate::operators::sorted::list::Entry;
-use crate::operators::sorted::{Changing, Input, ROWS, RowLookup, Sorted};
+use crate::operators::sorted::{Changing, Input, ROWS, ROWS_TABLE, RowLookup, Sorted};
 use crate::partial_keys::{PartialKeys, Requests};
-
-/// The index of the only item table.
-const TABLE: usize = 0;
 
 impl Rank {
     /// Returns the number of leading places that determine the result, or `None` if all rows do. Rows that share a rank
@@ -109,18 +107,22 @@ fn add_eager_rows(sorted: &Sorted, key: u32, bound: &[u8], slots: &mut HashSet<u
 
 impl PartialKeys for Rank {
     fn item_tables(&self) -> Vec<ItemTable> {
-        self.lookup().map(|lookup| lookup.item_table(ROWS)).into_iter().collect()
+        let of_inserts = || ItemTable { name: ROWS.to_owned(), lookup_columns: Vec::new(), do_rows_expire: false };
+        vec![self.lookup().map_or_else(of_inserts, |lookup| lookup.item_table(ROWS))]
     }
 
     fn request_rows(&mut self, _input: usize, batch: &Batch, requests: &mut Requests<'_>) -> Result<()> {
         while self.expire_rows()? == Progress::More {}
-        let rows = requests.partial_rows(TABLE);
+        if self.changing.is_none() {
+            return self.request_beyond_tails(batch, requests);
+        }
+        let rows = requests.partial_rows(ROWS_TABLE);
         let Some(lookup) = self.lookup().filter(|_| !rows.is_empty()) else { return Ok(()) };
         let hashes = requests.hashes();
         let upserts = self.changing.as_ref().is_some_and(Changing::upserts);
         let mut first_removals: HashMap<(u64, Item), usize> = HashMap::with_capacity(rows.len());
         for (row, item) in lookup.removed_items(batch, &rows, upserts)? {
-            requests.item(TABLE, row, item);
+            requests.item(ROWS_TABLE, row, item);
             first_removals.entry((hashes[row], item)).or_insert(row);
         }
         let keys = self.sorted.plan.keys.iter().map(|&key| Values::for_key(batch.rows.column(key)));
@@ -128,20 +130,29 @@ impl PartialKeys for Rank {
         let mut checked = HashSet::new();
         for row in rows {
             let hash = hashes[row];
-            let exhausted_at = match (self.sorted.keys.find(hash, &keys, row), requests.outline(TABLE, hash)) {
+            let exhausted_at = match (self.sorted.keys.find(hash, &keys, row), requests.outline(ROWS_TABLE, hash)) {
                 (Some(key), _) if !checked.insert(key) => None,
                 (Some(key), Some(outline)) => self.exhausted_at(key, only_bound(&outline.bounds), |slot| {
                     first_removals.get(&(hash, lookup.stored_item(self.sorted.rows.get(slot)))).copied()
                 }),
                 _ => Some(row),
             };
-            exhausted_at.into_iter().for_each(|exhausted_at| requests.all_rows(TABLE, exhausted_at.max(row), hash));
+            exhausted_at
+                .into_iter()
+                .for_each(|exhausted_at| requests.all_rows(ROWS_TABLE, exhausted_at.max(row), hash));
         }
         Ok(())
     }
 
-    fn eager_rows(&self, stores: &[&ItemStore]) -> Vec<EagerRows> {
-        let Some(store) = stores.get(TABLE) else { return Vec::new() };
+    fn timer_of(&self, outline: &Outline) -> Option<i64> {
+        Tail::of(outline)?.due_ms
+    }
+
+    fn eager_rows(&mut self, stores: &[&ItemStore]) -> Result<Vec<EagerRows>> {
+        let store = stores[ROWS_TABLE];
+        if self.changing.is_none() {
+            return Ok(vec![self.eager_tails(store)]);
+        }
         let keys = &self.sorted.keys;
         let mut bounds: HashMap<u64, Bounds> = HashMap::new();
         for key in keys.held() {
@@ -160,11 +171,12 @@ impl PartialKeys for Rank {
         for (key, bounds) in keys.held().filter_map(|key| Some((key, bounds.get(&keys.hash(key))?))) {
             add_eager_rows(&self.sorted, key, only_bound(bounds), &mut slots);
         }
-        vec![EagerRows { table: ROWS.to_owned(), slots, bounds }]
+        Ok(vec![EagerRows { table: ROWS.to_owned(), slots, bounds }])
     }
 
     fn set_has_partial_keys(&mut self, has_partial_keys: bool) {
         self.is_expiry_paused = has_partial_keys;
+        self.spilled_rows.clear();
     }
 
     fn numbered_tables(&mut self) -> Vec<&mut RowTable> {

@@ -70,9 +70,15 @@ impl Windows {
 
     /// Registers a key under its window when the key receives its first row.
     pub(super) fn open(&mut self, keys: &KeyTable, key: u32) {
-        if let KeyValue::Word(end) = keys.key(self.key, key) {
-            self.open.entry(self.last_instant(end)).or_default().push(key);
+        if let Some(last) = self.timer_of(keys, key) {
+            self.open.entry(last).or_default().push(key);
         }
+    }
+
+    /// Returns the last instant of a key's window.
+    pub(super) fn timer_of(&self, keys: &KeyTable, key: u32) -> Option<i64> {
+        let KeyValue::Word(end) = keys.key(self.key, key) else { return None };
+        Some(self.last_instant(end))
     }
 
     /// Returns each key slot with the watermark at which its result is emitted.

@@ -176,6 +176,18 @@ impl Identity {
         identity.map(|identity| identity.chain_of(rows, values, key, row)).into_iter().flatten()
     }
 
+    /// Returns all stored rows that equal a row of the batch in the columns that are not volatile.
+    pub(crate) fn candidates(
+        &mut self,
+        rows: &RowTable,
+        values: &[Values],
+        key: u32,
+        row: usize,
+    ) -> impl Iterator<Item = u32> + use<'_> {
+        let identity = if self.fallback.is_some() { self.fallback.as_deref_mut() } else { Some(self) };
+        identity.map(|identity| identity.chain_of(rows, values, key, row)).into_iter().flatten()
+    }
+
     fn chain_of(
         &mut self,
         rows: &RowTable,

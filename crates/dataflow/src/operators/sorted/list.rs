@@ -213,6 +213,10 @@ pub(crate) struct Ranked<'a> {
 }
 
 impl Ranked<'_> {
+    pub(crate) fn len(&self) -> usize {
+        self.list.len()
+    }
+
     /// Like [`List::find`], but returns a rank.
     pub(crate) fn find(&self, before: impl FnMut(Entry) -> bool) -> usize {
         let Spot { run, at } = self.list.find(before);

@@ -10,6 +10,7 @@ mod identity;
 pub(crate) mod list;
 mod lookup;
 pub(crate) mod order;
+mod partial;
 mod plan;
 mod refreshes;
 mod row_columns;
@@ -34,6 +35,7 @@ pub(crate) use identity::Identity;
 use list::{Entry, List, Spot};
 pub(crate) use lookup::RowLookup;
 use order::{View, is_unambiguous};
+pub(crate) use partial::ROWS_TABLE;
 pub(crate) use plan::{ColumnLocation, RowPlan, SplitRows};
 pub(crate) use refreshes::RefreshedRows;
 pub(crate) use row_columns::Picked;
@@ -172,13 +174,12 @@ impl Sorted {
     }
 
     /// Removes a bounded number of expired keys, except those that are `busy`. Calls `gone` for each row before
-    /// removing it. Returns the removed keys, or `None` if no expired keys remain.
+    /// removing it. Returns the removed keys, or `None` if no expired keys remain. The time is that of the last [`Sorted::tick`].
     pub(crate) fn expire_keys(
         &mut self,
         busy: impl Fn(&List) -> bool,
         mut gone: impl FnMut(u32),
     ) -> Result<Option<Vec<u32>>> {
-        self.tick();
         let Some(idle) = &mut self.idle else { return Ok(None) };
         let Some(mut keys) = idle.take_some(self.now_ms, FORGOTTEN_MAX) else { return Ok(None) };
         keys.retain(|key| {
@@ -199,11 +200,16 @@ impl Sorted {
     }
 
     /// Reads the clock if there is a TTL.
-    fn tick(&mut self) {
+    pub(crate) fn tick(&mut self) {
         if let Some(clock) = &self.clock {
             self.now_ms = clock.now_ms();
             self.rows.set_time(self.now_ms);
         }
+    }
+
+    /// Returns the time of the last [`Sorted::tick`].
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.now_ms
     }
 
     /// Removes a bounded number of expired rows. Calls `gone` for each row before removing it. Returns the affected

@@ -45,6 +45,7 @@ use weir_types::{Error, Result};
 use crate::clock::Clock;
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RowTimes, Timing};
+use crate::operators::aggregate::chunks::Chunks;
 use crate::operators::aggregate::partials::Partials;
 use crate::operators::aggregate::plan::Plan;
 use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column, key_column};
@@ -102,6 +103,7 @@ pub struct WindowAggregate {
     groups: Groups,
     scratch: Scratch,
     partials: Partials<SlicePlace>,
+    chunks: Chunks,
 }
 
 /// The identity of a slice: for a [`held`] one the end of its first window, and its start.
@@ -185,6 +187,7 @@ impl WindowAggregate {
             groups: Groups::default(),
             scratch: Scratch::default(),
             partials: Partials::default(),
+            chunks: Chunks::default(),
         })
     }
 
@@ -419,7 +422,7 @@ impl Operator for WindowAggregate {
         if self.slices.is_empty() && !self.window.by_clock() {
             self.fired_until = horizon;
         }
-        Ok(())
+        self.complete_lists()
     }
 
     fn process(&mut self, batch: Batch, out: &mut dyn Collector) -> Result<()> {
@@ -550,7 +553,7 @@ impl Operator for WindowAggregate {
 
     fn state_bytes(&self) -> u64 {
         let sliding = self.sliding.as_ref().map_or(0, SlidingDistinct::bytes);
-        (self.state_bytes + self.held.bytes() + self.premerged.bytes() + sliding) as u64
+        (self.state_bytes + self.held.bytes() + self.premerged.bytes() + sliding + self.chunks.bytes()) as u64
     }
 
     fn late_rows(&self) -> u64 {
@@ -583,6 +586,6 @@ impl Keyed for WindowAggregate {
 
     fn resume_from(&mut self, horizon: Horizon) -> Result<()> {
         self.fired_until = horizon;
-        Ok(())
+        self.complete_lists()
     }
 }

@@ -38,6 +38,7 @@ use super::start_end_columns::{Rows, window_column, window_ends};
 use crate::clock::Clock;
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RowTimes, Timing};
+use crate::operators::aggregate::chunks::Chunks;
 use crate::operators::aggregate::partials::Partials;
 use crate::operators::aggregate::plan::Plan;
 use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column, key_column};
@@ -96,6 +97,7 @@ pub struct SessionAggregate {
     /// The rows of the batch that are assigned to a session but not accumulated yet. Their sessions are in `scratch`.
     pending: Vec<u32>,
     partials: Partials<()>,
+    chunks: Chunks,
 }
 
 impl SessionAggregate {
@@ -139,6 +141,7 @@ impl SessionAggregate {
             scratch: Scratch::default(),
             pending: Vec::new(),
             partials: Partials::default(),
+            chunks: Chunks::default(),
             plan,
         })
     }
@@ -371,6 +374,7 @@ impl Operator for SessionAggregate {
         if !self.window.by_clock() {
             self.fired_until = horizon;
         }
+        self.chunks.take_restored().into_iter().for_each(|(_, chunks)| chunks.prepend_to(&mut self.table));
         Ok(())
     }
 
@@ -451,7 +455,7 @@ impl Operator for SessionAggregate {
     fn state_bytes(&self) -> u64 {
         let latest = self.latest.len() * size_of::<u32>() + self.earlier.len() * size_of::<((u32, i64), u32)>();
         let timers = self.timers.len() * size_of::<(i64, u32)>();
-        (self.keys.bytes() + latest + self.table.bytes() + self.sessions.bytes() + timers) as u64
+        (self.keys.bytes() + latest + self.table.bytes() + self.sessions.bytes() + timers + self.chunks.bytes()) as u64
     }
 
     fn late_rows(&self) -> u64 {

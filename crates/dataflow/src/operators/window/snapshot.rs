@@ -8,6 +8,8 @@
 //! - `distinct<i>` has `key_hash`, `slice_start`, the keys, `value`, and `seen`, which has one bit per filter.
 //! - `late` and `late_distinct<i>` hold the rows that were late for some windows of their slice. They have the same
 //!   columns, plus `first_end` after `slice_start`: the end of the first window that the rows count toward.
+//! - `list_chunks` has `key_hash`, `slice_start`, the keys, `chunk`, and `agg<i>.values` for each list. It holds the
+//!   [first values](crate::operators::aggregate::chunks) of the long lists in `groups`, if the state was spilled.
 //!
 //! The [`crate::operators::aggregate::names`] module defines the display names of the columns.
 
@@ -21,13 +23,14 @@ use weir_state::file::HASH_COLUMN;
 use weir_state::frozen::{RowRef, word_column};
 use weir_state::keys::FrozenKeys;
 use weir_state::memory::Memory;
-use weir_state::schema::{GROUPS, LATE, first_end_field};
+use weir_state::schema::{GROUPS, LATE, LIST_CHUNKS, first_end_field};
 use weir_state::values::{Data, Values};
 use weir_state::{FrozenTable, RestoredRows, Since};
 use weir_types::{Code, Error, Result};
 
 use super::{Groups, WindowAggregate};
 use crate::operator::Frozen;
+use crate::operators::aggregate::chunks::{Chunks, chunk_fields};
 use crate::operators::aggregate::plan::Plan;
 use crate::operators::aggregate::state::{
     Columns, RestoredValues, call_fields, check_rows, distinct_fields, freeze_calls, freeze_distinct, key_columns,
@@ -72,7 +75,7 @@ impl WindowAggregate {
             let starts = Arc::new(self.slices.keys().copied().collect::<Vec<i64>>());
             let slices = (vec![(self.slice_field.clone(), starts)], self.slices.values_mut().collect());
             // Slices are removed in order of their starts, so all stored rows of earlier slices are obsolete.
-            let slices = freeze_slices(plan, false, slices, since, memory)?.into_iter();
+            let slices = freeze_slices(plan, Some(&mut self.chunks), slices, since, memory)?.into_iter();
             tables.extend(slices.map(|table| table.with_live_from(live_from)));
         }
         let held = self.held.slices_mut();
@@ -83,7 +86,7 @@ impl WindowAggregate {
             let instants = vec![(self.slice_field.clone(), starts), (first_end_field(), ends)];
             // Few rows are late for only some of their windows, so their slices are written in full, even in an
             // incremental checkpoint.
-            tables.extend(freeze_slices(plan, true, (instants, held.values_mut().collect()), Since::Start, memory)?);
+            tables.extend(freeze_slices(plan, None, (instants, held.values_mut().collect()), Since::Start, memory)?);
         }
         Ok(Frozen::of(tables))
     }
@@ -91,6 +94,9 @@ impl WindowAggregate {
     /// See [`crate::operator::Operator::restore`].
     pub(super) fn restore_rows(&mut self, state: &RestoredRows) -> Result<()> {
         check_rows(state, &self.state_schemas())?;
+        if state.table == LIST_CHUNKS {
+            return self.restore_chunks(&state.rows);
+        }
         let (late, set) = of_table_name(&state.table);
         // Older snapshots do not store a processing-time horizon.
         let of_clock = state.rows.schema_ref().fields().iter().any(|field| field.metadata().contains_key(CLOCK));
@@ -116,6 +122,28 @@ impl WindowAggregate {
         }
     }
 
+    fn restore_chunks(&mut self, batch: &RecordBatch) -> Result<()> {
+        let (input, slices) = self.restored_rows(false, batch)?;
+        let columns = &batch.columns()[2 + self.plan.keys.len()..];
+        for ((_, start), rows) in slices {
+            let slice = Self::slice(&mut self.slices, &mut self.state_bytes, &self.plan, start, 0)?;
+            self.state_bytes += slice.bytes();
+            self.chunks.restore(&self.plan, columns, &rows, (start, &slice.find_all(&input, &rows)?))?;
+        }
+        Ok(())
+    }
+
+    /// Puts the restored chunks back into their lists.
+    pub(super) fn complete_lists(&mut self) -> Result<()> {
+        for (start, chunks) in self.chunks.take_restored() {
+            let slice = Self::slice(&mut self.slices, &mut self.state_bytes, &self.plan, start, 0)?;
+            chunks.prepend_to(slice);
+            self.state_bytes += slice.bytes();
+            self.forget_merged(start)?;
+        }
+        Ok(())
+    }
+
     fn restore_slices(
         &mut self,
         late: bool,
@@ -137,13 +165,13 @@ impl WindowAggregate {
 
     /// Returns the names and schemas of the state tables.
     pub(super) fn state_schemas(&self) -> Vec<(String, Schema)> {
+        let schema = |late, own: Vec<Field>| {
+            let hash = Field::new(HASH_COLUMN, DataType::UInt64, false);
+            let leading = std::iter::once(hash).chain(self.instant_fields(late)).chain(key_fields(&self.plan));
+            Schema::new(leading.chain(own).collect::<Vec<_>>())
+        };
         let tables = |late| {
-            let instants = self.instant_fields(late);
-            let fields = move |own: Vec<Field>| {
-                let hash = Field::new(HASH_COLUMN, DataType::UInt64, false);
-                let leading = std::iter::once(hash).chain(instants.clone()).chain(key_fields(&self.plan));
-                Schema::new(leading.chain(own).collect::<Vec<_>>())
-            };
+            let fields = |own| schema(late, own);
             let groups = (table_name(late, None), fields(call_fields(&self.plan).collect()));
             let sets = self.plan.sets.iter().enumerate();
             let distincts: Vec<_> =
@@ -151,7 +179,8 @@ impl WindowAggregate {
             std::iter::once(groups).chain(distincts)
         };
         let late = self.timeline.overlaps().then(|| tables(true));
-        tables(false).chain(late.into_iter().flatten()).collect()
+        let chunks = chunk_fields(&self.plan).map(|own| (LIST_CHUNKS.to_owned(), schema(false, own)));
+        tables(false).chain(late.into_iter().flatten()).chain(chunks).collect()
     }
 
     /// Returns the fields that identify a slice.
@@ -185,16 +214,19 @@ impl WindowAggregate {
     }
 }
 
-/// Freezes slices into a table of groups and one table per set of distinct values.
+/// Freezes slices into a table of groups and one table per set of distinct values. `chunks` is absent for the slices of late
+/// rows, whose lists stay whole.
 fn freeze_slices(
     plan: &Plan,
-    late: bool,
+    chunks: Option<&mut Chunks>,
     (instants, mut slices): (Instants, Vec<&mut GroupTable>),
     since: Since,
     memory: &Memory,
 ) -> Result<Vec<FrozenTable>> {
     let keys: Arc<Vec<FrozenKeys>> =
         Arc::new(slices.iter_mut().map(|slice| slice.keys.freeze(since, memory)).collect());
+    let late = chunks.is_none();
+    let chunks = chunks.and_then(|chunks| chunks.freeze(plan, &mut slices, memory));
     let leading = leading_columns(plan, &instants, &keys, |row| row)?;
     let columns = leading.into_iter().chain(freeze_calls(plan, &mut slices, memory)?);
     let with_column = |table: FrozenTable, (field, gather)| table.with_column(field, gather);
@@ -203,6 +235,9 @@ fn freeze_slices(
         let (table, locate, own) = freeze_distinct(plan, set, &mut slices, &keys, since, memory)?;
         let columns = leading_columns(plan, &instants, &keys, locate)?.into_iter().chain(own);
         tables.push(columns.fold(table.named(table_name(late, Some(set))), with_column));
+    }
+    if let Some((table, locate, own)) = chunks {
+        tables.push(leading_columns(plan, &instants, &keys, locate)?.into_iter().chain(own).fold(table, with_column));
     }
     Ok(tables)
 }

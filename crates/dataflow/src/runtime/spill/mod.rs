@@ -85,6 +85,8 @@ pub struct Spilling {
     share: Share,
     disk: Disk,
     eviction: Eviction,
+    /// The number of instances that have been evicted.
+    evictions: i64,
     fetched: Fetched,
     /// The time up to which the timers of all keys have fired, whether in memory or on disk.
     horizon: Horizon,
@@ -134,6 +136,7 @@ impl Spilling {
             large: LargeKeyTracker::default(),
             share,
             eviction: Eviction::None,
+            evictions: 0,
             fetched: Fetched::Nothing,
             horizon: Horizon::new(range),
             sweep: None,
@@ -356,8 +359,12 @@ impl Spilling {
     fn evict(&mut self, seen_until_ms: i64) -> Result<()> {
         let mut timers = Vec::new();
         if let Some(earliest_ms) = seen_until_ms.checked_add(1) {
-            self.operator.timers(&mut |hash, due_ms| timers.push(Timer { due_ms: due_ms.max(earliest_ms), hash }));
+            let mut add = |hash, due_ms: i64| timers.push(Timer { due_ms: due_ms.max(earliest_ms), hash });
+            self.operator.timers(&mut add);
+            self.outlined_timers(&mut add);
         }
+        self.evictions += 1;
+        self.operator.partial_keys().into_iter().for_each(|operator| operator.begin_eviction(self.evictions));
         self.eviction = Eviction::Writing { bytes: self.operator.state_bytes() + self.disk.resident_bytes() };
         self.late_rows += self.operator.late_rows();
         self.operator.use_entry_stores(&mut self.disk.entries)?;
@@ -369,7 +376,7 @@ impl Spilling {
         let mut evicted = std::mem::replace(&mut self.operator, (self.make)()?);
         let mut eager = Vec::new();
         if let Some((evicted, next)) = evicted.partial_keys().zip(self.operator.partial_keys()) {
-            eager = evicted.eager_rows(&self.disk.item_stores());
+            eager = evicted.eager_rows(&self.disk.item_stores())?;
             for (evicted, next) in evicted.numbered_tables().into_iter().zip(next.numbered_tables()) {
                 next.skip_numbers(evicted.next_number());
             }

@@ -2,12 +2,13 @@
 //!
 //! Items are loaded first, because the operator needs the eager rows of a key to decide whether it must have the others.
 
-use weir_state::spill::Item;
+use weir_state::spill::{Item, ItemStore};
 use weir_types::Result;
 
 use super::Spilling;
 use super::phases::Fetched;
 use crate::element::{Batch, RowOp, Watermark};
+use crate::operator::Timing;
 use crate::partial_keys::{Request, Requests};
 
 impl Spilling {
@@ -41,15 +42,24 @@ impl Spilling {
 
     /// Returns the partial keys that have a timer at or before `until_ms`, each with the index of an item table.
     pub(super) fn due_partial_keys(&mut self, until_ms: i64) -> Vec<(usize, u64)> {
-        let mut due = Vec::new();
+        let mut hashes = Vec::new();
+        self.outlined_timers(&mut |hash, due_ms| hashes.extend((due_ms <= until_ms).then_some(hash)));
+        let stores = self.disk.item_stores();
         if let Some(operator) = self.operator.partial_keys().filter(|_| self.disk.summary.has_partial_keys) {
-            let stores = self.disk.item_stores();
-            operator.due_keys(until_ms, &mut |hash| {
-                let tables = (0..stores.len()).filter(|table| stores[*table].outline(hash).is_some());
-                due.extend(tables.map(|table| (table, hash)));
-            });
+            let is_partial = |hash| stores.iter().any(|store| store.outline(hash).is_some());
+            operator.due_keys(until_ms, &mut |hash| hashes.extend(is_partial(hash).then_some(hash)));
         }
-        due
+        let in_all_tables = hashes.into_iter().flat_map(|hash| (0..stores.len()).map(move |table| (table, hash)));
+        in_all_tables.filter(|(table, hash)| stores[*table].outline(*hash).is_some()).collect()
+    }
+
+    /// Calls `show` with the hash and the due time of each partial key whose outline has a timer.
+    pub(super) fn outlined_timers(&mut self, show: &mut dyn FnMut(u64, i64)) {
+        let has_timers = self.operator.timing() != Timing::Never;
+        let Some(operator) = self.operator.partial_keys().filter(|_| has_timers) else { return };
+        for (hash, outline) in self.disk.item_stores().into_iter().flat_map(ItemStore::outlines) {
+            operator.timer_of(outline).into_iter().for_each(|due_ms| show(hash, due_ms));
+        }
     }
 }
 

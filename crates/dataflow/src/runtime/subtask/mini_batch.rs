@@ -310,6 +310,7 @@ fn merges_updates(graph: &JobGraph, operator: &Operator) -> bool {
             group.window_end.is_none() && operator.spec.user_functions().is_empty() && has_updates()
         }
         OperatorSpec::Rank(rank) => rank.window_end.is_none() && has_updates(),
+        OperatorSpec::Over(_) => operator.spec.user_functions().is_empty() && has_updates(),
         _ => false,
     }
 }

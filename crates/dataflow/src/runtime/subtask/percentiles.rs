@@ -12,7 +12,7 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::Expr as LogicalExpr;
 use weir_functions::codec::decode_logical;
 use weir_functions::{PERCENTILE, encode_expr};
-use weir_types::graph::{AggregateFunction, Exchange, JobGraph, Operator, OperatorSpec, OverMode};
+use weir_types::graph::{AggregateFunction, Exchange, JobGraph, Operator, OperatorSpec};
 
 use crate::operators::aggregate::summary::Summarizer;
 use crate::operators::calc::Expr;
@@ -22,7 +22,7 @@ pub(super) fn summarizers_of_output(graph: &JobGraph, operator: &Operator) -> Ve
     let calls = match &operator.spec {
         // A group that is emitted only at the end of its window reads its list only once.
         OperatorSpec::GroupAggregate(group) if group.window_end.is_none() || group.emits_early => &group.aggregates,
-        OperatorSpec::Over(over) if !matches!(over.mode, OverMode::Updates { .. }) => &over.aggregates,
+        OperatorSpec::Over(over) => &over.aggregates,
         _ => return Vec::new(),
     };
     let calls = (operator.schema.fields().len().saturating_sub(calls.len())..).zip(calls);

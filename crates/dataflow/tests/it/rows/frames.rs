@@ -167,6 +167,63 @@ fn at(time: i64) -> Row {
     }
 }
 
+/// Follows one key that grows at its end, and sometimes changes further back.
+fn follow_growing_key(
+    calls: &[Call],
+    frame: Frame,
+    steps: &[(usize, usize, bool)],
+    expected: impl Fn(&[&Row], usize) -> Vec<String>,
+) {
+    let order = [sort(TIME, false)];
+    let (mut subtasks, mut folded) = subtasks(calls, &order, frame);
+    let mut rows: Vec<Row> = Vec::new();
+    for (number, &(added, distance, restores)) in (0..).zip(steps) {
+        let removed = rows.len().checked_sub(distance * distance + 1).map(|index| rows.remove(index));
+        let start = rows.last().map_or(0, |last| last.time) - number % 3 * distance as i64;
+        let row = |index: i64| {
+            let id = number * 1000 + index;
+            Row { id, price: Some(id % 7 + id / 3000).filter(|_| id % 5 > 0), ..at(start.max(0) + index / 2) }
+        };
+        let added: Vec<Row> = (0..added as i64).map(row).collect();
+        let changes = removed.map(|row| (RowOp::Delete, row)).into_iter();
+        let changes: Vec<_> = changes.chain(added.iter().map(|row| (RowOp::Insert, row.clone()))).collect();
+        subtasks.process(&changes, &mut folded);
+        rows.extend(added);
+        rows.sort_by_key(|row| row.time);
+        if restores {
+            subtasks = subtasks.rescale(1, true);
+        }
+    }
+    let rows: Vec<&Row> = rows.iter().collect();
+    let row = |own| (text_of(rows[own]).into_iter().chain(expected(&rows, own)).collect::<Vec<_>>(), 1);
+    assert_eq!(folded.rows, (0..rows.len()).map(row).collect());
+}
+
+fn growth() -> impl Strategy<Value = Vec<(usize, usize, bool)>> {
+    prop::collection::vec((1usize..50, 0usize..15, prop::bool::weighted(0.05)), 16)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 12, ..ProptestConfig::default() })]
+
+    #[test]
+    fn frames_from_the_first_row_continue_the_totals_of_earlier_rows(rows: bool, end in -3i64..4, steps in growth()) {
+        let frame = Frame::Between { rows, start: None, end: Some(end) };
+        let calls = [0, 2, 3].map(|call| CALLS[call].clone());
+        follow_growing_key(&calls, frame, &steps, |rows, own| {
+            let results = results(&[sort(TIME, false)], frame, rows, own);
+            [0, 2, 3].map(|call| results[call].clone()).into()
+        });
+    }
+
+    #[test]
+    fn the_maximum_of_a_whole_key_reaches_all_of_its_rows(steps in growth()) {
+        follow_growing_key(&[(AggregateFunction::Max, Some(PRICE), DataType::Int64)], Frame::WHOLE, &steps, |rows, _| {
+            vec![rows.iter().filter_map(|row| row.price).max().map_or("NULL".to_owned(), |most| most.to_string())]
+        });
+    }
+}
+
 #[test]
 fn float_aggregates_are_retracted_exactly_as_emitted() {
     let calls = [AggregateFunction::Sum, AggregateFunction::Avg, AggregateFunction::VarPop];

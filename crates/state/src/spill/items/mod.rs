@@ -144,6 +144,11 @@ impl ItemStore {
         self.partial.get(&hash).map(|key| &key.outline)
     }
 
+    /// Returns the hash and the outline of each partial key, in no particular order.
+    pub fn outlines(&self) -> impl Iterator<Item = (u64, &Outline)> {
+        self.partial.iter().map(|(hash, key)| (*hash, &key.outline))
+    }
+
     /// Returns whether the eager rows of a partial key have yet to be loaded, or `None` if the key is not partial.
     #[inline]
     pub fn lacks_eager_rows(&self, hash: u64) -> Option<bool> {

@@ -95,6 +95,11 @@ impl RowTable {
         self.expiry.as_mut()?.0.take_some(now_ms, rows_max)
     }
 
+    /// Returns the time from which a row has expired, or `None` if the table has no TTL.
+    pub fn expires_at_ms(&self, slot: u32) -> Option<i64> {
+        self.expiry.as_ref()?.0.expires_at_ms(slot)
+    }
+
     /// Number of rows.
     pub fn len(&self) -> usize {
         self.owners.len() - self.free.len()

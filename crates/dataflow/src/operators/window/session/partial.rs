@@ -5,11 +5,12 @@ use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 
 use hashbrown::HashMap;
-use weir_state::spill::ItemTable;
+use weir_state::spill::{EagerRows, ItemStore, ItemTable};
 use weir_types::Result;
 
 use super::{NONE, SessionAggregate};
 use crate::element::Batch;
+use crate::operators::aggregate::chunks::chunk_table;
 use crate::operators::aggregate::items::{keys_of, request_values, value_tables};
 use crate::partial_keys::{PartialKeys, Requests};
 
@@ -56,14 +57,16 @@ impl SessionAggregate {
 
 impl PartialKeys for SessionAggregate {
     fn item_tables(&self) -> Vec<ItemTable> {
-        value_tables(&self.plan, 1, |set| format!("distinct{set}"))
+        let sets = value_tables(&self.plan, 1, |set| format!("distinct{set}"));
+        sets.into_iter().chain(chunk_table(&self.plan)).collect()
     }
 
     fn request_rows(&mut self, _input: usize, batch: &Batch, requests: &mut Requests<'_>) -> Result<()> {
-        if request_values(&self.plan, batch, requests)?.is_empty() {
+        request_values(&self.plan, batch, requests)?;
+        let hashes = requests.hashes();
+        if !hashes.iter().any(|hash| requests.is_partial(*hash)) {
             return Ok(());
         }
-        let hashes = requests.hashes();
         let keys = keys_of(&self.plan, batch)?;
         let times = self.window.times(batch.rows.columns(), batch.len(), 0)?;
         let mut sessions = HashMap::new();
@@ -84,6 +87,14 @@ impl PartialKeys for SessionAggregate {
             }
         }
         Ok(())
+    }
+
+    fn begin_eviction(&mut self, number: i64) {
+        self.chunks.eviction = Some(number);
+    }
+
+    fn eager_rows(&mut self, _stores: &[&ItemStore]) -> Result<Vec<EagerRows>> {
+        Ok(vec![self.chunks.eager_rows()])
     }
 
     fn due_keys(&mut self, until_ms: i64, show: &mut dyn FnMut(u64)) {

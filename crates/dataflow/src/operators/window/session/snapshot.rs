@@ -6,6 +6,7 @@
 //!   `start`, `end`, and then the aggregate columns, as in other window aggregates.
 //! - `distinct<i>` has `key_hash`, `session`, the keys, `value`, and `seen`, which has one bit per filter. These tables
 //!   are always written in full.
+//! - `list_chunks` has `key_hash`, `session`, the keys, `chunk` and the lists, as in other window aggregates.
 
 use std::sync::Arc;
 
@@ -16,13 +17,14 @@ use weir_state::file::HASH_COLUMN;
 use weir_state::frozen::{Gather, RowRef, key_column, removed, word_cells};
 use weir_state::keys::FrozenKeys;
 use weir_state::memory::Memory;
-use weir_state::schema::GROUPS;
+use weir_state::schema::{GROUPS, LIST_CHUNKS};
 use weir_state::values::{Data, Values};
 use weir_state::{FrozenTable, RestoredRows, Since};
 use weir_types::{Error, Result};
 
 use super::{NONE, Session, SessionAggregate, VACANT};
 use crate::operator::Frozen;
+use crate::operators::aggregate::chunks::chunk_fields;
 use crate::operators::aggregate::plan::Plan;
 use crate::operators::aggregate::state::{
     Columns, RestoredValues, call_fields, check_rows, distinct_fields, freeze_calls, freeze_distinct, key_columns,
@@ -33,7 +35,8 @@ use crate::operators::aggregate::table::Input;
 impl SessionAggregate {
     /// See [`crate::operator::Operator::freeze`].
     pub(super) fn freeze_tables(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
-        let Self { plan, table, sessions, .. } = self;
+        let Self { plan, table, sessions, chunks, .. } = self;
+        let chunks = chunks.freeze(plan, &mut [&mut *table], memory);
         let keys = Arc::new(vec![table.keys.freeze(since, memory)]);
         let sessions = Arc::new(vec![sessions.freeze(memory)]);
         let [start, end] = border_fields();
@@ -51,6 +54,9 @@ impl SessionAggregate {
             let (table, locate, own) = freeze_distinct(plan, set, &mut [&mut *table], &keys, Since::Start, memory)?;
             tables.push(with_columns(table, leading_columns(plan, &keys, locate)?.into_iter().chain(own)));
         }
+        if let Some((table, locate, own)) = chunks {
+            tables.push(with_columns(table, leading_columns(plan, &keys, locate)?.into_iter().chain(own)));
+        }
         Ok(Frozen::of(tables))
     }
 
@@ -58,6 +64,7 @@ impl SessionAggregate {
     pub(super) fn restore_rows(&mut self, state: &RestoredRows) -> Result<()> {
         check_rows(state, &self.state_schemas())?;
         match state.table.strip_prefix("distinct").and_then(|set| set.parse().ok()) {
+            None if state.table == LIST_CHUNKS => self.restore_chunks(&state.rows),
             None => self.restore_sessions(&state.rows),
             Some(set) => self.restore_distinct(set, &state.rows),
         }
@@ -72,7 +79,9 @@ impl SessionAggregate {
             let fields = leading().chain(distinct_fields(set)).collect::<Vec<_>>();
             (format!("distinct{index}"), Schema::new(fields))
         });
-        std::iter::once((GROUPS.to_owned(), Schema::new(groups))).chain(distincts).collect()
+        let chunks = chunk_fields(&self.plan)
+            .map(|own| (LIST_CHUNKS.to_owned(), Schema::new(leading().chain(own).collect::<Vec<_>>())));
+        std::iter::once((GROUPS.to_owned(), Schema::new(groups))).chain(distincts).chain(chunks).collect()
     }
 
     fn restore_sessions(&mut self, batch: &RecordBatch) -> Result<()> {
@@ -95,6 +104,13 @@ impl SessionAggregate {
             self.open(slot);
         }
         Ok(())
+    }
+
+    fn restore_chunks(&mut self, batch: &RecordBatch) -> Result<()> {
+        let (input, _) = numbered(restored_keys(&self.plan, batch, 2)?, Values::new(batch.column(1))?)?;
+        let rows: Vec<u32> = (0..batch.num_rows() as u32).collect();
+        let slots = self.table.find_all(&input, &rows)?;
+        self.chunks.restore(&self.plan, &batch.columns()[2 + self.plan.keys.len()..], &rows, (0, &slots))
     }
 
     fn restore_distinct(&mut self, set: usize, batch: &RecordBatch) -> Result<()> {

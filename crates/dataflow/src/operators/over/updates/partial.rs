@@ -1,0 +1,188 @@
+//! Lets an updating `OVER` change large spilled keys of which it has only the rows around the last change.
+//!
+//! The eager rows of a key form a span of its sort order, and its outline has the sort keys that limit the span. If frames
+//! start at the first row, the span reaches to the last row, and the outline also has the totals of the earlier ones. A key is
+//! completed before a change that needs rows outside the span.
+//!
+//! Invariant: when the operator processes a partial key, all of its stored rows are within the limits.
+
+use std::ops::Range;
+
+use hashbrown::{HashMap, HashSet};
+use weir_state::rows::RowTable;
+use weir_state::spill::{Bounds, EagerRows, ITEMIZED_ROWS_MIN, ItemStore, ItemTable, Outline};
+use weir_types::Result;
+
+use super::Updating;
+use crate::element::{Batch, RowOp};
+use crate::operator::Progress;
+use crate::operators::over::prefixes::Prefix;
+use crate::operators::over::span_totals::SpanTotals;
+use crate::operators::sorted::list::Ranked;
+use crate::operators::sorted::{FRESH, Input, ROWS, ROWS_TABLE, RowLookup, Sorted};
+use crate::partial_keys::{PartialKeys, Requests};
+
+/// The outline of a key. A limit is absent if the key has no rows on disk at that end.
+#[derive(Clone, Copy, Default)]
+struct Span<'a> {
+    low: Option<&'a [u8]>,
+    high: Option<&'a [u8]>,
+    /// The encoded totals of the rows before `low`, if frames start at the first row.
+    totals: Option<&'a [u8]>,
+}
+
+impl<'a> Span<'a> {
+    fn of(outline: &'a Outline) -> Self {
+        let bound = |index: usize| outline.bounds.get(index).and_then(Option::as_deref);
+        Self { low: bound(0), high: bound(1), totals: bound(2) }
+    }
+
+    /// Returns the ranks of a key's stored rows that are within the limits.
+    fn ranks(self, sorted: &Sorted, key: u32) -> Range<usize> {
+        let start = self.low.map_or(0, |low| sorted.rank_by_sort_key(key, |row| row < low));
+        let end = self.high.map(|high| sorted.rank_by_sort_key(key, |row| row <= high));
+        start..end.unwrap_or(sorted.lists[key as usize].len())
+    }
+
+    /// Returns the number of stored rows between the ranks `read` and the nearest rows on disk, among `rows` stored rows.
+    fn margin(self, read: &Range<usize>, rows: usize) -> usize {
+        self.low.map_or(usize::MAX, |_| read.start).min(self.high.map_or(usize::MAX, |_| rows - read.end))
+    }
+}
+
+/// The effect of the leading rows of a batch on a partial key.
+struct Forecast<'a> {
+    list: Ranked<'a>,
+    /// The least [margin](Span::margin) of a change.
+    margin: usize,
+    /// The number of stored rows that may be removed. Each of them can narrow the margins by one row.
+    removed: usize,
+}
+
+impl Updating {
+    /// Returns whether a change needs only the rows near it.
+    pub(super) fn can_have_partial_keys(&self) -> bool {
+        self.user.is_none()
+            && !self.reach.ends_with_last()
+            && (self.prefixes.is_some() || !self.reach.begins_with_first())
+    }
+
+    fn lookup(&self) -> Option<RowLookup<'_>> {
+        self.changing.identity().map(|identity| RowLookup::new(&self.sorted.plan, identity))
+    }
+
+    /// Chooses the ranks of a key's eager rows, and returns them with the key's outline. Returns `None` if the key is too small.
+    fn next_span(&mut self, key: u32, store: &ItemStore) -> Result<Option<(Range<usize>, Bounds)>> {
+        let sorted = &self.sorted;
+        let hash = sorted.keys.hash(key);
+        let list = sorted.lists[key as usize].ranked();
+        let outline = store.outline(hash);
+        let span = outline.map(Span::of).unwrap_or_default();
+        let within = span.ranks(sorted, key);
+        let newest = list.range(0..list.len()).max_by_key(|entry| sorted.rows.number(entry.row));
+        let Some(newest) = newest.filter(|_| within.len() == list.len()) else {
+            // A lookup has found a row outside the span, and the change that would have completed the key has not arrived yet.
+            return Ok(outline.map(|outline| (within, outline.bounds.clone())));
+        };
+        let read = self.reach.read_after_prefix().around_row((sorted, &Input::default()), &list, newest);
+        let spare = 1 + store.spare_rows(hash);
+        let ranks = read.start.saturating_sub(spare)..list.len().min(read.end + spare);
+        if outline.is_none() && list.len() - ranks.len() < ITEMIZED_ROWS_MIN {
+            return Ok(None);
+        }
+        let sort_key = |rank: usize| list.range(rank..rank + 1).next().map(|entry| sorted.sort_key(entry.row));
+        let low = if ranks.start > 0 { sort_key(ranks.start) } else { span.low.map(<[u8]>::to_vec) };
+        let high = if ranks.end < list.len() { sort_key(ranks.end - 1) } else { span.high.map(<[u8]>::to_vec) };
+        let mut totals = None;
+        if let Some(prefixes) = &mut self.prefixes {
+            let prefix = match (prefixes.take(key), span.totals) {
+                (Some(prefix), _) => prefix,
+                (None, Some(totals)) => Prefix::new(SpanTotals::decode(&self.calls, totals)?),
+                (None, None) => Prefix::new(SpanTotals::new(&self.calls)),
+            };
+            totals = Some(prefix.into_totals(&self.calls, sorted, key, ranks.start)?.encode());
+        }
+        Ok(Some((ranks, vec![low, high, totals])))
+    }
+}
+
+impl PartialKeys for Updating {
+    fn item_tables(&self) -> Vec<ItemTable> {
+        let lookup_columns = self.lookup().map(|lookup| lookup.item_table(ROWS).lookup_columns).unwrap_or_default();
+        vec![ItemTable { name: ROWS.to_owned(), lookup_columns, do_rows_expire: false }]
+    }
+
+    fn request_rows(&mut self, _input: usize, batch: &Batch, requests: &mut Requests<'_>) -> Result<()> {
+        if self.sorted.request_idle_partial_keys(requests) {
+            return Ok(());
+        }
+        while self.expire_keys()? == Progress::More {}
+        let rows = requests.partial_rows(ROWS_TABLE);
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let upserts = self.changing.upserts();
+        if let Some(lookup) = self.lookup() {
+            let items = lookup.removed_items(batch, &rows, upserts)?;
+            items.into_iter().for_each(|(row, item)| requests.item(ROWS_TABLE, row, item));
+        }
+        let Self { sorted, changing, prefixes, calls, reach, range, .. } = self;
+        let sorted = &*sorted;
+        let input = Input::new(&sorted.plan, batch, *range)?;
+        let mut forecasts = HashMap::new();
+        let mut requested = HashSet::new();
+        let mut removed_slots = HashSet::new();
+        for row in rows {
+            let hash = input.hashes[row];
+            let Some(span) = requests.outline(ROWS_TABLE, hash).map(Span::of).filter(|_| !requested.contains(&hash))
+            else {
+                continue;
+            };
+            let key = sorted.keys.find(hash, &input.keys, row);
+            if let Some(key) = key.filter(|key| !forecasts.contains_key(key)) {
+                let list = sorted.lists[key as usize].ranked();
+                let margin = if span.ranks(sorted, key).len() == list.len() { usize::MAX } else { 0 };
+                forecasts.insert(key, Forecast { list, margin, removed: 0 });
+                if let Some((prefixes, totals)) = prefixes.as_mut().filter(|all| !all.contains(key)).zip(span.totals) {
+                    prefixes.insert(key, Prefix::new(SpanTotals::decode(calls, totals)?));
+                }
+            }
+            let suffices = key.and_then(|key| Some((key, forecasts.get_mut(&key)?))).is_some_and(|(key, forecast)| {
+                let op = batch.ops.as_ref().map_or(RowOp::Insert as u8, |ops| ops[row]);
+                let adds = op == RowOp::Insert as u8 || op == RowOp::UpdateAfter as u8;
+                let identity = changing.identity_mut().filter(|_| upserts || !adds);
+                let removed = identity.map(|identity| identity.candidates(&sorted.rows, &input.values, key, row));
+                let removed = removed.into_iter().flatten().take_while(|slot| removed_slots.insert(*slot));
+                let removed = removed.inspect(|_| forecast.removed += 1).map(|slot| sorted.entry(slot));
+                for entry in removed.chain(adds.then(|| input.entry(row, FRESH | row as u32))) {
+                    let read = reach.read_after_prefix().around_row((sorted, &input), &forecast.list, entry);
+                    forecast.margin = forecast.margin.min(span.margin(&read, forecast.list.len()));
+                }
+                forecast.margin > forecast.removed
+            });
+            if !suffices {
+                requested.insert(hash);
+                requests.all_rows(ROWS_TABLE, row, hash);
+            }
+        }
+        Ok(())
+    }
+
+    fn eager_rows(&mut self, stores: &[&ItemStore]) -> Result<Vec<EagerRows>> {
+        let mut eager = EagerRows { table: ROWS.to_owned(), ..EagerRows::default() };
+        for key in self.sorted.large_or_partial_keys(stores[ROWS_TABLE]) {
+            let Some((ranks, bounds)) = self.next_span(key, stores[ROWS_TABLE])? else { continue };
+            eager.slots.extend(self.sorted.lists[key as usize].ranked().range(ranks).map(|entry| entry.row));
+            eager.bounds.insert(self.sorted.keys.hash(key), bounds);
+        }
+        Ok(vec![eager])
+    }
+
+    fn set_has_partial_keys(&mut self, has_partial_keys: bool) {
+        self.is_expiry_paused = has_partial_keys;
+    }
+
+    fn numbered_tables(&mut self) -> Vec<&mut RowTable> {
+        vec![&mut self.sorted.rows]
+    }
+}
