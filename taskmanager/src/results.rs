@@ -24,6 +24,7 @@ use weir_net::{Dial, Whom};
 use weir_proto::from_status;
 use weir_proto::pb::results::v1 as pb;
 use weir_proto::pb::results::v1::results_client::ResultsClient;
+use weir_types::connector::SinkStorage;
 use weir_types::graph::{SinkSpec, SourceSpec};
 use weir_types::snapshot::Barrier;
 use weir_types::{Error, Result};
@@ -44,7 +45,7 @@ impl ConnectorFactory for WithResults {
     }
 
     fn sink(&self, context: SinkContext) -> Result<Box<dyn Sink>> {
-        if context.spec.connector.kind != client::KIND {
+        if context.spec.connector.kind.descriptor().storage != SinkStorage::Returned {
             return self.others.sink(context);
         }
         Ok(Box::new(Results::new(&context, self.jobmanager.borrow().clone())?))

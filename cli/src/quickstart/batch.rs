@@ -16,7 +16,6 @@ use arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion::functions_aggregate::expr_fn;
 use datafusion::logical_expr::{Expr, ExprFunctionExt, ident};
 use datafusion::prelude::SessionContext;
-use weir_connector_kinds::stream_store;
 use weir_types::graph::{
     AggregateFunction, AggregateSpec, CalcSpec, Edge, JobGraph, Operator, OperatorSpec, Output, SourceSpec,
     WindowAggregateSpec, WindowColumn, WindowSpec,
@@ -137,14 +136,10 @@ fn sink_below(graph: &JobGraph, id: OperatorId) -> Option<&Operator> {
     graph.outputs(id).find_map(|edge| sink_below(graph, edge.to))
 }
 
-/// Returns the stream name and schema if `operator` is a stream store sink.
+/// Returns the stream name and schema if `operator` is a sink that writes a stream.
 fn stream_of(operator: &Operator) -> Option<(String, SchemaRef)> {
-    match &operator.spec {
-        OperatorSpec::Sink(sink) if sink.connector.kind == stream_store::KIND => {
-            Some((sink.connector.options.get("stream")?.clone(), Arc::clone(&operator.schema)))
-        }
-        _ => None,
-    }
+    let OperatorSpec::Sink(sink) = &operator.spec else { return None };
+    Some((sink.connector.options.get("stream")?.clone(), Arc::clone(&operator.schema)))
 }
 
 fn scan(spec: &SourceSpec, schema: &SchemaRef, input: &[String]) -> Result<RecordBatch> {

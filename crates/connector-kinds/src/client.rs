@@ -14,7 +14,7 @@ pub const QUERY: &str = "query";
 
 static CLIENT: Descriptor = Descriptor {
     sink: true,
-    storage: SinkStorage::Displayed,
+    storage: SinkStorage::Returned,
     is_internal: true,
     partitions: Partitions::Ignored,
     ..Descriptor::new(

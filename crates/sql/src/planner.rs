@@ -26,6 +26,7 @@ use sqlparser::ast::{self, Ident, Query, Spanned};
 use sqlparser::tokenizer::Location;
 use weir_connector_kinds::replication::Replication;
 use weir_functions::budget::{self, Cancellation};
+use weir_types::connector::SinkStorage;
 use weir_types::dead_letters::ErrorMode;
 use weir_types::declared::{Declaration, DeclarationChange, Session};
 use weir_types::function::FunctionResolver;
@@ -544,7 +545,7 @@ impl<'a> Planner<'a> {
         let stored_tables = self.stored_tables(&changes)?;
         let session_tables = self.session_tables(&session);
         let is_query = self.context.client.is_some()
-            && self.writes.iter().any(|write| write.table.connector.kind == weir_connector_kinds::client::KIND);
+            && self.writes.iter().any(|write| write.table.kind().descriptor().storage == SinkStorage::Returned);
         let (mut jobs, job_count) = self.selected_jobs()?;
         let remarks: Vec<String> = jobs.iter().flat_map(|job| job.remarks.clone()).collect();
         let claim_mode = self.settings.claim_mode;

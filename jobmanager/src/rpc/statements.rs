@@ -20,6 +20,7 @@ use weir_proto::pb::client::v1::execute_reply::Event as Said;
 use weir_replication::Node;
 use weir_sql::{Planned, TableUse};
 use weir_types::access::Role;
+use weir_types::connector::SinkStorage;
 use weir_types::declared::DeclarationChange;
 use weir_types::graph::{Operator, OperatorSpec, SortColumn};
 use weir_types::ids::{JobId, RequestId};
@@ -247,7 +248,7 @@ impl Statements {
 /// Rejects a request with several queries, whose rows would be mixed, or with several jobs, none of which would run.
 fn check_single_result(planned: &Planned) -> Result<()> {
     let is_result = |operator: &&Operator| match &operator.spec {
-        OperatorSpec::Sink(sink) => sink.connector.kind == weir_connector_kinds::client::KIND,
+        OperatorSpec::Sink(sink) => sink.connector.kind.descriptor().storage == SinkStorage::Returned,
         _ => false,
     };
     let queries = planned.graph.iter().flat_map(|graph| &graph.operators).filter(is_result).count();

@@ -198,7 +198,7 @@ pub fn plan(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
 }
 
 fn only_prints(graph: &JobGraph) -> bool {
-    Sink::all(graph).all(|sink| sink.storage() == SinkStorage::Displayed)
+    Sink::all(graph).all(|sink| matches!(sink.storage(), SinkStorage::Displayed | SinkStorage::Returned))
 }
 
 fn design(input: &UpdateInput<'_>, reuse: StateReuse) -> Result<UpdateDesign> {

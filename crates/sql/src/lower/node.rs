@@ -5,7 +5,7 @@ use std::sync::Arc;
 use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
 use weir_connector_kinds::rolling_policy;
-use weir_types::connector::KEY_FIELDS;
+use weir_types::connector::{KEY_FIELDS, SinkStorage};
 use weir_types::graph::{
     AggregateSpec, CallSpec, JoinKind, Output, OverSpec, RankSpec, TimeBounds, WindowColumn, WindowSpec,
 };
@@ -124,7 +124,7 @@ pub(crate) struct SinkNode {
 impl SinkNode {
     /// Returns whether the sink delivers a query result to a client.
     pub(crate) fn is_client(&self) -> bool {
-        self.table.kind() == weir_connector_kinds::client::KIND
+        self.table.kind().descriptor().storage == SinkStorage::Returned
     }
 
     /// Returns whether the sink applies changes by PRIMARY KEY, so that the changes of a key must arrive in order.

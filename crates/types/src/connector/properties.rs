@@ -46,8 +46,10 @@ pub enum Replay {
 pub enum SinkStorage {
     /// An external system stores them.
     Stored,
-    /// They are only shown to a user.
+    /// They are only written to a log.
     Displayed,
+    /// They are sent to the client that has submitted the query.
+    Returned,
     /// They are dropped.
     Discarded,
 }
