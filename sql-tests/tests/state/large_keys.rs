@@ -244,6 +244,12 @@ fn append_only_ranks() -> Vec<String> {
         ranked("k, id, n", "ROW_NUMBER", "v DESC", "BETWEEN 50 AND 60"),
         ranked("k, id", "RANK", "s", "<= 50"),
         ranked("k, id, n", "DENSE_RANK", "d DESC", "<= 35"),
+        ranked("k, id", "RANK", "id DESC", "<= 150"),
+        ranked("k, id", "RANK", "MOD(v, 7), CAST(MOD(id, 2) AS STRING)", "<= 130"),
+        ranked("k, id, n", "RANK", "id / 500 DESC", "= 1"),
+        ranked("k, id, n", "DENSE_RANK", "id / 300 DESC", "BETWEEN 2 AND 3"),
+        ranked("k, id", "DENSE_RANK", "MOD(v, 5), CAST(MOD(id, 2) AS STRING)", "<= 7"),
+        ranked("k, id", "DENSE_RANK", "v", "<= 300"),
     ]
 }
 
@@ -345,12 +351,17 @@ async fn ranked_rows_expire_individually() {
 
 #[tokio::test]
 async fn ranks_of_inserts_are_the_same() {
-    check("", &append_only_ranks()).await;
+    check("", &append_only_ranks()[..5]).await;
+}
+
+#[tokio::test]
+async fn ranks_of_tied_inserts_are_the_same() {
+    check("", &append_only_ranks()[5..]).await;
 }
 
 #[tokio::test]
 async fn ranked_inserts_expire_individually() {
-    check(TTL, &append_only_ranks()).await;
+    check(TTL, &append_only_ranks()[..9]).await;
 }
 
 #[tokio::test]
@@ -358,7 +369,8 @@ async fn ranks_of_windows_are_the_same() {
     let query = "SELECT * FROM (SELECT k, id, window_start, window_end,
         ROW_NUMBER() OVER (PARTITION BY window_start, window_end, k ORDER BY id DESC) AS n
         FROM TABLE(TUMBLE(TABLE e, DESCRIPTOR(t), INTERVAL '2' SECOND))) WHERE n <= 70";
-    check("", &[query.to_owned()]).await;
+    let tied = |function| query.replace("ROW_NUMBER", function).replace("id DESC", "MOD(v, 9)");
+    check("", &[query.to_owned(), tied("RANK"), tied("DENSE_RANK").replace("70", "6")]).await;
 }
 
 #[tokio::test]
@@ -434,10 +446,12 @@ async fn changes_read_a_small_part_of_large_keys() {
 
 #[tokio::test]
 async fn appended_rows_read_a_small_part_of_large_keys() {
-    let latest = append_only_ranks()[0].replace("150", "5000");
+    let ranks = [0, 5, 7, 8, 10].map(|query| append_only_ranks()[query].clone());
+    let ranks = ranks.map(|query| query.replace("150", "5000").replace("/ 500", "/ 9000").replace("<= 300", "<= 9000"));
+    let ranks = ranks.map(|query| query.replace("/ 300", "/ 3000"));
     let lists = window_lists("t");
     for query in
-        [&sliding_frames()[..2], &updating_frames()[..3], &updating_frames()[4..5], &lists[..2], &lists[4..], &[latest]]
+        [&sliding_frames()[..2], &updating_frames()[..3], &updating_frames()[4..5], &lists[..2], &lists[4..], &ranks]
             .concat()
     {
         let subject = Subject::last(CHANGES, &query);

@@ -436,3 +436,24 @@ async fn the_statements_of_one_table_are_corrected_together() {
     job.update(MAXIMA);
     assert_eq!(job.new_output().await, ["-1=3"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn percentiles_of_an_updating_over_are_corrected_and_feed_new_operators() {
+    // The list makes the operator emit whole frames instead of their summaries.
+    for other_call in ["0", "0 * CARDINALITY(ARRAY_AGG(v) OVER w)"] {
+        let percentiles = |factor: u32, fraction: &str| {
+            format!(
+                "SELECT v, CAST({factor} * PERCENTILE(v, {fraction}) OVER w AS BIGINT) + {other_call} AS p
+                 FROM input WINDOW w AS (PARTITION BY k ORDER BY v)"
+            )
+        };
+        let insert = |query: String| format!("INSERT INTO changes {query};");
+        let mut job = UpdatedJob::start(&insert(percentiles(2, "0.5")), &[(1, 1), (1, 4), (1, 9)]).await;
+        job.update(&insert(percentiles(2, "1.0")));
+        assert_eq!(job.new_output().await, ["+4=8", "+9=18", "-4=5", "-9=8"]);
+        job.update(&insert(format!("SELECT 0, SUM(p) FROM ({})", percentiles(4, "0.5"))));
+        assert_eq!(job.new_output().await, ["+0=30", "-1=2", "-4=8", "-9=18"]);
+        job.append(&[(1, 10)]);
+        assert_eq!(job.new_output().await, ["+0=56", "-0=30"]);
+    }
+}

@@ -5,6 +5,7 @@ use std::mem;
 use weir_types::Result;
 
 use super::Rank;
+use super::ranks::Ranks;
 use crate::element::Watermark;
 use crate::operators::sorted::list::Entry;
 use crate::operators::sorted::{FRESH, Input, Sorted, keep};
@@ -33,12 +34,18 @@ impl Rank {
         Ok(())
     }
 
+    /// Returns the ranks of the result as they apply to the rows of a key that are in memory.
+    #[inline]
+    fn ranks_in_memory(&self, key: u32) -> Ranks {
+        let last_rank = if self.last_ranks.is_empty() { None } else { self.last_ranks.get(&key) };
+        Ranks { to: last_rank.copied().unwrap_or(self.ranks.to), ..self.ranks }
+    }
+
     fn take_insert(&mut self, input: &Input, key: u32, entry: Entry) {
         let places = self.ranks.are_places();
         let spot = self.sorted.place(input, key, entry);
         let list = &self.sorted.lists[key as usize];
-        let spilled_rows = if self.spilled_rows.is_empty() { None } else { self.spilled_rows.get(&key) };
-        let capacity = self.ranks.to.saturating_sub(spilled_rows.copied().unwrap_or(0));
+        let capacity = self.ranks_in_memory(key).to;
         if places && list.len() as u64 >= capacity && list.is_end(spot) {
             return;
         }
@@ -59,12 +66,13 @@ impl Rank {
     /// Removes the rows whose rank now exceeds the limit, for rank functions that allow ties.
     fn trim(&mut self, input: &Input) {
         for &(key, _) in self.touched.iter() {
-            let within = self.ranks.within(&self.sorted, input, key);
+            let ranks = self.ranks_in_memory(key);
+            let within = ranks.within(&self.sorted, input, key);
             let list = &mut self.sorted.lists[key as usize];
             while list.len() > within {
                 self.gone.extend(list.pop().map(|last| last.row).filter(|&row| row < FRESH));
             }
-            if self.ranks.are_taken(&self.sorted, input, key) {
+            if ranks.are_taken(&self.sorted, input, key) {
                 let last = self.sorted.lists[key as usize].last();
                 self.worst[key as usize] = last.map_or(u64::MAX, |last| last.lead);
             }

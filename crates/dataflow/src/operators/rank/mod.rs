@@ -82,8 +82,8 @@ pub struct Rank {
     /// For each key slot, the sort prefix beyond which a row cannot enter the result. `u64::MAX` until the result is
     /// full.
     worst: Vec<u64>,
-    /// For each partial key of this batch, the number of its rows on disk, if they take places from new rows.
-    spilled_rows: HashMap<u32, u64>,
+    /// For each partial key of this batch whose rows on disk take places, the last rank that is left for its other rows.
+    last_ranks: HashMap<u32, u64>,
     windows: Option<Windows>,
     /// The keys that this batch touched, with the ranges of their rows in `before`.
     touched: Touched<Places>,
@@ -145,7 +145,7 @@ impl Rank {
             sorted,
             changing,
             worst: Vec::new(),
-            spilled_rows: HashMap::new(),
+            last_ranks: HashMap::new(),
             windows,
             touched: Touched::default(),
             before: Vec::new(),

@@ -176,7 +176,7 @@ impl PartialKeys for Rank {
 
     fn set_has_partial_keys(&mut self, has_partial_keys: bool) {
         self.is_expiry_paused = has_partial_keys;
-        self.spilled_rows.clear();
+        self.last_ranks.clear();
     }
 
     fn numbered_tables(&mut self) -> Vec<&mut RowTable> {

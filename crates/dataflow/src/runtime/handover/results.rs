@@ -25,6 +25,7 @@ use crate::clock::Clock;
 use crate::dead_letters::ErrorHandler;
 use crate::element::{Batch, RowOp};
 use crate::operator::{Collector, Operator, Progress};
+use crate::operators::aggregate::summary::Summarizer;
 use crate::operators::calc::Calc;
 use crate::operators::group::GroupAggregate;
 use crate::operators::unnest::Unnest;
@@ -32,7 +33,7 @@ use crate::runtime::exchange::BatchLimits;
 use crate::runtime::migration::StateConverter;
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::spill::StoredState;
-use crate::runtime::subtask::keyed_maker;
+use crate::runtime::subtask::{keyed_maker, summarizers_of_input, summarizers_of_output};
 use crate::warnings::SourceWarnings;
 
 type PendingRead = JoinHandle<Result<Option<(RestoredRows, StateReader)>>>;
@@ -43,6 +44,8 @@ pub(super) struct ResultScan {
     path: ResultPath,
     stored: Arc<StoredState>,
     converter: Option<StateConverter>,
+    /// The origin's lists that its consumers receive as summaries.
+    summarizers: Vec<Summarizer>,
     /// The stateless operators, with their output schemas.
     steps: Vec<(Box<dyn Operator>, SchemaRef)>,
     /// The read of the next stored rows.
@@ -104,8 +107,9 @@ impl ResultScan {
                             ErrorHandler::of(graph, stateless, &warnings).map(ErrorHandler::only_skipping)
                         }
                     };
-                    let calc = Calc::from_spec(calc, input_schema(graph, *id, 0)?, schema)?;
-                    Box::new(calc.handling_errors(errors))
+                    let input = input_schema(graph, *id, 0)?;
+                    let input = Summarizer::schema_with(&summarizers_of_input(graph, stateless), input);
+                    Box::new(Calc::from_spec(calc, &input, schema)?.handling_errors(errors))
                 }
                 OperatorSpec::Unnest(unnest) => {
                     Box::new(Unnest::new(unnest.clone(), Arc::clone(schema), BatchLimits::default().rows))
@@ -120,6 +124,7 @@ impl ResultScan {
             path: path.clone(),
             stored,
             converter,
+            summarizers: summarizers_of_output(graph, origin),
             steps,
             reading: None,
             complete_through: None,
@@ -190,9 +195,10 @@ impl ResultScan {
     fn results(&self, chunk: Vec<RestoredRows>) -> Result<RecordBatch> {
         let graph = graph_of(&self.plan, &self.path);
         let origin = operator(graph, self.path.origin)?;
-        let mut out = Outputs::default();
+        let schema = Summarizer::schema_with(&self.summarizers, &origin.schema);
+        let mut out = Outputs { summarizers: &self.summarizers, ..Outputs::default() };
         if chunk.is_empty() {
-            return out.net(&origin.schema);
+            return out.net(&schema);
         }
         if let OperatorSpec::GroupAggregate(spec) = &origin.spec {
             let input = input_schema(graph, origin.id, 0)?;
@@ -200,7 +206,7 @@ impl ResultScan {
             chunk.into_iter().try_for_each(|rows| groups.restore(rows))?;
             groups.finish_restore(Horizon::restored(&self.stored.parts, self.stored.range))?;
             groups.emit_all(&mut out)?;
-            return out.net(&origin.schema);
+            return out.net(&schema);
         }
         let make = keyed_maker(graph, origin, KeyRange::FULL, &Clock::Machine)?;
         let mut instance = make.ok_or_else(|| Error::internal(format!("{} has no state", origin.name)))?()?;
@@ -212,7 +218,7 @@ impl ResultScan {
             let rows = input_rows(stored, instance.key_columns(input), input_schema(graph, origin.id, input)?)?;
             out.process(instance.as_mut(), input, rows)?;
         }
-        out.net(&origin.schema)
+        out.net(&schema)
     }
 }
 
@@ -243,12 +249,14 @@ fn repeated(rows: &RecordBatch) -> Result<RecordBatch> {
 
 /// The rows that an operator has added and retracted.
 #[derive(Default)]
-struct Outputs {
+struct Outputs<'a> {
+    /// Applied to the rows in which the operator has left whole lists.
+    summarizers: &'a [Summarizer],
     added: Vec<RecordBatch>,
     retracted: Vec<RecordBatch>,
 }
 
-impl Outputs {
+impl Outputs<'_> {
     fn process(&mut self, operator: &mut dyn Operator, input: usize, rows: RecordBatch) -> Result<()> {
         if rows.num_rows() > 0 {
             let mut progress = operator.process_input(input, Batch::inserts(rows), self)?;
@@ -267,8 +275,9 @@ impl Outputs {
     }
 }
 
-impl Collector for Outputs {
+impl Collector for Outputs<'_> {
     fn emit(&mut self, _output: Output, batch: Batch) -> Result<()> {
+        let batch = Summarizer::apply_all(self.summarizers, batch)?;
         let Some(ops) = &batch.ops else {
             self.added.push(batch.rows);
             return Ok(());

@@ -72,6 +72,7 @@ use activation::PendingActivations;
 use deferred_watermark::DeferredWatermark;
 pub use keyed::maker as keyed_maker;
 use mini_batch::MiniBatcher;
+pub(super) use percentiles::{summarizers_of_input, summarizers_of_output};
 use snapshot::Snapshots;
 
 /// A command to a subtask.

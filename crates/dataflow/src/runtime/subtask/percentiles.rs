@@ -18,7 +18,7 @@ use crate::operators::aggregate::summary::Summarizer;
 use crate::operators::calc::Expr;
 
 /// Returns a summarizer for each such column of an operator.
-pub(super) fn summarizers_of_output(graph: &JobGraph, operator: &Operator) -> Vec<Summarizer> {
+pub(crate) fn summarizers_of_output(graph: &JobGraph, operator: &Operator) -> Vec<Summarizer> {
     let calls = match &operator.spec {
         // A group that is emitted only at the end of its window reads its list only once.
         OperatorSpec::GroupAggregate(group) if group.window_end.is_none() || group.emits_early => &group.aggregates,
@@ -35,7 +35,7 @@ pub(super) fn summarizers_of_output(graph: &JobGraph, operator: &Operator) -> Ve
 }
 
 /// Returns the summarizers of the operator whose rows a calc receives.
-pub(super) fn summarizers_of_input(graph: &JobGraph, calc: &Operator) -> Vec<Summarizer> {
+pub(crate) fn summarizers_of_input(graph: &JobGraph, calc: &Operator) -> Vec<Summarizer> {
     let producer = graph.inputs(calc.id).next().and_then(|edge| graph.operator(edge.from));
     producer.map(|producer| summarizers_of_output(graph, producer)).unwrap_or_default()
 }
