@@ -470,6 +470,25 @@ async fn appended_rows_read_a_small_part_of_large_keys() {
 }
 
 #[tokio::test]
+async fn frames_keep_the_totals_of_few_distinct_values_instead_of_their_rows() {
+    for frame in ["p ROWS 100000 PRECEDING", "id"] {
+        for (values, is_partial) in [(50, true), (1 << 40, false)] {
+            let subject = Subject::last(CHANGES, &over("COUNT(DISTINCT s) OVER w AS strings", "e", frame));
+            let machine = Machine::new(u64::MAX, 0);
+            let mut spilling = subject.spilling(KeyRange::FULL, &machine);
+            let mut plain = subject.plain();
+            let mut changes = Changes::new(&subject, 1, 1, values);
+            for count in [200, 4000, 2, 2] {
+                let step = Step::Rows(0, changes.batch(0, count, (0, 0), START_MS), Watermark::MIN);
+                assert!(net_changes(&mut spilling, &step).await == net_changes(plain.as_mut(), &step).await, "{frame}");
+            }
+            let sizes = [spilling.spillable().bytes, plain.state_bytes()];
+            assert_eq!(sizes[0] < sizes[1] / 2, is_partial, "{frame}, {values} values: {sizes:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_change_of_a_percentile_reads_only_the_values_near_it() {
     for query in &lists()[..2] {
         let subject = Subject::last(CHANGES, query);

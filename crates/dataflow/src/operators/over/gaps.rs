@@ -98,7 +98,9 @@ impl Ordered {
     /// `lead`.
     fn keeps_gap(&self, key: u32, added: usize, lead: u64) -> bool {
         let list = &self.sorted.lists[key as usize];
-        let Some(gap) = self.gaps.get(key).filter(|gap| gap.rows_before > 0) else { return false };
+        let Some(gap) = self.gaps.get(key).filter(|gap| gap.rows_before > 0 && !gap.totals.are_oversized()) else {
+            return false;
+        };
         match self.frame {
             Frame::Rows { preceding: Some(rows) } => ((list.len() + gap.rows + added - gap.rows_before) as u64) < rows,
             Frame::Range { preceding: Some(distance) } => {
@@ -109,7 +111,7 @@ impl Ordered {
         }
     }
 
-    /// Returns the gap that a key has after the eviction, or `None` if it is too small to be spilled by item.
+    /// Returns the gap that a key has after the eviction, or `None` if the key is better spilled as a whole.
     fn widened_gap(&mut self, key: u32, store: &ItemStore) -> Result<Option<Gap>> {
         let hash = self.sorted.keys.hash(key);
         let list = &self.sorted.lists[key as usize];
@@ -124,6 +126,9 @@ impl Ordered {
         let mut rows: Vec<u32> = list.iter_from(list.spot(gap.rows_before)).map(|entry| entry.row).collect();
         rows.pop();
         gap.rows += rows.len();
+        if store.outline(hash).is_none() {
+            return Ok(gap.totals.append_if_compact(&self.calls, &self.sorted, &rows)?.then_some(gap));
+        }
         gap.totals.append(&self.calls, &self.sorted, &rows)?;
         Ok(Some(gap))
     }

@@ -11,6 +11,10 @@ use crate::operators::sorted::{self, Picked, Sorted};
 
 /// The number of rows whose columns are read at once.
 const READ_ROWS_MAX: usize = 4096;
+/// The limit for the values in compact totals: a minimum, an amount per row of the span, and a maximum.
+const COMPACT_BYTES_MIN: usize = 16 << 10;
+const COMPACT_BYTES_PER_ROW: usize = 16;
+const COMPACT_BYTES_MAX: usize = 1 << 20;
 
 /// The aggregate of one call over a span. A call uses either `partial` or `values`.
 #[derive(Debug, Default)]
@@ -40,6 +44,37 @@ impl SpanTotals {
     /// Appends stored rows to the span.
     pub(super) fn append(&mut self, calls: &Calls, sorted: &Sorted, rows: &[u32]) -> Result<()> {
         self.change(calls, sorted, rows, true)
+    }
+
+    /// Like [`SpanTotals::append`], but returns false as soon as the result cannot be [compact](SpanTotals::are_compact).
+    pub(super) fn append_if_compact(&mut self, calls: &Calls, sorted: &Sorted, rows: &[u32]) -> Result<bool> {
+        for rows in rows.chunks(READ_ROWS_MAX) {
+            self.append(calls, sorted, rows)?;
+            if self.value_bytes() > COMPACT_BYTES_MAX {
+                return Ok(false);
+            }
+        }
+        Ok(self.are_compact())
+    }
+
+    /// Returns whether the totals are worth loading instead of their rows. An outline is read and rewritten at each visit of
+    /// its key, whereas a whole key can stay in memory and is loaded in portions.
+    pub(super) fn are_compact(&self) -> bool {
+        self.value_bytes() <= self.compact_bytes()
+    }
+
+    /// Returns whether the totals of a partial key have grown so much that it should be spilled as a whole.
+    pub(super) fn are_oversized(&self) -> bool {
+        self.value_bytes() > 2 * self.compact_bytes()
+    }
+
+    fn compact_bytes(&self) -> usize {
+        let rows = self.0.iter().map(|total| total.values.len()).max().unwrap_or(0);
+        COMPACT_BYTES_MAX.min(COMPACT_BYTES_MIN + COMPACT_BYTES_PER_ROW * rows)
+    }
+
+    fn value_bytes(&self) -> usize {
+        self.0.iter().map(|total| total.values.bytes()).sum()
     }
 
     /// Removes stored rows from the [values](SpanTotal::values). Partial aggregates cannot be reduced, so the caller

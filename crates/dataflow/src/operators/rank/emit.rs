@@ -22,7 +22,7 @@ use crate::runtime::exchange::BatchLimits;
 #[derive(Debug)]
 pub(super) struct Emitted {
     schema: SchemaRef,
-    rank_column: bool,
+    pub(super) rank_column: bool,
     ops: Vec<u8>,
     rows: Vec<u32>,
     ranks: Vec<i64>,

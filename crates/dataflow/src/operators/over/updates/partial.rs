@@ -71,7 +71,8 @@ impl Updating {
         self.changing.identity().map(|identity| RowLookup::new(&self.sorted.plan, identity))
     }
 
-    /// Chooses the ranks of a key's eager rows, and returns them with the key's outline. Returns `None` if the key is too small.
+    /// Chooses the ranks of a key's eager rows, and returns them with the key's outline. Returns `None` if the key is better
+    /// spilled as a whole.
     fn next_span(&mut self, key: u32, store: &ItemStore) -> Result<Option<(Range<usize>, Bounds)>> {
         let sorted = &self.sorted;
         let hash = sorted.keys.hash(key);
@@ -100,7 +101,11 @@ impl Updating {
                 (None, Some(totals)) => Prefix::new(SpanTotals::decode(&self.calls, totals)?),
                 (None, None) => Prefix::new(SpanTotals::new(&self.calls)),
             };
-            totals = Some(prefix.into_totals(&self.calls, sorted, key, ranks.start)?.encode());
+            let of_prefix = prefix.into_totals(&self.calls, sorted, key, ranks.start)?;
+            if outline.is_none() && !of_prefix.are_compact() {
+                return Ok(None);
+            }
+            totals = Some(of_prefix.encode());
         }
         Ok(Some((ranks, vec![low, high, totals])))
     }
@@ -141,11 +146,13 @@ impl PartialKeys for Updating {
             let key = sorted.keys.find(hash, &input.keys, row);
             if let Some(key) = key.filter(|key| !forecasts.contains_key(key)) {
                 let list = sorted.lists[key as usize].ranked();
-                let margin = if span.ranks(sorted, key).len() == list.len() { usize::MAX } else { 0 };
-                forecasts.insert(key, Forecast { list, margin, removed: 0 });
+                let mut is_usable = span.ranks(sorted, key).len() == list.len();
                 if let Some((prefixes, totals)) = prefixes.as_mut().filter(|all| !all.contains(key)).zip(span.totals) {
-                    prefixes.insert(key, Prefix::new(SpanTotals::decode(calls, totals)?));
+                    let totals = SpanTotals::decode(calls, totals)?;
+                    is_usable &= !totals.are_oversized();
+                    prefixes.insert(key, Prefix::new(totals));
                 }
+                forecasts.insert(key, Forecast { list, margin: if is_usable { usize::MAX } else { 0 }, removed: 0 });
             }
             let suffices = key.and_then(|key| Some((key, forecasts.get_mut(&key)?))).is_some_and(|(key, forecast)| {
                 let op = batch.ops.as_ref().map_or(RowOp::Insert as u8, |ops| ops[row]);
