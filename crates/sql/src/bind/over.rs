@@ -99,7 +99,8 @@ impl<'a> Context<'a> {
         let extra = arguments.distinct || arguments.filter.is_some() || (framed && name != "NTH_VALUE");
         if let Some(function) = rank_function(name) {
             let what = format!("{name} with arguments or a frame");
-            refuse_if(extra || !arguments.values.is_empty(), self.at, &what, "Write ROW_NUMBER() OVER (…).")?;
+            let hint = format!("Write {name}() OVER (…) without a frame.");
+            refuse_if(extra || !arguments.values.is_empty(), self.at, &what, &hint)?;
             return Ok(Value::new(collect(OverFunction::Rank(function), window.frame), DataType::Int64, false));
         }
         if !needs_over(name) {

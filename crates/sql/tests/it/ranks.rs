@@ -317,6 +317,7 @@ fn invalid_rank_and_over_queries_are_rejected() {
     insta::assert_snapshot!(refusals(&[
         "INSERT INTO files SELECT a, ROW_NUMBER() FROM t;",
         "INSERT INTO files SELECT a, ROW_NUMBER(c) OVER (ORDER BY c) FROM t;",
+        "INSERT INTO files SELECT a, RANK() OVER (ORDER BY c ROWS 1 PRECEDING) FROM t;",
         "INSERT INTO files SELECT a, c FROM t WHERE ROW_NUMBER() OVER (ORDER BY c) = 1;",
         "INSERT INTO files SELECT a, SUM(c) OVER w FROM t;",
         "INSERT INTO files SELECT a, SUM(c) OVER (ORDER BY ts ROWS BETWEEN 1 FOLLOWING AND 1 PRECEDING) FROM t;",
@@ -340,7 +341,10 @@ INSERT INTO files SELECT a, ROW_NUMBER() FROM t;
     hint: Write ROW_NUMBER() OVER (PARTITION BY … ORDER BY …).
 INSERT INTO files SELECT a, ROW_NUMBER(c) OVER (ORDER BY c) FROM t;
     UNSUPPORTED: line 3, column 29: ROW_NUMBER with arguments or a frame is not supported
-    hint: Write ROW_NUMBER() OVER (…).
+    hint: Write ROW_NUMBER() OVER (…) without a frame.
+INSERT INTO files SELECT a, RANK() OVER (ORDER BY c ROWS 1 PRECEDING) FROM t;
+    UNSUPPORTED: line 3, column 29: RANK with arguments or a frame is not supported
+    hint: Write RANK() OVER (…) without a frame.
 INSERT INTO files SELECT a, c FROM t WHERE ROW_NUMBER() OVER (ORDER BY c) = 1;
     INVALID_SQL: line 3, column 44: ROW_NUMBER with OVER cannot be used here
     hint: Calls with OVER are allowed in SELECT. Filter on their results in an outer query.
