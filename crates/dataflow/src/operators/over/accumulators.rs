@@ -61,7 +61,7 @@ impl FrameMoves {
             let mut first = stretch.start;
             let mut next = stretch.start + stretch.emitted;
             let rows = |range: Range<usize>| range.map(move |member| members[member]);
-            if stretch.anew {
+            if stretch.rebuilds_state {
                 moves.push_rows(rows(first..next), false);
             }
             for frame in &frames[stretch.frames.clone()] {

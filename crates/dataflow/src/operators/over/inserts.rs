@@ -279,7 +279,7 @@ impl Ordered {
                 key,
                 start,
                 emitted: read,
-                anew: !counted,
+                rebuilds_state: !counted,
                 leaving,
                 frames,
                 last: number(last),
@@ -305,7 +305,7 @@ impl Ordered {
             };
         }
         if !self.accumulators.is_empty() && !due.stretches.is_empty() {
-            for stretch in due.stretches.iter().filter(|stretch| stretch.anew) {
+            for stretch in due.stretches.iter().filter(|stretch| stretch.rebuilds_state) {
                 self.accumulators.forget(stretch.key)?;
             }
             self.accumulators.request(&self.sorted, FrameMoves::sliding(&due.members, &due.stretches, &due.frames))?;

@@ -142,9 +142,9 @@ pub(super) struct ByKey<S> {
 }
 
 impl<S: FrameState> ByKey<S> {
-    /// Calls `move_on` with a key's frame state, which is cleared first if `anew` is true. Caches the state afterwards
+    /// Calls `move_on` with a key's frame state, which is cleared first if `rebuilds_state` is true. Caches the state afterwards
     /// if the frame is long.
-    pub(super) fn with(&mut self, key: u32, anew: bool, move_on: impl FnOnce(&mut S)) {
+    pub(super) fn with(&mut self, key: u32, rebuilds_state: bool, move_on: impl FnOnce(&mut S)) {
         let mut frame = match self.long.remove(&key) {
             Some(frame) => {
                 self.bytes -= frame.bytes();
@@ -152,7 +152,7 @@ impl<S: FrameState> ByKey<S> {
             }
             None => std::mem::take(&mut self.spare),
         };
-        if anew {
+        if rebuilds_state {
             frame.clear();
         }
         move_on(&mut frame);

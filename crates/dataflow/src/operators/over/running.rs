@@ -69,7 +69,7 @@ pub(super) struct Stretch {
     /// The number of previously emitted rows.
     pub(super) emitted: usize,
     /// Whether the key's aggregates must be rebuilt. If so, all of its stored emitted rows are read.
-    pub(super) anew: bool,
+    pub(super) rebuilds_state: bool,
     /// The number of leading rows that later frames no longer include.
     pub(super) leaving: usize,
     /// The indices of the due rows' frames.
@@ -115,7 +115,7 @@ impl Running {
             let change = changes_sum(call, &input);
             for stretch in stretches {
                 let total = &mut totals[stretch.key as usize];
-                if stretch.anew {
+                if stretch.rebuilds_state {
                     *total =
                         gaps.get(stretch.key).and_then(|gap| sum_of(call, &gap.totals.0[index])).unwrap_or_default();
                 }
@@ -171,7 +171,7 @@ impl Onward<'_> {
         let Some(known) = (known.as_mut() as &mut dyn Any).downcast_mut::<ByKey<S>>() else { return Ok(()) };
         let mut result = Ok(());
         for stretch in self.stretches {
-            known.with(stretch.key, stretch.anew, |state| result = move_on(stretch, state));
+            known.with(stretch.key, stretch.rebuilds_state, |state| result = move_on(stretch, state));
             std::mem::replace(&mut result, Ok(()))?;
         }
         Ok(())
@@ -189,7 +189,7 @@ impl Slide for Onward<'_> {
         self.each(|stretch, queue: &mut Queue<T>| {
             let mut first = stretch.start;
             let mut next = stretch.start + stretch.emitted;
-            if stretch.anew {
+            if stretch.rebuilds_state {
                 let gap = gaps.get(stretch.key);
                 let after_gap = first + gap.map_or(0, |gap| gap.rows_before);
                 (first..after_gap).for_each(|row| queue.push(value(row), &combine));
@@ -215,7 +215,7 @@ impl Slide for Onward<'_> {
     ) -> Result<()> {
         let Self { frames, gaps, call, .. } = *self;
         self.each(|stretch, values: &mut FrameValues| {
-            if let Some(gap) = gaps.get(stretch.key).filter(|_| stretch.anew) {
+            if let Some(gap) = gaps.get(stretch.key).filter(|_| stretch.rebuilds_state) {
                 values.clone_from(&gap.totals.0[call].values);
             }
             move_on(stretch, frames, values, &change, &mut put)
@@ -246,8 +246,8 @@ fn sum_of(call: &Call, total: &SpanTotal) -> Option<Mean<i64>> {
     }
 }
 
-/// Slides a frame over one key's rows, and calls `put` with the state for each due row. If `stretch.anew` is set, `state`
-/// must include none of these rows.
+/// Slides a frame over one key's rows, and calls `put` with the state for each due row. If `stretch.rebuilds_state`
+/// is set, `state` must include none of these rows.
 fn move_on<S>(
     stretch: &Stretch,
     frames: &[Range<usize>],
@@ -257,7 +257,7 @@ fn move_on<S>(
 ) -> Result<()> {
     let mut first = stretch.start;
     let mut next = stretch.start + stretch.emitted;
-    if stretch.anew {
+    if stretch.rebuilds_state {
         (first..next).for_each(|row| change(state, row, true));
     }
     for slot in stretch.frames.clone() {
