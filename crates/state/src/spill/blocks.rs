@@ -19,6 +19,8 @@ use crate::tables::varint::Reader;
 const HEAD_BYTES: usize = 8;
 /// The size of each write, and of each read during a sequential scan.
 pub(super) const TRANSFER_BYTES: usize = 128 << 10;
+/// The size of the first read of a lookup, per key.
+const LOOKUP_BYTES: usize = 4 << 10;
 /// The largest gap between blocks that are still fetched with one read.
 const GAP_BYTES: u64 = 2048;
 
@@ -53,8 +55,9 @@ pub(super) struct Blocks {
     file: Arc<RunFile>,
     /// The byte range that has not been read yet.
     left: Range<u64>,
-    /// The minimum size of a read.
+    /// The minimum size of the next read. It doubles with each read, up to `ahead_max`.
     ahead: usize,
+    ahead_max: usize,
     buffer: Vec<u8>,
     /// The range of `buffer` that has been read but not yet returned.
     unseen: Range<usize>,
@@ -63,7 +66,15 @@ pub(super) struct Blocks {
 
 impl Blocks {
     pub(super) fn new(file: &Arc<RunFile>, span: Range<u64>, ahead: usize) -> Self {
-        Self { file: Arc::clone(file), left: span, ahead, buffer: Vec::new(), unseen: 0..0, read_bytes: 0 }
+        Self {
+            file: Arc::clone(file),
+            left: span,
+            ahead,
+            ahead_max: ahead,
+            buffer: Vec::new(),
+            unseen: 0..0,
+            read_bytes: 0,
+        }
     }
 
     /// Returns the file and the byte range that has not been returned yet.
@@ -93,6 +104,7 @@ impl Blocks {
         self.left.start += room.len() as u64;
         self.read_bytes += room.len() as u64;
         self.unseen.end = room.end;
+        self.ahead = self.ahead_max.min(self.ahead.saturating_mul(2));
     }
 
     /// Passes each of `spans` to `read` together with its keys, until that returns false. The spans that are in the page
@@ -104,7 +116,7 @@ impl Blocks {
     ) -> Result<u64> {
         let mut later = Vec::new();
         for (span, keys) in spans {
-            self.seek(span.clone());
+            self.seek(span.clone(), keys.len());
             if !self.fill_at_hand() {
                 later.push((span, keys));
             } else if !read(self, keys)? {
@@ -112,7 +124,7 @@ impl Blocks {
             }
         }
         for (span, keys) in later {
-            self.seek(span);
+            self.seek(span, keys.len());
             if !read(self, keys)? {
                 break;
             }
@@ -120,7 +132,9 @@ impl Blocks {
         Ok(self.read_bytes)
     }
 
-    fn seek(&mut self, span: Range<u64>) {
+    /// Moves to a span in which `keys` keys are looked up. It may continue with much other data, so the first read is short.
+    fn seek(&mut self, span: Range<u64>, keys: usize) {
+        self.ahead = self.ahead_max.min(keys * LOOKUP_BYTES);
         self.left = span;
         self.unseen = 0..0;
     }

@@ -204,6 +204,7 @@ impl<'t> Eviction<'t> {
             let is_large = part.as_ref().is_some_and(|part| part.is_large_key(hash));
             let Some(mut outline) = items.begin_key(hash, is_large, is_whole)? else { continue };
             part.map_or(Ok(()), |part| part.itemize(hash, items, &mut outline))?;
+            items.add_index(hash, &mut outline)?;
             items.write_rows(hash, &mut outline)?;
             outlines.extend((outline.rows > 0).then_some((*table, outline)));
         }

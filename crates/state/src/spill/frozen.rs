@@ -232,7 +232,7 @@ impl<'a> Output<'a> {
                     Change::Delete if files.needs_tombstones => {
                         tombstones.add_record(*table, record, &mut |_, batch| files.gone.write(batch.columns()))?;
                     }
-                    Change::Delete => {}
+                    Change::Delete | Change::Entry(_) => {}
                     Change::Clear => files.erase(record.address.hash)?,
                 }
                 Ok(true)

@@ -35,7 +35,10 @@ pub use entries::{EntryStore, EntryStores, Owner};
 pub use eviction::Evicted;
 pub(crate) use frozen::Destination;
 pub use frozen::{FrozenSpill, write_spilled};
-pub use items::{Bounds, EagerRows, ITEMIZED_ROWS_MIN, Item, ItemMerge, ItemStore, ItemTable, MergedItems, Outline};
+pub use items::{
+    Bounds, EagerRows, ITEMIZED_ROWS_MIN, IndexEntries, IndexEntry, Item, ItemMerge, ItemStore, ItemTable, MergedItems,
+    Outline,
+};
 pub use merge::{Merge, Merged};
 pub use tables::{Layout, Limits, Loaded, SpilledTables, key_too_large};
 pub use timers::Timer;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use hashbrown::{HashMap, HashSet};
 use weir_types::Result;
 
+use super::index::LoadedIndex;
 use super::records::Records;
 use super::run::{Address, Change, ItemRunWriter, Record};
 use super::{EagerRows, Item, ItemStore, ItemTable, Outline};
@@ -63,7 +64,11 @@ impl<'s> ItemEviction<'s> {
         let mut loaded = std::mem::take(&mut store.loaded_records);
         loaded.keep_first_versions();
         store.loaded = HashSet::new();
-        let expected = Expected { keys: rows + loaded.len() + store.completed.len(), bytes: 0, memory: limits.index };
+        store.loaded_index = LoadedIndex::default();
+        let indexes = eager.iter().flat_map(|eager| eager.index.values());
+        let entries: usize = indexes.map(|entries| entries.iter().count()).sum();
+        let keys = rows + entries + loaded.len() + store.completed.len();
+        let expected = Expected { keys, bytes: 0, memory: limits.index };
         let output = Output { disk, stamp, expected, writer: None, largest_key_bytes: 0, bytes: 0 };
         let chunk_bytes = limits.load.saturating_mul(CHUNK_LOADS);
         Self { store, eager, output, chunk_bytes, rows: Records::default(), loaded, next_loaded: 0 }
@@ -111,12 +116,27 @@ impl<'s> ItemEviction<'s> {
         let record =
             Record { address: Address { hash, item }, stamp: Stamp::default(), identity, change: Change::Row(values) };
         outline.rows += 1;
+        self.add_record(record, outline)
+    }
+
+    /// Adds the new index entries of the current key.
+    pub(in crate::spill) fn add_index(&mut self, hash: u64, outline: &mut Outline) -> Result<()> {
+        let Some(entries) = self.eager.as_mut().and_then(|eager| eager.index.remove(&hash)) else { return Ok(()) };
+        for entry in entries.iter() {
+            let address = Address { hash, item: entry.item };
+            let change = Change::Entry(entry.value);
+            self.add_record(Record { address, stamp: Stamp::default(), identity: entry.key, change }, outline)?;
+        }
+        Ok(())
+    }
+
+    fn add_record(&mut self, record: Record<'_>, outline: &mut Outline) -> Result<()> {
         outline.bytes += record.bytes();
         self.rows.push(record);
         if self.rows.bytes() < self.chunk_bytes {
             return Ok(());
         }
-        self.write_rows(hash, outline)?;
+        self.write_rows(record.address.hash, outline)?;
         self.end_run()
     }
 

@@ -107,8 +107,11 @@ impl ItemMerge {
             }
             seen = seen.wrapping_add(1);
             let is_row = matches!(record.change, Change::Row(_));
-            let is_needless =
-                |purge: Purge| if is_row { record.stamp < purge.lives_from } else { record.stamp <= purge.told_until };
+            let is_needless = |purge: Purge| match record.change {
+                Change::Row(_) => record.stamp < purge.lives_from,
+                Change::Delete | Change::Clear => record.stamp <= purge.told_until,
+                Change::Entry(_) => false,
+            };
             if self.purge.is_some_and(is_needless) {
                 has_expired |= is_row;
                 return Ok(true);

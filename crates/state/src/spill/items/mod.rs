@@ -13,6 +13,7 @@
 //!   complete. It then invalidates all earlier records of the key.
 
 mod eviction;
+mod index;
 mod merge;
 mod outline;
 mod records;
@@ -29,6 +30,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::run::{RunFile, Stamp};
 use crate::tables::keys::KeyValue;
 pub(super) use eviction::ItemEviction;
+use index::LoadedIndex;
+pub use index::{IndexEntries, IndexEntry};
 pub use merge::{ItemMerge, MergedItems};
 pub use outline::{Bounds, Outline};
 pub(super) use outline::{outlined_bytes, read_outlines};
@@ -88,6 +91,8 @@ pub struct EagerRows {
     pub slots: HashSet<u32>,
     /// The keys to spill by item, each with the limits of its eager rows. A partial key that is omitted keeps its limits.
     pub bounds: HashMap<u64, Bounds>,
+    /// The new index entries of the keys in `bounds`.
+    pub index: HashMap<u64, IndexEntries>,
 }
 
 /// The spilled items of one table, and the keys that the operator has in part.
@@ -102,6 +107,7 @@ pub struct ItemStore {
     /// The items that have been looked up on disk. `loaded_records` has the records that were found.
     loaded: HashSet<Address>,
     loaded_records: Records,
+    loaded_index: LoadedIndex,
     /// The number of items to load at once, based on how many fitted into memory before.
     items_at_once: usize,
     /// The size of the obsolete records in the runs.
@@ -123,6 +129,7 @@ impl ItemStore {
             completed: HashMap::new(),
             loaded: HashSet::new(),
             loaded_records: Records::default(),
+            loaded_index: LoadedIndex::default(),
             items_at_once: ITEMS_MAX,
             garbage_bytes: 0,
         }
@@ -161,6 +168,11 @@ impl ItemStore {
         let address = Address { hash, item };
         // Probe all filters without short-circuiting, so that their cache misses overlap.
         self.runs.iter().fold(false, |any, run| any | run.may_have(address)) && !self.loaded.contains(&address)
+    }
+
+    /// Returns the index entries of an item of a partial key, if the item has been loaded.
+    pub fn index_entries(&self, hash: u64, item: Item) -> impl Iterator<Item = IndexEntry<'_>> {
+        self.loaded_index.entries(Address { hash, item })
     }
 
     /// Returns how many eager rows a key should have beyond those that the operator needs now. They replace needed rows
@@ -206,9 +218,13 @@ impl ItemStore {
         found.keep_first_versions();
         for record in found.iter() {
             let is_valid = self.outline(record.address.hash).is_some_and(|outline| record.stamp >= outline.since);
-            if is_valid && matches!(record.change, Change::Row(_)) {
-                show(record)?;
-                self.loaded_records.push(record);
+            match record.change {
+                Change::Row(_) if is_valid => {
+                    show(record)?;
+                    self.loaded_records.push(record);
+                }
+                Change::Entry(_) if is_valid => self.loaded_index.push(record),
+                _ => {}
             }
         }
         for address in addresses.iter().filter(|address| address.item == Item::EAGER) {
@@ -288,7 +304,7 @@ impl ItemStore {
     /// Returns the memory that an eviction frees.
     pub(super) fn resident_bytes(&self) -> usize {
         let keys = self.partial.allocation_size() + self.completed.allocation_size();
-        keys + self.loaded.allocation_size() + self.loaded_records.memory()
+        keys + self.loaded.allocation_size() + self.loaded_records.memory() + self.loaded_index.memory()
     }
 
     /// Shrinks the largest filters and indexes until all of them fit in `bytes_max`.

@@ -21,7 +21,8 @@ pub type Bounds = Vec<Option<Vec<u8>>>;
 pub struct Outline {
     /// The stamp before which the records of the key are obsolete.
     pub(in crate::spill) since: Stamp,
-    /// The number and the size of the rows. They include expired rows that a merge has dropped.
+    /// The number and the size of the rows. They include expired rows that a merge has dropped, and the size includes
+    /// index entries.
     pub(in crate::spill) rows: usize,
     pub(in crate::spill) bytes: u64,
     pub(in crate::spill) spare_rows: usize,
@@ -30,6 +31,11 @@ pub struct Outline {
 }
 
 impl Outline {
+    /// Returns the number of rows that the key had when it was last evicted.
+    pub fn rows(&self) -> usize {
+        self.rows
+    }
+
     /// Estimates the memory that all rows would take in an operator, if each of them has `columns` columns.
     pub(in crate::spill) fn memory_bytes(&self, columns: usize) -> u64 {
         self.bytes + self.rows as u64 * (ROW_OVERHEAD_BYTES + (columns * size_of::<i64>()) as u64)

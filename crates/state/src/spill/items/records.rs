@@ -17,8 +17,15 @@ struct Span {
     stamp: Stamp,
     start: usize,
     values_start: usize,
-    /// `None` if the record is not a row.
-    end: Option<usize>,
+    end: usize,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    Row,
+    Tombstone,
+    Entry,
 }
 
 impl Records {
@@ -26,14 +33,14 @@ impl Records {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(record.identity);
         let values_start = self.bytes.len();
-        let end = match record.change {
-            Change::Row(values) => {
-                self.bytes.extend_from_slice(values);
-                Some(self.bytes.len())
-            }
-            Change::Delete | Change::Clear => None,
+        self.bytes.extend_from_slice(record.values());
+        let end = self.bytes.len();
+        let kind = match record.change {
+            Change::Row(_) => Kind::Row,
+            Change::Delete | Change::Clear => Kind::Tombstone,
+            Change::Entry(_) => Kind::Entry,
         };
-        self.spans.push(Span { address: record.address, stamp: record.stamp, start, values_start, end });
+        self.spans.push(Span { address: record.address, stamp: record.stamp, start, values_start, end, kind });
     }
 
     pub(super) fn len(&self) -> usize {
@@ -66,8 +73,12 @@ impl Records {
     }
 
     pub(super) fn get(&self, index: usize) -> Option<Record<'_>> {
-        let Span { address, stamp, start, values_start, end } = *self.spans.get(index)?;
-        let change = end.map_or(Change::Delete, |end| Change::Row(&self.bytes[values_start..end]));
+        let Span { address, stamp, start, values_start, end, kind } = *self.spans.get(index)?;
+        let change = match kind {
+            Kind::Row => Change::Row(&self.bytes[values_start..end]),
+            Kind::Tombstone => Change::Delete,
+            Kind::Entry => Change::Entry(&self.bytes[values_start..end]),
+        };
         Some(Record { address, stamp, identity: &self.bytes[start..values_start], change })
     }
 

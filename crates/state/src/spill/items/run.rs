@@ -48,6 +48,8 @@ pub(in crate::spill) enum Change<'a> {
     Delete,
     /// All records of the key with an earlier stamp are obsolete. This record precedes the others of its key.
     Clear,
+    /// The record is not a row, but an [index entry](super::index) with this value. Its identity is the entry's key.
+    Entry(&'a [u8]),
 }
 
 /// A row as of one eviction.
@@ -73,7 +75,8 @@ impl<'a> Record<'a> {
         let change = match flags & 3 {
             0 => Change::Row(values),
             1 => Change::Delete,
-            _ => Change::Clear,
+            2 => Change::Clear,
+            _ => Change::Entry(values),
         };
         Some(Self { address, stamp: Stamp(flags >> 2), identity, change })
     }
@@ -83,6 +86,7 @@ impl<'a> Record<'a> {
             Change::Row(_) => 0,
             Change::Delete => 1,
             Change::Clear => 2,
+            Change::Entry(_) => 3,
         };
         into.extend_from_slice(&self.address.hash.to_le_bytes());
         into.extend_from_slice(&self.address.item.0.to_le_bytes());
@@ -93,9 +97,9 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Returns the encoded columns after the identity, which are empty unless the record is a row.
+    /// Returns the encoded columns after the identity, or the value of an index entry. Other records have neither.
     pub(in crate::spill) fn values(&self) -> &'a [u8] {
-        if let Change::Row(values) = self.change { values } else { &[] }
+        if let Change::Row(values) | Change::Entry(values) = self.change { values } else { &[] }
     }
 
     /// Returns the approximate size of the record in a run.

@@ -53,6 +53,8 @@ struct Subject {
     next_number: i64,
     /// Whether the rows whose second value is 0 are eager.
     has_eager_rows: bool,
+    /// The index entries for the next eviction.
+    index: HashMap<u64, IndexEntries>,
     base: Runs,
     since: Since,
     checkpoints: usize,
@@ -73,6 +75,7 @@ impl Subject {
             all: Rows::new(),
             next_number: 0,
             has_eager_rows: false,
+            index: HashMap::new(),
             base: Runs::default(),
             since: Since::Start,
             checkpoints: 0,
@@ -145,7 +148,8 @@ impl Subject {
         let values = [0, 1].map(|column| words(rows.values().map(|values| values[column])));
         let mut keys = KeyTable::new(&[Form::Word], 0);
         let mut table = RowTable::new(&[Form::Word], &[Form::Word, Form::Word]);
-        let mut eager = EagerRows { table: "rows".to_owned(), ..EagerRows::default() };
+        let index = std::mem::take(&mut self.index);
+        let mut eager = EagerRows { table: "rows".to_owned(), index, ..EagerRows::default() };
         for (row, (&(key, number), [_, other])) in rows.iter().enumerate() {
             let slot = table.restore(keys.find_or_insert(hash(key), &key_values, row).unwrap(), number, &values, row);
             eager.slots.extend(slot.ok().filter(|_| *other == 0));
@@ -270,6 +274,40 @@ fn a_change_reads_and_checkpoints_only_its_own_rows() {
     subject.set(changed, Some([6, -1]));
     subject.insert(1, 20_000..20_010);
     assert_eq!(subject.checkpoint(0, true), [1, 11]);
+    assert!(subject.read_bytes < 10_000, "{}", subject.read_bytes);
+}
+
+#[test]
+fn an_index_entry_lasts_until_it_is_replaced_or_its_key_is_completed() {
+    let mut subject = Subject::new(Layout::default(), LIMITS, false);
+    subject.has_eager_rows = true;
+    let item = Item::of([KeyValue::Word(-5)]);
+    let entries = |subject: &mut Subject| {
+        subject.load(1, Some(-5));
+        Vec::from_iter(subject.store().index_entries(hash(1), item).map(|entry| [entry.key[0], entry.value[0]]))
+    };
+    subject.insert(1, 0..100);
+    subject.index.entry(hash(1)).or_default().push(IndexEntry { item, key: &[1], value: &[7] });
+    for round in 0..20 {
+        subject.insert(1, 0..1);
+        subject.index.entry(hash(1)).or_default().push(IndexEntry { item, key: &[2], value: &[round] });
+        subject.checkpoint(0, true);
+        subject.merge(0);
+        assert_eq!(entries(&mut subject), [[1, 7], [2, round]]);
+    }
+    subject.load(1, None);
+    subject.checkpoint(0, true);
+    assert!(entries(&mut subject).is_empty());
+}
+
+#[test]
+fn a_lookup_does_not_read_through_a_large_neighbour() {
+    let mut subject = Subject::new(Layout::default(), LIMITS, false);
+    let mut values = [3, 4];
+    values.sort_by_key(|value| Item::of([KeyValue::Word(*value)]));
+    subject.insert(1, std::iter::repeat_n(values[1], 20_000).chain([values[0]]));
+    subject.evict(0);
+    assert_eq!(subject.load(1, Some(values[0])).len(), 1);
     assert!(subject.read_bytes < 10_000, "{}", subject.read_bytes);
 }
 
