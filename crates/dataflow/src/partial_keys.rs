@@ -4,7 +4,7 @@
 //! operator requests the items that the batch concerns, or all rows of a key if items do not suffice.
 
 use weir_state::rows::RowTable;
-use weir_state::spill::{EagerRows, Item, ItemStore, ItemTable, Outline};
+use weir_state::spill::{EagerRows, IndexEntry, Item, ItemStore, ItemTable, Outline};
 use weir_types::Result;
 
 use crate::element::{Batch, Watermark};
@@ -117,10 +117,30 @@ impl<'a> Requests<'a> {
     /// Requests an item of the key of `row`, which must be partial in `table`.
     #[inline]
     pub(crate) fn item(&mut self, table: usize, row: usize, item: Item) {
+        self.require_item(table, row, item);
+    }
+
+    /// Like [`Requests::item`], but returns whether the operator already has all rows of the item.
+    #[inline]
+    pub(crate) fn require_item(&mut self, table: usize, row: usize, item: Item) -> bool {
         let hash = self.hashes[row];
-        if self.stores[table].may_lack(hash, item) {
+        let may_lack = self.stores[table].may_lack(hash, item);
+        if may_lack {
             self.items.push(Request { row, table, hash, wanted: item });
         }
+        !may_lack
+    }
+
+    /// Returns the index entries of an item of the key of `row`. Requests them, and returns none, if they are not loaded.
+    pub(crate) fn index_entries(
+        &mut self,
+        table: usize,
+        row: usize,
+        item: Item,
+    ) -> impl Iterator<Item = IndexEntry<'a>> + use<'a> {
+        self.item(table, row, item);
+        let store: &'a ItemStore = self.stores[table];
+        store.index_entries(self.hashes[row], item)
     }
 
     /// Requests all rows that a key has in `table`, before the input from `row` on is processed.

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, Int64Array, RecordBatch};
+use arrow::array::{ArrayRef, Int64Array, RecordBatch, StructArray};
 use arrow::compute::cast;
 use arrow_schema::{DataType, Field};
 use weir_dataflow::element::{Batch, RowOp, Watermark};
@@ -20,14 +20,14 @@ const TTL: &str = "SET 'table.exec.state.ttl' = '1500 ms';";
 const CHANGES: &str = "CREATE TABLE x (id BIGINT, k BIGINT, v BIGINT, s STRING, d DECIMAL(30, 2), f DOUBLE)
         WITH ('connector' = 'filesystem', 'path' = '/changes', 'format' = 'debezium-json');
     CREATE TABLE y LIKE x;
-    CREATE TABLE e (id BIGINT) LIKE a;
+    CREATE TABLE e (id BIGINT, rising BIGINT, steps BIGINT, few BIGINT, skewed BIGINT) LIKE a;
     CREATE TABLE z (t TIMESTAMP(3), WATERMARK FOR t AS t) LIKE x;";
 const DISTINCT_CALLS: &str = "COUNT(*) AS n, COUNT(DISTINCT v) AS kinds, SUM(DISTINCT v) FILTER (WHERE f > 0) AS total,
     COUNT(DISTINCT s) AS strings, COUNT(DISTINCT f) AS floats, COUNT(DISTINCT d) AS decimals";
 
 type Values = Vec<Option<i64>>;
 
-/// Generates the changes of an operator's inputs.
+/// Generates the changes of an operator's inputs. The name of a column decides its values, so a computed column has random ones.
 struct Changes<'s> {
     subject: &'s Subject,
     random: Random,
@@ -54,6 +54,10 @@ impl<'s> Changes<'s> {
             (DataType::Timestamp(..), _) => Some(now_ms - 100 + self.random.below(400)),
             (DataType::Boolean, _) => Some(self.random.below(2)),
             (_, "id") => Some(self.next_id),
+            (_, "rising") => Some(self.next_id / 4 + self.random.below(3)),
+            (_, "steps") => Some(self.next_id / 150),
+            (_, "few") => Some(self.random.below(7)),
+            (_, "skewed") => Some(self.random.below(self.values) * self.random.below(2)),
             (_, "k") => Some(self.random.below(self.keys)),
             _ => Some(self.random.below(self.values) - self.values / 2)
                 .filter(|value| *value != 0 || !field.is_nullable()),
@@ -103,12 +107,21 @@ impl<'s> Changes<'s> {
         }
         let column = |(index, field): (usize, &Arc<Field>)| {
             let values: ArrayRef = Arc::new(changes.iter().map(|(_, row)| row[index]).collect::<Int64Array>());
-            cast(&values, field.data_type()).expect("a type that numbers can be")
+            numbers_as(&values, field.data_type())
         };
         let rows = RecordBatch::try_new(Arc::clone(schema), schema.fields().iter().enumerate().map(column).collect());
         let ops = self.subject.has_updates(input).then(|| changes.iter().map(|(op, _)| *op as u8).collect());
         Batch { rows: rows.expect("rows"), ops }
     }
+}
+
+/// Converts numbers to a type. Each field of a row type gets the same number.
+fn numbers_as(numbers: &ArrayRef, data_type: &DataType) -> ArrayRef {
+    let DataType::Struct(fields) = data_type else {
+        return cast(numbers, data_type).expect("a type that numbers can be");
+    };
+    let columns = fields.iter().map(|field| numbers_as(numbers, field.data_type())).collect();
+    Arc::new(StructArray::new(fields.clone(), columns, None))
 }
 
 /// Returns by how much a step changes the number of each output row.
@@ -231,13 +244,15 @@ fn ranks() -> Vec<String> {
     ]
 }
 
+fn ranked_inserts(columns: &str, function: &str, order: &str, ranks: &str) -> String {
+    format!(
+        "SELECT {columns} FROM (SELECT *, {function}() OVER (PARTITION BY k ORDER BY {order}) AS n FROM e) WHERE n {ranks}"
+    )
+}
+
 /// Returns Top-N queries over inserts.
 fn append_only_ranks() -> Vec<String> {
-    let ranked = |columns, function, order, ranks| {
-        format!(
-            "SELECT {columns} FROM (SELECT *, {function}() OVER (PARTITION BY k ORDER BY {order}) AS n FROM e) WHERE n {ranks}"
-        )
-    };
+    let ranked = ranked_inserts;
     vec![
         ranked("k, id, s", "ROW_NUMBER", "id DESC", "<= 150"),
         ranked("k, id, s", "ROW_NUMBER", "v, s DESC", "<= 120"),
@@ -245,11 +260,19 @@ fn append_only_ranks() -> Vec<String> {
         ranked("k, id", "RANK", "s", "<= 50"),
         ranked("k, id, n", "DENSE_RANK", "d DESC", "<= 35"),
         ranked("k, id", "RANK", "id DESC", "<= 150"),
-        ranked("k, id", "RANK", "MOD(v, 7), CAST(MOD(id, 2) AS STRING)", "<= 130"),
-        ranked("k, id, n", "RANK", "id / 500 DESC", "= 1"),
-        ranked("k, id, n", "DENSE_RANK", "id / 300 DESC", "BETWEEN 2 AND 3"),
-        ranked("k, id", "DENSE_RANK", "MOD(v, 5), CAST(MOD(id, 2) AS STRING)", "<= 7"),
+        ranked("k, id", "RANK", "few, s", "<= 130"),
+        ranked("k, id, n", "RANK", "steps DESC", "= 1"),
+        ranked("k, id, n", "DENSE_RANK", "steps DESC", "BETWEEN 2 AND 3"),
+        ranked("k, id", "DENSE_RANK", "few", "<= 5"),
         ranked("k, id", "DENSE_RANK", "v", "<= 300"),
+        ranked("k, id", "DENSE_RANK", "s DESC", "<= 40"),
+        ranked("k, id", "DENSE_RANK", "rising DESC", "<= 90"),
+        ranked("k, id", "DENSE_RANK", "skewed", "<= 60"),
+        ranked("k, id, n", "DENSE_RANK", "rising", "BETWEEN 20 AND 400"),
+        ranked("k, id, n", "DENSE_RANK", "rising, few", "<= 700"),
+        ranked("k, id, n", "RANK", "steps", "BETWEEN 90 AND 700"),
+        ranked("k, id, n", "RANK", "rising", "BETWEEN 90 AND 700"),
+        ranked("k, id, n", "ROW_NUMBER", "rising", "BETWEEN 90 AND 700"),
     ]
 }
 
@@ -257,7 +280,7 @@ const FRAME_CALLS: &str = "COUNT(v) OVER w AS n, SUM(v) OVER w AS total, AVG(v) 
     SUM(d) OVER w AS wide, SUM(f) OVER w AS floats, MIN(s) OVER w AS least, FIRST_VALUE(v) OVER w AS oldest,
     LAST_VALUE(v) FILTER (WHERE f > 20) OVER w AS newest, VAR_POP(v) OVER w AS spread";
 const VALUE_CALLS: &str = "COUNT(DISTINCT s) OVER w AS strings, SUM(DISTINCT v) OVER w AS total, MAX(d) OVER w AS most,
-    PERCENTILE(f, 0.5) OVER w AS median, PERCENTILE(DISTINCT v, 0.9) OVER w AS high";
+    PERCENTILE(f, 0.5) OVER w AS median, PERCENTILE(DISTINCT v, 0.9) OVER w AS high, AVG(DISTINCT d) OVER w AS mean";
 
 fn over(calls: &str, input: &str, frame: &str) -> String {
     format!("SELECT k, id, {calls} FROM {input} WINDOW w AS (PARTITION BY k ORDER BY {frame})")
@@ -270,6 +293,7 @@ fn sliding_frames() -> Vec<String> {
         over(FRAME_CALLS, "e", "p ROWS 400 PRECEDING"),
         over(VALUE_CALLS, "e", "p ROWS 300 PRECEDING"),
         over(VALUE_CALLS, "e", "p RANGE INTERVAL '1.2' SECOND PRECEDING"),
+        over(VALUE_CALLS, "e", "p ROWS 1200 PRECEDING"),
     ]
 }
 
@@ -356,12 +380,22 @@ async fn ranks_of_inserts_are_the_same() {
 
 #[tokio::test]
 async fn ranks_of_tied_inserts_are_the_same() {
-    check("", &append_only_ranks()[5..]).await;
+    check("", &append_only_ranks()[5..11]).await;
+}
+
+#[tokio::test]
+async fn dense_ranks_are_the_same_when_new_values_displace_others() {
+    check("", &append_only_ranks()[11..14]).await;
+}
+
+#[tokio::test]
+async fn emitted_ranks_of_rows_near_the_end_are_the_same() {
+    check("", &append_only_ranks()[14..]).await;
 }
 
 #[tokio::test]
 async fn ranked_inserts_expire_individually() {
-    check(TTL, &append_only_ranks()[..9]).await;
+    check(TTL, &[&append_only_ranks()[..9], &append_only_ranks()[12..15]].concat()).await;
 }
 
 #[tokio::test]
@@ -369,8 +403,17 @@ async fn ranks_of_windows_are_the_same() {
     let query = "SELECT * FROM (SELECT k, id, window_start, window_end,
         ROW_NUMBER() OVER (PARTITION BY window_start, window_end, k ORDER BY id DESC) AS n
         FROM TABLE(TUMBLE(TABLE e, DESCRIPTOR(t), INTERVAL '2' SECOND))) WHERE n <= 70";
-    let tied = |function| query.replace("ROW_NUMBER", function).replace("id DESC", "MOD(v, 9)");
-    check("", &[query.to_owned(), tied("RANK"), tied("DENSE_RANK").replace("70", "6")]).await;
+    let tied = |function| query.replace("ROW_NUMBER", function).replace("id DESC", "few");
+    check(
+        "",
+        &[
+            query.to_owned(),
+            tied("RANK"),
+            tied("DENSE_RANK").replace("70", "6"),
+            query.replace("ROW_NUMBER", "DENSE_RANK").replace("id DESC", "rising DESC"),
+        ],
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -381,6 +424,13 @@ async fn sliding_frames_are_the_same() {
 #[tokio::test]
 async fn sliding_frames_expire_with_all_of_their_rows() {
     check(TTL, &sliding_frames()[2..]).await;
+}
+
+#[tokio::test]
+async fn percentiles_of_rising_and_weighted_values_in_frames_are_the_same() {
+    let calls = "PERCENTILE(id, ARRAY[0.05, 0.7]) OVER w AS rising, PERCENTILE(f, 0.4, v) OVER w AS weighted,
+        COUNT(DISTINCT rising) FILTER (WHERE f > 0) OVER w AS kinds";
+    check("", &[over(calls, "e", "p ROWS 900 PRECEDING"), over(calls, "e", "id")]).await;
 }
 
 #[tokio::test]
@@ -446,9 +496,19 @@ async fn changes_read_a_small_part_of_large_keys() {
 
 #[tokio::test]
 async fn appended_rows_read_a_small_part_of_large_keys() {
-    let ranks = [0, 5, 7, 8, 10].map(|query| append_only_ranks()[query].clone());
-    let ranks = ranks.map(|query| query.replace("150", "5000").replace("/ 500", "/ 9000").replace("<= 300", "<= 9000"));
-    let ranks = ranks.map(|query| query.replace("/ 300", "/ 3000"));
+    let ranks = [
+        ranked_inserts("k, id, s", "ROW_NUMBER", "id DESC", "<= 5000"),
+        ranked_inserts("k, id, n", "ROW_NUMBER", "id", "> 10 AND n <= 9000"),
+        ranked_inserts("k, id", "RANK", "id DESC", "<= 5000"),
+        ranked_inserts("k, id, n", "RANK", "few", "= 1"),
+        ranked_inserts("k, id, n", "RANK", "steps", "<= 9000"),
+        ranked_inserts("k, id, n", "DENSE_RANK", "few DESC", "BETWEEN 2 AND 3"),
+        ranked_inserts("k, id, n", "DENSE_RANK", "id", "<= 9000"),
+        ranked_inserts("k, id", "DENSE_RANK", "v", "<= 9000"),
+        ranked_inserts("k, id", "DENSE_RANK", "s", "<= 3000"),
+        ranked_inserts("k, id", "DENSE_RANK", "steps DESC", "<= 40"),
+        ranked_inserts("k, id", "DENSE_RANK", "skewed", "<= 1500"),
+    ];
     let lists = window_lists("t");
     for query in
         [&sliding_frames()[..2], &updating_frames()[..3], &updating_frames()[4..5], &lists[..2], &lists[4..], &ranks]
@@ -470,20 +530,27 @@ async fn appended_rows_read_a_small_part_of_large_keys() {
 }
 
 #[tokio::test]
-async fn frames_keep_the_totals_of_few_distinct_values_instead_of_their_rows() {
+async fn frames_load_only_the_distinct_values_and_percentiles_that_new_rows_need() {
     for frame in ["p ROWS 100000 PRECEDING", "id"] {
-        for (values, is_partial) in [(50, true), (1 << 40, false)] {
-            let subject = Subject::last(CHANGES, &over("COUNT(DISTINCT s) OVER w AS strings", "e", frame));
+        for values in [50, 5000, 1 << 40] {
+            let subject = Subject::last(CHANGES, &over(VALUE_CALLS, "e", frame));
             let machine = Machine::new(u64::MAX, 0);
             let mut spilling = subject.spilling(KeyRange::FULL, &machine);
             let mut plain = subject.plain();
             let mut changes = Changes::new(&subject, 1, 1, values);
-            for count in [200, 4000, 2, 2] {
+            let mut read_bytes = Vec::new();
+            for count in [200, 12_000, 2, 2, 2] {
                 let step = Step::Rows(0, changes.batch(0, count, (0, 0), START_MS), Watermark::MIN);
                 assert!(net_changes(&mut spilling, &step).await == net_changes(plain.as_mut(), &step).await, "{frame}");
+                read_bytes.push(spilling.spill_progress().read_bytes);
             }
+            let progress = spilling.spill_progress();
             let sizes = [spilling.spillable().bytes, plain.state_bytes()];
-            assert_eq!(sizes[0] < sizes[1] / 2, is_partial, "{frame}, {values} values: {sizes:?}");
+            assert!(sizes[0] < sizes[1] / 4, "{frame}, {values} values: {sizes:?}");
+            assert!(
+                read_bytes[4] - read_bytes[3] < progress.disk_bytes / 10,
+                "{frame}, {values} values: {read_bytes:?}"
+            );
         }
     }
 }

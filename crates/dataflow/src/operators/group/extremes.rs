@@ -104,7 +104,7 @@ impl<'a> Extremes<'a> {
                     .any(|(end, bound)| end.admits(*bound, value) && *self.counted.counts[end.filter].get(entry) > 0)
             }));
         }
-        Some(EagerRows { table: store.spec().name.clone(), slots, bounds })
+        Some(EagerRows { table: store.spec().name.clone(), slots, bounds, ..EagerRows::default() })
     }
 
     /// Moves the bounds of a group inwards if they admit far more than `spare` values.

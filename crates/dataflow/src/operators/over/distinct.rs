@@ -1,5 +1,6 @@
 //! Maintains the distinct values of a sliding frame: the number of occurrences of each value, and their aggregate.
 
+use arrow::datatypes::i256;
 use hashbrown::HashTable;
 use weir_state::values::{Data, Values};
 
@@ -15,16 +16,20 @@ const BYTES: u8 = 2;
 #[derive(Clone, Debug, Default)]
 pub(super) struct DistinctValues {
     values: HashTable<Counted>,
-    /// The sum of the distinct values, if they are integers.
-    sum: i64,
+    /// The number of further distinct values, which are [on disk](super::spilled_values). No row with one of them may enter
+    /// or leave the frame before the value has been loaded.
+    spilled: usize,
+    /// The sum of all distinct values, if they are integers or decimals.
+    sum: i256,
     heap_bytes: usize,
 }
 
+/// A value with its hash and the number of its occurrences.
 #[derive(Clone, Debug)]
-struct Counted {
-    hash: u64,
-    value: Value,
-    rows: u32,
+pub(super) struct Counted {
+    pub(super) hash: u64,
+    pub(super) value: Value,
+    pub(super) rows: u32,
 }
 
 /// A value in key form.
@@ -54,8 +59,12 @@ impl Value {
         }
     }
 
-    fn word(&self) -> i64 {
-        if let Self::Word(word) = self { *word } else { 0 }
+    fn number(&self) -> i256 {
+        match self {
+            Self::Word(word) => (*word).into(),
+            Self::Wide(wide) => i256::from_i128(*wide),
+            Self::Bytes(_) => i256::ZERO,
+        }
     }
 
     fn heap_bytes(&self) -> usize {
@@ -98,7 +107,7 @@ impl DistinctValues {
         match self.values.find_entry(hash, |known| known.value.is_at(values, row)) {
             Ok(known) if !is_added && known.get().rows == 1 => {
                 let (Counted { value, .. }, _) = known.remove();
-                self.sum = self.sum.wrapping_sub(value.word());
+                self.sum = self.sum.wrapping_sub(value.number());
                 self.heap_bytes -= value.heap_bytes();
                 true
             }
@@ -108,7 +117,9 @@ impl DistinctValues {
                 false
             }
             Err(_) if is_added => {
-                self.insert(Counted { hash, value: Value::at(values, row), rows: 1 });
+                let value = Value::at(values, row);
+                self.sum = self.sum.wrapping_add(value.number());
+                self.insert(Counted { hash, value, rows: 1 });
                 true
             }
             Err(_) => false,
@@ -116,19 +127,43 @@ impl DistinctValues {
     }
 
     fn insert(&mut self, new: Counted) {
-        self.sum = self.sum.wrapping_add(new.value.word());
         self.heap_bytes += new.value.heap_bytes();
         self.values.insert_unique(new.hash, new, |known| known.hash);
     }
 
+    /// Returns whether the value of a row may be among those on disk.
+    pub(super) fn may_lack(&self, (values, hashes): &(Values, Vec<u64>), row: usize) -> bool {
+        self.spilled > 0 && self.values.find(hashes[row], |known| known.value.is_at(values, row)).is_none()
+    }
+
+    pub(super) fn has_spilled_values(&self) -> bool {
+        self.spilled > 0
+    }
+
+    /// Adds a value that has been loaded from disk.
+    pub(super) fn load(&mut self, value: Counted) {
+        self.spilled -= 1;
+        self.insert(value);
+    }
+
+    /// Passes the values whose hash fails `keeps` to `spill`. They remain part of the total.
+    pub(super) fn spill(&mut self, keeps: impl Fn(u64) -> bool, mut spill: impl FnMut(&Counted)) {
+        for value in self.values.extract_if(|known| !keeps(known.hash)) {
+            self.spilled += 1;
+            self.heap_bytes -= value.value.heap_bytes();
+            spill(&value);
+        }
+    }
+
     /// Returns the sum and the number of the distinct values.
-    pub(super) fn total(&self) -> Mean<i64> {
-        Mean { sum: self.sum, count: self.values.len() as i64 }
+    pub(super) fn total(&self) -> Mean<i256> {
+        Mean { sum: self.sum, count: (self.values.len() + self.spilled) as i64 }
     }
 
     pub(super) fn clear(&mut self) {
         self.values.clear();
-        self.sum = 0;
+        self.spilled = 0;
+        self.sum = i256::ZERO;
         self.heap_bytes = 0;
     }
 
@@ -140,6 +175,8 @@ impl DistinctValues {
 
 impl Encoded for DistinctValues {
     fn write(&self, into: &mut Vec<u8>) {
+        self.spilled.write(into);
+        self.sum.write(into);
         self.values.len().write(into);
         for Counted { hash, value, rows } in &self.values {
             hash.write(into);
@@ -149,8 +186,11 @@ impl Encoded for DistinctValues {
     }
 
     fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let spilled = usize::read(bytes)?;
+        let sum = i256::read(bytes)?;
         let count = usize::read(bytes)?;
-        let mut distinct = Self { values: HashTable::with_capacity(count.min(bytes.len())), ..Self::default() };
+        let values = HashTable::with_capacity(count.min(bytes.len()));
+        let mut distinct = Self { values, spilled, sum, heap_bytes: 0 };
         for _ in 0..count {
             distinct.insert(Counted { hash: u64::read(bytes)?, value: Value::read(bytes)?, rows: u32::read(bytes)? });
         }

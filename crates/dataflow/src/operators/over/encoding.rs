@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use arrow::datatypes::i256;
+
+use super::spilled_values::BandMargin;
 use crate::operators::aggregate::accumulator::Mean;
 use crate::operators::aggregate::summary::Sample;
 use crate::operators::aggregate::variance::{Moments, Sums};
@@ -42,6 +45,16 @@ pub(super) fn read_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     bytes.split_off(..length)
 }
 
+impl Encoded for i256 {
+    fn write(&self, into: &mut Vec<u8>) {
+        into.extend(self.to_le_bytes());
+    }
+
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        Some(Self::from_le_bytes(bytes.split_off(..size_of::<Self>())?.try_into().ok()?))
+    }
+}
+
 impl Encoded for Arc<[u8]> {
     fn write(&self, into: &mut Vec<u8>) {
         write_bytes(self, into);
@@ -73,4 +86,5 @@ encoded_fields! {
     Sums { count, sum, squares }
     Moments { count, mean, distances }
     Sample { value, weight }
+    BandMargin { safe_weight, row_weight }
 }

@@ -46,12 +46,18 @@ impl Encoded for FrameValues {
         self.distinct.write(into);
         self.ranked.samples().len().write(into);
         self.ranked.samples().for_each(|sample| sample.write(into));
+        self.ranked.merged_ranges().len().write(into);
+        for range in self.ranked.merged_ranges() {
+            range.start().write(into);
+            range.end().write(into);
+        }
     }
 
     fn read(bytes: &mut &[u8]) -> Option<Self> {
         let rows = usize::read(bytes)?;
         let distinct = DistinctValues::read(bytes)?;
-        let ranked = (0..usize::read(bytes)?).map(|_| Sample::read(bytes)).collect::<Option<_>>()?;
-        Some(Self { rows, distinct, ranked })
+        let samples = (0..usize::read(bytes)?).map(|_| Sample::read(bytes)).collect::<Option<_>>()?;
+        let merged = (0..usize::read(bytes)?).map(|_| Some(i64::read(bytes)?..=i64::read(bytes)?));
+        Some(Self { rows, distinct, ranked: RankedSamples::new(samples, merged.collect::<Option<_>>()?) })
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arrow::array::ArrayRef;
 use arrow::compute::concat;
+use arrow::datatypes::i256;
 use arrow_schema::{FieldRef, Schema, SchemaRef};
 use weir_state::values::{Data, Form};
 use weir_types::graph::{AggregateFunction, AggregateSpec, Frame};
@@ -15,7 +16,7 @@ use super::first_occurrences::FirstOccurrences;
 use super::frame_values::FrameValues;
 use super::percentiles::slide_summaries;
 use super::queue::{self, FrameState};
-use crate::operators::aggregate::accumulator::{Accumulator, Kind, Mean, add_wide, replaces};
+use crate::operators::aggregate::accumulator::{Accumulator, Kind, Mean, OVERFLOW, add_wide, replaces};
 use crate::operators::aggregate::plan::{Call, Plan};
 use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column};
 use crate::operators::aggregate::summary::Summarizer;
@@ -321,8 +322,8 @@ fn slides(call: &Call) -> bool {
     use AggregateFunction::{Avg, Count, FirstValue, LastValue, Max, Min, Sum};
     let function = call.fold.function;
     if call.of_set {
-        let whole = matches!(call.kind, Kind::Value(Form::Word) | Kind::Mean(Form::Word));
-        return function == Count || (whole && matches!(function, Sum | Avg));
+        let is_exact = matches!(call.kind, Kind::Value(Form::Word | Form::Wide) | Kind::Mean(Form::Word | Form::Wide));
+        return function == Count || (is_exact && matches!(function, Sum | Avg));
     }
     match call.kind {
         Kind::Count => function == Count,
@@ -351,7 +352,7 @@ fn slide_call(
                 frame.distinct.change(keys, row, is_added);
             }
         };
-        return frames.moving(change, |slot, frame| put_total(into, slot, frame.distinct.total()));
+        return frames.moving(change, |slot, frame| put_distinct_total(into, slot, frame.distinct.total()));
     }
     let fold = call.fold;
     match (into, values.map(|values| &values.data)) {
@@ -428,6 +429,17 @@ pub(super) fn put_total(results: &mut Accumulator, slot: u32, total: Mean<i64>) 
         Accumulator::Word(pages) => *pages.get_mut(slot) = (total.count > 0).then_some(total.sum),
         Accumulator::WordMean(pages) => *pages.get_mut(slot) = total,
         _ => return Err(Error::internal("an aggregate call does not support sliding frames")),
+    }
+    Ok(())
+}
+
+/// Like [`put_total`], for the exact sum of distinct integers or decimals.
+fn put_distinct_total(results: &mut Accumulator, slot: u32, Mean { sum, count }: Mean<i256>) -> Result<()> {
+    let decimal = || sum.to_i128().map_or(OVERFLOW, |sum| add_wide(sum, 0));
+    match results {
+        Accumulator::Wide(pages) => *pages.get_mut(slot) = (count > 0).then(decimal),
+        Accumulator::WideMean(pages) => *pages.get_mut(slot) = Mean { sum: decimal(), count },
+        _ => return put_total(results, slot, Mean { sum: sum.as_i128() as i64, count }),
     }
     Ok(())
 }

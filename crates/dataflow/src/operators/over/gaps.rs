@@ -13,7 +13,9 @@ use weir_types::{Error, Result};
 use super::encoding::Encoded;
 use super::frames::Calls;
 use super::inserts::Ordered;
+use super::running::Running;
 use super::span_totals::SpanTotals;
+use super::spilled_values::ValueArguments;
 use crate::element::Batch;
 use crate::operator::Progress;
 use crate::operators::sorted::{Input, ROWS, ROWS_TABLE};
@@ -98,9 +100,7 @@ impl Ordered {
     /// `lead`.
     fn keeps_gap(&self, key: u32, added: usize, lead: u64) -> bool {
         let list = &self.sorted.lists[key as usize];
-        let Some(gap) = self.gaps.get(key).filter(|gap| gap.rows_before > 0 && !gap.totals.are_oversized()) else {
-            return false;
-        };
+        let Some(gap) = self.gaps.get(key).filter(|gap| gap.rows_before > 0) else { return false };
         match self.frame {
             Frame::Rows { preceding: Some(rows) } => ((list.len() + gap.rows + added - gap.rows_before) as u64) < rows,
             Frame::Range { preceding: Some(distance) } => {
@@ -111,7 +111,28 @@ impl Ordered {
         }
     }
 
-    /// Returns the gap that a key has after the eviction, or `None` if the key is better spilled as a whole.
+    /// Requests the values in a key's gap that a row of the batch needs, which is the last of `added` rows for this key. Returns
+    /// false if the row needs the whole key.
+    fn request_values(
+        &mut self,
+        (key, added): (u32, usize),
+        (arguments, row): (&ValueArguments, usize),
+        requests: &mut Requests<'_>,
+    ) -> Result<bool> {
+        let Self { gaps: Gaps { by_key, bytes }, sorted, calls, running, .. } = self;
+        let Some(Gap { totals, .. }) = by_key.get_mut(&key) else { return Ok(false) };
+        if !totals.keeps_percentiles(arguments, row, sorted.lists[key as usize].len() + added) {
+            return Ok(false);
+        }
+        *bytes -= totals.bytes();
+        totals.request_values((calls, arguments), row, requests, |call, value| {
+            running.iter_mut().for_each(|running| running.load_value(key, call, value));
+        })?;
+        *bytes += totals.bytes();
+        Ok(true)
+    }
+
+    /// Returns the gap that a key has after the eviction, or `None` if the key is too small to have one.
     fn widened_gap(&mut self, key: u32, store: &ItemStore) -> Result<Option<Gap>> {
         let hash = self.sorted.keys.hash(key);
         let list = &self.sorted.lists[key as usize];
@@ -126,9 +147,6 @@ impl Ordered {
         let mut rows: Vec<u32> = list.iter_from(list.spot(gap.rows_before)).map(|entry| entry.row).collect();
         rows.pop();
         gap.rows += rows.len();
-        if store.outline(hash).is_none() {
-            return Ok(gap.totals.append_if_compact(&self.calls, &self.sorted, &rows)?.then_some(gap));
-        }
         gap.totals.append(&self.calls, &self.sorted, &rows)?;
         Ok(Some(gap))
     }
@@ -149,6 +167,7 @@ impl PartialKeys for Ordered {
             return Ok(());
         }
         let input = Input::new(&self.sorted.plan, batch, self.range)?;
+        let arguments = ValueArguments::of_batch(&self.calls, batch)?;
         // The number of rows that each key has received, or `None` once it has been requested.
         let mut added_rows: HashMap<u64, Option<usize>> = HashMap::new();
         for row in rows {
@@ -161,8 +180,12 @@ impl PartialKeys for Ordered {
             {
                 self.gaps.insert(key, Gap::decode(&self.calls, &outline.bounds)?);
             }
-            *added = key.is_some_and(|key| self.keeps_gap(key, count, input.leads[row])).then_some(count);
-            if added.is_none() {
+            let suffices = match (key.filter(|key| self.keeps_gap(*key, count, input.leads[row])), &arguments) {
+                (Some(key), Some(arguments)) => self.request_values((key, count), (arguments, row), requests)?,
+                (key, _) => key.is_some(),
+            };
+            *added = suffices.then_some(count);
+            if !suffices {
                 requests.all_rows(ROWS_TABLE, row, hash);
             }
         }
@@ -171,11 +194,19 @@ impl PartialKeys for Ordered {
 
     fn eager_rows(&mut self, stores: &[&ItemStore]) -> Result<Vec<EagerRows>> {
         let mut eager = EagerRows { table: ROWS.to_owned(), ..EagerRows::default() };
-        for key in self.sorted.large_or_partial_keys(stores[ROWS_TABLE]) {
-            let Some(gap) = self.widened_gap(key, stores[ROWS_TABLE])? else { continue };
+        let store = stores[ROWS_TABLE];
+        // The cached frame states are no longer needed, and the index entries take their memory.
+        self.running = Running::new(&self.calls);
+        for key in self.sorted.large_or_partial_keys(store) {
+            let Some(mut gap) = self.widened_gap(key, store)? else { continue };
+            let hash = self.sorted.keys.hash(key);
             let list = &self.sorted.lists[key as usize];
-            eager.slots.extend(list.iter().take(gap.rows_before).chain(list.last()).map(|entry| entry.row));
-            eager.bounds.insert(self.sorted.keys.hash(key), gap.encode());
+            let rows: Vec<u32> = list.iter().take(gap.rows_before).chain(list.last()).map(|entry| entry.row).collect();
+            eager
+                .index
+                .insert(hash, gap.totals.spill_values((&self.calls, &self.sorted), &rows, store.spare_rows(hash))?);
+            eager.slots.extend(rows);
+            eager.bounds.insert(hash, gap.encode());
         }
         Ok(vec![eager])
     }

@@ -13,7 +13,7 @@
 //! - The operator keeps only the rows that a future frame can include. For frames that start at the first row, it keeps
 //!   running accumulators instead.
 //! - Nearly all aggregates are updated incrementally as the frame slides ([`running`]). The exceptions are arrays,
-//!   unless only [`percentiles`] read them, and sums of distinct non-integer numbers. If a query has one of those, the
+//!   unless only [`percentiles`] read them, and sums of distinct floating-point numbers. If a query has one of those, the
 //!   frames of a key are read once for all of its due rows, and a `DISTINCT` call then aggregates only the
 //!   [first occurrence](first_occurrences) of each value.
 //! - A user-defined aggregate receives only the rows that enter and leave its frame ([`accumulators`]).
@@ -38,6 +38,7 @@ mod queue;
 mod running;
 mod sort;
 mod span_totals;
+mod spilled_values;
 mod updates;
 mod user_results;
 

@@ -9,7 +9,7 @@ use super::frames::{Calls, Slide};
 use super::inserts::Ordered;
 use super::running::Running;
 use crate::operators::aggregate::plan::Plan;
-use crate::operators::aggregate::summary::{Summarizer, SummaryColumn};
+use crate::operators::aggregate::summary::{Sample, Summarizer, SummaryColumn};
 use crate::operators::aggregate::table::Input;
 
 /// The number of fractions up to which a summary is so small that the size of a batch need not allow for it.
@@ -66,6 +66,16 @@ impl Ordered {
     }
 }
 
+/// Returns the sample of each row for call `index` of the plan.
+pub(super) fn samples_of(
+    summarizer: &Summarizer,
+    (plan, index): (&Plan, usize),
+    columns: &[ArrayRef],
+) -> Result<Vec<Sample>> {
+    let argument = plan.calls[index].argument.ok_or_else(|| Error::invalid("PERCENTILE needs an argument"))?;
+    summarizer.samples(&columns[plan.arguments[argument]])
+}
+
 /// Returns the summary of each frame for call `index` of the plan. `input` is the converted form of `columns`.
 pub(super) fn slide_summaries(
     summarizer: &Summarizer,
@@ -74,8 +84,7 @@ pub(super) fn slide_summaries(
     frames: &mut impl Slide,
 ) -> Result<ArrayRef> {
     let call = &plan.calls[index];
-    let argument = call.argument.ok_or_else(|| Error::invalid("PERCENTILE needs an argument"))?;
-    let mut samples = summarizer.samples(&columns[plan.arguments[argument]])?;
+    let mut samples = samples_of(summarizer, (plan, index), columns)?;
     let set = plan.set_of(index).map(|set| &input.sets[set]);
     if set.is_some() {
         // The two zeros are one distinct value, which must leave a frame as the sample with which it has entered.
@@ -90,7 +99,8 @@ pub(super) fn slide_summaries(
     };
     let mut column = SummaryColumn::default();
     frames.moving(change, |_, frame| {
-        column.push(&frame.ranked.summary(&summarizer.fractions));
+        let summary = frame.ranked.summary(&summarizer.fractions);
+        column.push(&summary.ok_or_else(|| Error::internal("a percentile is among the values that are on disk"))?);
         Ok(())
     })?;
     column.finish()

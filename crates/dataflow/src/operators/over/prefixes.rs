@@ -109,6 +109,15 @@ impl Prefixes {
         self.by_key.remove(&key).inspect(|prefix| self.bytes -= prefix.bytes())
     }
 
+    /// Calls `change` with the totals of a key's prefix, if it has one.
+    pub(super) fn change_totals<T>(&mut self, key: u32, change: impl FnOnce(&mut SpanTotals) -> T) -> Option<T> {
+        let prefix = self.by_key.get_mut(&key)?;
+        self.bytes -= prefix.bytes();
+        let result = change(&mut prefix.totals);
+        self.bytes += prefix.bytes();
+        Some(result)
+    }
+
     /// See [`Prefix::move_to`]. A key gets its prefix when that first has rows.
     pub(super) fn move_to(
         &mut self,

@@ -163,6 +163,14 @@ impl<S: FrameState> ByKey<S> {
             self.spare = frame;
         }
     }
+
+    /// Changes a key's frame state if it is cached.
+    pub(super) fn change_cached(&mut self, key: u32, change: impl FnOnce(&mut S)) {
+        let Some(frame) = self.long.get_mut(&key) else { return };
+        self.bytes -= frame.bytes();
+        change(frame);
+        self.bytes += frame.bytes();
+    }
 }
 
 /// A [`ByKey`] whose state type is erased.

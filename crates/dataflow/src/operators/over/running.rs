@@ -12,6 +12,7 @@ use weir_state::values::{Data, Form};
 use weir_types::Result;
 use weir_types::graph::AggregateFunction;
 
+use super::distinct::Counted;
 use super::frame_values::FrameValues;
 use super::frames::{Calls, Slide, put_total};
 use super::gaps::Gaps;
@@ -129,6 +130,15 @@ impl Running {
             self.last[stretch.key as usize] = known.then_some(stretch.last);
         }
         Ok(results)
+    }
+
+    /// Passes a distinct value that has been loaded from a key's gap to the cached state of a call.
+    pub(super) fn load_value(&mut self, key: u32, call: usize, value: &Counted) {
+        if let Totals::Frames(Some(frames)) = &mut self.totals[call]
+            && let Some(frames) = (frames.as_mut() as &mut dyn Any).downcast_mut::<ByKey<FrameValues>>()
+        {
+            frames.change_cached(key, |frame| frame.distinct.load(value.clone()));
+        }
     }
 
     /// Invalidates the aggregates of key slots that were freed or reused.
@@ -300,7 +310,7 @@ mod tests {
     }
 
     /// The aggregate calls: function, argument column, result type, and whether the call is `DISTINCT`.
-    const CALLS: [(AggregateFunction, usize, DataType, bool); 12] = [
+    const CALLS: [(AggregateFunction, usize, DataType, bool); 13] = [
         (AggregateFunction::Count, 3, DataType::Int64, false),
         (AggregateFunction::Min, 3, DataType::Int64, false),
         (AggregateFunction::Sum, 4, DataType::Float64, false),
@@ -313,6 +323,7 @@ mod tests {
         (AggregateFunction::VarPop, 3, DataType::Int64, false),
         (AggregateFunction::Count, 6, DataType::Int64, true),
         (AggregateFunction::Sum, 3, DataType::Int64, true),
+        (AggregateFunction::Sum, 5, DataType::Decimal128(38, 0), true),
     ];
 
     /// Returns a string that sorts in the same order as the number.
@@ -396,6 +407,7 @@ mod tests {
                 some(text(most)),
                 some(((squares * count - sum * sum) / (count * count).max(1)).to_string()),
                 distinct.len().to_string(),
+                some(distinct.iter().sum::<i64>().to_string()),
                 some(distinct.iter().sum::<i64>().to_string()),
             ];
             (row.id, results)

@@ -159,7 +159,7 @@ impl Rank {
         {
             pending.next += 1;
             after.clear();
-            self.ranks.list(&self.sorted, &pending.input, key, &mut after);
+            self.ranks_in_memory(key).list(&self.sorted, &pending.input, key, &mut after);
             if self.by_place {
                 self.update_places((start, end), &after);
             } else {

@@ -36,16 +36,16 @@ impl Rank {
 
     /// Returns the ranks of the result as they apply to the rows of a key that are in memory.
     #[inline]
-    fn ranks_in_memory(&self, key: u32) -> Ranks {
-        let last_rank = if self.last_ranks.is_empty() { None } else { self.last_ranks.get(&key) };
-        Ranks { to: last_rank.copied().unwrap_or(self.ranks.to), ..self.ranks }
+    pub(super) fn ranks_in_memory(&self, key: u32) -> Ranks {
+        let partial = if self.partial_ranks.is_empty() { None } else { self.partial_ranks.get(&key) };
+        partial.copied().unwrap_or(self.ranks)
     }
 
     fn take_insert(&mut self, input: &Input, key: u32, entry: Entry) {
         let places = self.ranks.are_places();
         let spot = self.sorted.place(input, key, entry);
         let list = &self.sorted.lists[key as usize];
-        let capacity = self.ranks_in_memory(key).to;
+        let capacity = self.ranks_in_memory(key).capacity();
         if places && list.len() as u64 >= capacity && list.is_end(spot) {
             return;
         }

@@ -14,6 +14,7 @@
 
 mod at_end;
 mod deduplicate;
+mod dense_tails;
 mod emit;
 mod inserts;
 mod partial;
@@ -82,8 +83,8 @@ pub struct Rank {
     /// For each key slot, the sort prefix beyond which a row cannot enter the result. `u64::MAX` until the result is
     /// full.
     worst: Vec<u64>,
-    /// For each partial key of this batch whose rows on disk take places, the last rank that is left for its other rows.
-    last_ranks: HashMap<u32, u64>,
+    /// For each partial key of this batch, the ranks as they apply to its rows in memory.
+    partial_ranks: HashMap<u32, Ranks>,
     windows: Option<Windows>,
     /// The keys that this batch touched, with the ranges of their rows in `before`.
     touched: Touched<Places>,
@@ -135,7 +136,7 @@ impl Rank {
         let changing = (spec.input != RowChanges::Inserts).then(|| Changing::new(&sorted, &spec.input));
         let windows = spec.window_end.map(|column| Windows::new(column, &sorted.plan, range)).transpose()?;
         Ok(Self {
-            ranks: Ranks { function: spec.function, from: spec.from, to: spec.to.unwrap_or(u64::MAX) },
+            ranks: Ranks::new(spec),
             by_place: spec.updates_places(),
             is_newest: spec.is_newest(),
             passes_all_rows: spec.passes_all_rows(),
@@ -145,7 +146,7 @@ impl Rank {
             sorted,
             changing,
             worst: Vec::new(),
-            last_ranks: HashMap::new(),
+            partial_ranks: HashMap::new(),
             windows,
             touched: Touched::default(),
             before: Vec::new(),
@@ -172,7 +173,8 @@ impl Rank {
 
     /// Records a key's current result before its first change in this batch.
     fn touch(&mut self, input: &Input, key: u32) {
-        let Self { touched, before, ranks, sorted, windows, .. } = self;
+        let ranks = self.ranks_in_memory(key);
+        let Self { touched, before, sorted, windows, .. } = self;
         touched.entry(key, || if windows.is_some() { (0, 0) } else { ranks.add(sorted, input, key, before) });
     }
 }
@@ -333,8 +335,11 @@ impl Keyed for Rank {
     }
 
     fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
-        let is_supported = if self.changing.is_some() { self.windows.is_none() } else { !self.emits_all };
-        if is_supported && self.needed_places().is_some() { Some(self) } else { None }
+        let is_supported = match self.changing {
+            Some(_) => self.windows.is_none() && self.needed_places().is_some(),
+            None => !self.emits_all,
+        };
+        if is_supported { Some(self) } else { None }
     }
 
     fn timing(&self) -> Timing {

@@ -107,7 +107,11 @@ fn add_eager_rows(sorted: &Sorted, key: u32, bound: &[u8], slots: &mut HashSet<u
 
 impl PartialKeys for Rank {
     fn item_tables(&self) -> Vec<ItemTable> {
-        let of_inserts = || ItemTable { name: ROWS.to_owned(), lookup_columns: Vec::new(), do_rows_expire: false };
+        let of_inserts = || {
+            let by_value = self.is_dense().then(|| RowLookup::by_order(&self.sorted.plan).item_table(ROWS));
+            let lookup_columns = by_value.map(|table| table.lookup_columns).unwrap_or_default();
+            ItemTable { name: ROWS.to_owned(), lookup_columns, do_rows_expire: false }
+        };
         vec![self.lookup().map_or_else(of_inserts, |lookup| lookup.item_table(ROWS))]
     }
 
@@ -171,12 +175,12 @@ impl PartialKeys for Rank {
         for (key, bounds) in keys.held().filter_map(|key| Some((key, bounds.get(&keys.hash(key))?))) {
             add_eager_rows(&self.sorted, key, only_bound(bounds), &mut slots);
         }
-        Ok(vec![EagerRows { table: ROWS.to_owned(), slots, bounds }])
+        Ok(vec![EagerRows { table: ROWS.to_owned(), slots, bounds, ..EagerRows::default() }])
     }
 
     fn set_has_partial_keys(&mut self, has_partial_keys: bool) {
         self.is_expiry_paused = has_partial_keys;
-        self.last_ranks.clear();
+        self.partial_ranks.clear();
     }
 
     fn numbered_tables(&mut self) -> Vec<&mut RowTable> {

@@ -1,10 +1,8 @@
 //! Lets a Top-N over inserts add rows to large spilled keys of which it has only the last rows, called the *tail*.
 //!
 //! The last row decides whether a new row enters the result, and the tail has the rows that new ones displace. The key is
-//! completed before its tail runs out, before any of its rows expires, and before a row enters whose effect on the ranks of the
-//! others is emitted.
-//!
-//! A `DENSE_RANK` with many ties has one row of each rank instead, because that suffices to rank the rows that tie with them.
+//! completed before its tail runs out, before any of its rows expires, and before a row precedes the tail if the output then
+//! depends on the ranks of the rows on disk. The tail of a `DENSE_RANK` consists of [ranks](super::dense_tails) instead of rows.
 
 use std::cmp::Ordering;
 
@@ -14,20 +12,30 @@ use weir_types::Result;
 use weir_types::graph::RankFunction;
 
 use super::Rank;
+use super::dense_tails::DenseForecast;
+use super::ranks::Ranks;
 use crate::element::Batch;
 use crate::operators::sorted::list::Entry;
 use crate::operators::sorted::{FRESH, Input, ROWS, ROWS_TABLE};
 use crate::partial_keys::Requests;
 
+/// The position at which a tail starts among all rows of its key.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TailStart {
+    /// The sort key from which rows belong to the tail, or `None` if the tail has all ranks of a `DENSE_RANK`.
+    pub(super) bound: Option<Vec<u8>>,
+    /// The number of rows before the tail, or of ranks for a `DENSE_RANK`.
+    pub(super) earlier: u64,
+    /// The rank of the first row of the tail, if the output depends on it.
+    pub(super) rank: u64,
+}
+
 /// The outline of a key.
 #[derive(Debug)]
 pub(super) struct Tail {
-    /// The sort key from which all rows are eager, or `None` if one row of each rank is eager.
-    bound: Option<Vec<u8>>,
-    /// The number of rows that are on disk.
-    spilled_rows: u64,
-    /// Whether the result was full when the key was last complete.
-    is_full: bool,
+    pub(super) start: TailStart,
+    /// The sequence number that follows those of the spilled rows.
+    pub(super) next_number: i64,
     /// The time at which the first row of the key expires.
     expires_ms: i64,
     /// The last instant of the key's window, if it has one.
@@ -36,18 +44,20 @@ pub(super) struct Tail {
 
 impl Tail {
     fn encode(self) -> Bounds {
-        let numbers = [self.spilled_rows.cast_signed(), self.is_full.into(), self.expires_ms];
+        let TailStart { bound, earlier, rank } = self.start;
+        let numbers = [earlier.cast_signed(), rank.cast_signed(), self.next_number, self.expires_ms];
         let numbers = numbers.into_iter().chain(self.due_ms).flat_map(i64::to_le_bytes);
-        vec![self.bound, Some(numbers.collect())]
+        vec![bound, Some(numbers.collect())]
     }
 
     pub(super) fn of(outline: &Outline) -> Option<Self> {
         let [bound, Some(numbers)] = outline.bounds.as_slice() else { return None };
         let mut numbers = numbers.as_chunks().0.iter().map(|number| i64::from_le_bytes(*number));
+        let earlier = numbers.next()?.cast_unsigned();
+        let rank = numbers.next()?.cast_unsigned();
         Some(Self {
-            bound: bound.clone(),
-            spilled_rows: numbers.next()?.cast_unsigned(),
-            is_full: numbers.next()? != 0,
+            start: TailStart { bound: bound.clone(), earlier, rank },
+            next_number: numbers.next()?,
             expires_ms: numbers.next()?,
             due_ms: numbers.next(),
         })
@@ -55,94 +65,88 @@ impl Tail {
 }
 
 /// The rows that a partial key accepts without being completed.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 enum Allowance {
     /// Any number of rows after the first row of the tail, and `rows` rows before it.
-    BeforeTail { first: Entry, rows: u64 },
-    /// Any number of rows that cannot enter the result, and `rows` others.
-    Entering { rows: u64 },
-    /// The rows that tie with a stored row or follow all of them.
-    Ties,
+    BeforeTail {
+        first: Entry,
+        rows: u64,
+    },
+    Dense(DenseForecast),
 }
 
 impl Rank {
     /// Returns whether a row can enter the result without the output depending on its rank.
-    fn ignores_new_ranks(&self) -> bool {
+    pub(super) fn ignores_new_ranks(&self) -> bool {
         let emits_ranks = self.by_place || (self.emitted.rank_column && self.ranks.to > 1);
         self.windows.is_some() || (!emits_ranks && self.ranks.from == 1)
     }
 
-    /// Returns whether the ranks in a tail follow from the number of earlier rows, and the output needs no others.
-    fn ranks_within_tails(&self) -> bool {
-        self.ignores_new_ranks() && self.ranks.function != RankFunction::DenseRank
+    pub(super) fn is_dense(&self) -> bool {
+        self.ranks.function == RankFunction::DenseRank
+    }
+
+    /// Returns the number of a key's rows in memory that precede its tail.
+    pub(super) fn rows_before_tail(&self, key: u32, start: &TailStart) -> usize {
+        start.bound.as_deref().map_or(0, |bound| self.sorted.rank_by_sort_key(key, |row| row < bound))
     }
 
     /// Prepares a partial key for a batch. Returns `None` if the key must be completed for any row.
     fn adopt_tail(&mut self, key: u32, tail: &Tail) -> Option<Allowance> {
         let list = &self.sorted.lists[key as usize];
         let last = list.last().filter(|_| tail.expires_ms > self.sorted.now_ms())?;
-        let Some(bound) = &tail.bound else {
-            self.note_worst(key);
-            return Some(Allowance::Ties);
+        let (ranks, allowance) = if self.is_dense() {
+            let forecast = self.dense_forecast(key, tail);
+            (forecast.ranks, Allowance::Dense(forecast))
+        } else {
+            let rows_before = self.rows_before_tail(key, &tail.start);
+            let first = list.get(list.spot(rows_before))?;
+            let place = tail.start.earlier + rows_before as u64 + 1;
+            let rows = if self.ignores_new_ranks() { self.ranks.to.saturating_sub(place) } else { 0 };
+            // The first row is beyond the last place if it ties with earlier rows, and it is in the result nevertheless.
+            let to = self.ranks.to.max(place);
+            let ranks = Ranks { to, skipped: tail.start.earlier, first: tail.start.rank, ..self.ranks };
+            (ranks, Allowance::BeforeTail { first, rows })
         };
-        let places = self.ranks.to.saturating_sub(tail.spilled_rows);
-        if !self.ranks_within_tails() {
-            self.worst[key as usize] = if tail.is_full { last.lead } else { u64::MAX };
-            // The result cannot become full while it has fewer rows than ranks.
-            let rows = if self.ignores_new_ranks() { places.saturating_sub(list.len() as u64 + 1) } else { 0 };
-            return Some(Allowance::Entering { rows });
-        }
-        let rows_before = self.sorted.rank_by_sort_key(key, |row| row < bound.as_slice());
-        let first = list.get(list.spot(rows_before))?;
-        // The first row is beyond the last place if it ties with earlier rows, and it is in the result nevertheless.
-        let rows = places.saturating_sub(rows_before as u64 + 1);
-        let last_rank = rows_before as u64 + 1 + rows;
-        self.worst[key as usize] = if list.len() as u64 >= last_rank { last.lead } else { u64::MAX };
-        self.last_ranks.insert(key, last_rank);
-        Some(Allowance::BeforeTail { first, rows })
+        self.worst[key as usize] =
+            if ranks.are_taken(&self.sorted, &Input::default(), key) { last.lead } else { u64::MAX };
+        self.partial_ranks.insert(key, ranks);
+        Some(allowance)
     }
 
-    /// Returns the allowance that remains after a new row, or `None` if the row needs the whole key.
-    fn allowance_after(&self, allowance: Allowance, input: &Input, key: u32, entry: Entry) -> Option<Allowance> {
-        let compare = |stored| self.sorted.compare(input, stored, entry);
+    /// Deducts a row of the batch from an allowance. Returns false if the row needs the whole key.
+    fn admit(&self, allowance: &mut Allowance, input: &Input, row: usize, requests: &mut Requests<'_>) -> bool {
         match allowance {
             Allowance::BeforeTail { first, rows } => {
-                let precedes = match compare(first) {
-                    Ordering::Equal => self.ranks.are_places(),
+                let precedes = match self.sorted.compare(input, *first, input.entry(row, FRESH | row as u32)) {
+                    Ordering::Equal => self.ranks.are_places() && self.sorted.is_newest_first(),
                     order => order.is_gt(),
                 };
-                Some(Allowance::BeforeTail { first, rows: rows.checked_sub(precedes.into())? })
+                rows.checked_sub(precedes.into()).map(|left| *rows = left).is_some()
             }
-            Allowance::Entering { rows } => {
-                let may_enter = entry.lead <= self.worst[key as usize];
-                Some(Allowance::Entering { rows: rows.checked_sub(may_enter.into())? })
-            }
-            Allowance::Ties => {
-                let list = &self.sorted.lists[key as usize];
-                let next = list.get(list.find(|stored| compare(stored).is_lt()));
-                next.is_none_or(|next| compare(next).is_eq()).then_some(allowance)
-            }
+            Allowance::Dense(forecast) => self.request_ranks(forecast, input, row, requests),
         }
     }
 
-    /// Requests the partial keys whose tails do not suffice for a batch.
+    /// Requests the rows of partial keys that a batch needs besides their tails.
     pub(super) fn request_beyond_tails(&mut self, batch: &Batch, requests: &mut Requests<'_>) -> Result<()> {
-        self.last_ranks.clear();
+        self.partial_ranks.clear();
         let rows = requests.partial_rows(ROWS_TABLE);
         if rows.is_empty() {
             return Ok(());
         }
         let input = Input::new(&self.sorted.plan, batch, self.range)?;
+        let is_refresh = batch.is_refresh();
         let mut allowances = HashMap::new();
         for row in rows {
             let hash = input.hashes[row];
             let suffices = self.sorted.keys.find(hash, &input.keys, row).is_some_and(|key| {
-                let allowance = allowances.entry(key).or_insert_with(|| {
-                    let allowance = self.adopt_tail(key, &Tail::of(requests.outline(ROWS_TABLE, hash)?)?)?;
-                    Some(if batch.is_refresh() { Allowance::Entering { rows: 0 } } else { allowance })
-                });
-                let entry = input.entry(row, FRESH | row as u32);
-                *allowance = allowance.and_then(|allowance| self.allowance_after(allowance, &input, key, entry));
+                let allowance = allowances
+                    .entry(key)
+                    .or_insert_with(|| self.adopt_tail(key, &Tail::of(requests.outline(ROWS_TABLE, hash)?)?));
+                let may_enter = input.leads[row] <= self.worst[key as usize];
+                allowance
+                    .take_if(|allowance| may_enter && (is_refresh || !self.admit(allowance, &input, row, requests)));
                 allowance.is_some()
             });
             if !suffices {
@@ -152,26 +156,20 @@ impl Rank {
         Ok(())
     }
 
-    /// Returns one row of each rank of a `DENSE_RANK`, or `None` if the key has a tail or too few ties.
-    fn rows_of_ranks(&self, key: u32, old: Option<&Tail>) -> Option<Vec<Entry>> {
-        if self.ranks.function != RankFunction::DenseRank || old.is_some_and(|old| old.bound.is_some()) {
-            return None;
-        }
+    /// Returns the start and the rows of a key's next tail.
+    fn next_tail(&self, key: u32, old: Option<&Tail>, spare_rows: usize) -> Option<(TailStart, Vec<Entry>)> {
         let list = &self.sorted.lists[key as usize];
-        let nothing = Input::default();
-        let mut rows: Vec<Entry> = list.iter().collect();
-        rows.dedup_by(|later, earlier| self.sorted.compare(&nothing, *earlier, *later).is_eq());
-        (old.is_some() || list.len() - rows.len() >= ITEMIZED_ROWS_MIN.max(rows.len())).then_some(rows)
-    }
-
-    /// Returns the rows of a key's tail, or `None` if the key is too small.
-    fn rows_of_tail(&self, key: u32, old: Option<&Tail>, spare_rows: usize) -> Option<Vec<Entry>> {
-        let list = &self.sorted.lists[key as usize];
-        let spare_rows = if self.ranks_within_tails() { spare_rows } else { 0 };
-        let old_bound = old.and_then(|old| old.bound.as_deref());
-        let rows_before = old_bound.map_or(0, |bound| self.sorted.rank_by_sort_key(key, |row| row < bound));
-        let start = list.len().saturating_sub(1 + spare_rows).max(rows_before);
-        (old.is_some() || start >= ITEMIZED_ROWS_MIN).then(|| list.iter_from(list.spot(start)).collect())
+        let old = old.map_or(TailStart { rank: 1, ..TailStart::default() }, |old| old.start.clone());
+        let rows_before = list.len().saturating_sub(1 + spare_rows).max(self.rows_before_tail(key, &old));
+        let rows: Vec<Entry> = list.iter_from(list.spot(rows_before)).collect();
+        let earlier = old.earlier + rows_before as u64;
+        let rank = if self.ranks.are_places() {
+            earlier + 1
+        } else {
+            let ranks = Ranks { skipped: old.earlier, first: old.rank, ..self.ranks };
+            ranks.ranked(&self.sorted, &Input::default(), list.iter()).nth(rows_before)?.rank
+        };
+        Some((TailStart { bound: Some(self.sorted.sort_key(rows.first()?.row)), earlier, rank }, rows))
     }
 
     /// Chooses the tails of the keys that are spilled by item.
@@ -181,17 +179,18 @@ impl Rank {
             let hash = self.sorted.keys.hash(key);
             let list = &self.sorted.lists[key as usize];
             let old = store.outline(hash).and_then(Tail::of);
-            let of_ranks = self.rows_of_ranks(key, old.as_ref());
-            let has_tail = of_ranks.is_none();
-            let rows = of_ranks.or_else(|| self.rows_of_tail(key, old.as_ref(), store.spare_rows(hash)));
-            let Some(rows) = rows.filter(|rows| !rows.is_empty()) else { continue };
+            let next = if self.is_dense() {
+                self.next_dense_tail(key, old.as_ref(), store)
+            } else {
+                self.next_tail(key, old.as_ref(), store.spare_rows(hash))
+            };
+            let is_worthwhile =
+                |(_, rows): &(_, Vec<Entry>)| old.is_some() || list.len() - rows.len() >= ITEMIZED_ROWS_MIN;
+            let Some((start, rows)) = next.filter(is_worthwhile) else { continue };
             let expiries = list.iter().filter_map(|entry| self.sorted.rows.expires_at_ms(entry.row));
             let tail = Tail {
-                bound: has_tail.then(|| self.sorted.sort_key(rows[0].row)),
-                spilled_rows: old.as_ref().map_or(0, |old| old.spilled_rows) + (list.len() - rows.len()) as u64,
-                is_full: old
-                    .as_ref()
-                    .map_or_else(|| self.ranks.are_taken(&self.sorted, &Input::default(), key), |old| old.is_full),
+                start,
+                next_number: self.sorted.rows.next_number(),
                 expires_ms: expiries.fold(old.map_or(i64::MAX, |old| old.expires_ms), i64::min),
                 due_ms: self.windows.as_ref().and_then(|windows| windows.timer_of(&self.sorted.keys, key)),
             };

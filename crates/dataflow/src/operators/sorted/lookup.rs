@@ -6,10 +6,10 @@ use weir_state::spill::{Item, ItemTable};
 use weir_state::values::Values;
 use weir_types::Result;
 
-use super::{Identity, RowPlan};
+use super::{Identity, Input, RowPlan};
 use crate::element::{Batch, RowOp};
 
-/// The columns in which a change always equals the stored row that it removes.
+/// The columns by which stored rows are found on disk.
 pub(crate) struct RowLookup<'a> {
     plan: &'a RowPlan,
     /// Indexes among the value columns.
@@ -17,9 +17,15 @@ pub(crate) struct RowLookup<'a> {
 }
 
 impl<'a> RowLookup<'a> {
+    /// Uses the columns in which a change always equals the stored row that it removes.
     pub(crate) fn new(plan: &'a RowPlan, identity: &Identity) -> Self {
         let columns = identity.stable_columns().map_or_else(|| (0..plan.values.len()).collect(), <[usize]>::to_vec);
         Self { plan, columns }
+    }
+
+    /// Uses the sort columns, so that an item has the rows that tie with each other.
+    pub(crate) fn by_order(plan: &'a RowPlan) -> Self {
+        Self { plan, columns: plan.order.values().collect() }
     }
 
     /// Describes the state table `name`, in which the keys and the sequence number precede the values.
@@ -40,6 +46,10 @@ impl<'a> RowLookup<'a> {
         let columns = columns.collect::<Result<Vec<_>>>()?;
         let item = |row| (row, Item::of(columns.iter().map(|values| values.key_value(row))));
         Ok(rows.iter().copied().filter(removes).map(item).collect())
+    }
+
+    pub(crate) fn input_item(&self, input: &Input, row: usize) -> Item {
+        Item::of(self.columns.iter().map(|column| input.values[*column].key_value(row)))
     }
 
     pub(crate) fn stored_item(&self, row: PackedRow<'_>) -> Item {

@@ -136,6 +136,10 @@ impl Sorted {
         Self { newest_first, ..self }
     }
 
+    pub(crate) fn is_newest_first(&self) -> bool {
+        self.newest_first
+    }
+
     /// Enables state TTL for individual rows.
     pub(crate) fn with_ttl(mut self, ttl: &StateTtl) -> Result<Self> {
         self.rows.set_expiry(ttl.expiry()?);

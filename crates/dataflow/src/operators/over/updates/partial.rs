@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use hashbrown::{HashMap, HashSet};
 use weir_state::rows::RowTable;
-use weir_state::spill::{Bounds, EagerRows, ITEMIZED_ROWS_MIN, ItemStore, ItemTable, Outline};
+use weir_state::spill::{Bounds, EagerRows, ITEMIZED_ROWS_MIN, IndexEntries, ItemStore, ItemTable, Outline};
 use weir_types::Result;
 
 use super::Updating;
@@ -18,6 +18,7 @@ use crate::element::{Batch, RowOp};
 use crate::operator::Progress;
 use crate::operators::over::prefixes::Prefix;
 use crate::operators::over::span_totals::SpanTotals;
+use crate::operators::over::spilled_values::ValueArguments;
 use crate::operators::sorted::list::Ranked;
 use crate::operators::sorted::{FRESH, Input, ROWS, ROWS_TABLE, RowLookup, Sorted};
 use crate::partial_keys::{PartialKeys, Requests};
@@ -27,7 +28,7 @@ use crate::partial_keys::{PartialKeys, Requests};
 struct Span<'a> {
     low: Option<&'a [u8]>,
     high: Option<&'a [u8]>,
-    /// The encoded totals of the rows before `low`, if frames start at the first row.
+    /// The encoded totals of the rows before `low`, if frames start at the first row. A key that lacks them must be completed.
     totals: Option<&'a [u8]>,
 }
 
@@ -57,6 +58,14 @@ struct Forecast<'a> {
     margin: usize,
     /// The number of stored rows that may be removed. Each of them can narrow the margins by one row.
     removed: usize,
+    added: usize,
+}
+
+/// The form in which a key is spilled by item.
+struct NextSpan {
+    eager_rows: Vec<u32>,
+    bounds: Bounds,
+    index: IndexEntries,
 }
 
 impl Updating {
@@ -71,9 +80,8 @@ impl Updating {
         self.changing.identity().map(|identity| RowLookup::new(&self.sorted.plan, identity))
     }
 
-    /// Chooses the ranks of a key's eager rows, and returns them with the key's outline. Returns `None` if the key is better
-    /// spilled as a whole.
-    fn next_span(&mut self, key: u32, store: &ItemStore) -> Result<Option<(Range<usize>, Bounds)>> {
+    /// Chooses the eager rows of a key. Returns `None` if the key is better spilled as a whole.
+    fn next_span(&mut self, key: u32, store: &ItemStore) -> Result<Option<NextSpan>> {
         let sorted = &self.sorted;
         let hash = sorted.keys.hash(key);
         let list = sorted.lists[key as usize].ranked();
@@ -81,9 +89,14 @@ impl Updating {
         let span = outline.map(Span::of).unwrap_or_default();
         let within = span.ranks(sorted, key);
         let newest = list.range(0..list.len()).max_by_key(|entry| sorted.rows.number(entry.row));
-        let Some(newest) = newest.filter(|_| within.len() == list.len()) else {
+        let rows_of = |ranks: Range<usize>| list.range(ranks).map(|entry| entry.row).collect::<Vec<_>>();
+        let lacks_totals = outline.is_some() && self.prefixes.is_some() && span.totals.is_none();
+        let mut index = IndexEntries::default();
+        let Some(newest) = newest.filter(|_| within.len() == list.len() && !lacks_totals) else {
             // A lookup has found a row outside the span, and the change that would have completed the key has not arrived yet.
-            return Ok(outline.map(|outline| (within, outline.bounds.clone())));
+            // The totals are dropped, because the distinct values of the newer rows may be missing from them.
+            let bounds = [span.low, span.high].map(|limit| limit.map(<[u8]>::to_vec)).into();
+            return Ok(outline.map(|_| NextSpan { eager_rows: rows_of(within), bounds, index }));
         };
         let read = self.reach.read_after_prefix().around_row((sorted, &Input::default()), &list, newest);
         let spare = 1 + store.spare_rows(hash);
@@ -94,6 +107,7 @@ impl Updating {
         let sort_key = |rank: usize| list.range(rank..rank + 1).next().map(|entry| sorted.sort_key(entry.row));
         let low = if ranks.start > 0 { sort_key(ranks.start) } else { span.low.map(<[u8]>::to_vec) };
         let high = if ranks.end < list.len() { sort_key(ranks.end - 1) } else { span.high.map(<[u8]>::to_vec) };
+        let eager_rows = rows_of(ranks.clone());
         let mut totals = None;
         if let Some(prefixes) = &mut self.prefixes {
             let prefix = match (prefixes.take(key), span.totals) {
@@ -101,13 +115,11 @@ impl Updating {
                 (None, Some(totals)) => Prefix::new(SpanTotals::decode(&self.calls, totals)?),
                 (None, None) => Prefix::new(SpanTotals::new(&self.calls)),
             };
-            let of_prefix = prefix.into_totals(&self.calls, sorted, key, ranks.start)?;
-            if outline.is_none() && !of_prefix.are_compact() {
-                return Ok(None);
-            }
+            let mut of_prefix = prefix.into_totals(&self.calls, sorted, key, ranks.start)?;
+            index = of_prefix.spill_values((&self.calls, sorted), &eager_rows, spare)?;
             totals = Some(of_prefix.encode());
         }
-        Ok(Some((ranks, vec![low, high, totals])))
+        Ok(Some(NextSpan { eager_rows, bounds: vec![low, high, totals], index }))
     }
 }
 
@@ -134,6 +146,7 @@ impl PartialKeys for Updating {
         let Self { sorted, changing, prefixes, calls, reach, range, .. } = self;
         let sorted = &*sorted;
         let input = Input::new(&sorted.plan, batch, *range)?;
+        let arguments = if prefixes.is_some() { ValueArguments::of_batch(calls, batch)? } else { None };
         let mut forecasts = HashMap::new();
         let mut requested = HashSet::new();
         let mut removed_slots = HashSet::new();
@@ -146,27 +159,37 @@ impl PartialKeys for Updating {
             let key = sorted.keys.find(hash, &input.keys, row);
             if let Some(key) = key.filter(|key| !forecasts.contains_key(key)) {
                 let list = sorted.lists[key as usize].ranked();
-                let mut is_usable = span.ranks(sorted, key).len() == list.len();
+                let has_totals = prefixes.is_none() || span.totals.is_some();
+                let is_usable = has_totals && span.ranks(sorted, key).len() == list.len();
                 if let Some((prefixes, totals)) = prefixes.as_mut().filter(|all| !all.contains(key)).zip(span.totals) {
-                    let totals = SpanTotals::decode(calls, totals)?;
-                    is_usable &= !totals.are_oversized();
-                    prefixes.insert(key, Prefix::new(totals));
+                    prefixes.insert(key, Prefix::new(SpanTotals::decode(calls, totals)?));
                 }
-                forecasts.insert(key, Forecast { list, margin: if is_usable { usize::MAX } else { 0 }, removed: 0 });
+                let margin = if is_usable { usize::MAX } else { 0 };
+                forecasts.insert(key, Forecast { list, margin, removed: 0, added: 0 });
             }
-            let suffices = key.and_then(|key| Some((key, forecasts.get_mut(&key)?))).is_some_and(|(key, forecast)| {
-                let op = batch.ops.as_ref().map_or(RowOp::Insert as u8, |ops| ops[row]);
-                let adds = op == RowOp::Insert as u8 || op == RowOp::UpdateAfter as u8;
-                let identity = changing.identity_mut().filter(|_| upserts || !adds);
-                let removed = identity.map(|identity| identity.candidates(&sorted.rows, &input.values, key, row));
-                let removed = removed.into_iter().flatten().take_while(|slot| removed_slots.insert(*slot));
-                let removed = removed.inspect(|_| forecast.removed += 1).map(|slot| sorted.entry(slot));
-                for entry in removed.chain(adds.then(|| input.entry(row, FRESH | row as u32))) {
-                    let read = reach.read_after_prefix().around_row((sorted, &input), &forecast.list, entry);
-                    forecast.margin = forecast.margin.min(span.margin(&read, forecast.list.len()));
-                }
-                forecast.margin > forecast.removed
-            });
+            let mut suffices =
+                key.and_then(|key| Some((key, forecasts.get_mut(&key)?))).is_some_and(|(key, forecast)| {
+                    let op = batch.ops.as_ref().map_or(RowOp::Insert as u8, |ops| ops[row]);
+                    let adds = op == RowOp::Insert as u8 || op == RowOp::UpdateAfter as u8;
+                    let identity = changing.identity_mut().filter(|_| upserts || !adds);
+                    let removed = identity.map(|identity| identity.candidates(&sorted.rows, &input.values, key, row));
+                    let removed = removed.into_iter().flatten().take_while(|slot| removed_slots.insert(*slot));
+                    let removed = removed.inspect(|_| forecast.removed += 1).map(|slot| sorted.entry(slot));
+                    for entry in removed.chain(adds.then(|| input.entry(row, FRESH | row as u32))) {
+                        let read = reach.read_after_prefix().around_row((sorted, &input), &forecast.list, entry);
+                        forecast.margin = forecast.margin.min(span.margin(&read, forecast.list.len()));
+                    }
+                    forecast.added += usize::from(adds);
+                    forecast.margin > forecast.removed
+                });
+            if let Some(((prefixes, arguments), key)) = prefixes.as_mut().zip(arguments.as_ref()).zip(key) {
+                let rows = forecasts.get(&key).map_or(0, |forecast| forecast.list.len() + forecast.added);
+                let request = |totals: &mut SpanTotals| {
+                    suffices &= totals.keeps_percentiles(arguments, row, rows);
+                    if suffices { totals.request_values((calls, arguments), row, requests, |_, _| {}) } else { Ok(()) }
+                };
+                prefixes.change_totals(key, request).transpose()?;
+            }
             if !suffices {
                 requested.insert(hash);
                 requests.all_rows(ROWS_TABLE, row, hash);
@@ -178,9 +201,11 @@ impl PartialKeys for Updating {
     fn eager_rows(&mut self, stores: &[&ItemStore]) -> Result<Vec<EagerRows>> {
         let mut eager = EagerRows { table: ROWS.to_owned(), ..EagerRows::default() };
         for key in self.sorted.large_or_partial_keys(stores[ROWS_TABLE]) {
-            let Some((ranks, bounds)) = self.next_span(key, stores[ROWS_TABLE])? else { continue };
-            eager.slots.extend(self.sorted.lists[key as usize].ranked().range(ranks).map(|entry| entry.row));
-            eager.bounds.insert(self.sorted.keys.hash(key), bounds);
+            let Some(span) = self.next_span(key, stores[ROWS_TABLE])? else { continue };
+            let hash = self.sorted.keys.hash(key);
+            eager.slots.extend(span.eager_rows);
+            eager.bounds.insert(hash, span.bounds);
+            eager.index.insert(hash, span.index);
         }
         Ok(vec![eager])
     }

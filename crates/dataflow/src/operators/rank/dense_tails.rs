@@ -1,0 +1,153 @@
+//! The [tail](super::tails) of a `DENSE_RANK`, which has one row of each of the last ranks.
+//!
+//! The other rows are on disk by their value, and one rank is one item. A new row loads the ranks that it displaces, and the
+//! later ranks if their change is emitted. If it precedes the tail, it also loads its own rank, which shows whether its value is
+//! new. A rank with many rows keeps an eager row for that purpose.
+//!
+//! Invariant: every rank of the tail has a row in memory. An earlier rank without one has all of its rows on disk.
+
+use hashbrown::HashMap;
+use weir_state::spill::{ITEMIZED_ROWS_MIN, Item, ItemStore, Outline};
+
+use super::Rank;
+use super::ranks::Ranks;
+use super::tails::{Tail, TailStart};
+use crate::operators::sorted::list::Entry;
+use crate::operators::sorted::{FRESH, Input, ROWS_TABLE, RowLookup};
+use crate::partial_keys::Requests;
+
+/// The rows that one rank has in memory.
+#[derive(Clone, Copy, Debug)]
+struct TiedRows {
+    first: Entry,
+    rows: usize,
+    least_number: i64,
+}
+
+/// The effect of the leading rows of a batch on a partial key.
+#[derive(Debug)]
+pub(super) struct DenseForecast {
+    pub(super) ranks: Ranks,
+    stored: Vec<TiedRows>,
+    /// The index in `stored` at which the tail starts, unless it has all ranks.
+    tail_start: Option<usize>,
+    /// The index in `stored` from which all ranks have been requested.
+    requested_start: usize,
+    /// The rows of the batch that have new values, one for each value.
+    new_values: HashMap<Item, Vec<Entry>>,
+    new_ranks: u64,
+}
+
+impl Rank {
+    fn tied_rows(&self, key: u32) -> Vec<TiedRows> {
+        let no_input = Input::default();
+        let mut all: Vec<TiedRows> = Vec::new();
+        for entry in self.sorted.lists[key as usize].iter() {
+            let number = self.sorted.rows.number(entry.row);
+            match all.last_mut().filter(|tied| self.sorted.compare(&no_input, tied.first, entry).is_eq()) {
+                Some(tied) => {
+                    *tied = TiedRows { rows: tied.rows + 1, least_number: tied.least_number.min(number), ..*tied }
+                }
+                None => all.push(TiedRows { first: entry, rows: 1, least_number: number }),
+            }
+        }
+        all
+    }
+
+    /// Returns the number of the `stored` ranks that precede a key's tail, and the number of its ranks that are only on disk.
+    fn ranks_before_tail(&self, key: u32, stored: &[TiedRows], tail: &Tail) -> (usize, u64) {
+        let mut rows_left = self.rows_before_tail(key, &tail.start);
+        let in_memory =
+            stored.iter().map_while(|tied| rows_left.checked_sub(tied.rows).map(|left| rows_left = left)).count();
+        let loaded = stored[..in_memory].iter().filter(|tied| tied.least_number < tail.next_number).count();
+        (in_memory, tail.start.earlier.saturating_sub(loaded as u64))
+    }
+
+    fn item_of(&self, tied: &TiedRows) -> Item {
+        RowLookup::by_order(&self.sorted.plan).stored_item(self.sorted.rows.get(tied.first.row))
+    }
+
+    pub(super) fn dense_forecast(&self, key: u32, tail: &Tail) -> DenseForecast {
+        let stored = self.tied_rows(key);
+        let (tail_start, skipped) = self.ranks_before_tail(key, &stored, tail);
+        DenseForecast {
+            ranks: Ranks { skipped, first: skipped + 1, ..self.ranks },
+            tail_start: tail.start.bound.is_some().then_some(tail_start),
+            requested_start: stored.len(),
+            stored,
+            new_values: HashMap::new(),
+            new_ranks: 0,
+        }
+    }
+
+    /// Requests the ranks that a row of the batch needs. Returns false if it needs the whole key.
+    pub(super) fn request_ranks(
+        &self,
+        forecast: &mut DenseForecast,
+        input: &Input,
+        row: usize,
+        requests: &mut Requests<'_>,
+    ) -> bool {
+        let entry = input.entry(row, FRESH | row as u32);
+        let compare = |other: Entry| self.sorted.compare(input, other, entry);
+        let stored = &forecast.stored;
+        let position = stored.partition_point(|tied| compare(tied.first).is_lt());
+        let is_known = stored.get(position).is_some_and(|tied| compare(tied.first).is_eq());
+        let precedes_tail = forecast.tail_start.is_some_and(|start| position + usize::from(is_known) <= start);
+        if precedes_tail && !self.ignores_new_ranks() {
+            return false;
+        }
+        let free_ranks = forecast.ranks.capacity().saturating_sub(stored.len() as u64);
+        if is_known || (position == stored.len() && free_ranks == 0) {
+            return true;
+        }
+        let item = RowLookup::by_order(&self.sorted.plan).input_item(input, row);
+        if precedes_tail && !requests.require_item(ROWS_TABLE, row, item) {
+            return true;
+        }
+        let similar = forecast.new_values.entry(item).or_default();
+        if similar.iter().any(|other| compare(*other).is_eq()) {
+            return true;
+        }
+        similar.push(entry);
+        forecast.new_ranks += 1;
+        let remaining = stored.len().saturating_sub(forecast.new_ranks.saturating_sub(free_ranks) as usize);
+        if forecast.tail_start.is_some_and(|start| remaining <= start) {
+            return false;
+        }
+        let changed_start = if self.ignores_new_ranks() { remaining } else { remaining.min(position) };
+        for tied in stored.get(changed_start..forecast.requested_start).unwrap_or_default() {
+            requests.item(ROWS_TABLE, row, self.item_of(tied));
+        }
+        forecast.requested_start = forecast.requested_start.min(changed_start);
+        true
+    }
+
+    /// Returns the start of a key's next tail, and the key's eager rows.
+    pub(super) fn next_dense_tail(
+        &self,
+        key: u32,
+        old: Option<&Tail>,
+        store: &ItemStore,
+    ) -> Option<(TailStart, Vec<Entry>)> {
+        let hash = self.sorted.keys.hash(key);
+        let stored = self.tied_rows(key);
+        let (old_start, skipped) = old.map_or((0, 0), |old| self.ranks_before_tail(key, &stored, old));
+        let knows_all_ranks = old.is_none_or(|old| old.start.bound.is_none());
+        let rows = self.sorted.lists[key as usize].len().max(store.outline(hash).map_or(0, Outline::rows));
+        let start = stored.len().saturating_sub(1 + store.spare_rows(hash)).max(old_start);
+        // One row of each rank suffices to rank the rows that tie with them.
+        if knows_all_ranks && (start == 0 || (!self.ignores_new_ranks() && rows >= 2 * stored.len())) {
+            return Some((TailStart::default(), stored.iter().map(|tied| tied.first).collect()));
+        }
+        let mut bound = Vec::new();
+        self.sorted.plan.order.write_sort_key(self.sorted.rows.get(stored.get(start)?.first.row), &mut bound);
+        let may_be_large = |tied: &&TiedRows| {
+            tied.rows >= ITEMIZED_ROWS_MIN || (old.is_some() && store.may_lack(hash, self.item_of(tied)))
+        };
+        let large = stored[..start].iter().filter(|_| self.ignores_new_ranks()).filter(may_be_large);
+        let eager = large.chain(&stored[start..]).map(|tied| tied.first).collect();
+        let earlier = skipped + start as u64;
+        Some((TailStart { bound: Some(bound), earlier, rank: earlier + 1 }, eager))
+    }
+}
