@@ -8,7 +8,7 @@ use weir_integration_tests::random::Random;
 use super::choice::is_default;
 use super::job::Job;
 use super::setup::{
-    Aggregates, Arguments, Condition, Duplicates, Frames, Function, Input, Merged, Operation, Rollup, Sequence,
+    Aggregates, Arguments, Condition, Duplicates, Frames, Function, Input, Merged, Operation, Ranks, Rollup, Sequence,
     SinkKey, Summary,
 };
 
@@ -72,7 +72,7 @@ const LONG_FRAME_CALLS: [[&str; 2]; OVER_CALLS] = [
     ["COUNT(*)", "COUNT(*)"],
     ["PERCENTILE(v, 0.5)$frame * 2", "MEDIAN(v)$frame * 2"],
     ["SUM(v)", "SUM(v)"],
-    ["COUNT(DISTINCT v)", "COUNT(DISTINCT v)"],
+    ["COUNT(DISTINCT MOD(id, 1500))", "COUNT(DISTINCT MOD(id, 1500))"],
     ["MAX(v)", "MAX(v)"],
     ["PERCENTILE(id, 0.25)$frame * 4", "QUANTILE_CONT(id, 0.25)$frame * 4"],
 ];
@@ -299,11 +299,17 @@ fn operation(job: &Job, dialect: Dialect) -> String {
         Operation::Group => {
             format!("{} FROM {rows} GROUP BY {key} HAVING COUNT(*) >= {limit}", list(&group, calls, ""))
         }
-        Operation::TopN => format!(
-            "{} FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY {key} ORDER BY v DESC NULLS LAST, id) n FROM {rows}) t \
-             WHERE n <= {limit}",
-            list(&group, VALUES, "")
-        ),
+        Operation::TopN => {
+            let (function, order, limit) = match job.setup.ranks {
+                Ranks::RowNumbers => ("ROW_NUMBER", "v DESC NULLS LAST, id", limit),
+                Ranks::Rising => ("DENSE_RANK", "id - MOD(id, 20) DESC", 60 + limit),
+                Ranks::Scattered => ("DENSE_RANK", "MOD(id * 7919, 1000)", 60 + limit),
+            };
+            format!(
+                "{} FROM (SELECT *, {function}() OVER (PARTITION BY {key} ORDER BY {order}) n FROM {rows}) t WHERE n <= {limit}",
+                list(&group, VALUES, "")
+            )
+        }
         Operation::Over => format!("{} FROM {rows}", list(&group, &calls[..OVER_CALLS], &frame("id"))),
         Operation::EventTimeOver if job.setup.sequence == Sequence::Pattern => {
             format!(

@@ -116,6 +116,8 @@ choices! {
     Sequence { Frame: 1, Pattern: 1, }
     /// With `Long`, the frames of `OVER` have about 300 rows, and with `Unbounded` all earlier rows. Both kinds have percentiles.
     Frames { Short: 2, Long: 1, Unbounded: 1, }
+    /// With `Rising` and `Scattered`, a Top-N keeps about 60 dense ranks of tied values that arrive in this order.
+    Ranks { RowNumbers: 2, Rising: 1, Scattered: 1, }
 }
 
 macro_rules! setup {
@@ -187,6 +189,7 @@ setup! {
     arguments: Arguments,
     sequence: Sequence,
     frames: Frames,
+    ranks: Ranks,
 }
 
 impl Setup {
@@ -251,7 +254,8 @@ impl Setup {
                 || matches!(self.input, Input::Join | Input::SwappedJoin | Input::AntiJoin))
             && (is_default(&self.arguments) || self.can_mix_arguments())
             && (is_default(&self.sequence) || self.can_match_pattern())
-            && (is_default(&self.frames) || self.can_lengthen_frames());
+            && (is_default(&self.frames) || self.can_lengthen_frames())
+            && (is_default(&self.ranks) || self.operation == Operation::TopN);
         table_fits && layout_fits && query_fits && sink_fits && delivery_fits && settings_fit && time_fits && errors_fit
     }
 
