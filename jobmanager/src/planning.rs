@@ -186,7 +186,12 @@ impl Planner {
         uid_aliases: UidAliases,
     ) -> Result<(Planned, JobGraph)> {
         let schemas = &fresh.0.file_schemas.clone();
-        if !uid_aliases.is_empty() {
+        let computes_windows = !mentions_option(request, weir_sql::WINDOW_ASSIGNER)
+            && held.plan.as_ref().is_some_and(|old| fit::needs_computed_windows(old, &fresh.1));
+        let mut request = request.clone();
+        request.options.extend(computes_windows.then(|| fit::COMPUTED_WINDOWS.option()));
+        let request = &request;
+        if !uid_aliases.is_empty() || computes_windows {
             let sizes = fresh.1.options.table_rows();
             let mut planned = self.plan_with(request, Joins::Anew, sizes, uid_aliases.clone(), schemas).await?;
             let graph = planned.graph.take().ok_or_else(|| Error::internal("the script no longer has a job"))?;
@@ -198,7 +203,9 @@ impl Planner {
             let uid_aliases = uid_aliases.clone();
             async move { self.plan_with(&request, joins, held.manifest.table_rows.clone(), uid_aliases, schemas).await }
         };
-        Ok(fit::fitted(held, |key: &str| mentions_option(request, key), fresh, plan).await)
+        let (mut planned, graph) = fit::fitted(held, |key: &str| mentions_option(request, key), fresh, plan).await;
+        planned.warnings.extend(computes_windows.then(|| fit::COMPUTED_WINDOWS.warning()));
+        Ok((planned, graph))
     }
 
     /// Returns the snapshot's uids for the tables of `graph` that were renamed, or whose brokers or topics were edited.

@@ -262,8 +262,9 @@ impl<'a> Definition<'a> {
     fn group(&mut self, terms: &mut Terms, spec: &GroupAggregateSpec) {
         let GroupAggregateSpec { keys, aggregates, retracting, update_before: _, window_end, emits_early, combined: _ } =
             spec;
+        let window = self.graph.windows_of(self.operator).map(|windows| windows.window);
+        self.clause(terms, "the window", (window_end, window), &[]);
         self.keys(terms, "GROUP BY", keys);
-        self.clause(terms, "the window", window_end, &[]);
         self.clause(terms, "early firing", emits_early, &[]);
         self.is_retracting = *retracting;
         self.expires_unless(window_end.is_some());

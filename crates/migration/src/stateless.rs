@@ -169,9 +169,13 @@ fn lookup(terms: &mut Terms, rows: &mut Branch, spec: &LookupJoinSpec) -> Result
 }
 
 fn unnest(terms: &mut Terms, rows: &mut Branch, spec: &UnnestSpec, output: &Schema) -> Result<()> {
-    let UnnestSpec { column, outer, input_columns, element_columns, condition } = spec;
-    let array = &rows.columns[*column];
-    let elements = terms.named(format!("unnest {outer} {}", array.data_type), [rows.origin, array.id]);
+    let UnnestSpec { column, outer, input_columns, element_columns, condition, windows } = spec;
+    let read = &rows.columns[*column];
+    let elements = match windows {
+        // The aggregation that takes the state inherits the former windows.
+        Some(assigned) => terms.named(format!("windows {:?}", assigned.window), [read.id]),
+        None => terms.named(format!("unnest {outer} {}", read.data_type), [rows.origin, read.id]),
+    };
     rows.columns = selected(&rows.columns, input_columns);
     for (index, field) in element_columns.iter().zip(output.fields().iter().skip(input_columns.len())) {
         rows.columns.push(Value::new(
@@ -179,6 +183,10 @@ fn unnest(terms: &mut Terms, rows: &mut Branch, spec: &UnnestSpec, output: &Sche
             field.data_type(),
             field.name(),
         ));
+    }
+    // The windows are keys of the only consumer, so the comparison of its keys tells whether the copies are the same.
+    if windows.is_some() {
+        return Ok(());
     }
     let condition = condition.as_ref().map(|condition| term_of(terms, condition, output, &rows.columns)).transpose()?;
     rows.origin = terms.named("elements", condition.into_iter().chain([elements]));

@@ -181,8 +181,12 @@ fn line(operator: &Operator, input: Option<&SchemaRef>) -> String {
             format!("LookupJoin({outer}{}) on {}", join.table.table, keys.collect::<Vec<_>>().join(", "))
         }
         OperatorSpec::Unnest(unnest) => {
-            let outer = if unnest.outer { "left, " } else { "" };
-            format!("Unnest({outer}{}) [{}]", column_name(input, unnest.column), columns(&operator.schema))
+            let read = column_name(input, unnest.column);
+            let output = columns(&operator.schema);
+            match &unnest.windows {
+                Some(assigned) => format!("AssignWindows({}, {read}) [{output}]", window_text(&assigned.window)),
+                None => format!("Unnest({}{read}) [{output}]", if unnest.outer { "left, " } else { "" }),
+            }
         }
         OperatorSpec::Sink(sink) => {
             format!("Sink({}) {} [{}]", sink.table, sink.connector.kind, columns(&operator.schema))

@@ -49,6 +49,8 @@ pub(crate) struct Settings {
     pub(crate) has_legacy_types: bool,
     /// Whether [`PERCENTILE_PUSHDOWN`] is disabled.
     pub(crate) passes_percentile_lists: bool,
+    /// Whether [`WINDOW_ASSIGNER`] is disabled.
+    pub(crate) computes_window_keys: bool,
     /// Whether join reordering is disabled.
     pub(crate) keeps_order: bool,
     /// Whether a restored job chooses its join order like a new job, ignoring the order in its snapshot.
@@ -109,6 +111,10 @@ pub const LEGACY_TYPES: &str = "table.legacy-types";
 /// The option that computes the percentiles of an aggregation before the subqueries and `OVER` calls of its query. Earlier
 /// releases passed the lists of values through these operators, which stored them.
 pub const PERCENTILE_PUSHDOWN: &str = "table.optimizer.percentile-pushdown-enabled";
+
+/// The option that gives an aggregation with a group per window an operator that assigns the windows, so that an update can
+/// change them. Earlier releases computed their bounds with expressions.
+pub const WINDOW_ASSIGNER: &str = "table.optimizer.window-assigner-enabled";
 
 /// The option for the directory against which `FROM 'file'` resolves a relative path.
 pub const WORKING_DIRECTORY: &str = "sql-client.working-directory";
@@ -178,6 +184,10 @@ const TEXTS: &[TextKey] = &[
     ("table.optimizer.join-reorder-enabled", "'true' or 'false'", |settings, value| {
         settings.keeps_order = value.eq_ignore_ascii_case("false");
         // Accept any value, for compatibility with scripts from when this option was ignored.
+        Some(())
+    }),
+    (WINDOW_ASSIGNER, "'true' or 'false'", |settings, value| {
+        settings.computes_window_keys = !value.to_lowercase().parse::<bool>().ok()?;
         Some(())
     }),
     (PERCENTILE_PUSHDOWN, "'true' or 'false'", |settings, value| {

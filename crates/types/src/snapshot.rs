@@ -441,6 +441,9 @@ pub struct OperatorSnapshot {
     /// of the subtask, and the others cover key ranges that were further ahead. Empty in snapshots of earlier releases.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub released: Vec<Released>,
+    /// For an aggregation with a group per window: the latest window end among all rows that it has received.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub latest_window_end_ms: Option<i64>,
     /// Keyed state.
     pub files: Vec<StateFile>,
     /// For a source: the positions of the splits that this subtask owns.

@@ -29,7 +29,7 @@ use weir_types::{Code, Error, Result};
 use super::resyncs::{self, ResyncOrder};
 use super::{Planner, STORE_PATIENCE, UidAliases, captured_tables, replications, script, stored};
 use crate::access::AccessScope;
-use crate::snapshots::fit::{AGGREGATE_RULES, lost_columns};
+use crate::snapshots::fit::{AGGREGATE_RULES, COMPUTED_WINDOWS, lost_columns, needs_computed_windows};
 use crate::tables::renewal::{NewerTables, with_new_login};
 use crate::tables::{checks, extents, identities, output, sources};
 
@@ -340,9 +340,14 @@ impl Planner {
         };
         let mut rules = AGGREGATE_RULES.to_vec();
         rules.retain(|rule| rule.is_candidate(&script.graph, |key| super::mentions_option(request, key)));
-        if aliases.is_empty() && sizes == script.graph.options.table_rows() && rules.is_empty() {
+        let computes_windows = !super::mentions_option(request, weir_sql::WINDOW_ASSIGNER)
+            && needs_computed_windows(&job.graph, &script.graph);
+        if aliases.is_empty() && sizes == script.graph.options.table_rows() && rules.is_empty() && !computes_windows {
             return Ok((script.graph.clone(), script.explain.clone()));
         }
+        let mut request = request.clone();
+        request.options.extend(computes_windows.then(|| COMPUTED_WINDOWS.option()));
+        let request = &request;
         let mut planned = self.plan_with(request, Joins::Anew, sizes.clone(), aliases.clone(), schemas).await?;
         for rule in rules {
             let mut request = request.clone();
@@ -474,7 +479,7 @@ pub(crate) fn partial_warnings(graph: &JobGraph, history: &OutputHistory) -> Vec
 /// Describes the times at which the aggregations of a job's graph have changed, or will change, their windows.
 pub(crate) fn cut_notices(graph: &JobGraph) -> Vec<String> {
     let describe = |operator: &Operator| {
-        let cut = DateTime::from_timestamp_millis(operator.window_aggregate()?.former_windows.last()?.until_ms)?;
+        let cut = DateTime::from_timestamp_millis(graph.windows_of(operator)?.former_windows.last()?.until_ms)?;
         Some(format!(
             "{} writes its previous windows up to {}, and its new ones after that",
             operator.name,

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use weir_functions::types;
-use weir_sql::{AGGREGATE_STATE, Joins, KEYLESS_TABLES, LEGACY_TYPES, PERCENTILE_PUSHDOWN, Planned};
+use weir_sql::{AGGREGATE_STATE, Joins, KEYLESS_TABLES, LEGACY_TYPES, PERCENTILE_PUSHDOWN, Planned, WINDOW_ASSIGNER};
 use weir_state::schema::kept_tables;
 use weir_types::Result;
 use weir_types::function::FunctionKind;
@@ -43,6 +43,21 @@ pub(crate) const AGGREGATE_RULES: [EarlierRule; 3] = [
     EarlierRule { key: PERCENTILE_PUSHDOWN, value: "false", kept: "the copies of the values of PERCENTILE" },
 ];
 
+/// Expressions compute the windows of an aggregation with a group per window. Its state is the same with an assigner, but
+/// the comparison of two plans cannot prove that.
+pub(crate) const COMPUTED_WINDOWS: EarlierRule =
+    EarlierRule { key: WINDOW_ASSIGNER, value: "false", kept: "the fixed window definitions" };
+
+/// Returns whether `new` must be planned with [`COMPUTED_WINDOWS`] to continue `old`.
+pub(crate) fn needs_computed_windows(old: &JobGraph, new: &JobGraph) -> bool {
+    let has_assigner = |graph: &JobGraph| graph.operators.iter().any(|operator| operator.assigned_windows().is_some());
+    let is_grouped = |operator: &&Operator| matches!(&operator.spec, OperatorSpec::GroupAggregate(group) if group.window_end.is_some());
+    // Some aggregations have no assigner under either rule.
+    let stays_computed =
+        |old: &Operator| new.operators.iter().any(|own| own.uid == old.uid && new.windows_of(own).is_none());
+    has_assigner(new) && !has_assigner(old) && !old.operators.iter().filter(is_grouped).all(stays_computed)
+}
+
 impl EarlierRule {
     /// Returns whether the rule can change `graph`, and the user has not chosen a value for its option.
     pub(crate) fn is_candidate(self, graph: &JobGraph, is_chosen: impl Fn(&str) -> bool) -> bool {
@@ -64,7 +79,7 @@ impl EarlierRule {
         (self.key.to_owned(), self.value.to_owned())
     }
 
-    fn warning(self) -> String {
+    pub(crate) fn warning(self) -> String {
         let Self { key, value, kept } = self;
         format!("the job keeps {kept} that its snapshot has, as with SET '{key}' = '{value}'")
     }
@@ -165,6 +180,52 @@ mod tests {
             tables.flat_map(|table| table.columns).filter(|column| column.data_type.starts_with("ARRAY")).count()
         };
         assert_eq!([true, false].map(stored_lists), [0, 2]);
+    }
+
+    fn over_changes(query: &str, has_assigner: bool) -> JobGraph {
+        let script = format!(
+            "SET '{WINDOW_ASSIGNER}' = '{has_assigner}';
+            CREATE TABLE t (k INT, v BIGINT NOT NULL, ts TIMESTAMP(3), WATERMARK FOR ts AS ts)
+              WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'debezium-json');
+            {query}"
+        );
+        plan(&script, &PlanContext::default()).unwrap().graph.unwrap()
+    }
+
+    #[test]
+    fn a_window_assigner_changes_no_uid_and_no_state() {
+        let windows = [
+            "TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR)",
+            "HOP(TABLE t, DESCRIPTOR(ts), INTERVAL '2' HOUR, INTERVAL '5' HOUR)",
+            "CUMULATE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' MINUTE, INTERVAL '2' HOUR)",
+            "TUMBLE(TABLE (SELECT * FROM t UNION ALL SELECT * FROM t), DESCRIPTOR(ts), INTERVAL '1' HOUR)",
+        ];
+        let queries = [
+            "SELECT COUNT(*) FROM $w GROUP BY window_start, window_end",
+            "SELECT MAX(ts), SUM(v + 1), MIN(window_end) FROM $w WHERE v > 0 GROUP BY k % 2, window_start, window_end",
+            "SELECT COUNT(DISTINCT v) FROM $w GROUP BY window_start, window_end, ROLLUP (k, v)",
+            "SELECT AVG(x) FROM (SELECT window_start, window_end, 2 * v AS x FROM $w) GROUP BY window_start, window_end",
+        ];
+        for query in
+            windows.iter().flat_map(|window| queries.map(|query| query.replace("$w", &format!("TABLE({window})"))))
+        {
+            let [computed, assigned] = [false, true].map(|has_assigner| over_changes(&query, has_assigner));
+            assert_eq!(kept_tables(&computed, &types::name), kept_tables(&assigned, &types::name), "{query}");
+            assert!(needs_computed_windows(&computed, &assigned), "{query}");
+            assert!(!needs_computed_windows(&assigned, &assigned), "{query}");
+        }
+    }
+
+    #[test]
+    fn equal_aggregations_share_their_operator_and_their_window_assigner() {
+        let counts = |hours: u32| {
+            format!(
+                "SELECT COUNT(*) FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '{hours}' HOUR))
+                 GROUP BY window_start, window_end"
+            )
+        };
+        let graph = over_changes(&[1, 2, 1].map(counts).join(" UNION ALL "), true);
+        assert_eq!(graph.operators.iter().filter(|operator| operator.assigned_windows().is_some()).count(), 2);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use weir_state::manifest::Manifest;
 use weir_types::function;
 use weir_types::graph::JobGraph;
 use weir_types::migration::stored_uid;
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
 use super::restore::OpenedSnapshot;
 use crate::planning::Planner;
@@ -34,6 +34,24 @@ fn changed_functions(old: &JobGraph, new: &JobGraph) -> Option<String> {
     let names: Vec<String> = changed.map(|(name, _)| name).collect();
     (!names.is_empty())
         .then(|| format!("the code of these functions has changed since the snapshot: {}", names.join(", ")))
+}
+
+/// Rejects a restore in which groups from before a cut would stay in an aggregation that cannot assign rows to them.
+fn check_cuts(old: &JobGraph, new: &JobGraph, manifest: &Manifest) -> Result<()> {
+    for operator in new.operators.iter().filter(|operator| new.windows_of(operator).is_none()) {
+        let Some(uid) = operator.uid.as_ref().and_then(|uid| stored_uid(&new.options.state_migrations, uid)) else {
+            continue;
+        };
+        let before = old.operators.iter().find(|before| before.uid.as_ref() == Some(uid));
+        let Some(last) = before.and_then(|before| old.windows_of(before)?.former_windows.last()) else { continue };
+        if manifest.operators.iter().any(|part| part.uid == *uid && part.watermark_ms < last.until_ms.saturating_sub(1))
+        {
+            let message = format!("{} still has windows from before the last change of its windows", operator.name);
+            return Err(Error::new(Code::FailedPrecondition, message)
+                .with_hint("Restore with the script that took the snapshot, and edit it when they have closed."));
+        }
+    }
+    Ok(())
 }
 
 /// Describes a sink that a restore does not fill.
@@ -80,6 +98,7 @@ impl Planner {
         }
         let migrations = graph.options.state_migrations.clone();
         graph.inherit_former_windows(&stored, |operator| stored_uid(&migrations, operator.uid.as_ref()?).cloned());
+        check_cuts(&stored, graph, &held.manifest)?;
         held.plan = Some(stored);
         Ok(warnings)
     }

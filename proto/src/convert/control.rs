@@ -252,7 +252,16 @@ impl TryFrom<pb::Released> for Released {
 
 impl From<&OperatorSnapshot> for pb::OperatorSnapshot {
     fn from(snapshot: &OperatorSnapshot) -> Self {
-        let OperatorSnapshot { uid, watermark_ms, released, files, splits, prepared, written_keys } = snapshot;
+        let OperatorSnapshot {
+            uid,
+            watermark_ms,
+            released,
+            latest_window_end_ms,
+            files,
+            splits,
+            prepared,
+            written_keys,
+        } = snapshot;
         Self {
             uid: uid.clone(),
             watermark_ms: *watermark_ms,
@@ -261,6 +270,7 @@ impl From<&OperatorSnapshot> for pb::OperatorSnapshot {
             prepared: prepared.clone().map(Into::into),
             written_keys: written_keys.clone().into(),
             released: released.iter().map(Into::into).collect(),
+            latest_window_end_ms: *latest_window_end_ms,
         }
     }
 }
@@ -269,11 +279,21 @@ impl TryFrom<pb::OperatorSnapshot> for OperatorSnapshot {
     type Error = Error;
 
     fn try_from(snapshot: pb::OperatorSnapshot) -> Result<Self> {
-        let pb::OperatorSnapshot { uid, watermark_ms, files, splits, prepared, released, written_keys } = snapshot;
+        let pb::OperatorSnapshot {
+            uid,
+            watermark_ms,
+            files,
+            splits,
+            prepared,
+            released,
+            written_keys,
+            latest_window_end_ms,
+        } = snapshot;
         Ok(Self {
             uid,
             watermark_ms,
             released: all(released)?,
+            latest_window_end_ms,
             files: all(files)?,
             splits: splits.into_iter().map(Into::into).collect(),
             prepared: prepared.map(Into::into),

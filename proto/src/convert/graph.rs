@@ -157,7 +157,7 @@ impl TryFrom<pb::Operator> for Operator {
             pb::operator::Spec::Pattern(pattern) => OperatorSpec::Pattern(Box::new(pattern.try_into()?)),
             pb::operator::Spec::Join(join) => OperatorSpec::Join(join.try_into()?),
             pb::operator::Spec::LookupJoin(join) => OperatorSpec::LookupJoin(Box::new(join.try_into()?)),
-            pb::operator::Spec::Unnest(unnest) => OperatorSpec::Unnest(unnest.into()),
+            pb::operator::Spec::Unnest(unnest) => OperatorSpec::Unnest(unnest.try_into()?),
             pb::operator::Spec::Call(call) => OperatorSpec::Call(call.into()),
             pb::operator::Spec::Sink(sink) => OperatorSpec::Sink(sink.try_into()?),
         };

@@ -205,9 +205,9 @@ pub(super) fn saved_state(input: &UpdateInput<'_>, next: &Branch) -> Result<Opti
     let mut operators = BTreeSet::new();
     let is_saved = |operator: &&Operator| next.rebuilt.contains(&operator.id) && !next.resumed.contains(&operator.id);
     for operator in input.graph.operators.iter().filter(is_saved) {
-        let saved = find(&previous.graph, uid(operator)).and_then(Operator::window_aggregate);
+        let saved = find(&previous.graph, uid(operator)).and_then(|saved| previous.graph.windows_of(saved));
         let has_cuts =
-            new_window(input, operator).is_some() || saved.is_some_and(|spec| !spec.former_windows.is_empty());
+            new_window(input, operator).is_some() || saved.is_some_and(|saved| !saved.former_windows.is_empty());
         if !is_usable || has_cuts || next.collectors.contains(&operator.id) {
             return Err(obstacle(format!("savepoint {} lacks the past results of {}", savepoint.id, operator.name)));
         }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use weir_types::graph::{JobGraph, OperatorSpec};
+use weir_types::graph::JobGraph;
 use weir_types::ids::OperatorUid;
 use weir_types::snapshot::{SourcePositions, SplitPosition};
 
@@ -29,7 +29,7 @@ pub struct TimeIndex {
 impl TimeIndex {
     /// Adds a snapshot of a job that runs `graph`.
     pub(crate) fn record(&mut self, graph: &JobGraph, contents: &Contents) {
-        if !graph.operators.iter().any(|operator| matches!(operator.spec, OperatorSpec::WindowAggregate(_))) {
+        if !graph.operators.iter().any(|operator| graph.windows_of(operator).is_some()) {
             *self = Self::default();
             return;
         }

@@ -5,14 +5,14 @@
 //! before the cut, and the new one those that end after it. For example, hourly windows that become windows of ten minutes
 //! at 11:45 are cut at 12:00.
 //!
-//! Invariant: no window of the new definition contains a row that was read before the switch, unless its timestamp lies
-//! more than a day in the future.
+//! Invariant: no window of the new definition contains a row that was read before the switch, unless the aggregation has
+//! slices and the row's timestamp lies more than a day in the future.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::Result;
 use weir_types::connector::SinkStorage;
-use weir_types::graph::{FormerWindow, JobGraph, Operator, WindowAggregateSpec, WindowSpec};
+use weir_types::graph::{AggregateWindows, FormerWindow, JobGraph, Operator, WindowSpec};
 use weir_types::ids::{OperatorId, OperatorUid};
 use weir_types::migration::{Tolerance, stored_uid};
 use weir_types::snapshot::OperatorSnapshot;
@@ -94,13 +94,13 @@ fn sinks_of<'g>(graph: &'g JobGraph, operator: &Operator) -> Vec<Sink<'g>> {
 fn by_sinks<'g>(
     graph: &'g JobGraph,
     other: &JobGraph,
-) -> BTreeMap<BTreeSet<&'g str>, Vec<(&'g Operator, &'g WindowAggregateSpec)>> {
+) -> BTreeMap<BTreeSet<&'g str>, Vec<(&'g Operator, AggregateWindows<'g>)>> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for operator in &graph.operators {
-        let Some(spec) = operator.window_aggregate() else { continue };
+        let Some(windows) = graph.windows_of(operator) else { continue };
         let sinks = sinks_of(graph, operator).into_iter().map(Sink::uid);
         let sinks: BTreeSet<_> = sinks.filter(|sink| find(other, sink).is_some()).collect();
-        groups.entry(sinks).or_default().push((operator, spec));
+        groups.entry(sinks).or_default().push((operator, windows));
     }
     groups.retain(|sinks, _| !sinks.is_empty());
     groups
@@ -123,9 +123,9 @@ pub fn defer_window_changes(old: &JobGraph, new: &mut JobGraph, tolerance: Toler
                 && sink.storage() != SinkStorage::Discarded
                 && !is_correctable(new, sink.operator)
         };
-        let is_reordered = |(_, spec): &(_, &WindowAggregateSpec)| {
+        let is_reordered = |(_, own): &(_, AggregateWindows<'_>)| {
             let count =
-                |all: &[(_, &WindowAggregateSpec)]| all.iter().filter(|(_, other)| other.window == spec.window).count();
+                |all: &[(_, AggregateWindows<'_>)]| all.iter().filter(|(_, other)| other.window == own.window).count();
             count(before) == count(&after)
         };
         if after.iter().all(is_reordered) || !(tolerance == Tolerance::FromNow || Sink::all(new).any(keeps_rows)) {
@@ -133,7 +133,7 @@ pub fn defer_window_changes(old: &JobGraph, new: &mut JobGraph, tolerance: Toler
         }
         let mut change = WindowChange::new();
         for ((_, from), (operator, to)) in before.iter().zip(&after) {
-            let kind = |spec: &WindowAggregateSpec| (spec.window.slices_ms().is_some(), spec.time_column.is_some());
+            let kind = |of: &AggregateWindows<'_>| (of.window.slices_ms().is_some(), of.is_event_time, of.is_grouped);
             if from.window != to.window && kind(from) == kind(to) {
                 change.insert(uid(operator).to_owned(), to.window);
                 deferred.push((operator.id, from.window));
@@ -178,8 +178,8 @@ pub(super) fn inherit(input: &UpdateInput<'_>, graph: &mut JobGraph, rebuilt: &B
 
 /// Returns whether an old aggregation may still emit windows from before its last cut.
 fn awaits_cut(input: &UpdateInput<'_>, old: &Operator) -> bool {
-    let in_event_time = old.window_aggregate().filter(|spec| spec.time_column.is_some());
-    let Some(last) = in_event_time.and_then(|spec| spec.former_windows.last()) else { return false };
+    let in_event_time = input.job.graph.windows_of(old).filter(|windows| windows.is_event_time);
+    let Some(last) = in_event_time.and_then(|windows| windows.former_windows.last()) else { return false };
     let of_sources = || {
         let feeders = upstream(&input.job.graph, old.id, |_| false);
         let histories = feeders.into_iter().filter_map(|feeder| input.histories.get(uid(feeder)));
@@ -209,7 +209,7 @@ pub(super) fn plan(
     }
     for change in &input.window_changes {
         let operators: Vec<_> = change.keys().filter_map(|uid| find(input.graph, uid)).collect();
-        let old_windows = operators.iter().filter_map(|operator| Some(operator.window_aggregate()?.window));
+        let old_windows = operators.iter().filter_map(|operator| Some(input.graph.windows_of(operator)?.window));
         if Boundaries::common(old_windows.chain(change.values().copied())).is_none() {
             return Err(obstacle(format!(
                 "the old and the new windows of {} never end at the same time, so its sinks would miss or repeat rows",
@@ -267,14 +267,14 @@ pub(crate) fn choose_cuts(plan: &UpdatePlan, parts: &[OperatorSnapshot], now: Mi
         let mut windows: Vec<WindowSpec> = change.values().copied().collect();
         let mut earliest = None;
         for (own, window) in change {
-            let Some(spec) = find(graph, own).and_then(Operator::window_aggregate) else { continue };
+            let Some(old) = find(graph, own).and_then(|operator| graph.windows_of(operator)) else { continue };
             let stored = match plan.combined {
                 Some(_) => Some(ShadowRole::Next.uid(own)),
                 None => stored_uid(&graph.options.state_migrations, own).cloned(),
             };
             let parts: Vec<_> = parts.iter().filter(|part| Some(&part.uid) == stored.as_ref()).collect();
-            windows.push(spec.window);
-            earliest = earliest.max(earliest_cut(spec, *window, &parts, now));
+            windows.push(old.window);
+            earliest = earliest.max(earliest_cut(old, *window, &parts, now));
         }
         let cut = earliest.and_then(|earliest| Boundaries::common(windows)?.at_or_after(earliest));
         cuts.extend(cut.into_iter().flat_map(|cut| change.keys().map(move |uid| (uid.clone(), cut))));
@@ -283,38 +283,49 @@ pub(crate) fn choose_cuts(plan: &UpdatePlan, parts: &[OperatorSnapshot], now: Mi
 }
 
 /// Returns the earliest time after which all windows of the definition `new` follow the rows that an operator has seen.
-fn earliest_cut(spec: &WindowAggregateSpec, new: WindowSpec, parts: &[&OperatorSnapshot], now: Millis) -> Option<i64> {
-    spec.window.slices_ms()?;
+fn earliest_cut(old: AggregateWindows<'_>, new: WindowSpec, parts: &[&OperatorSnapshot], now: Millis) -> Option<i64> {
+    old.window.slices_ms()?;
     let times =
         parts.iter().flat_map(|part| part.released.iter().map(|released| released.until_ms).chain([part.watermark_ms]));
     let closed = times.filter(|time| ![i64::MIN, i64::MAX].contains(time)).max().map(|time| time + 1);
     let plausible = closed.max(i64::try_from(now.0).ok())?.saturating_add(AHEAD_MS_MAX);
     let slice_end = |start: i64| {
-        let former = spec.former_windows.iter().find(|former| former.until_ms > start);
-        let (size_ms, _) = former.map_or(spec.window, |former| former.window).slices_ms()?;
+        let former = old.former_windows.iter().find(|former| former.until_ms > start);
+        let (size_ms, _) = former.map_or(old.window, |former| former.window).slices_ms()?;
         Some(start.min(plausible).saturating_add(size_ms))
     };
     let files = parts.iter().flat_map(|part| &part.files);
-    let seen = files.filter_map(|file| slice_end(file.segments?.last)).max().max(closed);
-    let overlap_ms = match new {
+    let sliced = files.filter_map(|file| slice_end(file.segments?.last)).max();
+    let last_cut = old.former_windows.last().map(|former| former.until_ms);
+    // Unlike a slice, a group cannot become part of a new window, so even an implausible one must end by the cut.
+    let latest_end = parts.iter().filter_map(|part| part.latest_window_end_ms).max();
+    // The rows of the latest hopping window lie in its first slide.
+    let grouped =
+        latest_end.map(|end| if Some(end) > last_cut { end.saturating_sub(overlap_ms(old.window)) } else { end });
+    let seen = sliced.max(grouped).max(closed);
+    seen.map(|seen| seen.saturating_add(overlap_ms(new))).max(latest_end).max(last_cut)
+}
+
+/// Returns how long before a boundary the first window that ends after it begins.
+fn overlap_ms(window: WindowSpec) -> i64 {
+    match window {
         WindowSpec::Hop { size_ms, slide_ms, .. } => size_ms - slide_ms,
         _ => 0,
-    };
-    seen.map(|seen| seen.saturating_add(overlap_ms)).max(spec.former_windows.last().map(|former| former.until_ms))
+    }
 }
 
 /// Gives the aggregations of a job that switches their new windows.
 pub(crate) fn apply_cuts(graph: &mut JobGraph, changes: &[WindowChange], cuts: &WindowCuts) {
     for (uid, window) in changes.iter().flatten() {
-        let Some((id, spec)) = find(graph, uid).and_then(|operator| Some((operator.id, operator.window_aggregate()?)))
+        let Some((id, old)) = find(graph, uid).and_then(|operator| Some((operator.id, graph.windows_of(operator)?)))
         else {
             continue;
         };
-        let mut former = spec.former_windows.clone();
+        let mut former = old.former_windows.to_vec();
         // Windows that an earlier update has defined may be replaced before they begin.
         let cut = cuts.get(uid).filter(|cut| former.last().is_none_or(|last| last.until_ms < **cut));
         if let Some(&until_ms) = cut.filter(|_| window.slices_ms().is_some()) {
-            former.push(FormerWindow { window: spec.window, until_ms });
+            former.push(FormerWindow { window: old.window, until_ms });
         }
         graph.set_windows(id, *window, former);
     }
@@ -346,22 +357,14 @@ mod tests {
 
     #[test]
     fn a_cut_follows_every_plausible_row_and_the_first_hopping_window_does_too() {
-        let spec = WindowAggregateSpec {
-            window: tumble(10, 0),
-            time_column: Some(0),
-            keys: Vec::new(),
-            aggregates: Vec::new(),
-            window_columns: Vec::new(),
-            emit_late_rows: false,
-            combined: false,
-            former_windows: Vec::new(),
-        };
+        let old =
+            AggregateWindows { window: tumble(10, 0), former_windows: &[], is_event_time: true, is_grouped: false };
         let cut = |new: WindowSpec, watermark_ms: i64, slice: Option<i64>| {
             let segments = slice.map(|minute| Segments { first: 0, last: minute * MINUTE });
             let files = vec![StateFile { segments, ..StateFile::default() }];
             let part = OperatorSnapshot { watermark_ms, files, ..OperatorSnapshot::default() };
-            let earliest = earliest_cut(&spec, new, &[&part], Millis(0))?;
-            Some(Boundaries::common([spec.window, new])?.at_or_after(earliest)? / MINUTE)
+            let earliest = earliest_cut(old, new, &[&part], Millis(0))?;
+            Some(Boundaries::common([old.window, new])?.at_or_after(earliest)? / MINUTE)
         };
         assert_eq!(cut(tumble(60, 0), 45 * MINUTE, Some(50)), Some(60));
         assert_eq!(cut(tumble(60, 0), 45 * MINUTE, Some(60)), Some(120));
@@ -373,5 +376,24 @@ mod tests {
             Some(80)
         );
         assert_eq!(Boundaries::common([tumble(10, 0), tumble(60, 5)]), None);
+    }
+
+    #[test]
+    fn a_cut_follows_every_group_and_the_first_hopping_window_follows_their_rows() {
+        let hop = |minutes: i64| WindowSpec::Hop { size_ms: minutes * MINUTE, slide_ms: 10 * MINUTE, offset_ms: 0 };
+        let cut = |window, former_windows: &[FormerWindow], new, latest_end: Option<i64>| {
+            let old = AggregateWindows { window, former_windows, is_event_time: true, is_grouped: true };
+            let latest_window_end_ms = latest_end.map(|minute| minute * MINUTE);
+            let part = OperatorSnapshot { watermark_ms: i64::MIN, latest_window_end_ms, ..OperatorSnapshot::default() };
+            Some(Boundaries::common([window, new])?.at_or_after(earliest_cut(old, new, &[&part], Millis(0))?)? / MINUTE)
+        };
+        assert_eq!(cut(tumble(10, 0), &[], tumble(60, 0), None), None);
+        assert_eq!(cut(tumble(10, 0), &[], tumble(60, 0), Some(70)), Some(120));
+        assert_eq!(cut(tumble(10, 0), &[], tumble(5, 0), Some(1_000_000)), Some(1_000_000));
+        assert_eq!(cut(tumble(10, 0), &[], hop(30), Some(50)), Some(70));
+        assert_eq!(cut(hop(30), &[], tumble(10, 0), Some(70)), Some(70));
+        assert_eq!(cut(hop(30), &[], hop(60), Some(70)), Some(100));
+        let former = [FormerWindow { window: tumble(10, 0), until_ms: 70 * MINUTE }];
+        assert_eq!(cut(hop(30), &former, hop(60), Some(50)), Some(100));
     }
 }

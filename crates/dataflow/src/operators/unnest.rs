@@ -270,7 +270,7 @@ mod tests {
             Schema::new([Field::new("id", DataType::Int64, false)].into_iter().chain(found).collect::<Vec<_>>());
         let input_columns = vec![0];
         let element_columns = columns.to_vec();
-        let spec = UnnestSpec { column: 1, outer, input_columns, element_columns, condition };
+        let spec = UnnestSpec { column: 1, outer, input_columns, element_columns, condition, windows: None };
         let mut out = Collected::default();
         Unnest::new(spec, Arc::new(schema), 3).process(Batch { rows, ops: Some(ops) }, &mut out).unwrap();
         let text = |batch: &Batch, row: usize| {

@@ -187,7 +187,7 @@ fn a_wide_row_with_many_elements_is_repeated_some_times_at_once() {
     let rows = RecordBatch::try_new(Arc::new(input), vec![Arc::new(texts), Arc::new(lists)]).unwrap();
     let input_columns = vec![0];
     let element_columns = vec![0];
-    let spec = UnnestSpec { column: 1, outer: false, input_columns, element_columns, condition: None };
+    let spec = UnnestSpec { column: 1, outer: false, input_columns, element_columns, condition: None, windows: None };
     let output = Schema::new(vec![Field::new("text", DataType::Utf8, true), Field::new("n", DataType::Int64, true)]);
     let out = drive(&mut Unnest::new(spec, Arc::new(output), 8192), Batch::inserts(rows));
     assert!((out.rows, out.all_bytes > ELEMENTS * 100_000) == (5_000 + ELEMENTS, true));

@@ -20,6 +20,7 @@ mod refreshes;
 mod rejections;
 mod snapshot;
 mod time_order;
+mod window_ends;
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -50,6 +51,7 @@ pub(crate) use rejections::SinkBarrier;
 use rejections::{RejectionState, emit_letters};
 pub use snapshot::FrozenOperator;
 use time_order::TimeOrder;
+pub(crate) use window_ends::LatestWindowEnd;
 
 /// The role of a node in the chain.
 pub enum Stage {
@@ -113,6 +115,7 @@ pub struct Node {
     async_state: asynchronous::AsyncState,
     rejecting: Option<RejectionState>,
     written_keys: Option<WrittenKeys>,
+    latest_window_end: Option<LatestWindowEnd>,
     /// Set while a sink receives corrections together with the results of new input.
     newer_keys: Option<NewerKeys>,
     /// Present if a result downstream depends on the order of the operator's results.
@@ -142,6 +145,7 @@ impl Node {
             async_state: asynchronous::AsyncState::default(),
             rejecting: None,
             written_keys: None,
+            latest_window_end: None,
             newer_keys: None,
             time_order: None,
             unfinished_tick: None,
@@ -216,6 +220,7 @@ impl Node {
             parts.rev().for_each(|part| self.waiting.push_front(part));
         }
         self.passed = rows.passed;
+        self.latest_window_end.iter_mut().for_each(|latest| latest.record_input(&rows.batch.rows));
         self.counters.rows_in += rows.batch.len() as u64;
         self.perform(Task::Rows(rows), flow)
     }
@@ -360,9 +365,18 @@ impl Node {
 
     /// Visits this node and all downstream nodes.
     fn visit<'a>(&'a mut self, visit: &mut dyn FnMut(Visited<'a>) -> Result<()>) -> Result<()> {
-        let Self { name, uid, stage, links, watermark, snapshots, written_keys, .. } = self;
+        let Self { name, uid, stage, links, watermark, snapshots, written_keys, latest_window_end, .. } = self;
+        let latest_window_end_ms = latest_window_end.and_then(|latest| latest.end_ms);
         let written_keys = written_keys.as_ref();
-        let visited = Visited { name, uid: uid.as_ref(), watermark: *watermark, stage, snapshots, written_keys };
+        let visited = Visited {
+            name,
+            uid: uid.as_ref(),
+            watermark: *watermark,
+            stage,
+            snapshots,
+            written_keys,
+            latest_window_end_ms,
+        };
         visit(visited).map_err(|error| named(name, error))?;
         for (_, link) in links {
             if let Link::Node(node) = link {
@@ -414,6 +428,7 @@ struct Visited<'a> {
     stage: &'a mut Stage,
     snapshots: &'a Arc<SnapshotAccount>,
     written_keys: Option<&'a WrittenKeys>,
+    latest_window_end_ms: Option<i64>,
 }
 
 /// Runs an operator call and converts a panic to an error. Libraries panic when lengths overflow, and that must not

@@ -6,7 +6,7 @@ use arrow::datatypes::SchemaRef;
 use datafusion::logical_expr::Case;
 use datafusion::prelude::Expr;
 use weir_functions::shape::ExprType;
-use weir_types::graph::{LookupJoinSpec, OperatorSpec, UnnestSpec};
+use weir_types::graph::{AssignedWindows, LookupJoinSpec, OperatorSpec, UnnestSpec};
 use weir_types::{Error, Result};
 
 use super::schema::schema_of;
@@ -27,6 +27,15 @@ pub(super) fn spec(each: &EachNode, output: &SchemaRef) -> Result<OperatorSpec> 
             input_columns: input_columns.clone(),
             element_columns: found_columns.clone(),
             condition: calc_spec(condition.as_ref(), &[], output)?.predicate,
+            windows: None,
+        })),
+        EachKind::Windows { time, window } => Ok(OperatorSpec::Unnest(UnnestSpec {
+            column: *time,
+            outer: *outer,
+            input_columns: input_columns.clone(),
+            element_columns: found_columns.clone(),
+            condition: None,
+            windows: Some(AssignedWindows { window: *window, former_windows: Vec::new() }),
         })),
         EachKind::Lookup { table, keys, filter } => {
             let lookup_keys = database::lookup_keys(table, keys)?;

@@ -12,6 +12,7 @@ pub(super) fn check(node: &Node) -> Result<()> {
         NodeKind::Join(join) => join.condition.as_ref(),
         NodeKind::Correlate(each) => match &each.what {
             EachKind::Unnest { condition, .. } | EachKind::Lookup { filter: condition, .. } => condition.as_ref(),
+            EachKind::Windows { .. } => None,
         },
         _ => None,
     };

@@ -20,7 +20,7 @@ use crate::relations::{Column, Correlate, Kind, Rel, column};
 const BRANCHED_MAX: i64 = 64;
 
 /// The maximum number of windows per row, which is the number of minutes in a day.
-const COPIES_MAX: i64 = 1440;
+pub(super) const COPIES_MAX: i64 = 1440;
 
 /// The expressions that compute one of a row's windows.
 struct Placement {
@@ -57,7 +57,7 @@ impl Lowering<'_> {
         let zone = zone.as_deref();
         let time = zone.map_or(Ok(column(*time)), |zone| call("$to_local", vec![column(*time), lit(zone)]))?;
         let cut = Cut { window: *window, time, zone, border: &rel.columns[width] };
-        let (count, step_ms) = cut.copies();
+        let (count, step_ms) = copies(*window);
         let refused = |what: String| {
             unsupported(
                 *at,
@@ -122,16 +122,16 @@ impl Shift {
     }
 }
 
-impl Cut<'_> {
-    /// Returns the maximum number of windows per row, and the offset in milliseconds from each window to the next.
-    fn copies(&self) -> (i64, i64) {
-        match self.window {
-            WindowSpec::Tumble { .. } | WindowSpec::Session { .. } => (1, 0),
-            WindowSpec::Hop { size_ms, slide_ms, .. } => ((size_ms - 1) / slide_ms + 1, -slide_ms),
-            WindowSpec::Cumulate { size_ms, step_ms, .. } => (size_ms / step_ms, step_ms),
-        }
+/// Returns the maximum number of windows per row, and the offset in milliseconds from each window to the next.
+pub(super) fn copies(window: WindowSpec) -> (i64, i64) {
+    match window {
+        WindowSpec::Tumble { .. } | WindowSpec::Session { .. } => (1, 0),
+        WindowSpec::Hop { size_ms, slide_ms, .. } => ((size_ms - 1) / slide_ms + 1, -slide_ms),
+        WindowSpec::Cumulate { size_ms, step_ms, .. } => (size_ms / step_ms, step_ms),
     }
+}
 
+impl Cut<'_> {
     fn placement(&self, shift: Shift) -> Result<Placement> {
         let Placement { predicate, borders: [start, end, time] } = self.as_shown(shift)?;
         let borders = match self.zone {

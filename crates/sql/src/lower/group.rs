@@ -7,6 +7,7 @@ use datafusion::logical_expr::lit;
 use datafusion::prelude::Expr;
 use weir_types::{Error, Result};
 
+use super::assigner::Assignment;
 use super::lowering::{Lowering, Piece};
 use super::node::{GroupNode, Input, Node, NodeKind};
 use super::piece::PreCalc;
@@ -28,7 +29,7 @@ impl Lowering<'_> {
             }
         }
         let mut pre = PreCalc::new(input)?;
-        let keys = pre.keys(keys.clone(), sets, &rel.columns)?;
+        let mut keys = pre.keys(keys.clone(), sets, &rel.columns)?;
         let mut calls = pre.calls(calls, |expr| Ok(expr.clone()))?;
         let emits_on_empty = *on_empty == OnEmpty::Row;
         if emits_on_empty {
@@ -48,16 +49,20 @@ impl Lowering<'_> {
                 column.nullable |= set_column != Some(index);
             }
         }
-        let inputs = self.computed(input, None, &pre)?;
-        let mut inputs = self.in_sets(inputs, &pre, (&keys, sets))?;
-        if emits_on_empty {
-            if sets.is_empty() {
-                inputs.push(self.row_of_nulls(&pre.columns, None)?);
+        // A batch job is never updated.
+        let may_assign = window_end.is_some() && !self.catalog.computes_window_keys && !self.uids.is_batch;
+        let assignment = if may_assign { Assignment::of(input, &pre, (&keys, sets)) } else { None };
+        let inputs = match assignment {
+            Some(assignment) => self.assigned(assignment, pre, (&mut keys, sets), &mut calls)?,
+            None => {
+                let inputs = self.computed(input, None, &pre)?;
+                let mut inputs = self.in_sets(inputs, &pre, (&keys, sets))?;
+                if emits_on_empty {
+                    inputs.extend(self.rows_of_nulls(&pre.columns, sets, set_column)?);
+                }
+                inputs
             }
-            for (number, _) in (0_i64..).zip(sets).filter(|(_, set)| !set.contains(&true)) {
-                inputs.push(self.row_of_nulls(&pre.columns, set_column.map(|index| (index, number)))?);
-            }
-        }
+        };
         let emits_early = self.emits_early && window_end.is_some();
         let kind = NodeKind::Group(GroupNode {
             keys,
@@ -80,6 +85,20 @@ impl Lowering<'_> {
         };
         self.aggregates.insert(Arc::as_ptr(rel), node);
         Ok(node)
+    }
+
+    /// Adds the inputs that create the groups without keys.
+    fn rows_of_nulls(
+        &mut self,
+        columns: &[Column],
+        sets: &[Vec<bool>],
+        set_column: Option<usize>,
+    ) -> Result<Vec<Input>> {
+        if sets.is_empty() {
+            return Ok(vec![self.row_of_nulls(columns, None)?]);
+        }
+        let keyless = (0_i64..).zip(sets).filter(|(_, set)| !set.contains(&true));
+        keyless.map(|(number, _)| self.row_of_nulls(columns, set_column.map(|index| (index, number)))).collect()
     }
 
     /// Adds an input with one all-NULL row, which creates the group but passes no aggregate call's filter. `set` gives

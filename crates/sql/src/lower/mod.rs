@@ -1,6 +1,7 @@
 //! Lowers relations to dataflow nodes. It merges adjacent calcs, computes the keys and arguments of aggregates upstream
 //! of them, and adds the sinks. Each kind of operator has its own file.
 
+mod assigner;
 mod calls;
 pub(crate) mod changelog;
 mod copies;

@@ -195,7 +195,7 @@ impl NodeKind {
     }
 }
 
-/// A lookup or UNNEST over the columns of its input.
+/// A lookup, UNNEST or window assigner over the columns of its input.
 #[derive(Clone, Debug)]
 pub(crate) struct EachNode {
     pub(crate) what: EachKind,
@@ -220,6 +220,8 @@ pub(crate) enum EachKind {
         /// The condition that an element must satisfy, over the node's output columns.
         condition: Option<Expr>,
     },
+    /// A window assigner. The found columns are the start, the end and the last instant of a window.
+    Windows { time: usize, window: WindowSpec },
 }
 
 impl EachNode {
@@ -238,14 +240,15 @@ impl EachNode {
         match &self.what {
             EachKind::Lookup { table, .. } => format!("LookupJoin({})", table.name),
             EachKind::Unnest { .. } => "Unnest".to_owned(),
+            EachKind::Windows { .. } => "AssignWindows".to_owned(),
         }
     }
 
-    /// Returns the indexes of the lookup keys or the array in the input, mutably so that they can be renumbered.
+    /// Returns the indexes of the lookup keys, the array or the time in the input, mutably so that they can be renumbered.
     pub(crate) fn reads(&mut self) -> Vec<&mut usize> {
         match &mut self.what {
             EachKind::Lookup { keys, .. } => keys.iter_mut().map(|(column, _)| column).collect(),
-            EachKind::Unnest { array, .. } => vec![array],
+            EachKind::Unnest { array: read, .. } | EachKind::Windows { time: read, .. } => vec![read],
         }
     }
 }

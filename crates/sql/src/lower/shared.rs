@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use weir_functions::budget;
+use weir_types::graph::WindowSpec;
 use weir_types::ids::OperatorUid;
 
 use super::lowering::Lowering;
-use super::node::{Input, NodeKind};
+use super::node::{EachKind, EachNode, Input, NodeKind};
 use crate::relations::{Kind, Rel};
 
 impl Lowering<'_> {
@@ -30,8 +31,8 @@ impl Lowering<'_> {
     /// nodes from index `before` on, which were built for `inputs`.
     pub(super) fn shared(&mut self, rel: &Arc<Rel>, kind: &NodeKind, inputs: &[Input], before: usize) -> Option<usize> {
         let named = matches!(&rel.kind, Kind::Aggregate { hint: Some(_), .. } | Kind::Group { hint: Some(_), .. });
-        let calcs_alone = self.nodes[before..].iter().all(|node| matches!(node.kind, NodeKind::Calc { .. }));
-        if named || !calcs_alone {
+        let is_comparable = |kind: &NodeKind| matches!(kind, NodeKind::Calc { .. }) || assignment(kind).is_some();
+        if named || !self.nodes[before..].iter().all(|node| is_comparable(&node.kind)) {
             return None;
         }
         let known = (self.insert_from..before).find(|&known| {
@@ -64,10 +65,23 @@ impl Lowering<'_> {
                 ) => {
                     predicate == other_predicate && exprs == other_exprs && self.same_rows(&from.inputs, &other.inputs)
                 }
-                _ => false,
+                (kind, other_kind) => {
+                    assignment(kind).is_some_and(|own| Some(own) == assignment(other_kind))
+                        && self.same_rows(&from.inputs, &other.inputs)
+                }
             };
             (a.output, a.number) == (b.output, b.number) && (a.from == b.from || computes_same())
         };
         a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same(a, b))
+    }
+}
+
+/// Returns the properties that determine the output of a window assigner, or `None` for any other node.
+fn assignment(kind: &NodeKind) -> Option<(WindowSpec, usize, &[usize])> {
+    match kind {
+        NodeKind::Correlate(EachNode { what: EachKind::Windows { time, window }, found_columns, .. }) => {
+            Some((*window, *time, found_columns))
+        }
+        _ => None,
     }
 }

@@ -107,17 +107,17 @@ impl Lowering<'_> {
 }
 
 /// The input of a window aggregate, expressed over the relation that the window applies to.
-struct Windowed<'r> {
+pub(super) struct Windowed<'r> {
     /// The input of the window function, or the aggregate whose windows are re-aggregated.
-    base: Arc<Rel>,
-    window: WindowSpec,
+    pub(super) base: Arc<Rel>,
+    pub(super) window: WindowSpec,
     /// The time attribute in `base`.
-    time: usize,
+    pub(super) time: usize,
     /// The `window_start` column.
     border: &'r Column,
     /// The filter, over the columns of `base` followed by the window columns.
-    predicate: Option<Expr>,
-    exprs: Vec<Expr>,
+    pub(super) predicate: Option<Expr>,
+    pub(super) exprs: Vec<Expr>,
     /// The original window definition, if the windows are re-aggregated.
     grouped_again: Option<WindowSpec>,
     /// The columns of `base` by which sessions are partitioned, or `None` to use the grouping keys.
@@ -135,6 +135,11 @@ struct CalcStep<'r> {
 impl<'r> Windowed<'r> {
     fn of(aggregate: &'r Rel) -> Result<Self> {
         let Kind::Aggregate { input, .. } = &aggregate.kind else { return Err(Error::internal("not an aggregate")) };
+        Self::of_input(input, &aggregate.columns[aggregate.columns.len() - 3])
+    }
+
+    /// Describes the input of an aggregate whose `window_start` column is `border`.
+    pub(super) fn of_input(input: &'r Arc<Rel>, border: &'r Column) -> Result<Self> {
         let mut rel = input;
         let mut calcs = Vec::new();
         while let Kind::Calc { input, predicate, exprs } = &rel.kind {
@@ -143,7 +148,6 @@ impl<'r> Windowed<'r> {
         }
         let predicate = None;
         let exprs = (0..rel.columns.len()).map(column).collect();
-        let border = &aggregate.columns[aggregate.columns.len() - 3];
         let windowed = match &rel.kind {
             Kind::Window { input: base, window, time, zone: _, partition, at } => Self {
                 base: Arc::clone(base),

@@ -94,6 +94,8 @@ pub(crate) struct Catalog {
     pub(crate) emits_early: bool,
     /// Whether the current statement disables [`crate::PERCENTILE_PUSHDOWN`].
     pub(crate) passes_percentile_lists: bool,
+    /// Whether the current statement disables [`crate::WINDOW_ASSIGNER`].
+    pub(crate) computes_window_keys: bool,
     /// Whether the current statement reads change tables through [`Catalog::without_repeated_changes`].
     pub(crate) deduplicates_changes: bool,
     /// The scans that [`Catalog::without_repeated_changes`] has received, each with its result.

@@ -5,7 +5,7 @@ use arrow_schema::SchemaRef;
 use serde::{Deserialize, Serialize};
 
 use super::validate::Columns;
-use super::{CalcSpec, ScalarExpr, SourceSpec};
+use super::{AssignedWindows, CalcSpec, ScalarExpr, SourceSpec};
 use crate::error::Result;
 
 /// A lookup join (`JOIN table FOR SYSTEM_TIME AS OF proctime`), which joins each row with the table's contents at the
@@ -36,7 +36,7 @@ pub struct LookupJoinSpec {
 /// followed by the element's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnnestSpec {
-    /// The input's column with the array or map.
+    /// The input's column with the array or map, or with the event time if there are `windows`.
     pub column: usize,
     /// Whether rows without elements are emitted, padded with nulls.
     pub outer: bool,
@@ -48,6 +48,10 @@ pub struct UnnestSpec {
     /// A predicate over the output columns that each element must satisfy. A row with no matching element is treated as
     /// a row without elements.
     pub condition: Option<ScalarExpr>,
+    /// Set for a window assigner, whose elements are the windows that contain a row. Their columns are the start, the end
+    /// and the last instant. Its only consumer is a group aggregate that has these columns among its keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub windows: Option<AssignedWindows>,
 }
 
 impl LookupJoinSpec {

@@ -52,7 +52,7 @@ pub use rank::{RankFunction, RankSpec, RowChanges, SortColumn};
 pub use sink::SinkSpec;
 pub use source::{ConnectorSpec, PushedFilter, SourceSpec, WatermarkSpec};
 pub use undo_logging::UndoLogging;
-pub use window::{FormerWindow, WindowAggregateSpec, WindowColumn, WindowSpec};
+pub use window::{AggregateWindows, AssignedWindows, FormerWindow, WindowAggregateSpec, WindowColumn, WindowSpec};
 
 /// A planned job.
 #[derive(Clone, Debug, PartialEq, Serialize)]

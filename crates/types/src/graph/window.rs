@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::validate::Columns;
-use super::{AggregateSpec, JobGraph, Operator, OperatorSpec};
+use super::{AggregateSpec, JobGraph, Operator, OperatorSpec, UnnestSpec};
 use crate::error::Result;
 use crate::ids::{OperatorId, OperatorUid};
 
@@ -76,6 +76,28 @@ pub struct FormerWindow {
     pub until_ms: i64,
 }
 
+/// The windows into which a window assigner copies its rows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AssignedWindows {
+    /// The window definition, which is never a session.
+    pub window: WindowSpec,
+    /// See [`WindowAggregateSpec::former_windows`].
+    pub former_windows: Vec<FormerWindow>,
+}
+
+/// The windows of an aggregation, however it is planned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AggregateWindows<'g> {
+    /// The window definition.
+    pub window: WindowSpec,
+    /// See [`WindowAggregateSpec::former_windows`].
+    pub former_windows: &'g [FormerWindow],
+    /// Whether the windows are in event time.
+    pub is_event_time: bool,
+    /// Whether the state has a group for each window, instead of slices or sessions.
+    pub is_grouped: bool,
+}
+
 fn gcd(a: i64, b: i64) -> i64 {
     if b == 0 { a } else { gcd(b, a % b) }
 }
@@ -142,11 +164,39 @@ impl Operator {
             _ => None,
         }
     }
+
+    /// Returns the operator's windows if it is a window assigner.
+    pub fn assigned_windows(&self) -> Option<&AssignedWindows> {
+        match &self.spec {
+            OperatorSpec::Unnest(spec) => spec.windows.as_ref(),
+            _ => None,
+        }
+    }
 }
 
 impl JobGraph {
-    /// Replaces the windows of an aggregation. Its first phase, if it has one, then combines no rows that any of these
-    /// windows separate.
+    /// Returns the windows of a window aggregation, or of a group aggregation that follows window assigners. Returns
+    /// `None` for any other operator, even if expressions compute window bounds for its keys.
+    pub fn windows_of<'g>(&'g self, operator: &'g Operator) -> Option<AggregateWindows<'g>> {
+        match &operator.spec {
+            OperatorSpec::WindowAggregate(spec) => Some(AggregateWindows {
+                window: spec.window,
+                former_windows: &spec.former_windows,
+                is_event_time: spec.time_column.is_some(),
+                is_grouped: false,
+            }),
+            OperatorSpec::GroupAggregate(spec) if spec.window_end.is_some() => {
+                // Each operand of a union has its own assigner, and all of them have the same windows.
+                let assigner = self.operator(self.inputs(operator.id).next()?.from)?;
+                let AssignedWindows { window, former_windows } = assigner.assigned_windows()?;
+                Some(AggregateWindows { window: *window, former_windows, is_event_time: true, is_grouped: true })
+            }
+            _ => None,
+        }
+    }
+
+    /// Replaces the result of [`JobGraph::windows_of`]. The first phase of the aggregation, if it has one, then combines
+    /// no rows that any of these windows separate.
     pub fn set_windows(&mut self, id: OperatorId, window: WindowSpec, former_windows: Vec<FormerWindow>) {
         let feeders: Vec<OperatorId> = self.inputs(id).map(|edge| edge.from).collect();
         let windows = former_windows.iter().map(|former| former.window).chain([window]);
@@ -156,6 +206,9 @@ impl JobGraph {
                 OperatorSpec::WindowAggregate(spec) if operator.id == id => {
                     spec.window = window;
                     spec.former_windows.clone_from(&former_windows);
+                }
+                OperatorSpec::Unnest(UnnestSpec { windows: Some(assigned), .. }) if feeders.contains(&operator.id) => {
+                    *assigned = AssignedWindows { window, former_windows: former_windows.clone() };
                 }
                 OperatorSpec::LocalAggregate(local) if feeders.contains(&operator.id) => {
                     let Some(slices) = &mut local.slices else { continue };
@@ -169,15 +222,15 @@ impl JobGraph {
         }
     }
 
-    /// Gives each window aggregation the former windows of the operator of `old` whose state it takes, because these
+    /// Gives each aggregation the former windows of the operator of `old` whose state it takes, because these
     /// determine the meaning of that state. `origin` returns the uid of that operator.
     pub fn inherit_former_windows(&mut self, old: &JobGraph, origin: impl Fn(&Operator) -> Option<OperatorUid>) {
         let inherit = |operator: &Operator| {
-            let window = operator.window_aggregate()?.window;
+            let window = self.windows_of(operator)?.window;
             let before = origin(operator)
-                .and_then(|uid| old.operators.iter().find(|old| old.uid.as_ref() == Some(&uid))?.window_aggregate())
+                .and_then(|uid| old.windows_of(old.operators.iter().find(|old| old.uid.as_ref() == Some(&uid))?))
                 .filter(|before| before.window == window);
-            Some((operator.id, window, before.map(|before| before.former_windows.clone()).unwrap_or_default()))
+            Some((operator.id, window, before.map(|before| before.former_windows.to_vec()).unwrap_or_default()))
         };
         for (id, window, former_windows) in self.operators.iter().filter_map(inherit).collect::<Vec<_>>() {
             self.set_windows(id, window, former_windows);

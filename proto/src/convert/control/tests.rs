@@ -34,6 +34,7 @@ fn acknowledgement() -> SubtaskSnapshot {
         splits: vec![split],
         prepared: Some(vec![1, 2]),
         written_keys: vec![3],
+        latest_window_end_ms: Some(-7),
     };
     SubtaskSnapshot {
         subtask: subtask(),

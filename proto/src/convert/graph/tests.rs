@@ -7,9 +7,9 @@ use prost::Message;
 use weir_connector_kinds::{nexmark, print};
 use weir_types::connector::ConnectorKind;
 use weir_types::graph::{
-    AggregateFunction, AggregateSpec, CheckpointRetention, ConnectorSpec, FormerWindow, GroupAggregateSpec, JobOptions,
-    JoinInput, JoinKind, JoinSpec, LocalAggregateSpec, LookupJoinSpec, PushedFilter, SinkSpec, Slices, SourceSpec,
-    TimeBounds, UnnestSpec, WatermarkSpec, WindowAggregateSpec, WindowColumn, WindowSpec,
+    AggregateFunction, AggregateSpec, AssignedWindows, CheckpointRetention, ConnectorSpec, FormerWindow,
+    GroupAggregateSpec, JobOptions, JoinInput, JoinKind, JoinSpec, LocalAggregateSpec, LookupJoinSpec, PushedFilter,
+    SinkSpec, Slices, SourceSpec, TimeBounds, UnnestSpec, WatermarkSpec, WindowAggregateSpec, WindowColumn, WindowSpec,
 };
 use weir_types::restart::RestartStrategy;
 
@@ -330,11 +330,15 @@ fn operators_that_find_rows_for_each_row_survive_the_wire() {
         table_columns: vec![0],
     };
     assert_eq!(LookupJoinSpec::try_from(pb::LookupJoin::from(&lookup)).unwrap(), lookup);
-    for condition in [None, Some(expr("x > 1"))] {
+    let assigned = AssignedWindows {
+        window: WindowSpec::Hop { size_ms: 6, slide_ms: 2, offset_ms: -1 },
+        former_windows: vec![FormerWindow { window: WindowSpec::Tumble { size_ms: 4, offset_ms: 1 }, until_ms: 5 }],
+    };
+    for (condition, windows) in [(None, None), (Some(expr("x > 1")), None), (None, Some(assigned))] {
         let input_columns = vec![2, 0];
         let element_columns = vec![1];
-        let unnest = UnnestSpec { column: 3, outer: true, input_columns, element_columns, condition };
-        assert_eq!(UnnestSpec::from(pb::Unnest::from(&unnest)), unnest);
+        let unnest = UnnestSpec { column: 3, outer: true, input_columns, element_columns, condition, windows };
+        assert_eq!(UnnestSpec::try_from(pb::Unnest::from(&unnest)).unwrap(), unnest);
     }
 }
 

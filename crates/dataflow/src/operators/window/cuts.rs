@@ -11,7 +11,7 @@
 //!
 //! The first hopping windows after a cut begin before it. The slices in that span respect the bounds of both definitions.
 
-use weir_types::graph::WindowAggregateSpec;
+use weir_types::graph::{FormerWindow, WindowSpec};
 use weir_types::{Error, Result};
 
 use super::time::{TIME_MS_MAX, Timeline};
@@ -46,20 +46,27 @@ impl Period {
     fn next_end(&self, slice: i64, fired: i64) -> i64 {
         self.timeline.next_end(slice, fired.max(self.after.saturating_sub(1)))
     }
+
+    fn windows_at(&self, time: i64) -> impl Iterator<Item = (i64, i64)> {
+        let last = self.timeline.last_end(time).min(self.until);
+        let first = Some(self.next_end(time, i64::MIN)).filter(|end| *end <= last);
+        let ends = std::iter::successors(first, move |end| (*end < last).then(|| self.next_end(time, end - 1)));
+        ends.take_while(move |end| *end <= last).map(|end| (self.timeline.start_of(end), end))
+    }
 }
 
 impl CutTimeline {
-    pub(super) fn new(spec: &WindowAggregateSpec) -> Result<Self> {
+    pub(super) fn new(current: &WindowSpec, former_windows: &[FormerWindow]) -> Result<Self> {
         let mut former = Vec::new();
         let mut after = None;
-        for window in &spec.former_windows {
+        for window in former_windows {
             if window.until_ms.unsigned_abs() > 4 * TIME_MS_MAX.unsigned_abs() || Some(window.until_ms) <= after {
                 return Err(Error::invalid(format!("invalid end of former windows: {} ms", window.until_ms)));
             }
             former.push(Period::new(Timeline::new(&window.window)?, after, window.until_ms));
             after = Some(window.until_ms);
         }
-        Ok(Self { former, current: Period::new(Timeline::new(&spec.window)?, after, i64::MAX) })
+        Ok(Self { former, current: Period::new(Timeline::new(current)?, after, i64::MAX) })
     }
 
     /// Returns the windows after the last cut.
@@ -70,6 +77,11 @@ impl CutTimeline {
     /// Returns the former periods that end after `time`.
     fn former_after(&self, time: i64) -> impl DoubleEndedIterator<Item = &Period> {
         self.former.iter().filter(move |period| period.until > time)
+    }
+
+    /// Returns the start and the end of each window that contains `time`, in the order of their ends.
+    pub(super) fn windows_at(&self, time: i64) -> impl Iterator<Item = (i64, i64)> {
+        self.former_after(time).chain([&self.current]).flat_map(move |period| period.windows_at(time))
     }
 
     /// Returns the definition of the window that ends at `end`.

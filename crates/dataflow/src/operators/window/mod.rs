@@ -15,6 +15,7 @@
 //!   processes no barrier while a watermark has output pending. The state then consists of exactly the slices of the
 //!   windows that have not fired, and the watermark identifies those that have.
 
+pub(crate) mod assigner;
 mod cuts;
 pub(crate) mod groups;
 mod held;
@@ -156,7 +157,7 @@ impl WindowAggregate {
         range: KeyRange,
         batch_rows: usize,
     ) -> Result<Self> {
-        let timeline = CutTimeline::new(spec)?;
+        let timeline = CutTimeline::new(&spec.window, &spec.former_windows)?;
         let plan = Plan::new(&spec.keys, &spec.aggregates, false, &input, &output)?.with_partial_accumulators(&output);
         let row_counts = spec.time_column.filter(|_| spec.combined).map(|time| time + 1);
         if row_counts.is_some_and(|column| *input.field(column).data_type() != DataType::Int64) {

@@ -9,7 +9,7 @@ use weir_types::ids::OperatorUid;
 use weir_types::snapshot::{Barrier, Released, SplitPosition};
 use weir_types::{Error, Result};
 
-use super::{Link, Node, OperatorChain, Stage, Visited, named};
+use super::{LatestWindowEnd, Link, Node, OperatorChain, Stage, Visited, named};
 use crate::element::Watermark;
 use crate::operator::{Frozen, Operator, Progress, Settled};
 use crate::runtime::memory::SnapshotAccount;
@@ -26,6 +26,8 @@ pub struct FrozenOperator {
     pub watermark: Watermark,
     /// The times up to which the results of its keys have been emitted. Empty if its results do not wait for a time.
     pub released: Vec<Released>,
+    /// For an aggregation with a group per window: the latest window end among all rows that it has received.
+    pub latest_window_end_ms: Option<i64>,
     /// The frozen state.
     pub state: Frozen,
     /// A sink's prepare phase, which is still in flight.
@@ -44,6 +46,11 @@ impl Node {
         self.written_keys = Some(keys);
     }
 
+    /// Makes the node store the latest window end of its rows in snapshots, if it has a tracker for it.
+    pub(crate) fn with_latest_window_end(self, latest_window_end: Option<LatestWindowEnd>) -> Self {
+        Self { latest_window_end, ..self }
+    }
+
     /// Restores rows of the operator's state. Must be called before any input is processed.
     ///
     /// # Errors
@@ -51,6 +58,7 @@ impl Node {
     /// memory.
     pub async fn restore(&mut self, state: RestoredRows) -> Result<()> {
         let Some(operator) = self.stage.operator_mut() else { return Ok(()) };
+        self.latest_window_end.iter_mut().for_each(|latest| latest.record_restored(&state.table, &state.rows));
         operator.restore(state).map_err(|error| named(&self.name, error))?;
         self.spill_if_needed().await
     }
@@ -144,7 +152,15 @@ impl OperatorChain {
     /// The error of the first operator that fails. The caller must then decline the snapshot.
     pub fn freeze(&mut self, barrier: &Barrier, since: Since) -> Result<Vec<FrozenOperator>> {
         let mut frozen = Vec::new();
-        self.root.visit(&mut |Visited { uid, mut watermark, stage, snapshots, written_keys, .. }| {
+        self.root.visit(&mut |Visited {
+                                   uid,
+                                   mut watermark,
+                                   stage,
+                                   snapshots,
+                                   written_keys,
+                                   latest_window_end_ms,
+                                   ..
+                               }| {
             let memory: Memory = Arc::clone(snapshots) as Memory;
             let mut released = Vec::new();
             let prepared = if let Stage::Sink(sink) = stage { Some(sink.prepare(barrier)?) } else { None };
@@ -169,6 +185,7 @@ impl OperatorChain {
                         uid,
                         watermark,
                         released,
+                        latest_window_end_ms,
                         state,
                         prepared,
                         splits,

@@ -43,8 +43,9 @@ use crate::operators::local_aggregate::LocalAggregate;
 use crate::operators::lookup::{LookupContext, LookupJoin, remote};
 use crate::operators::unnest::Unnest;
 use crate::operators::user_function::UserFunctions;
+use crate::operators::window::assigner::WindowAssigner;
 use crate::read_schedule::ReadSchedule;
-use crate::runtime::chain::{Link, Node, OperatorChain, Stage, named};
+use crate::runtime::chain::{LatestWindowEnd, Link, Node, OperatorChain, Stage, named};
 use crate::runtime::channel::ChannelSender;
 use crate::runtime::exchange::{BatchLimits, Outputs};
 use crate::runtime::handover;
@@ -306,7 +307,10 @@ impl<'a> Builder<'a> {
             OperatorSpec::Unnest(spec) => {
                 let output = Arc::clone(&operator.schema);
                 let rows = BatchLimits::default().rows;
-                Stage::Operator(Box::new(Unnest::new(spec.clone(), output, rows)))
+                match &spec.windows {
+                    Some(windows) => Stage::Operator(Box::new(WindowAssigner::new(spec, windows, output, rows)?)),
+                    None => Stage::Operator(Box::new(Unnest::new(spec.clone(), output, rows))),
+                }
             }
             OperatorSpec::Sink(spec) => {
                 let context = self.sink_context(operator, spec, warnings, rejections)?;
@@ -385,10 +389,6 @@ impl<'a> Builder<'a> {
     /// Builds the node of a keyed operator and restores its state.
     async fn keyed_node(&self, operator: &Operator, make: Make) -> Result<Node> {
         let is_ordered = needs_time_order(&self.plan.graph, operator, self.plan.key_range);
-        let node = |stage| {
-            let node = Node::new(&operator.name, operator.uid.clone(), stage, self.memory);
-            if is_ordered { node.with_time_order(self.memory) } else { node }
-        };
         let make: Make = match needs_last_row_order(&self.plan.graph, operator, self.plan.key_range) {
             true => Box::new(move || {
                 let mut operator = make()?;
@@ -404,6 +404,13 @@ impl<'a> Builder<'a> {
         if let (Some(stored), Some(converter)) = (&mut stored, &converter) {
             converter.select_files(&mut stored.parts);
         }
+        let latest_end = LatestWindowEnd::of(&operator.spec, stored.as_ref().map_or(&[], |stored| &stored.parts));
+        let must_restore_eagerly = latest_end.is_some_and(|latest| latest.needs_restored_rows);
+        let node = |stage| {
+            let node =
+                Node::new(&operator.name, operator.uid.clone(), stage, self.memory).with_latest_window_end(latest_end);
+            if is_ordered { node.with_time_order(self.memory) } else { node }
+        };
         let mut node = match self.memory.spill().filter(|_| !first.key_columns(0).is_empty()) {
             None => node(Stage::Operator(first)),
             Some(space) => {
@@ -412,9 +419,9 @@ impl<'a> Builder<'a> {
                     .with_reordering(is_reorderable(&self.plan.graph, operator, range));
                 // Do not restore lazily with local copies: it would be too late to fall back from a copy that turns out
                 // to be damaged.
-                if let Some(stored) =
-                    stored.take_if(|stored| !self.copies.is_on() && spilling.can_restore_lazily(stored))
-                {
+                if let Some(stored) = stored.take_if(|stored| {
+                    !self.copies.is_on() && !must_restore_eagerly && spilling.can_restore_lazily(stored)
+                }) {
                     let horizon = Horizon::restored(&stored.parts, stored.range);
                     let watermark = Watermark(horizon.least_ms());
                     let read_ahead = SnapshotAccount::new(Arc::clone(self.memory), &operator.name);

@@ -320,7 +320,17 @@ impl SnapshotPart {
     }
 
     async fn write(&self, place: usize, operator: FrozenOperator, draft: &Draft) -> Result<(OperatorSnapshot, Runs)> {
-        let FrozenOperator { uid, watermark, released, state, prepared, splits, written_keys, memory: _ } = operator;
+        let FrozenOperator {
+            uid,
+            watermark,
+            released,
+            latest_window_end_ms,
+            state,
+            prepared,
+            splits,
+            written_keys,
+            memory: _,
+        } = operator;
         let files = self.write_files(place, state, draft);
         let prepared = async {
             match prepared {
@@ -329,7 +339,18 @@ impl SnapshotPart {
             }
         };
         let ((files, runs), prepared) = futures::try_join!(files, prepared)?;
-        Ok((OperatorSnapshot { uid, watermark_ms: watermark.0, released, files, splits, prepared, written_keys }, runs))
+        let watermark_ms = watermark.0;
+        let part = OperatorSnapshot {
+            uid,
+            watermark_ms,
+            released,
+            latest_window_end_ms,
+            files,
+            splits,
+            prepared,
+            written_keys,
+        };
+        Ok((part, runs))
     }
 
     /// Writes an operator's state, including the keys that a lazy restore has not reached. Returns the files that the snapshot consists of.
@@ -512,6 +533,7 @@ pub(super) fn with_in_flight(frozen: &mut Vec<FrozenOperator>, in_flight: Vec<In
             uid: IN_FLIGHT_UID.to_owned(),
             watermark,
             released: Vec::new(),
+            latest_window_end_ms: None,
             state: Frozen { in_flight, ..Frozen::default() },
             prepared: None,
             splits: Vec::new(),

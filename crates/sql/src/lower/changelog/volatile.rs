@@ -87,7 +87,8 @@ impl VolatileColumns {
                 Some(operands.moved(|read| exprs.iter().position(|expr| keys::distinct(expr, input) == Some(read))))
             }
             NodeKind::Correlate(each) => match (each.input_columns.get(column), &each.what) {
-                (Some(read), _) | (None, EachKind::Unnest { array: read, .. }) => {
+                (Some(read), _)
+                | (None, EachKind::Unnest { array: read, .. } | EachKind::Windows { time: read, .. }) => {
                     Some(self.of_input(&node.inputs, 0, *read)?.moved(|read| position(&each.input_columns, read)))
                 }
                 (None, EachKind::Lookup { .. }) => Some(Operands::none()),

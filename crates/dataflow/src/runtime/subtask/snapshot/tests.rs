@@ -36,6 +36,7 @@ fn frozen(tables: Vec<FrozenTable>) -> FrozenOperator {
         prepared: None,
         splits: Vec::new(),
         written_keys: Vec::new(),
+        latest_window_end_ms: None,
         memory: None,
     }
 }
