@@ -3,6 +3,7 @@
 //! The rows that such a key has in an [`ItemTable`] stay on disk, and the key is *partial*. Before each batch, the
 //! operator requests the items that the batch concerns, or all rows of a key if items do not suffice.
 
+use hashbrown::HashSet;
 use weir_state::rows::RowTable;
 use weir_state::spill::{EagerRows, IndexEntry, Item, ItemStore, ItemTable, Outline};
 use weir_types::Result;
@@ -25,6 +26,20 @@ pub trait PartialKeys {
     /// Calls `show` with the hash of each key that has a timer at or before `until_ms`. Those keys are completed before
     /// time advances.
     fn due_keys(&mut self, _until_ms: i64, _show: &mut dyn FnMut(u64)) {}
+
+    /// Requests the rows that an operator with [waiting rows](crate::operator::WaitingRows) needs to advance to `until_ms`. The
+    /// call concerns only the partial keys with these `hashes`, whose eager rows have been loaded. It is repeated after every load.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`crate::operator::Operator::advance`].
+    fn request_due_rows(
+        &mut self,
+        _until_ms: i64,
+        _hashes: &HashSet<u64>,
+        _stores: &[&ItemStore],
+    ) -> Result<LackingRows> {
+        Ok(LackingRows::default())
+    }
 
     /// Returns the time at which a partial key is due, if the operator may have none of the rows that tell it.
     fn timer_of(&self, _outline: &Outline) -> Option<i64> {
@@ -65,20 +80,31 @@ pub(crate) struct Request<T> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RemainingRows;
 
-/// The rows that an operator lacks for a batch.
+/// The rows that an operator has requested.
+#[derive(Debug, Default)]
+pub struct LackingRows {
+    pub(crate) items: Vec<Request<Item>>,
+    pub(crate) keys: Vec<Request<RemainingRows>>,
+}
+
+/// Collects the rows that an operator lacks for a batch.
 #[derive(Debug)]
 pub struct Requests<'a> {
     stores: &'a [&'a ItemStore],
     hashes: &'a [u64],
     passed: Watermark,
-    pub(crate) items: Vec<Request<Item>>,
-    pub(crate) keys: Vec<Request<RemainingRows>>,
+    items: Vec<Request<Item>>,
+    keys: Vec<Request<RemainingRows>>,
 }
 
 impl<'a> Requests<'a> {
     /// Starts the requests for rows with these key hashes. See [`crate::operator::Collector::passed`] for `passed`.
     pub(crate) fn new(stores: &'a [&'a ItemStore], hashes: &'a [u64], passed: Watermark) -> Self {
         Self { stores, hashes, passed, items: Vec::new(), keys: Vec::new() }
+    }
+
+    pub(crate) fn finish(self) -> LackingRows {
+        LackingRows { items: self.items, keys: self.keys }
     }
 
     /// Returns the key hash of each row of the batch.
@@ -93,6 +119,11 @@ impl<'a> Requests<'a> {
     /// Returns the outline of a key that is partial in `table`.
     pub(crate) fn outline(&self, table: usize, hash: u64) -> Option<&'a Outline> {
         self.stores[table].outline(hash)
+    }
+
+    /// Returns whether the operator has all rows of an item of a partial key.
+    pub(crate) fn has_item(&self, table: usize, hash: u64, item: Item) -> bool {
+        !self.stores[table].may_lack(hash, item)
     }
 
     /// Returns whether a key is partial in any table.

@@ -273,6 +273,10 @@ fn append_only_ranks() -> Vec<String> {
         ranked("k, id, n", "RANK", "steps", "BETWEEN 90 AND 700"),
         ranked("k, id, n", "RANK", "rising", "BETWEEN 90 AND 700"),
         ranked("k, id, n", "ROW_NUMBER", "rising", "BETWEEN 90 AND 700"),
+        ranked("k, id", "ROW_NUMBER", "s, f", "BETWEEN 11 AND 300"),
+        ranked("k, id", "RANK", "v", "BETWEEN 8 AND 300"),
+        ranked("k, id", "DENSE_RANK", "v DESC", "BETWEEN 3 AND 150"),
+        ranked("k, id", "DENSE_RANK", "steps DESC", "BETWEEN 2 AND 4"),
     ]
 }
 
@@ -294,6 +298,28 @@ fn sliding_frames() -> Vec<String> {
         over(VALUE_CALLS, "e", "p ROWS 300 PRECEDING"),
         over(VALUE_CALLS, "e", "p RANGE INTERVAL '1.2' SECOND PRECEDING"),
         over(VALUE_CALLS, "e", "p ROWS 1200 PRECEDING"),
+    ]
+}
+
+fn event_time_frames() -> Vec<String> {
+    vec![
+        over(FRAME_CALLS, "e", "t ROWS 400 PRECEDING"),
+        over(VALUE_CALLS, "e", "t ROWS 900 PRECEDING"),
+        over(VALUE_CALLS, "e", "t ROWS UNBOUNDED PRECEDING"),
+        over(FRAME_CALLS, "e", "t RANGE INTERVAL '1' HOUR PRECEDING"),
+        over(VALUE_CALLS, "e", "t RANGE INTERVAL '3' SECOND PRECEDING"),
+        over("COUNT(DISTINCT s) OVER w AS strings, SUM(v) OVER w AS total", "e", "t"),
+    ]
+}
+
+/// Returns bounded frames whose rows do not arrive in sort order.
+fn scattered_frames() -> Vec<String> {
+    let calls = "SUM(f) OVER w AS total, MAX(s) OVER w AS most";
+    vec![
+        over(calls, "e", "s, d ROWS BETWEEN 1 PRECEDING AND 1 PRECEDING"),
+        over(calls, "x", "v DESC ROWS BETWEEN 2 PRECEDING AND 3 FOLLOWING"),
+        over(calls, "x", "v RANGE BETWEEN 2 PRECEDING AND CURRENT ROW"),
+        over(calls, "e", "skewed ROWS 50 PRECEDING"),
     ]
 }
 
@@ -390,7 +416,12 @@ async fn dense_ranks_are_the_same_when_new_values_displace_others() {
 
 #[tokio::test]
 async fn emitted_ranks_of_rows_near_the_end_are_the_same() {
-    check("", &append_only_ranks()[14..]).await;
+    check("", &append_only_ranks()[14..19]).await;
+}
+
+#[tokio::test]
+async fn rows_that_cross_an_offset_are_the_same() {
+    check("", &append_only_ranks()[19..]).await;
 }
 
 #[tokio::test]
@@ -424,6 +455,52 @@ async fn sliding_frames_are_the_same() {
 #[tokio::test]
 async fn sliding_frames_expire_with_all_of_their_rows() {
     check(TTL, &sliding_frames()[2..]).await;
+}
+
+#[tokio::test]
+async fn frames_in_event_time_are_the_same() {
+    check("", &event_time_frames()).await;
+}
+
+#[tokio::test]
+async fn frames_in_event_time_expire_with_all_of_their_state() {
+    check(TTL, &event_time_frames()[..3]).await;
+}
+
+#[tokio::test]
+async fn frames_of_scattered_rows_are_the_same() {
+    check("", &scattered_frames()).await;
+}
+
+#[tokio::test]
+async fn frames_of_scattered_rows_expire_with_all_of_their_rows() {
+    check(TTL, &scattered_frames()[..2]).await;
+}
+
+#[tokio::test]
+async fn watermarks_and_scattered_rows_read_a_small_part_of_large_keys() {
+    let frames = [event_time_frames(), scattered_frames()[..3].to_vec()].concat();
+    for query in frames.iter().map(|query| query.replace("00 PRECEDING", "0000 PRECEDING")) {
+        let subject = Subject::last(CHANGES, &query);
+        let machine = Machine::new(u64::MAX, 0);
+        let mut spilling = subject.spilling(KeyRange::FULL, &machine);
+        let mut plain = subject.plain();
+        let mut checkpoints = Checkpoints::new();
+        let mut changes = Changes::new(&subject, 1, 1, 1 << 20);
+        let mut read_bytes = Vec::new();
+        for (number, count) in (0..).zip([12_000, 2, 2, 2]) {
+            let now_ms = START_MS + number * 500;
+            let rows = Step::Rows(0, changes.batch(0, count, (0, 0), now_ms), Watermark::MIN);
+            for step in [rows, Step::Watermark(Watermark(now_ms + 300))] {
+                assert!(net_changes(&mut spilling, &step).await == net_changes(plain.as_mut(), &step).await, "{query}");
+            }
+            checkpoints.take(&mut spilling, true).await;
+            read_bytes.push(spilling.spill_progress().read_bytes);
+        }
+        let disk_bytes = spilling.spill_progress().disk_bytes;
+        let last_bytes = read_bytes[3] - read_bytes[2];
+        assert!((1..disk_bytes / 10).contains(&last_bytes), "{query}: {read_bytes:?} of {disk_bytes}");
+    }
 }
 
 #[tokio::test]
@@ -499,11 +576,13 @@ async fn appended_rows_read_a_small_part_of_large_keys() {
     let ranks = [
         ranked_inserts("k, id, s", "ROW_NUMBER", "id DESC", "<= 5000"),
         ranked_inserts("k, id, n", "ROW_NUMBER", "id", "> 10 AND n <= 9000"),
+        ranked_inserts("k, id", "ROW_NUMBER", "s", "> 10"),
         ranked_inserts("k, id", "RANK", "id DESC", "<= 5000"),
         ranked_inserts("k, id, n", "RANK", "few", "= 1"),
         ranked_inserts("k, id, n", "RANK", "steps", "<= 9000"),
         ranked_inserts("k, id, n", "DENSE_RANK", "few DESC", "BETWEEN 2 AND 3"),
         ranked_inserts("k, id, n", "DENSE_RANK", "id", "<= 9000"),
+        ranked_inserts("k, id, n", "DENSE_RANK", "rising", "<= 9000"),
         ranked_inserts("k, id", "DENSE_RANK", "v", "<= 9000"),
         ranked_inserts("k, id", "DENSE_RANK", "s", "<= 3000"),
         ranked_inserts("k, id", "DENSE_RANK", "steps DESC", "<= 40"),
@@ -539,7 +618,7 @@ async fn frames_load_only_the_distinct_values_and_percentiles_that_new_rows_need
             let mut plain = subject.plain();
             let mut changes = Changes::new(&subject, 1, 1, values);
             let mut read_bytes = Vec::new();
-            for count in [200, 12_000, 2, 2, 2] {
+            for count in [12_000, 2, 2, 2, 2] {
                 let step = Step::Rows(0, changes.batch(0, count, (0, 0), START_MS), Watermark::MIN);
                 assert!(net_changes(&mut spilling, &step).await == net_changes(plain.as_mut(), &step).await, "{frame}");
                 read_bytes.push(spilling.spill_progress().read_bytes);

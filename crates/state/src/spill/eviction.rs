@@ -9,7 +9,6 @@ use std::iter::Peekable;
 use std::ops::Range;
 use std::vec;
 
-use hashbrown::HashSet;
 use weir_types::Result;
 use weir_types::key_range::KeyRange;
 
@@ -141,7 +140,7 @@ impl EvictedRows<'_> {
             let place = self.written - self.gathered.start;
             let lookup =
                 items.spec().lookup_columns.iter().map(|&column| table.key_value(&self.columns, column, place));
-            let item = if items.is_eager(self.rows[self.written].row.slot) { Item::EAGER } else { Item::of(lookup) };
+            let item = items.chosen_item(self.rows[self.written].row.slot).unwrap_or_else(|| Item::of(lookup));
             table.encode_record(&self.columns, place, &mut encoded);
             items.add_row((hash, item), [&encoded[0], &encoded[1]], outline)?;
             self.advance(1);
@@ -167,7 +166,7 @@ pub(super) struct Marks<'a> {
     /// The next sequence number. Rows that are appended to those of older runs need numbers that have not been used.
     pub(super) next_number: Option<&'a mut i64>,
     /// The hashes of which older runs may have further rows, unless they are replaced.
-    pub(super) split: &'a HashSet<u64>,
+    pub(super) split: &'a dyn Fn(u64) -> bool,
 }
 
 impl<'t> Eviction<'t> {
@@ -233,7 +232,7 @@ impl<'t> Eviction<'t> {
                     break;
                 };
                 if last_hash.replace(hash) != Some(hash) && !stores.is_empty() {
-                    let is_whole = replaced == Some(hash) || !marks.split.contains(&hash);
+                    let is_whole = replaced == Some(hash) || !(marks.split)(hash);
                     outlines.clear();
                     Outline::write_all(&self.itemize(hash, is_whole, stores)?, &mut outlines);
                 }

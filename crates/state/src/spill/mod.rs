@@ -37,7 +37,7 @@ pub(crate) use frozen::Destination;
 pub use frozen::{FrozenSpill, write_spilled};
 pub use items::{
     Bounds, EagerRows, ITEMIZED_ROWS_MIN, IndexEntries, IndexEntry, Item, ItemMerge, ItemStore, ItemTable, MergedItems,
-    Outline,
+    Outline, SPARE_ROWS_PARTS,
 };
 pub use merge::{Merge, Merged};
 pub use tables::{Layout, Limits, Loaded, SpilledTables, key_too_large};

@@ -203,7 +203,7 @@ impl SpilledTables {
     /// `IO`, `RESOURCE_EXHAUSTED`. The evicted state is lost in that case.
     pub fn evict(&mut self, evicted: &mut Evicted, limits: Limits) -> Result<()> {
         self.resident = HashSet::new();
-        self.appended = AppendedKeys::default();
+        let appended = std::mem::take(&mut self.appended);
         let mut replaced = std::mem::take(&mut self.replaced);
         replaced.sort_unstable();
         replaced.dedup();
@@ -234,7 +234,8 @@ impl SpilledTables {
         }
         let next_number = Some(&mut self.next_number);
         let next_number = next_number.filter(|_| self.layout.appends);
-        let marks = Marks { stamp: self.stamp, replaced, timers, next_number, split: &self.split };
+        let split = &|hash| self.split.contains(&hash) || appended.contains(hash);
+        let marks = Marks { stamp: self.stamp, replaced, timers, next_number, split };
         let (bytes, empty) = eviction.write(self.range, marks, &mut run, &mut stores)?;
         for (_, items) in stores {
             self.evicted_bytes += items.finish()?;

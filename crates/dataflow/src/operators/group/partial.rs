@@ -20,8 +20,13 @@ use crate::operators::aggregate::items::{keys_of, request_values, value_tables};
 use crate::partial_keys::{PartialKeys, Requests};
 
 impl GroupAggregate {
-    /// Removes the expired groups. If some of them are partial, requests those instead and returns false.
-    fn expire_complete_groups(&mut self, requests: &mut Requests<'_>) -> Result<bool> {
+    /// Removes the expired groups, as [`GroupAggregate::expire_state_unless`] does. If some of them are partial, requests those
+    /// instead and returns false.
+    pub(crate) fn expire_complete_groups(
+        &mut self,
+        requests: &mut Requests<'_>,
+        waits: impl Fn(u64, &[Values], usize) -> bool,
+    ) -> Result<bool> {
         let Some(aging) = &self.aging else { return Ok(true) };
         let now_ms = aging.clock.now_ms();
         if aging.expiry.timer_ms().is_none_or(|timer_ms| timer_ms > now_ms) {
@@ -31,7 +36,7 @@ impl GroupAggregate {
         let expired = keys.held().filter(|slot| aging.expiry.is_expired(*slot, now_ms)).map(|slot| keys.hash(slot));
         let partial: Vec<u64> = expired.filter(|hash| requests.is_partial(*hash)).collect();
         partial.iter().for_each(|hash| requests.whole_key(0, *hash));
-        while partial.is_empty() && self.expire_state_at(now_ms, |_, _, _| false)? == Progress::More {}
+        while partial.is_empty() && self.expire_state_at(now_ms, &waits)? == Progress::More {}
         Ok(partial.is_empty())
     }
 
@@ -68,6 +73,19 @@ impl GroupAggregate {
         changes
     }
 
+    /// Requests the values that a batch needs of groups that do not expire before it.
+    pub(crate) fn request_group_values(&mut self, batch: &Batch, requests: &mut Requests<'_>) -> Result<()> {
+        let partial = request_values(&self.plan, batch, requests)?;
+        if self.plan.retracting && !partial.is_empty() {
+            let keys = keys_of(&self.plan, batch)?;
+            for partial in partial {
+                let changes = self.changes_of_partial_groups(batch, &keys, &partial.rows, requests);
+                self.extremes(partial.set).request_exhausted(&changes, &partial.values, requests);
+            }
+        }
+        self.request_list_values(batch, requests)
+    }
+
     fn extremes(&self, set: usize) -> Extremes<'_> {
         Extremes::new(&self.plan, set, &self.counted[set])
     }
@@ -81,18 +99,10 @@ impl PartialKeys for GroupAggregate {
     }
 
     fn request_rows(&mut self, _input: usize, batch: &Batch, requests: &mut Requests<'_>) -> Result<()> {
-        if !self.expire_complete_groups(requests)? {
+        if !self.expire_complete_groups(requests, |_, _, _| false)? {
             return Ok(());
         }
-        let partial = request_values(&self.plan, batch, requests)?;
-        if self.plan.retracting && !partial.is_empty() {
-            let keys = keys_of(&self.plan, batch)?;
-            for partial in partial {
-                let changes = self.changes_of_partial_groups(batch, &keys, &partial.rows, requests);
-                self.extremes(partial.set).request_exhausted(&changes, &partial.values, requests);
-            }
-        }
-        self.request_list_values(batch, requests)
+        self.request_group_values(batch, requests)
     }
 
     fn due_keys(&mut self, until_ms: i64, show: &mut dyn FnMut(u64)) {

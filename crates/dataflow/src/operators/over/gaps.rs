@@ -1,12 +1,11 @@
-//! Lets sliding frames in processing time append rows to large spilled keys without loading them.
+//! Lets sliding frames append rows to large spilled keys without loading them.
 //!
-//! The operator loads the oldest rows of such a key, which leave its frame next, and the newest one. The rows between them
-//! form a *gap*, for which the key's outline has [totals](super::span_totals). The key is completed before the last row that
+//! The operator loads the oldest rows of such a key, which leave its frame next, the last emitted row, and the rows that
+//! wait for the watermark. The rows between them form a *gap*, for which the key's outline has [totals](super::span_totals). The key is completed before the last row that
 //! precedes the gap leaves the frame, so every frame contains the whole gap.
 
 use hashbrown::HashMap;
-use weir_state::rows::RowTable;
-use weir_state::spill::{Bounds, EagerRows, ITEMIZED_ROWS_MIN, ItemStore, ItemTable};
+use weir_state::spill::{Bounds, EagerRows, ITEMIZED_ROWS_MIN, ItemStore, Outline};
 use weir_types::graph::Frame;
 use weir_types::{Error, Result};
 
@@ -16,10 +15,8 @@ use super::inserts::Ordered;
 use super::running::Running;
 use super::span_totals::SpanTotals;
 use super::spilled_values::ValueArguments;
-use crate::element::Batch;
-use crate::operator::Progress;
-use crate::operators::sorted::{Input, ROWS, ROWS_TABLE};
-use crate::partial_keys::{PartialKeys, Requests};
+use crate::operators::sorted::ROWS;
+use crate::partial_keys::Requests;
 
 /// The rows of a key that are on disk.
 #[derive(Debug)]
@@ -95,33 +92,56 @@ impl Gaps {
     }
 }
 
+/// Returns whether an outline has no gap, so that its key must be completed.
+pub(super) fn lacks_gap(outline: &Outline) -> bool {
+    outline.bounds == [None]
+}
+
 impl Ordered {
-    /// Returns whether all frames of a key contain its gap after it has received `added` rows, the last with the sort prefix
+    /// Returns the number of a key's stored rows that have been emitted.
+    pub(super) fn emitted_rows(&self, key: u32) -> usize {
+        let list = &self.sorted.lists[key as usize];
+        let Some(time) = &self.event_time else { return list.len() };
+        let emitted_lead = time.last_lead(time.emitted_until.of(self.sorted.keys.hash(key)));
+        list.rank(list.find(|entry| entry.lead <= emitted_lead))
+    }
+
+    /// Reads the gap of a partial key from its outline, unless the operator has it already or lacks the rows around it.
+    pub(super) fn adopt_gap(&mut self, key: u32, outline: &Outline) -> Result<()> {
+        if self.gaps.get(key).is_none() && !lacks_gap(outline) {
+            let gap = Gap::decode(&self.calls, &outline.bounds)?;
+            if gap.rows_before < self.emitted_rows(key) {
+                self.gaps.insert(key, gap);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether all frames of a key contain its gap until it has emitted `rows` stored rows and reached the sort prefix
     /// `lead`.
-    fn keeps_gap(&self, key: u32, added: usize, lead: u64) -> bool {
+    pub(super) fn keeps_gap(&self, key: u32, rows: usize, lead: u64) -> bool {
         let list = &self.sorted.lists[key as usize];
         let Some(gap) = self.gaps.get(key).filter(|gap| gap.rows_before > 0) else { return false };
         match self.frame {
-            Frame::Rows { preceding: Some(rows) } => ((list.len() + gap.rows + added - gap.rows_before) as u64) < rows,
+            Frame::Rows { preceding: Some(preceding) } => ((rows + gap.rows - gap.rows_before) as u64) < preceding,
             Frame::Range { preceding: Some(distance) } => {
-                let newest = list.last().map_or(lead, |last| last.lead.max(lead));
-                list.get(list.spot(gap.rows_before - 1)).is_some_and(|row| row.lead.saturating_add(distance) > newest)
+                list.get(list.spot(gap.rows_before - 1)).is_some_and(|row| row.lead.saturating_add(distance) > lead)
             }
             _ => false,
         }
     }
 
-    /// Requests the values in a key's gap that a row of the batch needs, which is the last of `added` rows for this key. Returns
-    /// false if the row needs the whole key.
-    fn request_values(
+    /// Requests the values in a key's gap that a row needs, after which the key has emitted `rows` stored rows. Returns false
+    /// if the row needs the whole key.
+    pub(super) fn request_values(
         &mut self,
-        (key, added): (u32, usize),
+        (key, rows): (u32, usize),
         (arguments, row): (&ValueArguments, usize),
         requests: &mut Requests<'_>,
     ) -> Result<bool> {
-        let Self { gaps: Gaps { by_key, bytes }, sorted, calls, running, .. } = self;
+        let Self { gaps: Gaps { by_key, bytes }, calls, running, .. } = self;
         let Some(Gap { totals, .. }) = by_key.get_mut(&key) else { return Ok(false) };
-        if !totals.keeps_percentiles(arguments, row, sorted.lists[key as usize].len() + added) {
+        if !totals.keeps_percentiles(arguments, row, rows) {
             return Ok(false);
         }
         *bytes -= totals.bytes();
@@ -132,90 +152,52 @@ impl Ordered {
         Ok(true)
     }
 
-    /// Returns the gap that a key has after the eviction, or `None` if the key is too small to have one.
+    /// Returns the gap that a key has after the eviction, or `None` if it cannot have one or is better spilled as a whole.
     fn widened_gap(&mut self, key: u32, store: &ItemStore) -> Result<Option<Gap>> {
         let hash = self.sorted.keys.hash(key);
-        let list = &self.sorted.lists[key as usize];
-        let mut gap = match (self.gaps.take(key), store.outline(hash)) {
-            (Some(gap), _) => gap,
-            (None, Some(outline)) => Gap::decode(&self.calls, &outline.bounds)?,
-            (None, None) if list.len() > 1 + store.spare_rows(hash) + ITEMIZED_ROWS_MIN => {
-                Gap { rows_before: 1 + store.spare_rows(hash), rows: 0, totals: SpanTotals::new(&self.calls) }
-            }
-            (None, None) => return Ok(None),
+        let emitted = self.emitted_rows(key);
+        let gap = if let Some(outline) = store.outline(hash) {
+            self.adopt_gap(key, outline)?;
+            self.gaps.take(key)
+        } else {
+            let rows_before = 1 + store.spare_rows(hash);
+            let waiting = self.sorted.lists[key as usize].len() - emitted;
+            let is_completed_often = self.calls.have_percentiles() || self.event_time.is_some();
+            let is_worthwhile = emitted > rows_before + ITEMIZED_ROWS_MIN.max(waiting)
+                && !(is_completed_often && self.sorted.is_in_backlog(key, store));
+            is_worthwhile.then(|| Gap { rows_before, rows: 0, totals: SpanTotals::new(&self.calls) })
         };
-        let mut rows: Vec<u32> = list.iter_from(list.spot(gap.rows_before)).map(|entry| entry.row).collect();
-        rows.pop();
+        let Some(mut gap) = gap else { return Ok(None) };
+        let rows = self.sorted.lists[key as usize]
+            .ranked()
+            .range(gap.rows_before..emitted - 1)
+            .map(|entry| entry.row)
+            .collect::<Vec<_>>();
         gap.rows += rows.len();
         gap.totals.append(&self.calls, &self.sorted, &rows)?;
         Ok(Some(gap))
     }
-}
 
-impl PartialKeys for Ordered {
-    fn item_tables(&self) -> Vec<ItemTable> {
-        vec![ItemTable { name: ROWS.to_owned(), lookup_columns: Vec::new(), do_rows_expire: false }]
-    }
-
-    fn request_rows(&mut self, _input: usize, batch: &Batch, requests: &mut Requests<'_>) -> Result<()> {
-        if self.sorted.request_idle_partial_keys(requests) {
-            return Ok(());
-        }
-        while self.expire_keys()? == Progress::More {}
-        let rows = requests.partial_rows(ROWS_TABLE);
-        if rows.is_empty() {
-            return Ok(());
-        }
-        let input = Input::new(&self.sorted.plan, batch, self.range)?;
-        let arguments = ValueArguments::of_batch(&self.calls, batch)?;
-        // The number of rows that each key has received, or `None` once it has been requested.
-        let mut added_rows: HashMap<u64, Option<usize>> = HashMap::new();
-        for row in rows {
-            let hash = input.hashes[row];
-            let added = added_rows.entry(hash).or_insert(Some(0));
-            let Some(count) = added.map(|count| count + 1) else { continue };
-            let key = self.sorted.keys.find(hash, &input.keys, row);
-            if let Some((key, outline)) = key.zip(requests.outline(ROWS_TABLE, hash))
-                && self.gaps.get(key).is_none()
-            {
-                self.gaps.insert(key, Gap::decode(&self.calls, &outline.bounds)?);
-            }
-            let suffices = match (key.filter(|key| self.keeps_gap(*key, count, input.leads[row])), &arguments) {
-                (Some(key), Some(arguments)) => self.request_values((key, count), (arguments, row), requests)?,
-                (key, _) => key.is_some(),
-            };
-            *added = suffices.then_some(count);
-            if !suffices {
-                requests.all_rows(ROWS_TABLE, row, hash);
-            }
-        }
-        Ok(())
-    }
-
-    fn eager_rows(&mut self, stores: &[&ItemStore]) -> Result<Vec<EagerRows>> {
+    /// Chooses the rows around the gaps of the keys that are spilled by item.
+    pub(super) fn rows_around_gaps(&mut self, store: &ItemStore) -> Result<EagerRows> {
         let mut eager = EagerRows { table: ROWS.to_owned(), ..EagerRows::default() };
-        let store = stores[ROWS_TABLE];
+        let hashes = self.sorted.keys.held().map(|key| self.sorted.keys.hash(key));
+        eager.bounds.extend(hashes.filter(|hash| store.outline(*hash).is_some()).map(|hash| (hash, vec![None])));
         // The cached frame states are no longer needed, and the index entries take their memory.
         self.running = Running::new(&self.calls);
         for key in self.sorted.large_or_partial_keys(store) {
             let Some(mut gap) = self.widened_gap(key, store)? else { continue };
             let hash = self.sorted.keys.hash(key);
-            let list = &self.sorted.lists[key as usize];
-            let rows: Vec<u32> = list.iter().take(gap.rows_before).chain(list.last()).map(|entry| entry.row).collect();
+            let list = self.sorted.lists[key as usize].ranked();
+            let rows = list.range(0..gap.rows_before).chain(list.range(self.emitted_rows(key) - 1..list.len()));
+            let rows: Vec<u32> = rows.map(|entry| entry.row).collect();
+            let emitted = &rows[..=gap.rows_before];
             eager
                 .index
-                .insert(hash, gap.totals.spill_values((&self.calls, &self.sorted), &rows, store.spare_rows(hash))?);
+                .insert(hash, gap.totals.spill_values((&self.calls, &self.sorted), emitted, store.spare_rows(hash))?);
             eager.slots.extend(rows);
             eager.bounds.insert(hash, gap.encode());
         }
-        Ok(vec![eager])
-    }
-
-    fn set_has_partial_keys(&mut self, has_partial_keys: bool) {
-        self.is_expiry_paused = has_partial_keys;
-    }
-
-    fn numbered_tables(&mut self) -> Vec<&mut RowTable> {
-        vec![&mut self.sorted.rows]
+        Ok(eager)
     }
 }

@@ -1,5 +1,7 @@
 //! `OVER` aggregation of append-only input in time order. Its results are final and are never retracted.
 
+mod partial;
+
 use std::ops::Range;
 use std::task::{Context, Poll, ready};
 
@@ -461,10 +463,7 @@ impl Operator for Ordered {
     fn expire_state(&mut self) -> Result<Progress> {
         let Self { sorted, totals, .. } = self;
         if let Some(totals) = totals {
-            let waits = |hash, keys: &[Values], row| {
-                let waiting = sorted.keys.find(hash, keys, row);
-                waiting.is_some_and(|key| !sorted.lists[key as usize].is_empty())
-            };
+            let waits = |hash, keys: &[Values], row| sorted.has_rows(hash, keys, row);
             if totals.expire_state_unless(waits)? == Progress::More {
                 return Ok(Progress::More);
             }
@@ -556,7 +555,7 @@ impl Operator for Ordered {
             emitting.extend((some > 0).then_some(key));
         }
         self.emit(&due, out)?;
-        self.sorted.renew_emitted(&emitting);
+        self.sorted.renew_durably(&emitting);
         for (key, reached) in visited {
             if self.sorted.lists[key as usize].is_empty() {
                 continue;
@@ -622,14 +621,8 @@ impl Keyed for Ordered {
     }
 
     fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
-        // In event time, rows reach their frames with a watermark, for which nothing can be requested.
-        if self.event_time.is_some() {
-            None
-        } else if self.running.is_some() && self.accumulators.is_empty() {
-            Some(self)
-        } else {
-            self.totals.as_mut()?.partial_keys()
-        }
+        let lacks_support = self.totals.as_mut().is_some_and(|totals| totals.partial_keys().is_none());
+        if self.can_have_partial_keys() && !lacks_support { Some(self) } else { None }
     }
 
     fn use_entry_stores(&mut self, stores: &mut EntryStores) -> Result<()> {

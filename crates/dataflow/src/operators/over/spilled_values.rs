@@ -56,13 +56,31 @@ impl ValueArguments {
         Ok(Self { input: Input::new(&calls.plan, columns, rows)?, samples: samples.collect::<Result<_>>()? })
     }
 
+    /// Like [`ValueArguments::of_batch`], for stored rows.
+    pub(super) fn of_stored(calls: &Calls, sorted: &Sorted, rows: &[u32]) -> Result<Option<Self>> {
+        if !calls.need_values() || rows.is_empty() {
+            return Ok(None);
+        }
+        Self::new(calls, &stored_arguments(calls, sorted, rows)?, rows.len()).map(Some)
+    }
+
     /// Returns `None` if no call needs values.
     pub(super) fn of_batch(calls: &Calls, batch: &Batch) -> Result<Option<Self>> {
-        if calls.plan.sets.is_empty() && calls.summarizers.iter().all(Option::is_none) {
+        if !calls.need_values() {
             return Ok(None);
         }
         let columns: Vec<_> = calls.columns.iter().map(|column| ArrayRef::clone(batch.rows.column(*column))).collect();
         Self::new(calls, &columns, batch.len()).map(Some)
+    }
+}
+
+impl Calls {
+    fn need_values(&self) -> bool {
+        !self.plan.sets.is_empty() || self.have_percentiles()
+    }
+
+    pub(super) fn have_percentiles(&self) -> bool {
+        self.summarizers.iter().any(Option::is_some)
     }
 }
 

@@ -5,6 +5,7 @@
 //! are stored ([`super::user_results`]). The work proceeds a few rows at a time and waits for downstream capacity
 //! between steps.
 
+mod pages;
 mod partial;
 mod prefixed;
 
@@ -528,7 +529,7 @@ impl Operator for Updating {
             return Ok(Progress::Done);
         }
         let mut touched: Vec<u32> = self.changing.touched().map(|(key, _)| *key).collect();
-        self.sorted.renew(&touched);
+        self.sorted.renew_durably(&touched);
         touched.retain(|key| self.sorted.lists[*key as usize].is_empty());
         self.forget_prefixes(&touched);
         if let Some(user) = &mut self.user {

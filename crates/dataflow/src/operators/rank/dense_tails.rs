@@ -7,7 +7,7 @@
 //! Invariant: every rank of the tail has a row in memory. An earlier rank without one has all of its rows on disk.
 
 use hashbrown::HashMap;
-use weir_state::spill::{ITEMIZED_ROWS_MIN, Item, ItemStore, Outline};
+use weir_state::spill::{ITEMIZED_ROWS_MIN, Item, ItemStore, Outline, SPARE_ROWS_PARTS};
 
 use super::Rank;
 use super::ranks::Ranks;
@@ -71,7 +71,7 @@ impl Rank {
         let stored = self.tied_rows(key);
         let (tail_start, skipped) = self.ranks_before_tail(key, &stored, tail);
         DenseForecast {
-            ranks: Ranks { skipped, first: skipped + 1, ..self.ranks },
+            ranks: self.ranks_after(skipped, skipped + 1),
             tail_start: tail.start.bound.is_some().then_some(tail_start),
             requested_start: stored.len(),
             stored,
@@ -136,17 +136,19 @@ impl Rank {
         let knows_all_ranks = old.is_none_or(|old| old.start.bound.is_none());
         let rows = self.sorted.lists[key as usize].len().max(store.outline(hash).map_or(0, Outline::rows));
         let start = stored.len().saturating_sub(1 + store.spare_rows(hash)).max(old_start);
-        // One row of each rank suffices to rank the rows that tie with them.
-        if knows_all_ranks && (start == 0 || (!self.ignores_new_ranks() && rows >= 2 * stored.len())) {
+        // One row of each rank suffices to rank the rows that tie with them. The limit grows while such rows complete the key.
+        let has_few_ranks = stored.len() <= (rows / 2).min(store.spare_rows(hash) * SPARE_ROWS_PARTS);
+        if knows_all_ranks && (start == 0 || (!self.ignores_new_ranks() && has_few_ranks)) {
             return Some((TailStart::default(), stored.iter().map(|tied| tied.first).collect()));
         }
-        let mut bound = Vec::new();
-        self.sorted.plan.order.write_sort_key(self.sorted.rows.get(stored.get(start)?.first.row), &mut bound);
-        let may_be_large = |tied: &&TiedRows| {
-            tied.rows >= ITEMIZED_ROWS_MIN || (old.is_some() && store.may_lack(hash, self.item_of(tied)))
+        let bound = self.sorted.value_key(&Input::default(), stored.get(start)?.first.row);
+        // The square root limits both the number of large ranks and the size of the others.
+        let is_large = |(index, tied): &(usize, &TiedRows)| {
+            tied.rows >= ITEMIZED_ROWS_MIN.max(rows.isqrt())
+                || (*index < old_start && store.may_lack(hash, self.item_of(tied)))
         };
-        let large = stored[..start].iter().filter(|_| self.ignores_new_ranks()).filter(may_be_large);
-        let eager = large.chain(&stored[start..]).map(|tied| tied.first).collect();
+        let large = stored[..start].iter().enumerate().filter(|_| self.ignores_new_ranks()).filter(is_large);
+        let eager = large.map(|(_, tied)| tied).chain(&stored[start..]).map(|tied| tied.first).collect();
         let earlier = skipped + start as u64;
         Some((TailStart { bound: Some(bound), earlier, rank: earlier + 1 }, eager))
     }

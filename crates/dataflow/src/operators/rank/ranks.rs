@@ -86,7 +86,7 @@ impl Ranks {
         }
     }
 
-    /// Assigns ranks to sorted entries, for rank functions that allow ties.
+    /// Assigns ranks to sorted entries.
     pub(super) fn ranked(
         &self,
         sorted: &Sorted,
@@ -96,7 +96,7 @@ impl Ranks {
         let mut last = None;
         let mut rank = self.first;
         (self.skipped + 1..).zip(entries).map(move |(place, entry)| {
-            if last.is_some_and(|last| sorted.compare(input, last, entry) != Ordering::Equal) {
+            if last.is_some_and(|last| self.are_places() || sorted.compare(input, last, entry) != Ordering::Equal) {
                 rank = if self.function == RankFunction::DenseRank { rank + 1 } else { place };
             }
             last = Some(entry);

@@ -3,6 +3,9 @@
 //! The last row decides whether a new row enters the result, and the tail has the rows that new ones displace. The key is
 //! completed before its tail runs out, before any of its rows expires, and before a row precedes the tail if the output then
 //! depends on the ranks of the rows on disk. The tail of a `DENSE_RANK` consists of [ranks](super::dense_tails) instead of rows.
+//!
+//! If the result has an offset and its ranks are not emitted, the rows before the offset are eager too, because new rows move them
+//! into the result. They are called the *head*.
 
 use std::cmp::Ordering;
 
@@ -24,7 +27,7 @@ use crate::partial_keys::Requests;
 pub(super) struct TailStart {
     /// The sort key from which rows belong to the tail, or `None` if the tail has all ranks of a `DENSE_RANK`.
     pub(super) bound: Option<Vec<u8>>,
-    /// The number of rows before the tail, or of ranks for a `DENSE_RANK`.
+    /// The number of rows between the head and the tail, or of all earlier ranks for a `DENSE_RANK`.
     pub(super) earlier: u64,
     /// The rank of the first row of the tail, if the output depends on it.
     pub(super) rank: u64,
@@ -79,7 +82,26 @@ impl Rank {
     /// Returns whether a row can enter the result without the output depending on its rank.
     pub(super) fn ignores_new_ranks(&self) -> bool {
         let emits_ranks = self.by_place || (self.emitted.rank_column && self.ranks.to > 1);
-        self.windows.is_some() || (!emits_ranks && self.ranks.from == 1)
+        self.windows.is_some() || !emits_ranks
+    }
+
+    fn has_heads(&self) -> bool {
+        self.ranks.from > 1 && self.windows.is_none() && self.ignores_new_ranks()
+    }
+
+    fn head(&self, key: u32) -> Vec<Entry> {
+        let no_input = Input::default();
+        let ranked = self.ranks.ranked(&self.sorted, &no_input, self.sorted.lists[key as usize].iter());
+        ranked.take_while(|row| self.has_heads() && row.rank < self.ranks.from).map(|row| row.entry).collect()
+    }
+
+    /// Returns the ranks of a key whose rows on disk take `skipped` ranks, and whose first row in memory has the rank `first`.
+    pub(super) fn ranks_after(&self, skipped: u64, first: u64) -> Ranks {
+        if self.has_heads() {
+            // The head precedes the rows on disk, so its ranks and the offset are shifted alike.
+            return Ranks { from: self.ranks.from + skipped, skipped, first: skipped + 1, ..self.ranks };
+        }
+        Ranks { skipped, first, ..self.ranks }
     }
 
     pub(super) fn is_dense(&self) -> bool {
@@ -105,7 +127,7 @@ impl Rank {
             let rows = if self.ignores_new_ranks() { self.ranks.to.saturating_sub(place) } else { 0 };
             // The first row is beyond the last place if it ties with earlier rows, and it is in the result nevertheless.
             let to = self.ranks.to.max(place);
-            let ranks = Ranks { to, skipped: tail.start.earlier, first: tail.start.rank, ..self.ranks };
+            let ranks = Ranks { to, ..self.ranks_after(tail.start.earlier, tail.start.rank) };
             (ranks, Allowance::BeforeTail { first, rows })
         };
         self.worst[key as usize] =
@@ -157,18 +179,20 @@ impl Rank {
     }
 
     /// Returns the start and the rows of a key's next tail.
-    fn next_tail(&self, key: u32, old: Option<&Tail>, spare_rows: usize) -> Option<(TailStart, Vec<Entry>)> {
+    fn next_tail(
+        &self,
+        key: u32,
+        old: Option<&Tail>,
+        head_rows: usize,
+        spare_rows: usize,
+    ) -> Option<(TailStart, Vec<Entry>)> {
         let list = &self.sorted.lists[key as usize];
         let old = old.map_or(TailStart { rank: 1, ..TailStart::default() }, |old| old.start.clone());
         let rows_before = list.len().saturating_sub(1 + spare_rows).max(self.rows_before_tail(key, &old));
         let rows: Vec<Entry> = list.iter_from(list.spot(rows_before)).collect();
-        let earlier = old.earlier + rows_before as u64;
-        let rank = if self.ranks.are_places() {
-            earlier + 1
-        } else {
-            let ranks = Ranks { skipped: old.earlier, first: old.rank, ..self.ranks };
-            ranks.ranked(&self.sorted, &Input::default(), list.iter()).nth(rows_before)?.rank
-        };
+        let earlier = old.earlier + rows_before.saturating_sub(head_rows) as u64;
+        let ranks = self.ranks_after(old.earlier, old.rank);
+        let rank = ranks.ranked(&self.sorted, &Input::default(), list.iter()).nth(rows_before)?.rank;
         Some((TailStart { bound: Some(self.sorted.sort_key(rows.first()?.row)), earlier, rank }, rows))
     }
 
@@ -179,13 +203,15 @@ impl Rank {
             let hash = self.sorted.keys.hash(key);
             let list = &self.sorted.lists[key as usize];
             let old = store.outline(hash).and_then(Tail::of);
+            let head = self.head(key);
             let next = if self.is_dense() {
                 self.next_dense_tail(key, old.as_ref(), store)
             } else {
-                self.next_tail(key, old.as_ref(), store.spare_rows(hash))
+                self.next_tail(key, old.as_ref(), head.len(), store.spare_rows(hash))
             };
-            let is_worthwhile =
-                |(_, rows): &(_, Vec<Entry>)| old.is_some() || list.len() - rows.len() >= ITEMIZED_ROWS_MIN;
+            let is_worthwhile = |(_, rows): &(_, Vec<Entry>)| {
+                old.is_some() || list.len() >= head.len() + rows.len() + ITEMIZED_ROWS_MIN
+            };
             let Some((start, rows)) = next.filter(is_worthwhile) else { continue };
             let expiries = list.iter().filter_map(|entry| self.sorted.rows.expires_at_ms(entry.row));
             let tail = Tail {
@@ -194,7 +220,7 @@ impl Rank {
                 expires_ms: expiries.fold(old.map_or(i64::MAX, |old| old.expires_ms), i64::min),
                 due_ms: self.windows.as_ref().and_then(|windows| windows.timer_of(&self.sorted.keys, key)),
             };
-            eager.slots.extend(rows.iter().map(|entry| entry.row));
+            eager.slots.extend(head.iter().chain(&rows).map(|entry| entry.row));
             eager.bounds.insert(hash, tail.encode());
         }
         eager

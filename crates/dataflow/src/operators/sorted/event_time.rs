@@ -99,6 +99,15 @@ impl EventTime {
         self.due.first_key_value().map(|(due_ms, _)| *due_ms)
     }
 
+    /// Returns the keys that are due at or before `until_ms` and satisfy `is_wanted`, each of them once.
+    pub(crate) fn due_keys(&self, until_ms: i64, is_wanted: impl Fn(u32) -> bool) -> Vec<u32> {
+        let due = self.due.range(..=until_ms).flat_map(|(_, keys)| keys).copied();
+        let mut keys: Vec<u32> = due.filter(|key| is_wanted(*key)).collect();
+        keys.sort_unstable();
+        keys.dedup();
+        keys
+    }
+
     /// Removes the keys that are due at or before `until_ms`, and returns each of them once.
     pub(crate) fn take_due(&mut self, until_ms: i64) -> Vec<u32> {
         let mut keys = Vec::new();

@@ -112,6 +112,8 @@ pub(crate) struct Sorted {
     now_ms: i64,
     /// The keys whose rows are being restored and are not sorted yet, each with the number of its earlier rows.
     restored: Vec<(u32, usize)>,
+    /// The greatest sequence number of a restored row.
+    restored_number: i64,
 }
 
 impl Sorted {
@@ -128,6 +130,7 @@ impl Sorted {
             clock: None,
             now_ms: 0,
             restored: Vec::new(),
+            restored_number: i64::MIN,
         }
     }
 
@@ -138,6 +141,11 @@ impl Sorted {
 
     pub(crate) fn is_newest_first(&self) -> bool {
         self.newest_first
+    }
+
+    /// Returns whether the key in a row of `keys` has stored rows.
+    pub(crate) fn has_rows(&self, hash: u64, keys: &[Values], row: usize) -> bool {
+        self.keys.find(hash, keys, row).is_some_and(|key| !self.lists[key as usize].is_empty())
     }
 
     /// Enables state TTL for individual rows.
@@ -162,9 +170,9 @@ impl Sorted {
         }
     }
 
-    /// Restarts the TTL of keys that have emitted rows. Snapshots have only the write times of rows, so each key's last
+    /// Restarts the TTL of keys that may have no new row. Snapshots have only the write times of rows, so each key's last
     /// row counts as written.
-    pub(crate) fn renew_emitted(&mut self, keys: &[u32]) {
+    pub(crate) fn renew_durably(&mut self, keys: &[u32]) {
         if self.idle.is_none() {
             return;
         }
@@ -285,7 +293,7 @@ impl Sorted {
     /// Overwrites `into` with bytes that compare as [`Sorted::compare_with_age`] compares a stored row.
     pub(crate) fn write_sort_key(&self, row: u32, into: &mut Vec<u8>) {
         into.clear();
-        self.plan.order.write_sort_key(self.rows.get(row), into);
+        self.plan.order.write_sort_key(View::Kept(self.rows.get(row)), into);
         let number = self.rows.number(row).cast_unsigned();
         into.extend_from_slice(&if self.newest_first { !number } else { number }.to_be_bytes());
     }

@@ -17,6 +17,13 @@ pub(crate) enum View<'a> {
 }
 
 impl<'a> View<'a> {
+    fn is_null(&self, column: usize) -> bool {
+        match self {
+            View::Fresh(values, row) => values[column].is_null(*row),
+            View::Kept(packed) => packed.is_null(column),
+        }
+    }
+
     fn word(&self, column: usize) -> Option<i64> {
         match self {
             View::Fresh(values, row) => match &values[column].data {
@@ -234,8 +241,8 @@ impl Order {
         }
     }
 
-    /// Appends bytes that compare as the sort columns of a stored row do. No such sequence is a prefix of another.
-    pub(crate) fn write_sort_key(&self, row: PackedRow<'_>, into: &mut Vec<u8>) {
+    /// Appends bytes that compare as the sort columns of a row do. No such sequence is a prefix of another.
+    pub(crate) fn write_sort_key(&self, row: View<'_>, into: &mut Vec<u8>) {
         for column in &self.columns {
             if row.is_null(column.value) {
                 into.push(if column.nulls_first { 0 } else { 2 });

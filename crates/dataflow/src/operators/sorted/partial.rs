@@ -1,13 +1,16 @@
 //! Helpers for operators that have only some sorted rows of their large spilled keys.
 
 use hashbrown::HashMap;
-use weir_state::spill::{ITEMIZED_ROWS_MIN, ItemStore};
+use weir_state::spill::{ITEMIZED_ROWS_MIN, ItemStore, SPARE_ROWS_PARTS};
 
-use super::Sorted;
+use super::{Input, Sorted};
 use crate::partial_keys::Requests;
 
 /// The index of the sorted rows among the item tables of their operator, which has no others.
 pub(crate) const ROWS_TABLE: usize = 0;
+
+/// The number of new rows from which a key can be [in a backlog](Sorted::is_in_backlog).
+const BACKLOG_ROWS_MIN: usize = 128;
 
 impl Sorted {
     /// Returns the keys that may be spilled by item. An outline describes one key, so keys with equal hashes are omitted.
@@ -47,6 +50,22 @@ impl Sorted {
         let mut sort_key = Vec::new();
         self.write_sort_key(row, &mut sort_key);
         sort_key
+    }
+
+    /// Returns the part of a row's sort key that follows from its values. `input` has the row unless that is stored.
+    pub(crate) fn value_key(&self, input: &Input, row: u32) -> Vec<u8> {
+        let mut value_key = Vec::new();
+        self.plan.order.write_sort_key(self.view(input, row), &mut value_key);
+        value_key
+    }
+
+    /// Returns whether a key has been loaded as a whole, and has then received more rows than any reserve allows for. Its next
+    /// visit probably needs all rows again, which are loaded faster if the key is also spilled as a whole.
+    pub(crate) fn is_in_backlog(&self, key: u32, store: &ItemStore) -> bool {
+        let list = &self.lists[key as usize];
+        let new_rows = || list.iter().filter(|entry| self.rows.number(entry.row) > self.restored_number).count();
+        let backlog = BACKLOG_ROWS_MIN.max(list.len() / SPARE_ROWS_PARTS)..list.len();
+        store.outline(self.keys.hash(key)).is_none() && backlog.contains(&new_rows())
     }
 
     /// Returns the number of a key's stored rows for whose sort key `is_before` holds.

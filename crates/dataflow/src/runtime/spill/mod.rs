@@ -29,6 +29,7 @@ mod waiting_keys;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use hashbrown::HashSet;
 use weir_state::memory::{Memory, uncounted};
 use weir_state::spill::{Evicted, Loaded, Timer};
 use weir_state::{Horizon, RestoredRows, Since};
@@ -91,6 +92,8 @@ pub struct Spilling {
     /// The time up to which the timers of all keys have fired, whether in memory or on disk.
     horizon: Horizon,
     sweep: Option<Sweep>,
+    /// The partial keys of which the operator has all rows that the sweep needs.
+    prepared_keys: HashSet<u64>,
     pacer: SweepPacer,
     /// No timer of a key on the disk is at or before this time.
     swept_ms: i64,
@@ -140,6 +143,7 @@ impl Spilling {
             fetched: Fetched::Nothing,
             horizon: Horizon::new(range),
             sweep: None,
+            prepared_keys: HashSet::new(),
             pacer: SweepPacer::Ready,
             swept_ms: i64::MIN,
             restored_from: None,
@@ -235,17 +239,19 @@ impl Spilling {
         }
         let may_load = self.fetched < Fetched::KeysOfRows;
         self.fetched = self.fetched.max(Fetched::KeysOfRows);
-        let Some(waiting) = self.operator.waiting_rows().filter(|_| self.restoring.is_none()) else {
-            let ready = self.disk.fetch(&self.share, input, &self.hashes, |_| true, may_load);
-            let may_lack_items = ready > 0 && self.disk.summary.has_partial_keys;
-            return if may_lack_items { self.fetch_items(input, &batch.slice(0, ready), passed) } else { Ok(ready) };
-        };
+        let defers = self.operator.waiting_rows().is_some() && self.restoring.is_none();
         let may_have_expired = |hash| {
             let released_ms = self.horizon.of(hash).max(self.swept_ms);
             self.waiting_keys.as_ref().is_some_and(|keys| !keys.waits(hash, released_ms))
         };
-        let ready = self.disk.fetch(&self.share, input, &self.hashes, may_have_expired, may_load);
-        self.disk.defer(&self.hashes, &waiting.due_times(input, &batch.slice(0, ready))?);
+        let is_needed = |hash| !defers || may_have_expired(hash);
+        let mut ready = self.disk.fetch(&self.share, input, &self.hashes, is_needed, may_load);
+        if ready > 0 && self.disk.summary.has_partial_keys {
+            ready = self.fetch_items(input, &batch.slice(0, ready), passed)?;
+        }
+        if let Some(waiting) = self.operator.waiting_rows().filter(|_| defers) {
+            self.disk.defer(&self.hashes, &waiting.due_times(input, &batch.slice(0, ready))?);
+        }
         Ok(ready)
     }
 
@@ -362,7 +368,10 @@ impl Spilling {
             let mut add = |hash, due_ms: i64| timers.push(Timer { due_ms: due_ms.max(earliest_ms), hash });
             self.operator.timers(&mut add);
             self.outlined_timers(&mut add);
+            self.keys_with_unknown_timers().into_iter().for_each(|hash| add(hash, earliest_ms));
         }
+        self.sweep = self.sweep.map(Sweep::after_eviction);
+        self.prepared_keys.clear();
         self.evictions += 1;
         self.operator.partial_keys().into_iter().for_each(|operator| operator.begin_eviction(self.evictions));
         self.eviction = Eviction::Writing { bytes: self.operator.state_bytes() + self.disk.resident_bytes() };

@@ -2,6 +2,7 @@
 //!
 //! Items are loaded first, because the operator needs the eager rows of a key to decide whether it must have the others.
 
+use hashbrown::HashSet;
 use weir_state::spill::{Item, ItemStore};
 use weir_types::Result;
 
@@ -9,7 +10,7 @@ use super::Spilling;
 use super::phases::Fetched;
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::Timing;
-use crate::partial_keys::{Request, Requests};
+use crate::partial_keys::{LackingRows, Request, Requests};
 
 impl Spilling {
     /// Returns the number of leading rows for which the operator has all rows that it needs of their partial keys, or
@@ -19,7 +20,7 @@ impl Spilling {
         let stores = self.disk.item_stores();
         let mut requests = Requests::new(&stores, &self.hashes[..batch.len()], passed);
         operator.request_rows(input, batch, &mut requests)?;
-        let Requests { mut items, mut keys, .. } = requests;
+        let LackingRows { mut items, mut keys } = requests.finish();
 
         let with_items = first_row(&items, batch).unwrap_or(batch.len());
         if with_items == 0 || (!items.is_empty() && self.fetched < Fetched::ItemsOfRows) {
@@ -38,6 +39,37 @@ impl Spilling {
             return Ok(0);
         }
         Ok(ready)
+    }
+
+    /// Returns the rows that an operator with waiting rows lacks to advance to `until_ms`.
+    pub(super) fn lacking_due_rows(&mut self, until_ms: i64) -> Result<LackingRows> {
+        let may_lack_rows = self.disk.summary.has_partial_keys && self.operator.waiting_rows().is_some();
+        let Some(operator) = self.operator.partial_keys().filter(|_| may_lack_rows) else {
+            return Ok(LackingRows::default());
+        };
+        let stores = self.disk.item_stores();
+        let partial = stores.iter().flat_map(|store| store.outlines()).map(|(hash, _)| hash);
+        let hashes: HashSet<u64> = partial.filter(|hash| !self.prepared_keys.contains(hash)).collect();
+        let listed = Vec::from_iter(hashes.iter().copied());
+        let mut requests = Requests::new(&stores, &listed, Watermark::MIN);
+        (0..stores.len()).for_each(|table| drop(requests.partial_rows(table)));
+        let mut lacking = requests.finish();
+        if lacking.items.is_empty() && !hashes.is_empty() {
+            lacking = operator.request_due_rows(until_ms, &hashes, &stores)?;
+        }
+        if lacking.items.is_empty() && lacking.keys.is_empty() {
+            self.prepared_keys.extend(hashes);
+        }
+        Ok(lacking)
+    }
+
+    /// Returns the partial keys whose waiting rows may be among the eager rows that have not been loaded.
+    pub(super) fn keys_with_unknown_timers(&mut self) -> Vec<u64> {
+        let stores = if self.operator.waiting_rows().is_some() { self.disk.item_stores() } else { Vec::new() };
+        let lacks_eager_rows = |store: &ItemStore, hash| store.lacks_eager_rows(hash) == Some(true);
+        let of_store =
+            |store| ItemStore::outlines(store).map(|(hash, _)| hash).filter(move |hash| lacks_eager_rows(store, *hash));
+        stores.into_iter().flat_map(of_store).collect()
     }
 
     /// Returns the partial keys that have a timer at or before `until_ms`, each with the index of an item table.

@@ -20,6 +20,8 @@ pub(super) struct Sweep {
     until_ms: Option<i64>,
     /// Whether the operator has received the new time and still has output pending.
     is_firing: bool,
+    /// Whether the current instance has loaded due keys. They must fire before they are spilled again.
+    has_loaded_keys: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -31,11 +33,21 @@ enum Time {
 impl Sweep {
     pub(super) fn to_watermark(watermark: Watermark, timing: Timing) -> Self {
         let fires = timing == Timing::EventTime || (timing == Timing::ClockOrEnd && watermark == Watermark::MAX);
-        Self { time: Time::Event(watermark), until_ms: fires.then_some(watermark.0), is_firing: false }
+        Self {
+            time: Time::Event(watermark),
+            until_ms: fires.then_some(watermark.0),
+            is_firing: false,
+            has_loaded_keys: false,
+        }
+    }
+
+    /// Returns the sweep as the next instance of the operator continues it.
+    pub(super) fn after_eviction(self) -> Self {
+        Self { has_loaded_keys: false, ..self }
     }
 
     pub(super) fn to_clock(now_ms: i64) -> Self {
-        Self { time: Time::Clock(now_ms), until_ms: Some(now_ms), is_firing: false }
+        Self { time: Time::Clock(now_ms), until_ms: Some(now_ms), is_firing: false, has_loaded_keys: false }
     }
 }
 
@@ -65,6 +77,18 @@ impl Spilling {
             if !self.collect()? {
                 return Ok(Progress::More);
             }
+            let lacking =
+                sweep.until_ms.map(|until_ms| self.lacking_due_rows(until_ms)).transpose()?.unwrap_or_default();
+            if !lacking.items.is_empty() || !lacking.keys.is_empty() {
+                if !sweep.has_loaded_keys && self.must_spill() {
+                    self.evict(self.swept_ms)?;
+                } else if lacking.keys.is_empty() {
+                    self.disk.fetch_items(&self.share, &lacking.items);
+                } else {
+                    self.disk.complete_keys(&self.share, lacking.keys.iter().map(|key| (key.table, key.hash)));
+                }
+                return Ok(Progress::More);
+            }
             let partial_keys = sweep.until_ms.map(|until_ms| self.due_partial_keys(until_ms)).unwrap_or_default();
             if !partial_keys.is_empty() {
                 if self.must_spill() {
@@ -74,6 +98,7 @@ impl Spilling {
                 return Ok(Progress::More);
             }
             if let Some(until_ms) = self.due_on_disk(sweep).filter(|_| !self.must_spill()) {
+                self.sweep = Some(Sweep { has_loaded_keys: true, ..sweep });
                 self.disk.fetch_due(&self.share, (self.swept_ms, until_ms));
                 return Ok(Progress::More);
             }
@@ -95,6 +120,7 @@ impl Spilling {
             return self.evict(until_ms).map(|()| Progress::More);
         }
         self.sweep = None;
+        self.prepared_keys.clear();
         if matches!(self.pacer, SweepPacer::Sweeping { .. }) {
             self.pacer.finish_sweep(self.clock.now_ms());
         }

@@ -101,9 +101,10 @@ impl<'s> ItemEviction<'s> {
         Ok(outline)
     }
 
-    /// Returns whether the operator needs the row in `slot` for every change of its key.
-    pub(in crate::spill) fn is_eager(&self, slot: u32) -> bool {
-        self.eager.as_ref().is_some_and(|eager| eager.slots.contains(&slot))
+    /// Returns the item of the row in `slot` if the operator has chosen it.
+    pub(in crate::spill) fn chosen_item(&self, slot: u32) -> Option<Item> {
+        let eager = self.eager.as_ref()?;
+        if eager.slots.contains(&slot) { Some(Item::EAGER) } else { eager.items.get(&slot).copied() }
     }
 
     /// Adds a row to the current key.

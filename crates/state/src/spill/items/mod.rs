@@ -48,7 +48,7 @@ const SPARE_ROWS_MIN: usize = 8;
 /// The factor by which the spare rows of a key grow when they have not sufficed.
 const SPARE_ROWS_GROWTH: usize = 4;
 /// The spare rows are at most one part in this many of a key's rows.
-const SPARE_ROWS_PARTS: usize = 16;
+pub const SPARE_ROWS_PARTS: usize = 16;
 
 /// The hash of the lookup columns of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -91,6 +91,8 @@ pub struct EagerRows {
     pub slots: HashSet<u32>,
     /// The keys to spill by item, each with the limits of its eager rows. A partial key that is omitted keeps its limits.
     pub bounds: HashMap<u64, Bounds>,
+    /// The items of the other rows, by slot, if they do not follow from the lookup columns.
+    pub items: HashMap<u32, Item>,
     /// The new index entries of the keys in `bounds`.
     pub index: HashMap<u64, IndexEntries>,
 }
@@ -154,6 +156,11 @@ impl ItemStore {
     /// Returns the hash and the outline of each partial key, in no particular order.
     pub fn outlines(&self) -> impl Iterator<Item = (u64, &Outline)> {
         self.partial.iter().map(|(hash, key)| (*hash, &key.outline))
+    }
+
+    /// Returns whether a key has been completed since the last eviction.
+    pub fn was_completed(&self, hash: u64) -> bool {
+        self.completed.contains_key(&hash)
     }
 
     /// Returns whether the eager rows of a partial key have yet to be loaded, or `None` if the key is not partial.

@@ -222,7 +222,7 @@ impl SpilledTables {
     }
 
     /// Loads some of the keys that are due after `after_ms` and no later than `until_ms`. Earlier timers have already
-    /// been handled. Blocks.
+    /// been handled. If the layout defers rows, keys may be left partial, and no more are loaded than would fit as a whole. Blocks.
     ///
     /// # Errors
     /// Same as [`SpilledTables::load`].
@@ -246,6 +246,7 @@ impl SpilledTables {
         let hashes: Vec<u64> = self.due.iter().rev().copied().collect();
         let mut loaded = Loaded::default();
         let is_due = |due_ms: Option<i64>| due_ms.is_some_and(|due_ms| due_ms <= until_ms);
+        let extent = if self.layout.defers { Extent::WithoutItems } else { Extent::AllRows };
         match self.find_some(&hashes, Extent::AllRows, limits, &mut loaded)? {
             Lookup::Complete { keys, mut found } => {
                 self.due.truncate(hashes.len() - keys);
@@ -255,14 +256,14 @@ impl SpilledTables {
                 let due: HashSet<u64> = stored.chain(deferred).collect();
                 found.entries.retain(|entry| due.contains(&entry.hash));
                 due.into_iter().for_each(|hash| self.make_resident(hash));
-                self.take(&found, Extent::AllRows, limits, loaded)
+                self.take(&found, extent, limits, loaded)
             }
             Lookup::Large { hash, due_ms } => {
                 self.due.pop();
                 let is_due = is_due(due_ms)
                     || self.appended.is_due(hash, until_ms)
                     || (self.spans_runs(hash) && self.has_due_entry(hash, until_ms)?);
-                if is_due { self.load_large(hash, Extent::AllRows, limits, loaded) } else { Ok(loaded) }
+                if is_due { self.load_large(hash, extent, limits, loaded) } else { Ok(loaded) }
             }
         }
     }

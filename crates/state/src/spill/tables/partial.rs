@@ -34,7 +34,7 @@ impl Completions {
 }
 
 impl SpilledTables {
-    /// Spills the large keys of `tables` by item. The layout must neither append nor defer rows.
+    /// Spills the large keys of `tables` by item. The layout must not append rows.
     #[must_use]
     pub fn with_item_tables(self, tables: impl IntoIterator<Item = ItemTable>) -> Self {
         Self { items: tables.into_iter().map(ItemStore::new).collect(), ..self }

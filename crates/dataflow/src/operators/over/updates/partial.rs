@@ -2,7 +2,7 @@
 //!
 //! The eager rows of a key form a span of its sort order, and its outline has the sort keys that limit the span. If frames
 //! start at the first row, the span reaches to the last row, and the outline also has the totals of the earlier ones. A key is
-//! completed before a change that needs rows outside the span.
+//! completed before a change that needs rows outside the span, and may then be cut into [pages](super::pages).
 //!
 //! Invariant: when the operator processes a partial key, all of its stored rows are within the limits.
 
@@ -14,6 +14,7 @@ use weir_state::spill::{Bounds, EagerRows, ITEMIZED_ROWS_MIN, IndexEntries, Item
 use weir_types::Result;
 
 use super::Updating;
+use super::pages::has_pages;
 use crate::element::{Batch, RowOp};
 use crate::operator::Progress;
 use crate::operators::over::prefixes::Prefix;
@@ -101,7 +102,8 @@ impl Updating {
         let read = self.reach.read_after_prefix().around_row((sorted, &Input::default()), &list, newest);
         let spare = 1 + store.spare_rows(hash);
         let ranks = read.start.saturating_sub(spare)..list.len().min(read.end + spare);
-        if outline.is_none() && list.len() - ranks.len() < ITEMIZED_ROWS_MIN {
+        let is_in_backlog = self.calls.have_percentiles() && sorted.is_in_backlog(key, store);
+        if outline.is_none() && (list.len() - ranks.len() < ITEMIZED_ROWS_MIN || is_in_backlog) {
             return Ok(None);
         }
         let sort_key = |rank: usize| list.range(rank..rank + 1).next().map(|entry| sorted.sort_key(entry.row));
@@ -138,14 +140,17 @@ impl PartialKeys for Updating {
         if rows.is_empty() {
             return Ok(());
         }
+        let input = Input::new(&self.sorted.plan, batch, self.range)?;
+        let is_paged = |row: &usize| requests.outline(ROWS_TABLE, input.hashes[*row]).is_some_and(has_pages);
+        let (paged_rows, rows): (Vec<usize>, Vec<usize>) = rows.into_iter().partition(is_paged);
+        self.request_pages(batch, &input, &paged_rows, requests)?;
         let upserts = self.changing.upserts();
         if let Some(lookup) = self.lookup() {
             let items = lookup.removed_items(batch, &rows, upserts)?;
             items.into_iter().for_each(|(row, item)| requests.item(ROWS_TABLE, row, item));
         }
-        let Self { sorted, changing, prefixes, calls, reach, range, .. } = self;
+        let Self { sorted, changing, prefixes, calls, reach, .. } = self;
         let sorted = &*sorted;
-        let input = Input::new(&sorted.plan, batch, *range)?;
         let arguments = if prefixes.is_some() { ValueArguments::of_batch(calls, batch)? } else { None };
         let mut forecasts = HashMap::new();
         let mut requested = HashSet::new();
@@ -201,8 +206,13 @@ impl PartialKeys for Updating {
     fn eager_rows(&mut self, stores: &[&ItemStore]) -> Result<Vec<EagerRows>> {
         let mut eager = EagerRows { table: ROWS.to_owned(), ..EagerRows::default() };
         for key in self.sorted.large_or_partial_keys(stores[ROWS_TABLE]) {
-            let Some(span) = self.next_span(key, stores[ROWS_TABLE])? else { continue };
+            let store = stores[ROWS_TABLE];
             let hash = self.sorted.keys.hash(key);
+            if store.outline(hash).map_or(store.was_completed(hash) && self.can_have_pages(), has_pages) {
+                self.cut_pages(key, store, &mut eager)?;
+                continue;
+            }
+            let Some(span) = self.next_span(key, store)? else { continue };
             eager.slots.extend(span.eager_rows);
             eager.bounds.insert(hash, span.bounds);
             eager.index.insert(hash, span.index);

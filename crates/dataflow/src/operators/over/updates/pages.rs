@@ -1,0 +1,236 @@
+//! Lets an updating `OVER` with a bounded frame change a large spilled key anywhere in its sort order.
+//!
+//! A key whose [span](super::partial) has not sufficed is cut into *pages* of consecutive rows. Each page is an item, and the
+//! outline has the sort key at which it starts. A change loads its own page, and as many neighbours as its frames reach. Pages
+//! have about the square root of the key's rows, which keeps both them and the outline small.
+//!
+//! Invariant: every page has a row when it is spilled, and every stored row of a key belongs to a loaded page.
+
+use std::ops::Range;
+
+use hashbrown::{HashMap, HashSet};
+use weir_state::keys::KeyValue;
+use weir_state::spill::{EagerRows, ITEMIZED_ROWS_MIN, Item, ItemStore, Outline};
+use weir_types::{Error, Result};
+
+use super::Updating;
+use crate::element::{Batch, RowOp};
+use crate::operators::over::encoding::{Encoded, read_bytes, write_bytes};
+use crate::operators::sorted::list::Ranked;
+use crate::operators::sorted::{FRESH, Input, ROWS_TABLE, Sorted};
+use crate::partial_keys::Requests;
+
+/// The index of the pages among the bounds of an outline. The earlier bounds are those of a span.
+const PAGES_BOUND: usize = 3;
+
+#[derive(Clone, Copy, Debug)]
+struct Page<'a> {
+    id: u64,
+    /// The least sort key that belongs to the page. It is empty for the first page.
+    start: &'a [u8],
+}
+
+/// The outline of a key.
+#[derive(Debug)]
+struct Pages<'a> {
+    pages: Vec<Page<'a>>,
+    next_id: u64,
+    /// The page of the row that was written last, which shows whether the key has expired.
+    newest_id: u64,
+}
+
+fn item_of(id: u64) -> Item {
+    Item::of([KeyValue::Word(id.cast_signed())])
+}
+
+pub(super) fn has_pages(outline: &Outline) -> bool {
+    outline.bounds.len() > PAGES_BOUND
+}
+
+impl<'a> Pages<'a> {
+    fn of(outline: &'a Outline) -> Result<Self> {
+        let read = |mut bytes: &'a [u8]| {
+            let next_id = u64::read(&mut bytes)?;
+            let newest_id = u64::read(&mut bytes)?;
+            let mut pages = Vec::new();
+            while !bytes.is_empty() {
+                pages.push(Page { id: u64::read(&mut bytes)?, start: read_bytes(&mut bytes)? });
+            }
+            Some(Self { pages, next_id, newest_id })
+        };
+        let bytes = outline.bounds.get(PAGES_BOUND).and_then(Option::as_deref);
+        bytes.and_then(read).ok_or_else(|| Error::internal("the pages of a spilled key are malformed"))
+    }
+
+    /// Returns the pages that can have rows with this [value key](Sorted::value_key). A new row belongs to the last of them.
+    fn with_value(&self, value_key: &[u8]) -> Range<usize> {
+        let first = self.pages.partition_point(|page| page.start <= value_key) - 1;
+        first..first + 1 + self.pages[first + 1..].partition_point(|page| page.start.starts_with(value_key))
+    }
+
+    /// Returns the ranks of a key's stored rows that belong to some pages.
+    fn ranks(&self, sorted: &Sorted, key: u32, pages: &Range<usize>) -> Range<usize> {
+        let rank = |page: usize| match self.pages.get(page) {
+            Some(page) => sorted.rank_by_sort_key(key, |row| row < page.start),
+            None => sorted.lists[key as usize].len(),
+        };
+        rank(pages.start)..rank(pages.end)
+    }
+}
+
+/// Consecutive pages that have been loaded, and the effect of the leading rows of a batch on them.
+#[derive(Debug)]
+struct LoadedRun {
+    pages: Range<usize>,
+    ranks: Range<usize>,
+    /// The least number of rows between those that a change reads and the start and the end of the run.
+    margins: [usize; 2],
+    /// The number of stored rows that may be removed. Each of them can narrow the margins by one row.
+    removed: usize,
+}
+
+/// The pages of a partial key, and its rows if any have been loaded.
+struct PagedKey<'a> {
+    pages: Pages<'a>,
+    runs: Vec<LoadedRun>,
+    stored: Option<(u32, Ranked<'a>)>,
+}
+
+impl<'a> PagedKey<'a> {
+    fn new(pages: Pages<'a>, sorted: &'a Sorted, key: Option<u32>, is_loaded: impl Fn(Item) -> bool) -> Self {
+        let mut loaded: Vec<Range<usize>> = Vec::new();
+        for index in (0..pages.pages.len()).filter(|index| is_loaded(item_of(pages.pages[*index].id))) {
+            match loaded.last_mut().filter(|run| run.end == index) {
+                Some(run) => run.end += 1,
+                None => loaded.push(index..index + 1),
+            }
+        }
+        let run = |run: Range<usize>| {
+            let ranks = key.map_or(0..0, |key| pages.ranks(sorted, key, &run));
+            LoadedRun { pages: run, ranks, margins: [usize::MAX; 2], removed: 0 }
+        };
+        let runs = loaded.into_iter().map(run).collect();
+        Self { pages, runs, stored: key.map(|key| (key, sorted.lists[key as usize].ranked())) }
+    }
+}
+
+impl Updating {
+    /// Returns whether the sort columns of each change show where it takes effect.
+    pub(super) fn can_have_pages(&self) -> bool {
+        let stable_columns = self.changing.identity().and_then(|identity| identity.stable_columns());
+        let keeps_order =
+            stable_columns.is_none_or(|stable| self.sorted.plan.order.values().all(|sort| stable.contains(&sort)));
+        self.prefixes.is_none() && !self.changing.upserts() && keeps_order
+    }
+
+    /// Requests the pages that `rows` of a batch need.
+    pub(super) fn request_pages(
+        &mut self,
+        batch: &Batch,
+        input: &Input,
+        rows: &[usize],
+        requests: &mut Requests<'_>,
+    ) -> Result<()> {
+        let Self { sorted, changing, reach, .. } = self;
+        let sorted = &*sorted;
+        let mut keys: HashMap<u64, PagedKey<'_>> = HashMap::new();
+        let mut removed_slots = HashSet::new();
+        for &row in rows {
+            let hash = input.hashes[row];
+            let key = sorted.keys.find(hash, &input.keys, row);
+            if let Some(outline) = requests.outline(ROWS_TABLE, hash).filter(|_| !keys.contains_key(&hash)) {
+                let pages = Pages::of(outline)?;
+                if sorted.rows.lifetime_ms().is_some() {
+                    requests.item(ROWS_TABLE, row, item_of(pages.newest_id));
+                }
+                keys.insert(hash, PagedKey::new(pages, sorted, key, |item| requests.has_item(ROWS_TABLE, hash, item)));
+            }
+            let Some(PagedKey { pages, runs, stored }) = keys.get_mut(&hash) else { continue };
+            let op = batch.ops.as_ref().map_or(RowOp::Insert as u8, |ops| ops[row]);
+            let adds = op == RowOp::Insert as u8 || op == RowOp::UpdateAfter as u8;
+            let tied = pages.with_value(&sorted.value_key(input, FRESH | row as u32));
+            let own = if adds { tied.end - 1..tied.end } else { tied };
+            let mut request = |wanted: Range<usize>| {
+                pages.pages[wanted].iter().for_each(|page| requests.item(ROWS_TABLE, row, item_of(page.id)));
+            };
+            let position = runs.partition_point(|run| run.pages.end < own.end);
+            let Some(run) = runs.get_mut(position).filter(|run| run.pages.start <= own.start) else {
+                request(own);
+                continue;
+            };
+            let Some((key, list)) = stored.as_ref().filter(|(stored, _)| Some(*stored) == key) else {
+                // Another key has the same hash.
+                requests.all_rows(ROWS_TABLE, row, hash);
+                continue;
+            };
+            let identity = changing.identity_mut().filter(|_| !adds);
+            let removed = identity.map(|identity| identity.candidates(&sorted.rows, &input.values, *key, row));
+            let removed = removed.into_iter().flatten().take_while(|slot| removed_slots.insert(*slot));
+            let removed = removed.inspect(|_| run.removed += 1).map(|slot| sorted.entry(slot));
+            for entry in removed.chain(adds.then(|| input.entry(row, FRESH | row as u32))) {
+                let read = reach.read().around_row((sorted, input), list, entry);
+                run.margins[0] = run.margins[0].min(read.start.saturating_sub(run.ranks.start));
+                run.margins[1] = run.margins[1].min(run.ranks.end.saturating_sub(read.end));
+            }
+            // Doubling the run limits the number of loads for long frames.
+            let Range { start, end } = run.pages;
+            if run.margins[0] <= run.removed {
+                request(start.saturating_sub(end - start)..start);
+            }
+            if run.margins[1] <= run.removed {
+                request(end..pages.pages.len().min(2 * end - start));
+            }
+        }
+        Ok(())
+    }
+
+    /// Assigns the stored rows of a key to pages. Loaded pages are dropped when they are empty, and cut when they have doubled.
+    pub(super) fn cut_pages(&self, key: u32, store: &ItemStore, eager: &mut EagerRows) -> Result<()> {
+        let sorted = &self.sorted;
+        let hash = sorted.keys.hash(key);
+        let list = sorted.lists[key as usize].ranked();
+        let outline = store.outline(hash);
+        let whole = || Ok(Pages { pages: vec![Page { id: 0, start: &[] }], next_id: 1, newest_id: 0 });
+        let old = outline.map_or_else(whole, Pages::of)?;
+        let page_rows = list.len().max(outline.map_or(0, Outline::rows)).isqrt().max(ITEMIZED_ROWS_MIN);
+        let newest = list.range(0..list.len()).map(|entry| entry.row).max_by_key(|row| sorted.rows.expires_at_ms(*row));
+        let mut next_id = old.next_id;
+        let mut newest_id = old.newest_id;
+        let mut encoded_pages = Vec::new();
+        let mut add_page = |id: u64, start: &[u8]| {
+            let start = if encoded_pages.is_empty() { &[] } else { start };
+            id.write(&mut encoded_pages);
+            write_bytes(start, &mut encoded_pages);
+        };
+        for (index, page) in old.pages.iter().enumerate() {
+            if outline.is_some() && store.may_lack(hash, item_of(page.id)) {
+                add_page(page.id, page.start);
+                continue;
+            }
+            let rows: Vec<u32> =
+                list.range(old.ranks(sorted, key, &(index..index + 1))).map(|entry| entry.row).collect();
+            for (part, rows) in rows.chunks(if rows.len() > 2 * page_rows { page_rows } else { usize::MAX }).enumerate()
+            {
+                let id = if part == 0 { page.id } else { next_id };
+                if part == 0 {
+                    add_page(id, page.start);
+                } else {
+                    add_page(id, &sorted.sort_key(rows[0]));
+                    next_id += 1;
+                }
+                if newest.is_some_and(|newest| rows.contains(&newest)) {
+                    newest_id = id;
+                }
+                eager.items.extend(rows.iter().map(|row| (*row, item_of(id))));
+            }
+        }
+        let mut encoded = Vec::new();
+        next_id.write(&mut encoded);
+        newest_id.write(&mut encoded);
+        encoded.extend(encoded_pages);
+        let mut bounds = vec![None; PAGES_BOUND];
+        bounds.push(Some(encoded));
+        eager.bounds.insert(hash, bounds);
+        Ok(())
+    }
+}
