@@ -1,8 +1,9 @@
 //! Finds the stored row that a change refers to, either by the whole row or by its unique key.
 
+use std::cmp::Reverse;
 use std::hint::black_box;
 
-use hashbrown::HashTable;
+use hashbrown::{HashSet, HashTable};
 use weir_state::rows::{Layout, PackedRow, RowTable};
 use weir_state::values::Values;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -27,6 +28,8 @@ pub(crate) struct Identity {
     next: Vec<u32>,
     /// For each row slot, the previous row in its chain of equal rows.
     previous: Vec<u32>,
+    /// The hashes of the chains that have received an older row after a newer one. See [`Identity::order_chains`].
+    unordered: HashSet<u64>,
     packed: Vec<u8>,
     /// Whether several rows may be equal in `columns`.
     has_duplicates: bool,
@@ -75,6 +78,7 @@ impl Identity {
             hashes,
             next,
             previous,
+            unordered: HashSet::new(),
             packed: Vec::new(),
             has_duplicates: false,
             fallback: None,
@@ -137,7 +141,30 @@ impl Identity {
         Some(slot)
     }
 
+    /// Puts the newest of equal rows first again. Spilled rows return in any order, but with a TTL it matters which of them a
+    /// retraction removes, because they expire at different times.
+    #[inline]
+    fn order_chains(&mut self, rows: &RowTable) {
+        if self.unordered.is_empty() {
+            return;
+        }
+        let Self { index, hashes, next, previous, unordered, .. } = self;
+        for hash in std::mem::take(unordered) {
+            for first in index.iter_hash_mut(hash).filter(|first| hashes[**first as usize] == hash) {
+                let successor = |slot: &u32| Some(next[*slot as usize]).filter(|next| *next != NONE);
+                let mut chain: Vec<u32> = std::iter::successors(Some(*first), successor).collect();
+                chain.sort_unstable_by_key(|slot| Reverse(rows.number(*slot)));
+                *first = chain[0];
+                for (place, &slot) in chain.iter().enumerate() {
+                    previous[slot as usize] = place.checked_sub(1).map_or(NONE, |place| chain[place]);
+                    next[slot as usize] = chain.get(place + 1).copied().unwrap_or(NONE);
+                }
+            }
+        }
+    }
+
     fn take_equal(&mut self, rows: &RowTable, values: &[Values], key: u32, row: usize) -> Option<u32> {
+        self.order_chains(rows);
         let hash = self.hash(rows, values, key, row);
         let Self { columns, index, hashes, next, previous, packed, .. } = self;
         let probe = Probe { columns: columns.as_ref(), packed, values, key, row };
@@ -158,6 +185,7 @@ impl Identity {
 
     /// Finds a stored row that equals a row of the batch in all columns, without removing it.
     pub(crate) fn find(&mut self, rows: &RowTable, values: &[Values], key: u32, row: usize) -> Option<u32> {
+        self.order_chains(rows);
         let hash = self.hash(rows, values, key, row);
         self.index.find(hash, |&slot| rows.owner(slot) == key && rows.get(slot).content() == self.packed).copied()
     }
@@ -214,7 +242,7 @@ impl Identity {
         self.hashes[slot as usize] = hash;
         self.next[slot as usize] = NONE;
         self.previous[slot as usize] = NONE;
-        let Self { columns, index, hashes, next, previous, has_duplicates, .. } = self;
+        let Self { columns, index, hashes, next, previous, unordered, has_duplicates, .. } = self;
         if *has_duplicates && let Some((columns, _)) = columns {
             let equal = |&other: &u32| {
                 hashes[other as usize] == hash
@@ -241,6 +269,9 @@ impl Identity {
             };
             if let Some(first) = index.find_mut(hash, equal) {
                 let older = std::mem::replace(first, slot);
+                if rows.lifetime_ms().is_some() && rows.number(slot) < rows.number(older) {
+                    unordered.insert(hash);
+                }
                 next[slot as usize] = older;
                 previous[older as usize] = slot;
                 return;
@@ -279,7 +310,8 @@ impl Identity {
     /// Returns the memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let fallback = self.fallback.as_ref().map_or(0, |fallback| fallback.bytes());
-        fallback + self.index.allocation_size() + self.hashes.len() * (size_of::<u64>() + 2 * size_of::<u32>())
+        let tables = self.index.allocation_size() + self.unordered.allocation_size();
+        fallback + tables + self.hashes.len() * (size_of::<u64>() + 2 * size_of::<u32>())
     }
 }
 
