@@ -353,6 +353,14 @@ pub trait Keyed: Operator {
     /// Returns the indexes of the key columns of the given input.
     fn key_columns(&self, input: usize) -> &[usize];
 
+    /// Like [`Operator::restore`], for rows that an earlier instance has spilled. They never have the form of an earlier release.
+    ///
+    /// # Errors
+    /// Same as [`Operator::restore`].
+    fn reload(&mut self, state: RestoredRows) -> Result<()> {
+        self.restore(state)
+    }
+
     /// Returns the kind of time that the operator's [timers](Keyed::timers) use.
     fn timing(&self) -> Timing {
         Timing::Never

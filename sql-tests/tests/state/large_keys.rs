@@ -2,6 +2,8 @@
 //!
 //! Spilling cuts batches, which changes the intermediate updates. The net changes of each step are therefore compared.
 
+mod existence;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -147,14 +147,18 @@ impl Join {
         let row = pending.unsettled;
         let slot = pending.kept[row];
         let mut count = std::mem::take(&mut pending.partners);
-        if count > 0 && self.plan.counts_by_key() {
-            count = self.sides[1].row_count(pending.keys[row]);
+        let key = pending.keys[row];
+        let unloaded = if key == NONE { 0 } else { self.unloaded.count(&self.keys, key) };
+        let mut witness = pending.probes.deciding_match(row).map(Node::Right);
+        if self.plan.counts_by_key() && (count > 0 || unloaded > 0) {
+            count = self.sides[1].row_count(key) + unloaded;
+        } else if unloaded > 0 {
+            witness = witness.or(Some(Node::Key(key)));
         }
-        let witness = pending.probes.deciding_match(row);
         if slot < LEFT_OUT {
             let side = &mut self.sides[pending.input];
             match witness {
-                Some(witness) => side.set_witness(slot, Node::Right(witness)),
+                Some(witness) => side.set_witness(slot, witness),
                 None => side.set_matches(slot, count),
             }
             if self.plan.forgets_matched() && (count > 0 || witness.is_some()) {

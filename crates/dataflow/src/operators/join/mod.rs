@@ -40,6 +40,7 @@ mod refreshes;
 mod side;
 mod snapshot;
 mod tree;
+mod unloaded;
 mod versions;
 mod window_end;
 mod witnesses;
@@ -65,6 +66,8 @@ use paired_columns::{GatherCache, Pairs, failed};
 use pending::{Candidates, Emitted, LEFT_OUT, Listed, PAIRS_MAX, Pending};
 use plan::{InputColumn, JoinPlan};
 use side::{NONE, Side};
+use snapshot::RowSource;
+use unloaded::UnloadedRows;
 use versions::VersionIndex;
 use witnesses::{Node, UnwitnessedRow};
 
@@ -89,6 +92,8 @@ pub struct Join {
     gone: Vec<u32>,
     /// Left rows that are matched again after the batch.
     unwitnessed: Vec<UnwitnessedRow>,
+    /// Empty unless the join tests existence and has partial keys.
+    unloaded: UnloadedRows,
     /// All rows that expire at or before this watermark have been removed.
     expired_until: Horizon,
     late_rows: u64,
@@ -123,6 +128,7 @@ impl Join {
             emitted: Emitted::default(),
             gone: Vec::new(),
             unwitnessed: Vec::new(),
+            unloaded: UnloadedRows::default(),
             expired_until: Horizon::new(range),
             late_rows: 0,
             compared_pairs: 0,
@@ -297,7 +303,7 @@ impl Join {
 
 impl Operator for Join {
     fn restore(&mut self, state: RestoredRows) -> Result<()> {
-        self.restore_rows(&state)
+        self.restore_rows(&state, RowSource::Snapshot)
     }
 
     fn finish_restore(&mut self, horizon: Horizon) -> Result<()> {
@@ -308,6 +314,7 @@ impl Operator for Join {
     fn expire_state(&mut self) -> Result<Progress> {
         let Some(clock) = &self.clock else { return Ok(Progress::Done) };
         let now_ms = clock.now_ms();
+        self.unloaded.set_time(now_ms);
         let mut keys = Vec::new();
         let mut progress = Progress::Done;
         for input in 0..2 {
@@ -386,7 +393,8 @@ impl Operator for Join {
     }
 
     fn state_bytes(&self) -> u64 {
-        (self.keys.bytes() + self.versions.bytes() + self.sides.iter().map(Side::bytes).sum::<usize>()) as u64
+        let sides: usize = self.sides.iter().map(Side::bytes).sum();
+        (self.keys.bytes() + self.versions.bytes() + self.unloaded.bytes() + sides) as u64
     }
 
     fn late_rows(&self) -> u64 {
@@ -397,6 +405,10 @@ impl Operator for Join {
 impl Keyed for Join {
     fn key_columns(&self, input: usize) -> &[usize] {
         &self.plan.inputs[input.min(1)].keys
+    }
+
+    fn reload(&mut self, state: RestoredRows) -> Result<()> {
+        self.restore_rows(&state, RowSource::SpillFile)
     }
 
     fn set_refresh_role(&mut self, role: &RefreshRole) {

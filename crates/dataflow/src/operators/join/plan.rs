@@ -156,6 +156,11 @@ impl JoinPlan {
         self.kind.is_filter() && self.retracting[1] && self.bounds.is_none()
     }
 
+    /// Returns whether each right row matches all left rows of its key, in a semi or anti join whose right rows can be retracted.
+    pub(super) fn tests_existence(&self) -> bool {
+        self.has_witnesses() && self.condition.is_none()
+    }
+
     /// Returns whether rows get witnesses. Otherwise, only restored rows can lack a count.
     pub(super) fn seeks_witnesses(&self) -> bool {
         self.has_witnesses() && !self.counts_by_key()
@@ -169,7 +174,7 @@ impl JoinPlan {
     /// Returns whether all matches are counted although each right row matches all left rows of its key. Unlike a witness, a
     /// count still includes the right rows that have expired.
     pub(super) fn counts_by_key(&self) -> bool {
-        self.has_witnesses() && self.has_ttl && self.condition.is_none()
+        self.tests_existence() && self.has_ttl
     }
 
     /// Returns whether a left row can be removed as soon as it has matched.

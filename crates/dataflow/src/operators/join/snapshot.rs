@@ -31,6 +31,13 @@ pub(super) const TABLES: [&str; 2] = ["left", "right"];
 /// The stored form of [`UNCOUNTED`].
 const STORED_UNCOUNTED: i64 = -1;
 
+/// The place from which rows are restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RowSource {
+    Snapshot,
+    SpillFile,
+}
+
 impl Join {
     /// See [`crate::operator::Operator::freeze`].
     pub(super) fn freeze_tables(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
@@ -71,7 +78,7 @@ impl Join {
     }
 
     /// See [`crate::operator::Operator::restore`].
-    pub(super) fn restore_rows(&mut self, state: &RestoredRows) -> Result<()> {
+    pub(super) fn restore_rows(&mut self, state: &RestoredRows, source: RowSource) -> Result<()> {
         check_rows(state, &[0, 1].map(|input| (TABLES[input].to_owned(), self.state_schema(input))))?;
         let input = usize::from(state.table == TABLES[1]);
         let batch = &state.rows;
@@ -101,14 +108,20 @@ impl Join {
         let passed = passed.and_then(AsArray::as_primitive_opt::<TimestampMillisecondType>);
         let waits = optional_column(batch, &waits_field()).and_then(AsArray::as_boolean_opt);
         // Some versions have stored 1 for any number of matches in such a join.
-        let may_be_flag = self.plan.has_witnesses() && self.plan.condition.is_none();
+        let may_be_flag = self.plan.tests_existence() && source == RowSource::Snapshot;
+        // Without a TTL, a spilled row does not see further matches, so its count would become wrong.
+        let drops_counts = self.plan.tests_existence() && !self.plan.has_ttl;
         for (row, &key) in slots.iter().enumerate() {
             self.sides[input].rows.set_time(written.as_ref().map_or(now_ms, |written| written[row]));
             let partners = match partners.as_ref().map_or(0, |partners| partners[row]) {
                 1 if may_be_flag => STORED_UNCOUNTED,
+                1.. if drops_counts => STORED_UNCOUNTED,
                 count => count,
             };
             let slot = self.sides[input].restore(&values, key, row, (numbers[row], partners))?;
+            if input == 1 && self.plan.tests_existence() {
+                self.unloaded.subtract(&self.keys, key, self.sides[1].rows.expires_at_ms(slot));
+            }
             self.index_version(input, slot);
             if let Some(ends) = ends.as_ref().filter(|_| waits.is_some_and(|waits| waits.value(row))) {
                 self.sides[input].deferred.as_mut().ok_or_else(waiting_rows_error)?.restore(ends[row], slot);

@@ -253,6 +253,11 @@ impl Join {
         let [left, right] = &mut self.sides;
         let Some(witnesses) = &mut left.witnesses else { return };
         let removed = removed.map(Node::Right).filter(|removed| witnesses.neighbours(*removed).is_some());
+        if self.unloaded.count(&self.keys, key) > 0 {
+            // Any of the rows on disk is a witness.
+            removed.into_iter().for_each(|removed| witnesses.transfer(removed, Node::Key(key)));
+            return;
+        }
         // A copy of the row has the same matches, unless it can differ in volatile columns.
         if let Some(removed) = removed.filter(|_| self.plan.volatile[1].is_empty())
             && let Some(copy) = right.find(values, key, row)

@@ -19,6 +19,7 @@ mod large_keys;
 mod pacing;
 mod partial;
 mod phases;
+mod probes;
 mod restore;
 mod restoring;
 mod sorted_output;
@@ -239,6 +240,9 @@ impl Spilling {
         }
         let may_load = self.fetched < Fetched::KeysOfRows;
         self.fetched = self.fetched.max(Fetched::KeysOfRows);
+        if self.operator.partial_keys().is_some_and(|operator| operator.probes_selectively(input)) {
+            return self.fetch_selectively(input, batch, passed, may_load);
+        }
         let defers = self.operator.waiting_rows().is_some() && self.restoring.is_none();
         let may_have_expired = |hash| {
             let released_ms = self.horizon.of(hash).max(self.swept_ms);
@@ -304,7 +308,7 @@ impl Spilling {
             for rows in loaded.into_rows(&self.horizon) {
                 self.is_used = true;
                 self.is_reloading = true;
-                self.operator.restore(rows)?;
+                self.operator.reload(rows)?;
             }
         }
         if let Some(operator) = self.operator.partial_keys() {
