@@ -321,6 +321,7 @@ fn scattered_frames() -> Vec<String> {
         over(calls, "e", "s, d ROWS BETWEEN 1 PRECEDING AND 1 PRECEDING"),
         over(calls, "x", "v DESC ROWS BETWEEN 2 PRECEDING AND 3 FOLLOWING"),
         over(calls, "x", "v RANGE BETWEEN 2 PRECEDING AND CURRENT ROW"),
+        over(calls, "(SELECT k, id, MAX(f) AS f, MAX(s) AS s FROM x GROUP BY k, id)", "s ROWS 2 PRECEDING"),
         over(calls, "e", "skewed ROWS 50 PRECEDING"),
     ]
 }
@@ -481,7 +482,7 @@ async fn frames_of_scattered_rows_expire_with_all_of_their_rows() {
 
 #[tokio::test]
 async fn watermarks_and_scattered_rows_read_a_small_part_of_large_keys() {
-    let frames = [event_time_frames(), scattered_frames()[..3].to_vec()].concat();
+    let frames = [event_time_frames(), scattered_frames()[..4].to_vec()].concat();
     for query in frames.iter().map(|query| query.replace("00 PRECEDING", "0000 PRECEDING")) {
         let subject = Subject::last(CHANGES, &query);
         let machine = Machine::new(u64::MAX, 0);

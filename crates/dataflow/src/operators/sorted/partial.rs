@@ -59,11 +59,16 @@ impl Sorted {
         value_key
     }
 
+    /// Returns whether a stored row has been loaded rather than received by this instance.
+    pub(crate) fn is_restored(&self, row: u32) -> bool {
+        self.rows.number(row) <= self.restored_number
+    }
+
     /// Returns whether a key has been loaded as a whole, and has then received more rows than any reserve allows for. Its next
     /// visit probably needs all rows again, which are loaded faster if the key is also spilled as a whole.
     pub(crate) fn is_in_backlog(&self, key: u32, store: &ItemStore) -> bool {
         let list = &self.lists[key as usize];
-        let new_rows = || list.iter().filter(|entry| self.rows.number(entry.row) > self.restored_number).count();
+        let new_rows = || list.iter().filter(|entry| !self.is_restored(entry.row)).count();
         let backlog = BACKLOG_ROWS_MIN.max(list.len() / SPARE_ROWS_PARTS)..list.len();
         store.outline(self.keys.hash(key)).is_none() && backlog.contains(&new_rows())
     }

@@ -2,7 +2,8 @@
 //!
 //! A key whose [span](super::partial) has not sufficed is cut into *pages* of consecutive rows. Each page is an item, and the
 //! outline has the sort key at which it starts. A change loads its own page, and as many neighbours as its frames reach. Pages
-//! have about the square root of the key's rows, which keeps both them and the outline small.
+//! have about the square root of the key's rows, which keeps both them and the outline small. An upsert does not carry the old
+//! sort values of its row, so an index entry for each identity has the row's page.
 //!
 //! Invariant: every page has a row when it is spilled, and every stored row of a key belongs to a loaded page.
 
@@ -10,14 +11,15 @@ use std::ops::Range;
 
 use hashbrown::{HashMap, HashSet};
 use weir_state::keys::KeyValue;
-use weir_state::spill::{EagerRows, ITEMIZED_ROWS_MIN, Item, ItemStore, Outline};
+use weir_state::spill::{EagerRows, ITEMIZED_ROWS_MIN, IndexEntries, IndexEntry, Item, ItemStore, Outline};
 use weir_types::{Error, Result};
 
 use super::Updating;
 use crate::element::{Batch, RowOp};
 use crate::operators::over::encoding::{Encoded, read_bytes, write_bytes};
-use crate::operators::sorted::list::Ranked;
-use crate::operators::sorted::{FRESH, Input, ROWS_TABLE, Sorted};
+use crate::operators::over::frame_bounds::FrameBounds;
+use crate::operators::sorted::list::{Entry, Ranked};
+use crate::operators::sorted::{Changing, FRESH, Input, ROWS_TABLE, RowLookup, Sorted};
 use crate::partial_keys::Requests;
 
 /// The index of the pages among the bounds of an outline. The earlier bounds are those of a span.
@@ -40,7 +42,8 @@ struct Pages<'a> {
 }
 
 fn item_of(id: u64) -> Item {
-    Item::of([KeyValue::Word(id.cast_signed())])
+    // The suffix distinguishes the items of pages from those of identities.
+    Item::of([KeyValue::Word(id.cast_signed()), KeyValue::Bytes(b"page")])
 }
 
 pub(super) fn has_pages(outline: &Outline) -> bool {
@@ -62,9 +65,21 @@ impl<'a> Pages<'a> {
         bytes.and_then(read).ok_or_else(|| Error::internal("the pages of a spilled key are malformed"))
     }
 
+    fn position(&self, id: u64) -> Option<usize> {
+        self.pages.iter().position(|page| page.id == id)
+    }
+
+    fn with_sort_key(&self, sort_key: &[u8]) -> usize {
+        self.pages.partition_point(|page| page.start <= sort_key) - 1
+    }
+
+    fn request(&self, pages: impl Iterator<Item = usize>, row: usize, requests: &mut Requests<'_>) {
+        pages.for_each(|page| requests.item(ROWS_TABLE, row, item_of(self.pages[page].id)));
+    }
+
     /// Returns the pages that can have rows with this [value key](Sorted::value_key). A new row belongs to the last of them.
     fn with_value(&self, value_key: &[u8]) -> Range<usize> {
-        let first = self.pages.partition_point(|page| page.start <= value_key) - 1;
+        let first = self.with_sort_key(value_key);
         first..first + 1 + self.pages[first + 1..].partition_point(|page| page.start.starts_with(value_key))
     }
 
@@ -112,15 +127,54 @@ impl<'a> PagedKey<'a> {
         let runs = loaded.into_iter().map(run).collect();
         Self { pages, runs, stored: key.map(|key| (key, sorted.lists[key as usize].ranked())) }
     }
+
+    /// Returns the index of the run that has a page, if the page is loaded.
+    fn run_of(&self, page: usize) -> Option<usize> {
+        let position = self.runs.partition_point(|run| run.pages.end <= page);
+        self.runs.get(position).filter(|run| run.pages.start <= page).map(|_| position)
+    }
+
+    /// Records that a row of the batch is added to a loaded page, or that a stored row is removed from it. Returns the pages that
+    /// must be loaded first.
+    fn add_change(
+        &mut self,
+        rows: (&Sorted, &Input),
+        reach: FrameBounds,
+        entry: Entry,
+        page: usize,
+    ) -> impl Iterator<Item = usize> + use<> {
+        let mut lacking = [0..0, 0..0];
+        if let Some((run, (_, list))) = self.run_of(page).zip(self.stored.as_ref()) {
+            let run = &mut self.runs[run];
+            let read = reach.read().around_row(rows, list, entry);
+            run.removed += usize::from(entry.row < FRESH);
+            run.margins[0] = run.margins[0].min(read.start.saturating_sub(run.ranks.start));
+            run.margins[1] = run.margins[1].min(run.ranks.end.saturating_sub(read.end));
+            // Doubling the run limits the number of loads for long frames.
+            let Range { start, end } = run.pages;
+            if run.margins[0] <= run.removed {
+                lacking[0] = start.saturating_sub(end - start)..start;
+            }
+            if run.margins[1] <= run.removed {
+                lacking[1] = end..self.pages.pages.len().min(2 * end - start);
+            }
+        }
+        lacking.into_iter().flatten()
+    }
+}
+
+/// Returns the columns by which index entries are found, if the input has upserts.
+fn upsert_lookup<'a>(sorted: &'a Sorted, changing: &Changing<()>) -> Option<RowLookup<'a>> {
+    changing.identity().filter(|_| changing.upserts()).map(|identity| RowLookup::new(&sorted.plan, identity))
 }
 
 impl Updating {
-    /// Returns whether the sort columns of each change show where it takes effect.
+    /// Returns whether the page of the row that a change removes can be found.
     pub(super) fn can_have_pages(&self) -> bool {
         let stable_columns = self.changing.identity().and_then(|identity| identity.stable_columns());
         let keeps_order =
             stable_columns.is_none_or(|stable| self.sorted.plan.order.values().all(|sort| stable.contains(&sort)));
-        self.prefixes.is_none() && !self.changing.upserts() && keeps_order
+        self.prefixes.is_none() && (keeps_order || self.changing.upserts())
     }
 
     /// Requests the pages that `rows` of a batch need.
@@ -133,6 +187,7 @@ impl Updating {
     ) -> Result<()> {
         let Self { sorted, changing, reach, .. } = self;
         let sorted = &*sorted;
+        let lookup = upsert_lookup(sorted, changing);
         let mut keys: HashMap<u64, PagedKey<'_>> = HashMap::new();
         let mut removed_slots = HashSet::new();
         for &row in rows {
@@ -145,40 +200,39 @@ impl Updating {
                 }
                 keys.insert(hash, PagedKey::new(pages, sorted, key, |item| requests.has_item(ROWS_TABLE, hash, item)));
             }
-            let Some(PagedKey { pages, runs, stored }) = keys.get_mut(&hash) else { continue };
+            let Some(paged) = keys.get_mut(&hash) else { continue };
             let op = batch.ops.as_ref().map_or(RowOp::Insert as u8, |ops| ops[row]);
             let adds = op == RowOp::Insert as u8 || op == RowOp::UpdateAfter as u8;
-            let tied = pages.with_value(&sorted.value_key(input, FRESH | row as u32));
-            let own = if adds { tied.end - 1..tied.end } else { tied };
-            let mut request = |wanted: Range<usize>| {
-                pages.pages[wanted].iter().for_each(|page| requests.item(ROWS_TABLE, row, item_of(page.id)));
-            };
-            let position = runs.partition_point(|run| run.pages.end < own.end);
-            let Some(run) = runs.get_mut(position).filter(|run| run.pages.start <= own.start) else {
-                request(own);
+            let tied = paged.pages.with_value(&sorted.value_key(input, FRESH | row as u32));
+            let mut wanted = Vec::from_iter(adds.then_some(tied.end - 1));
+            match &lookup {
+                Some(lookup) => {
+                    let entries = requests.index_entries(ROWS_TABLE, row, lookup.input_item(input, row));
+                    wanted.extend(entries.filter_map(|mut entry| paged.pages.position(u64::read(&mut entry.value)?)));
+                }
+                None if !adds => wanted.extend(tied.clone()),
+                None => {}
+            }
+            paged.pages.request(wanted.iter().copied(), row, requests);
+            if wanted.iter().any(|page| paged.run_of(*page).is_none()) {
+                continue;
+            }
+            let Some(key) = key.filter(|key| paged.stored.as_ref().is_some_and(|(stored, _)| stored == key)) else {
+                // A loaded page has rows, so these belong to another key with the same hash.
+                wanted.first().into_iter().for_each(|_| requests.all_rows(ROWS_TABLE, row, hash));
                 continue;
             };
-            let Some((key, list)) = stored.as_ref().filter(|(stored, _)| Some(*stored) == key) else {
-                // Another key has the same hash.
-                requests.all_rows(ROWS_TABLE, row, hash);
-                continue;
-            };
-            let identity = changing.identity_mut().filter(|_| !adds);
-            let removed = identity.map(|identity| identity.candidates(&sorted.rows, &input.values, *key, row));
-            let removed = removed.into_iter().flatten().take_while(|slot| removed_slots.insert(*slot));
-            let removed = removed.inspect(|_| run.removed += 1).map(|slot| sorted.entry(slot));
-            for entry in removed.chain(adds.then(|| input.entry(row, FRESH | row as u32))) {
-                let read = reach.read().around_row((sorted, input), list, entry);
-                run.margins[0] = run.margins[0].min(read.start.saturating_sub(run.ranks.start));
-                run.margins[1] = run.margins[1].min(run.ranks.end.saturating_sub(read.end));
+            let identity = changing.identity_mut().filter(|_| lookup.is_some() || !adds);
+            let removed = identity.map(|identity| identity.candidates(&sorted.rows, &input.values, key, row));
+            for slot in removed.into_iter().flatten().take_while(|slot| removed_slots.insert(*slot)) {
+                let page = paged.pages.with_sort_key(&sorted.sort_key(slot));
+                let lacking = paged.add_change((sorted, input), *reach, sorted.entry(slot), page);
+                paged.pages.request(lacking, row, requests);
             }
-            // Doubling the run limits the number of loads for long frames.
-            let Range { start, end } = run.pages;
-            if run.margins[0] <= run.removed {
-                request(start.saturating_sub(end - start)..start);
-            }
-            if run.margins[1] <= run.removed {
-                request(end..pages.pages.len().min(2 * end - start));
+            if adds {
+                let lacking =
+                    paged.add_change((sorted, input), *reach, input.entry(row, FRESH | row as u32), tied.end - 1);
+                paged.pages.request(lacking, row, requests);
             }
         }
         Ok(())
@@ -194,6 +248,8 @@ impl Updating {
         let old = outline.map_or_else(whole, Pages::of)?;
         let page_rows = list.len().max(outline.map_or(0, Outline::rows)).isqrt().max(ITEMIZED_ROWS_MIN);
         let newest = list.range(0..list.len()).map(|entry| entry.row).max_by_key(|row| sorted.rows.expires_at_ms(*row));
+        let lookup = upsert_lookup(sorted, &self.changing);
+        let mut entries = IndexEntries::default();
         let mut next_id = old.next_id;
         let mut newest_id = old.newest_id;
         let mut encoded_pages = Vec::new();
@@ -221,6 +277,13 @@ impl Updating {
                 if newest.is_some_and(|newest| rows.contains(&newest)) {
                     newest_id = id;
                 }
+                if let Some(lookup) = &lookup {
+                    let has_moved = |row: &&u32| outline.is_none() || part > 0 || !sorted.is_restored(**row);
+                    for row in rows.iter().filter(has_moved).map(|row| sorted.rows.get(*row)) {
+                        let key = &lookup.encoded_values(row);
+                        entries.push(IndexEntry { item: lookup.stored_item(row), key, value: &id.to_ne_bytes() });
+                    }
+                }
                 eager.items.extend(rows.iter().map(|row| (*row, item_of(id))));
             }
         }
@@ -231,6 +294,7 @@ impl Updating {
         let mut bounds = vec![None; PAGES_BOUND];
         bounds.push(Some(encoded));
         eager.bounds.insert(hash, bounds);
+        eager.index.insert(hash, entries);
         Ok(())
     }
 }
