@@ -478,6 +478,25 @@ fn the_timing_of_a_sink_changes_only_with_the_rules_by_which_rows_wait() {
 }
 
 #[test]
+fn the_timing_of_a_sink_changes_if_branches_swap_their_windows_but_not_if_they_are_reordered() {
+    let branch = |call: &str, condition: &str, hours: &str| {
+        format!("SELECT {call} n FROM t WHERE {condition} GROUP BY TUMBLE(ts, INTERVAL '{hours}' HOUR)")
+    };
+    for (branches, is_changed) in [
+        ([("SUM(v)", "k = 0", "[1|2]"), ("SUM(v)", "k = 1", "[2|1]")], true),
+        ([("SUM(v)", "k = [0|1]", "1"), ("SUM(v)", "k = [1|0]", "2")], true),
+        ([("SUM(v)", "k = 0", "[1|2]"), ("MAX(v)", "k = 0", "[2|1]")], true),
+        ([("SUM(v)", "k = [0|2]", "[1|2]"), ("SUM(v)", "k = [1|3]", "[2|1]")], true),
+        ([("SUM(v)", "k = [0|1]", "[1|2]"), ("SUM(v)", "k = [1|0]", "[2|1]")], false),
+        ([("SUM(v)", "k = [0|2]", "1"), ("SUM(v)", "k = 1", "2")], false),
+    ] {
+        let query = branches.map(|(call, condition, hours)| branch(call, condition, hours)).join(" UNION ALL ");
+        let [old, new] = versions(&script(TABLES, &query));
+        assert_eq!(sink_timings(&old, &new).unwrap().pop_first().unwrap().1.is_changed, is_changed, "{query}");
+    }
+}
+
+#[test]
 fn a_sink_keeps_its_uid_only_if_its_server_reports_the_same_table() {
     let [old, new] = versions(&format!(
         "{TABLES} CREATE TABLE o (k INT) WITH ('connector' = 'jdbc', 'table-name' = 'o', 'username' = '[a|b]',

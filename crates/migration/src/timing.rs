@@ -27,7 +27,7 @@ pub fn sink_timings(old: &JobGraph, new: &JobGraph) -> Result<BTreeMap<OperatorU
     let old = schedules(&mut terms, old)?;
     terms.begin_new_version();
     let timing = |(uid, new): (OperatorUid, Schedule)| {
-        let is_changed = old.get(&uid).is_some_and(|old| old.waits != new.waits);
+        let is_changed = old.get(&uid).is_some_and(|old| old.waits != new.waits || old.exchanges_waits(&new));
         (uid, SinkTiming { is_changed, time_column: new.time_column })
     };
     Ok(schedules(&mut terms, new)?.into_iter().map(timing).collect())
@@ -38,9 +38,18 @@ pub fn sink_timings(old: &JobGraph, new: &JobGraph) -> Result<BTreeMap<OperatorU
 struct Schedule {
     /// The rules by which rows wait for the watermark.
     waits: BTreeSet<TermId>,
+    /// The operators that delay their results.
+    delays: BTreeMap<OperatorId, Delay>,
     /// The bounds of interval joins, which hold back the watermark and so prolong every later wait.
     lags: BTreeSet<TermId>,
     time_column: Option<usize>,
+}
+
+/// The results of one operator, and the rule by which they wait.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Delay {
+    results: TermId,
+    wait: TermId,
 }
 
 fn schedules(terms: &mut Terms, graph: &JobGraph) -> Result<BTreeMap<OperatorUid, Schedule>> {
@@ -54,6 +63,7 @@ fn schedules(terms: &mut Terms, graph: &JobGraph) -> Result<BTreeMap<OperatorUid
         let mut schedule = Schedule::default();
         for input in graph.inputs(operator.id).filter_map(|edge| upstream.get(&edge.from)) {
             schedule.waits.extend(&input.waits);
+            schedule.delays.extend(&input.delays);
             schedule.lags.extend(&input.lags);
         }
         let inputs = inputs_of(graph, &outputs, operator);
@@ -61,7 +71,7 @@ fn schedules(terms: &mut Terms, graph: &JobGraph) -> Result<BTreeMap<OperatorUid
             Some(rows) => rows,
             None => {
                 let definition = Definition::new(terms, graph, operator, node, inputs, false)?;
-                schedule.add(terms, &definition, window_end);
+                let wait = schedule.add(terms, &definition, window_end);
                 outputs.insert((operator.id, Output::Late), definition.inputs[0].branches.clone());
                 // The conditions on earlier inputs still decide which rows form a session or a match.
                 let mut results = definition.output();
@@ -69,6 +79,9 @@ fn schedules(terms: &mut Terms, graph: &JobGraph) -> Result<BTreeMap<OperatorUid
                 results.conditions.extend(branches.flat_map(|branch| branch.conditions.clone()));
                 results.conditions.sort_by_key(|condition| condition.id);
                 results.conditions.dedup_by_key(|condition| condition.id);
+                if let Some(wait) = wait {
+                    schedule.delays.insert(operator.id, Delay { results: identity_of(terms, &results), wait });
+                }
                 vec![results]
             }
         };
@@ -99,8 +112,27 @@ fn time_column(columns: &[Value], times: &[TermId]) -> Option<usize> {
     known.or_else(|| columns.iter().position(|column| matches!(column.data_type, DataType::Timestamp(..))))
 }
 
+/// Returns a term for the results of an operator that does not depend on their windows.
+fn identity_of(terms: &mut Terms, results: &Branch) -> TermId {
+    let values = results.columns.iter().filter(|column| !matches!(column.data_type, DataType::Timestamp(..)));
+    let conditions = results.conditions.iter().map(|condition| condition.id);
+    terms.named("results", values.map(|column| column.id).chain(conditions))
+}
+
 impl Schedule {
-    fn add(&mut self, terms: &mut Terms, definition: &Definition<'_>, window_end: TermId) {
+    /// Returns whether some results may wait by a rule that belonged to others, as when two branches of a union swap their windows.
+    fn exchanges_waits(&self, new: &Self) -> bool {
+        let [before, after] = [self, new].map(|schedule| BTreeSet::from_iter(schedule.delays.values().copied()));
+        let has_moved = |old: &Delay| after.iter().any(|new| new.results == old.results);
+        // Edited results cannot be recognised, so their positions count unless the branches are merely reordered.
+        let [old_order, new_order] =
+            [self, new].map(|schedule| Vec::from_iter(schedule.delays.values().map(|delay| delay.wait)));
+        before.difference(&after).any(has_moved)
+            || (before != after && old_order.len() == new_order.len() && old_order != new_order)
+    }
+
+    /// Adds an operator, and returns the rule by which its results wait, if there is one.
+    fn add(&mut self, terms: &mut Terms, definition: &Definition<'_>, window_end: TermId) -> Option<TermId> {
         let input = &definition.inputs[0];
         let column = |index: usize| input.columns[index].id;
         // The end of a session or a match depends on all rows of its key.
@@ -129,10 +161,10 @@ impl Schedule {
                     .collect()
             }
             OperatorSpec::Join(spec) => {
-                let Some(bounds) = &spec.bounds else { return };
+                let bounds = spec.bounds.as_ref()?;
                 let times = [0, 1].map(|side| definition.inputs[side].columns[bounds.columns()[side]].id);
                 match bounds {
-                    TimeBounds::Until { .. } => return,
+                    TimeBounds::Until { .. } => return None,
                     TimeBounds::Window { .. } if spec.matches_at_window_end && times != [window_end; 2] => {
                         self.waits.insert(terms.named("matches at the window end", times));
                     }
@@ -141,18 +173,18 @@ impl Schedule {
                         let sides = waits_ms(bounds).into_iter().zip(times);
                         self.lags.extend(sides.map(|(ms, time)| terms.named(format!("lag {ms:?}"), [time])));
                         if spec.kind == JoinKind::Inner {
-                            return;
+                            return None;
                         }
                     }
                 }
                 times.into()
             }
-            _ => return,
+            _ => return None,
         };
         // The results of a window aggregation have already waited for the end of their window.
         until.remove(&window_end);
-        if !until.is_empty() {
-            self.waits.insert(terms.named("wait", until.union(&self.lags).copied()));
-        }
+        let wait = (!until.is_empty()).then(|| terms.named("wait", until.union(&self.lags).copied()));
+        self.waits.extend(wait);
+        wait
     }
 }

@@ -132,6 +132,22 @@ async fn retractions_reach_the_windows_of_their_rows_on_both_sides_of_a_cut() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn two_branches_cannot_swap_their_windows_before_an_append_only_sink() {
+    let union = |[even, odd]: [&str; 2]| {
+        let filtered =
+            |statement: String, rest| statement.replace("GROUP BY", &format!("WHERE MOD(v, 2) = {rest} GROUP BY"));
+        let second = filtered(insert("COUNT(*)", odd), 1).replace("INSERT INTO appended", "UNION ALL");
+        format!("{} {second}", filtered(counts(even), 0).trim_end_matches(';'))
+    };
+    let mut job = UpdatedJob::start_empty(|_| union([MINUTES, TENS]));
+    job.edit(0..46, &[]);
+    job.assert_windows(&[(0, 10, 5)]).await;
+    job.assert_rejects(&union([TENS, MINUTES]), "write their results at different event times");
+    job.edit(46..61, &[]);
+    job.assert_windows(&[(10, 20, 5), (20, 30, 5)]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_accumulators_of_a_user_defined_aggregate_continue_up_to_the_cut() {
     let totals = |cluster: &Cluster, windows: &str| {
         format!(
