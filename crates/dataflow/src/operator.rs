@@ -398,6 +398,9 @@ pub trait Keyed: Operator {
     /// their first ones. A consumer that merges keys then keeps the result that has changed last.
     fn order_by_last_rows(&mut self) {}
 
+    /// Makes an updated row keep its place among the rows that tie with it, instead of following them as a new row does.
+    fn keep_order_of_ties(&mut self) {}
+
     /// Prepares an operator without state for batches of refreshes.
     fn set_refresh_role(&mut self, _role: &RefreshRole) {}
 

@@ -369,6 +369,27 @@ fn lag_returns_values_of_earlier_rows() {
 }
 
 #[test]
+fn all_frames_of_a_query_put_ties_in_the_same_order() {
+    // Each pair of neighbours is seen once by LAG and once by LEAD, so the two sums are equal only if the orders are.
+    let checksum = |first: &str, second: &str, place: &str| format!("SUM(MOD({first} * 7 + {second}, 1009) * {place})");
+    let difference = format!("{} - {}", checksum("earlier", "id", "place"), checksum("id", "later", "(place + 1)"));
+    for rows in
+        ["(SELECT id, seller AS v FROM auction)", "(SELECT auction AS id, MAX(price) AS v FROM bid GROUP BY auction)"]
+    {
+        let window = "PARTITION BY id % 2 ORDER BY v % 5";
+        let neighbours = format!(
+            "SELECT id, LAG(id) OVER ({window}) AS earlier, LEAD(id) OVER ({window}) AS later,
+               COUNT(*) OVER ({window} ROWS UNBOUNDED PRECEDING) AS place FROM {rows}"
+        );
+        check(
+            "n BIGINT, difference BIGINT",
+            &format!("SELECT COUNT(*), {difference} FROM ({neighbours})"),
+            &format!("SELECT COUNT(*), CAST(0 AS BIGINT) FROM {rows}"),
+        );
+    }
+}
+
+#[test]
 fn a_subquery_of_one_row_is_a_value() {
     check(
         "auction BIGINT, price BIGINT",

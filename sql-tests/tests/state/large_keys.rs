@@ -323,6 +323,7 @@ fn scattered_frames() -> Vec<String> {
         over(calls, "x", "v RANGE BETWEEN 2 PRECEDING AND CURRENT ROW"),
         over(calls, "(SELECT k, id, MAX(f) AS f, MAX(s) AS s FROM x GROUP BY k, id)", "s ROWS 2 PRECEDING"),
         over(calls, "e", "skewed ROWS 50 PRECEDING"),
+        over("LAG(id) OVER w AS earlier, LEAD(id) OVER w AS later", "e", "few"),
     ]
 }
 

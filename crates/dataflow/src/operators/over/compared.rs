@@ -27,11 +27,23 @@ impl Change {
         let all = came.iter().map(|row| change(*row, true)).chain(gone.iter().map(|row| change(*row, false)));
         let (mut all, nothing): (Vec<Self>, _) = (all.collect(), Input::default());
         all.sort_unstable_by(|a, b| {
-            a.key.cmp(&b.key).then_with(|| sorted.compare_with_age(&nothing, a.entry, b.entry))
+            let by_position = a.key.cmp(&b.key).then_with(|| sorted.compare_with_age(&nothing, a.entry, b.entry));
+            by_position.then_with(|| { a.entry.row }.cmp(&{ b.entry.row }))
         });
         // A row that was inserted and removed in the same batch occurs twice. Drop both occurrences.
-        all.chunk_by(|a, b| a.entry.row == b.entry.row).filter(|same| same.len() == 1).map(|same| same[0]).collect()
+        let net = all.chunk_by(|a, b| a.entry.row == b.entry.row).filter(|same| same.len() == 1).map(|same| same[0]);
+        let mut net: Vec<Self> = net.collect();
+        // The old version of an updated row precedes the new one that has taken its place.
+        for versions in net.chunk_by_mut(|a, b| identity_of(sorted, a.entry.row) == identity_of(sorted, b.entry.row)) {
+            versions.sort_unstable_by_key(|version| version.came);
+        }
+        net
     }
+}
+
+/// Returns the key and the sequence number of a stored row. Its versions share them if they keep their place among ties.
+fn identity_of(sorted: &Sorted, row: u32) -> (u32, i64) {
+    (sorted.rows.owner(row), sorted.rows.number(row))
 }
 
 /// The rows whose results may have changed, for one or more keys.
@@ -125,10 +137,13 @@ impl Compared {
     }
 
     /// Matches the rows of `before` with those of `after`, listing removed rows first. Call this after adding all keys.
-    pub(super) fn pair_off(&mut self) {
+    pub(super) fn pair_off(&mut self, sorted: &Sorted) {
         let Self { before, after, rows, .. } = self;
-        let mut places: HashMap<u32, usize> = (0..before.own.len()).map(|place| (before.row(place), place)).collect();
-        let there: Vec<_> = (0..after.own.len()).map(|place| (places.remove(&after.row(place)), Some(place))).collect();
+        let mut places: HashMap<_, _> =
+            (0..before.own.len()).map(|place| (identity_of(sorted, before.row(place)), place)).collect();
+        let there: Vec<_> = (0..after.own.len())
+            .map(|place| (places.remove(&identity_of(sorted, after.row(place))), Some(place)))
+            .collect();
         rows.extend(places.into_values().map(|place| (Some(place), None)));
         rows.sort_unstable();
         rows.extend(there);

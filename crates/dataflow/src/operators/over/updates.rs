@@ -208,7 +208,7 @@ impl Updating {
             let changes = &changes[..changes.partition_point(|change| change.key == key)];
             self.compare_key(&mut compared, changes, refreshed_keys.is_some())?;
         }
-        compared.pair_off();
+        compared.pair_off(&self.sorted);
         if refreshed_keys.is_some() {
             // Refreshed rows are compared as if they were new.
             compared.rows.retain(|(old, _)| old.is_none());
@@ -293,7 +293,7 @@ impl Updating {
             match (slots, places) {
                 ((Some(row), None), (Some(old), _)) => results.push(RowOp::Delete, row, (0, old)),
                 ((None, Some(row)), (_, Some(new))) => results.push(RowOp::Insert, row, (1, new)),
-                ((Some(was), Some(is)), (Some(old), Some(new))) if differs.next() == Some(true) => {
+                ((Some(was), Some(is)), (Some(old), Some(new))) if differs.next() == Some(true) || was != is => {
                     if self.update_before {
                         results.push(RowOp::UpdateBefore, was, (0, old));
                     }
@@ -560,6 +560,11 @@ impl Operator for Updating {
 impl Keyed for Updating {
     fn key_columns(&self, _input: usize) -> &[usize] {
         &self.sorted.plan.keys
+    }
+
+    fn keep_order_of_ties(&mut self) {
+        // The stored results of user-defined calls are identified by sequence number, so two versions cannot share one.
+        self.changing.keeps_order_of_ties = self.user.is_none();
     }
 
     fn set_refresh_role(&mut self, role: &RefreshRole) {

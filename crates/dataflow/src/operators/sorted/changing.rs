@@ -8,7 +8,7 @@ use weir_types::graph::RowChanges;
 use weir_types::{Error, Result};
 
 use super::identity::Identity;
-use super::{Input, Sorted, Touched, keep};
+use super::{FRESH, Input, Sorted, Touched, keep_numbered};
 use crate::element::RowOp;
 
 /// The number of changes whose stored rows are loaded into the CPU cache together.
@@ -22,6 +22,8 @@ pub(crate) struct Changing<T> {
     identity: Option<Identity>,
     /// Whether a new row replaces the row with the same identity.
     upserts: bool,
+    /// Whether the new version of an updated row takes over its sequence number if their sort values are equal.
+    pub(crate) keeps_order_of_ties: bool,
     touched: Touched<T>,
     /// The slots of the rows that the batch inserted.
     came: Vec<u32>,
@@ -40,7 +42,15 @@ impl<T> Changing<T> {
             RowChanges::Upserts(columns) => Some(Identity::new(&sorted.plan, Some(columns))),
         };
         let upserts = matches!(changes, RowChanges::Upserts(_));
-        Self { identity, upserts, touched: Touched::default(), came: Vec::new(), gone: Vec::new(), strays: Vec::new() }
+        Self {
+            identity,
+            upserts,
+            keeps_order_of_ties: false,
+            touched: Touched::default(),
+            came: Vec::new(),
+            gone: Vec::new(),
+            strays: Vec::new(),
+        }
     }
 
     /// Returns the index that finds the stored row for a change, unless the input is append-only.
@@ -83,7 +93,11 @@ impl<T> Changing<T> {
         let mut keys = keys.into_iter();
         let key_of = |row| if adds(row) { keys.next() } else { sorted.keys.find(input.hashes[row], &input.keys, row) };
         let keys: Vec<Option<u32>> = (0..input.rows).map(key_of).collect();
+        // The row that the previous change has retracted as the first half of an update.
+        let mut retracted = None;
         for (row, &key) in keys.iter().enumerate() {
+            let op = ops.map_or(RowOp::Insert as u8, |ops| ops[row]);
+            let previous = retracted.take();
             if let Some(identity) = self.identity.as_mut().filter(|_| row.is_multiple_of(PREFETCHED_ROWS)) {
                 let next = keys[row..].iter().zip(row..row + PREFETCHED_ROWS);
                 identity.prefetch(&sorted.rows, &input.values, next.filter_map(|(key, row)| Some(((*key)?, row))));
@@ -97,15 +111,29 @@ impl<T> Changing<T> {
             if !adds && !was_there && sorted.lists[key as usize].is_empty() {
                 self.strays.push(row as u32);
             }
+            let removed = self.gone.last().copied().filter(|_| was_there);
+            retracted = removed.filter(|_| op == RowOp::UpdateBefore as u8);
             if adds {
                 self.touched.entry(key, || before(sorted, key));
-                let kept = keep(&mut sorted.rows, input, key, row)?;
+                let ties = |old: &u32| {
+                    let new = input.entry(row, FRESH | row as u32);
+                    sorted.rows.owner(*old) == key && sorted.compare(input, sorted.entry(*old), new).is_eq()
+                };
+                let replaced =
+                    removed.or(previous).filter(|_| self.keeps_order_of_ties && op == RowOp::UpdateAfter as u8);
+                let number = replaced.filter(ties).map(|old| sorted.rows.number(old));
+                let kept = keep_numbered(&mut sorted.rows, input, (key, number), row)?;
                 if let Some(identity) = &mut self.identity {
                     identity.add(&sorted.rows, &input.values, kept, row);
                 }
                 self.came.push(kept);
                 let entry = input.entry(row, kept);
-                let spot = sorted.place(input, key, entry);
+                let spot = match number {
+                    Some(_) => {
+                        sorted.lists[key as usize].find(|other| sorted.compare_with_age(input, other, entry).is_lt())
+                    }
+                    None => sorted.place(input, key, entry),
+                };
                 sorted.lists[key as usize].insert(spot, entry);
             }
         }

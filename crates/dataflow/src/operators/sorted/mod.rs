@@ -338,7 +338,13 @@ impl Sorted {
 
 /// Stores a row of the batch under `key` and returns its slot.
 pub(crate) fn keep(rows: &mut RowTable, input: &Input, key: u32, row: usize) -> Result<u32> {
-    let slot = rows.insert(key, &input.values, row)?;
+    keep_numbered(rows, input, (key, None), row)
+}
+
+/// Like [`keep`], with the given sequence number instead of the next one.
+#[inline]
+fn keep_numbered(rows: &mut RowTable, input: &Input, (key, number): (u32, Option<i64>), row: usize) -> Result<u32> {
+    let slot = rows.restore(key, number.unwrap_or(rows.next_number()), &input.values, row)?;
     if slot < FRESH {
         return Ok(slot);
     }

@@ -125,12 +125,27 @@ pub(super) fn maker_with_functions(
         | OperatorSpec::Call(_)
         | OperatorSpec::Sink(_) => return Ok(None),
     };
-    let Some(role) = refresh_role(graph, operator)? else { return Ok(Some(make)) };
+    let role = refresh_role(graph, operator)?;
+    let follows_over = follows_over(graph, operator);
     Ok(Some(Box::new(move || {
         let mut operator = make()?;
-        operator.set_refresh_role(&role);
+        role.iter().for_each(|role| operator.set_refresh_role(role));
+        if follows_over {
+            operator.keep_order_of_ties();
+        }
         Ok(operator)
     })))
+}
+
+/// Returns whether an operator reads the rows of an `OVER`, at most with other columns. Each frame of a query has an operator of its
+/// own, and all of them must put ties in the same order although the earlier ones update their rows.
+fn follows_over(graph: &JobGraph, operator: &Operator) -> bool {
+    let mut inputs =
+        graph.inputs(operator.id).filter_map(|edge| graph.operators.iter().find(|input| input.id == edge.from));
+    inputs.any(|input| match &input.spec {
+        OperatorSpec::Calc(calc) => calc.predicate.is_none() && follows_over(graph, input),
+        spec => matches!(spec, OperatorSpec::Over(_)),
+    })
 }
 
 fn boxed<T: Keyed + 'static>(make: impl Fn() -> Result<T> + 'static) -> Make {
