@@ -1,0 +1,165 @@
+//! Tests the frames of `OVER` on large spilled keys.
+
+use super::*;
+
+const FRAME_CALLS: &str = "COUNT(v) OVER w AS n, SUM(v) OVER w AS total, AVG(v) FILTER (WHERE f > 0) OVER w AS mean,
+    SUM(d) OVER w AS wide, SUM(f) OVER w AS floats, MIN(s) OVER w AS least, FIRST_VALUE(v) OVER w AS oldest,
+    LAST_VALUE(v) FILTER (WHERE f > 20) OVER w AS newest, VAR_POP(v) OVER w AS spread";
+const VALUE_CALLS: &str = "COUNT(DISTINCT s) OVER w AS strings, SUM(DISTINCT v) OVER w AS total, MAX(d) OVER w AS most,
+    PERCENTILE(f, 0.5) OVER w AS median, PERCENTILE(DISTINCT v, 0.9) OVER w AS high, AVG(DISTINCT d) OVER w AS mean";
+
+fn over(calls: &str, input: &str, frame: &str) -> String {
+    format!("SELECT k, id, {calls} FROM {input} WINDOW w AS (PARTITION BY k ORDER BY {frame})")
+}
+
+pub(super) fn sliding_frames() -> Vec<String> {
+    vec![
+        over(FRAME_CALLS, "e", "p ROWS 100000 PRECEDING"),
+        over(FRAME_CALLS, "e", "p RANGE INTERVAL '1' HOUR PRECEDING"),
+        over(FRAME_CALLS, "e", "p ROWS 400 PRECEDING"),
+        over(VALUE_CALLS, "e", "p ROWS 300 PRECEDING"),
+        over(VALUE_CALLS, "e", "p RANGE INTERVAL '1.2' SECOND PRECEDING"),
+        over(VALUE_CALLS, "e", "p ROWS 1200 PRECEDING"),
+    ]
+}
+
+fn event_time_frames() -> Vec<String> {
+    vec![
+        over(FRAME_CALLS, "e", "t ROWS 400 PRECEDING"),
+        over(VALUE_CALLS, "e", "t ROWS 900 PRECEDING"),
+        over(VALUE_CALLS, "e", "t ROWS UNBOUNDED PRECEDING"),
+        over(FRAME_CALLS, "e", "t RANGE INTERVAL '1' HOUR PRECEDING"),
+        over(VALUE_CALLS, "e", "t RANGE INTERVAL '3' SECOND PRECEDING"),
+        over("COUNT(DISTINCT s) OVER w AS strings, SUM(v) OVER w AS total", "e", "t"),
+    ]
+}
+
+/// Returns bounded frames whose rows do not arrive in sort order.
+fn scattered_frames() -> Vec<String> {
+    let calls = "SUM(f) OVER w AS total, MAX(s) OVER w AS most";
+    vec![
+        over(calls, "e", "s, d ROWS BETWEEN 1 PRECEDING AND 1 PRECEDING"),
+        over(calls, "x", "v DESC ROWS BETWEEN 2 PRECEDING AND 3 FOLLOWING"),
+        over(calls, "x", "v RANGE BETWEEN 2 PRECEDING AND CURRENT ROW"),
+        over(calls, "(SELECT k, id, MAX(f) AS f, MAX(s) AS s FROM x GROUP BY k, id)", "s ROWS 2 PRECEDING"),
+        over(calls, "e", "skewed ROWS 50 PRECEDING"),
+        over("LAG(id) OVER w AS earlier, LEAD(id) OVER w AS later", "e", "few"),
+    ]
+}
+
+pub(super) fn updating_frames() -> Vec<String> {
+    let calls = "SUM(v) OVER w AS total, MAX(s) OVER w AS most";
+    vec![
+        over(FRAME_CALLS, "e", "id"),
+        over(calls, "e", "id ROWS BETWEEN 3 PRECEDING AND 2 FOLLOWING"),
+        over(calls, "e", "id DESC RANGE BETWEEN 9 PRECEDING AND CURRENT ROW"),
+        over(VALUE_CALLS, "e", "id ROWS BETWEEN UNBOUNDED PRECEDING AND 2 PRECEDING"),
+        over(calls, "x", "id ROWS BETWEEN 5 PRECEDING AND 1 FOLLOWING"),
+        over("COUNT(DISTINCT v) OVER w AS kinds, MIN(s) OVER w AS least", "x", "id ROWS UNBOUNDED PRECEDING"),
+        over(calls, "(SELECT k, id, MAX(v) AS v, MAX(s) AS s FROM x GROUP BY k, id)", "id ROWS 2 PRECEDING"),
+    ]
+}
+
+#[tokio::test]
+async fn sliding_frames_are_the_same() {
+    check("", &sliding_frames()).await;
+}
+
+#[tokio::test]
+async fn sliding_frames_expire_with_all_of_their_rows() {
+    check(TTL, &sliding_frames()[2..]).await;
+}
+
+#[tokio::test]
+async fn frames_in_event_time_are_the_same() {
+    check("", &event_time_frames()).await;
+}
+
+#[tokio::test]
+async fn frames_in_event_time_expire_with_all_of_their_state() {
+    check(TTL, &event_time_frames()[..3]).await;
+}
+
+#[tokio::test]
+async fn frames_of_scattered_rows_are_the_same() {
+    check("", &scattered_frames()).await;
+}
+
+#[tokio::test]
+async fn frames_of_scattered_rows_expire_with_all_of_their_rows() {
+    check(TTL, &scattered_frames()[..2]).await;
+}
+
+#[tokio::test]
+async fn watermarks_and_scattered_rows_read_a_small_part_of_large_keys() {
+    let frames = [event_time_frames(), scattered_frames()[..4].to_vec()].concat();
+    for query in frames.iter().map(|query| query.replace("00 PRECEDING", "0000 PRECEDING")) {
+        let subject = Subject::last(CHANGES, &query);
+        let machine = Machine::new(u64::MAX, 0);
+        let mut spilling = subject.spilling(KeyRange::FULL, &machine);
+        let mut plain = subject.plain();
+        let mut checkpoints = Checkpoints::new();
+        let mut changes = Changes::new(&subject, 1, 1, 1 << 20);
+        let mut read_bytes = Vec::new();
+        for (number, count) in (0..).zip([12_000, 2, 2, 2]) {
+            let now_ms = START_MS + number * 500;
+            let rows = Step::Rows(0, changes.batch(0, count, (0, 0), now_ms), Watermark::MIN);
+            for step in [rows, Step::Watermark(Watermark(now_ms + 300))] {
+                assert!(net_changes(&mut spilling, &step).await == net_changes(plain.as_mut(), &step).await, "{query}");
+            }
+            checkpoints.take(&mut spilling, true).await;
+            read_bytes.push(spilling.spill_progress().read_bytes);
+        }
+        let disk_bytes = spilling.spill_progress().disk_bytes;
+        let last_bytes = read_bytes[3] - read_bytes[2];
+        assert!((1..disk_bytes / 10).contains(&last_bytes), "{query}: {read_bytes:?} of {disk_bytes}");
+    }
+}
+
+#[tokio::test]
+async fn percentiles_of_rising_and_weighted_values_in_frames_are_the_same() {
+    let calls = "PERCENTILE(id, ARRAY[0.05, 0.7]) OVER w AS rising, PERCENTILE(f, 0.4, v) OVER w AS weighted,
+        COUNT(DISTINCT rising) FILTER (WHERE f > 0) OVER w AS kinds";
+    check("", &[over(calls, "e", "p ROWS 900 PRECEDING"), over(calls, "e", "id")]).await;
+}
+
+#[tokio::test]
+async fn updating_frames_of_inserts_are_the_same() {
+    check("", &updating_frames()[..4]).await;
+}
+
+#[tokio::test]
+async fn updating_frames_of_changes_are_the_same() {
+    check("", &updating_frames()[4..]).await;
+}
+
+#[tokio::test]
+async fn updating_frames_expire_with_all_of_their_rows() {
+    check(TTL, &updating_frames()[3..5]).await;
+}
+
+#[tokio::test]
+async fn frames_load_only_the_distinct_values_and_percentiles_that_new_rows_need() {
+    for frame in ["p ROWS 100000 PRECEDING", "id"] {
+        for values in [50, 5000, 1 << 40] {
+            let subject = Subject::last(CHANGES, &over(VALUE_CALLS, "e", frame));
+            let machine = Machine::new(u64::MAX, 0);
+            let mut spilling = subject.spilling(KeyRange::FULL, &machine);
+            let mut plain = subject.plain();
+            let mut changes = Changes::new(&subject, 1, 1, values);
+            let mut read_bytes = Vec::new();
+            for count in [12_000, 2, 2, 2, 2] {
+                let step = Step::Rows(0, changes.batch(0, count, (0, 0), START_MS), Watermark::MIN);
+                assert!(net_changes(&mut spilling, &step).await == net_changes(plain.as_mut(), &step).await, "{frame}");
+                read_bytes.push(spilling.spill_progress().read_bytes);
+            }
+            let progress = spilling.spill_progress();
+            let sizes = [spilling.spillable().bytes, plain.state_bytes()];
+            assert!(sizes[0] < sizes[1] / 4, "{frame}, {values} values: {sizes:?}");
+            assert!(
+                read_bytes[4] - read_bytes[3] < progress.disk_bytes / 10,
+                "{frame}, {values} values: {read_bytes:?}"
+            );
+        }
+    }
+}
