@@ -3,6 +3,9 @@
 //! A large mini-batch is copied, and does not fit into the CPU cache. That is wasted if a key's rows arrive close together, so
 //! that ordinary batches merge them too. During a backlog, some rows therefore pass without waiting now and then, and their
 //! changes per row are compared with those of the preceding mini-batch.
+//!
+//! A small mini-batch starts no trial. Either its size is still growing, so that it understates the saving, or the operator is
+//! slow. A copy then costs little in comparison, and the rows of a trial could take minutes in debloated batches.
 
 use std::time::Duration;
 
@@ -68,12 +71,12 @@ impl MergeTrial {
         !matches!(self.phase, Phase::Merging { .. })
     }
 
-    /// Records the operator's counts when it has processed all earlier rows. `was_full` tells whether these ended with a
-    /// mini-batch that had reached its size.
-    pub(super) fn observe(&mut self, counts: RowCounts, was_full: bool, now: Instant) {
+    /// Records the operator's counts when it has processed all earlier rows. `was_large` tells whether these ended with a
+    /// large mini-batch.
+    pub(super) fn observe(&mut self, counts: RowCounts, was_large: bool, now: Instant) {
         let recent = counts.since(self.start);
         self.phase = match self.phase {
-            Phase::Merging { until } if was_full && until <= now => Phase::Trying { merged: recent },
+            Phase::Merging { until } if was_large && until <= now => Phase::Trying { merged: recent },
             Phase::Trying { .. } if recent.input < TRIAL_ROWS => return,
             Phase::Trying { merged } if !self.is_worth_merging(merged, recent) => {
                 Phase::Passing { until: now + TRIAL_INTERVAL }
@@ -91,14 +94,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_pass_for_a_while_only_if_a_full_mini_batch_has_saved_few_changes() {
+    fn rows_pass_for_a_while_only_if_a_large_mini_batch_has_saved_few_changes() {
         for (merged_changes, keeps_passing) in [(95_000, true), (50_000, false)] {
             let start = Instant::now();
             let mut trial = MergeTrial::new(false, start);
             let mut counts = RowCounts::default();
-            let mut passes_after = |input, output, was_full, now| {
+            let mut passes_after = |input, output, was_large, now| {
                 counts = RowCounts { input: counts.input + input, output: counts.output + output };
-                trial.observe(counts, was_full, now);
+                trial.observe(counts, was_large, now);
                 trial.lets_rows_pass()
             };
             assert!(!passes_after(100, 100, false, start));

@@ -55,8 +55,8 @@ pub(super) struct MiniBatcher {
     fixed_rows: Option<usize>,
     /// Present if mini-batches are worth their cost only if they reduce the number of changes.
     trial: Option<MergeTrial>,
-    /// Whether a batch has reached its size since the trial last observed the operator.
-    was_full: bool,
+    /// Whether a batch has reached half of the largest size since the trial last observed the operator.
+    was_large: bool,
     sizer: BatchSizer,
     memory: Arc<MemoryBudget>,
     /// At most one batch for each input.
@@ -126,7 +126,7 @@ impl MiniBatcher {
             wait,
             fixed_rows,
             trial: None,
-            was_full: false,
+            was_large: false,
             sizer,
             memory: Arc::clone(memory),
             open: Vec::new(),
@@ -154,7 +154,7 @@ impl MiniBatcher {
     /// Records the operator's counts at a time when it has processed all queued work.
     pub(super) fn observe(&mut self, counts: RowCounts, now: Instant) {
         if let Some(trial) = self.trial.as_mut().filter(|_| self.deadline.is_none()) {
-            trial.observe(counts, std::mem::take(&mut self.was_full), now);
+            trial.observe(counts, std::mem::take(&mut self.was_large), now);
         }
     }
 
@@ -231,7 +231,7 @@ impl MiniBatcher {
                     || open.bytes as u64 >= BYTES_MAX.min(self.memory.limit() / MEMORY_PARTS)
             }
         };
-        self.was_full |= is_full;
+        self.was_large |= open.rows >= ROWS_MAX / 2 || open.bytes as u64 >= BYTES_MAX / 2;
         let is_memory_low = self.memory.used() > self.memory.limit() - self.memory.limit() / MEMORY_PARTS;
         if deadline <= now || is_memory_low {
             self.flush(queue);
@@ -442,6 +442,17 @@ mod tests {
         let rows = || Work::Rows { input: 0, batch: batch(&half), passed: Watermark(0) };
         assert!(subject.push(rows()).is_empty());
         assert_eq!(subject.push(rows()), ["2 parts"]);
+    }
+
+    #[test]
+    fn only_a_large_mini_batch_is_followed_by_a_trial_without_mini_batches() {
+        for (rows, is_tried) in [(64, false), (BatchLimits::default().rows, false), (ROWS_MAX, true)] {
+            let mut subject = Subject::new(Wait::Always(INVISIBLE_WAIT), Some(rows));
+            subject.batcher.trial = Some(MergeTrial::new(false, subject.now));
+            subject.push(Work::Rows { input: 0, batch: batch(&vec![(1, 1); rows]), passed: Watermark(0) });
+            subject.batcher.observe(RowCounts { input: rows as u64, output: 1 }, subject.now);
+            assert_eq!(subject.push_row(0).len(), usize::from(is_tried), "{rows}");
+        }
     }
 
     #[test]
