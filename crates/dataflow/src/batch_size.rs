@@ -130,25 +130,38 @@ mod tests {
 
     const TARGET: DebloatTarget = DebloatTarget::new(Duration::from_secs(1));
 
-    #[test]
-    fn batches_stay_small_only_if_that_makes_them_faster() {
+    /// Returns a function that consumes a number of batches at the given costs, and returns their sizes.
+    fn consumer() -> impl FnMut(usize, Duration, Duration) -> Vec<usize> {
         let mut sizer = BatchSizer::new(TARGET, 8192, 1);
         let start = Instant::now();
         let mut total = Duration::ZERO;
-        let mut consume = |batches: usize, per_batch: Duration, per_row: Duration| {
+        move |batches, per_batch, per_row| {
             let sizes = (0..batches).map(|_| {
                 let rows = sizer.size().rows();
                 total += per_batch + per_row * u32::try_from(rows).unwrap();
                 sizer.record(rows, rows * 16, Some(total), start + total);
                 rows
             });
-            sizes.collect::<Vec<_>>()
-        };
+            sizes.collect()
+        }
+    }
+
+    #[test]
+    fn batches_stay_small_only_if_that_makes_them_faster() {
+        let mut consume = consumer();
         let fixed = consume(100, Duration::from_millis(300), Duration::from_micros(1));
         assert_eq!(fixed[50..], [8192; 50]);
         let proportional = consume(200, Duration::ZERO, Duration::from_millis(10));
         assert!(proportional[1..].iter().all(|rows| *rows <= 64), "{proportional:?}");
         assert_eq!(proportional[20..], [32; 180]);
+    }
+
+    #[test]
+    fn an_enlarged_batch_shrinks_again_when_the_fixed_cost_is_gone() {
+        let mut consume = consumer();
+        let per_row = Duration::from_millis(10);
+        assert_eq!(consume(100, Duration::from_secs(1), per_row)[50..], [256; 50]);
+        assert_eq!(consume(1000, Duration::ZERO, per_row).last(), Some(&32));
     }
 
     #[test]

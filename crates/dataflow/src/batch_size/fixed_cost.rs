@@ -7,9 +7,9 @@ use std::time::Duration;
 
 /// The number of batches over which a size is measured.
 const ROUND_BATCHES: u32 = 4;
-/// The gain in throughput that justifies twice the rows.
-const GAIN_MIN: f64 = 1.5;
-/// The number of rounds after which a size that gained nothing is tried again.
+/// The gain in throughput that justifies twice the rows. The fixed cost then ends at less than two fifths of a batch's time.
+const GAIN_MIN: f64 = 1.25;
+/// The number of rounds after which the best size is searched again.
 const REST_ROUNDS: u32 = 64;
 
 /// The factor by which the smallest batch is enlarged.
@@ -65,6 +65,8 @@ impl FixedCostProbe {
             Phase::Resting { rounds: rounds @ 1.., batch_time } => {
                 (self.doublings, Phase::Resting { rounds: rounds - 1, batch_time })
             }
+            // The last doubling must be justified again. Otherwise, errors of measurement would add up over time.
+            Phase::Resting { .. } if self.doublings > 0 => (self.doublings - 1, Phase::Watching),
             Phase::Probing { throughput: before, batch_time } if throughput < before * GAIN_MIN => {
                 (self.doublings - 1, Phase::Resting { rounds: REST_ROUNDS, batch_time })
             }
