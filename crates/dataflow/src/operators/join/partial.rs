@@ -69,8 +69,7 @@ impl Join {
         }
         let Some((_, lookup)) = self.lookups().nth(table) else { return Ok(()) };
         let rows = requests.partial_rows(table);
-        let inserts_need_copies = self.refreshes_duplicates[input] || self.sides[input].renews_copies();
-        let items = lookup.removed_items(batch, &rows, inserts_need_copies)?;
+        let items = lookup.removed_items(batch, &rows, self.refreshes_duplicates[input])?;
         items.into_iter().for_each(|(row, item)| requests.item(table, row, item));
         if input == 1 && self.plan.has_witnesses() && !self.plan.tests_existence() && !batch.is_refresh() {
             // A retraction may remove a witness, which any other row can replace.

@@ -18,7 +18,7 @@ impl Join {
         self.has_expiring_consumer = role.has_expiring_consumer;
         for (input, side) in self.sides.iter_mut().enumerate() {
             // A consumer such as `SELECT DISTINCT` keeps a row until all of its copies are retracted, and the join cannot retract
-            // expired ones. Other consumers need every copy, so a repeated insert would make their state grow for ever.
+            // expired ones. Other consumers need every copy, so a repeated row would make their state grow for ever.
             let has_retractable_results = self.plan.emits_unmatched(input) || self.plan.retracting[1 - input];
             let stores_copies = !self.plan.only_keys_of(input);
             self.refreshes_duplicates[input] = role.consumers_ignore_duplicates

@@ -46,7 +46,6 @@ pub(super) struct Side {
     retired_in: Option<i64>,
     /// The witnesses of the retired rows. `None` if matches are final.
     pub(super) witnesses: Option<Witnesses>,
-    has_retractions: bool,
     /// The index that finds the stored row for a retraction or a refresh.
     identity: Option<Identity>,
     /// For each row slot, its number of matches in the other input. `None` if the join does not count them.
@@ -79,7 +78,6 @@ impl Side {
             has_ttl: plan.has_ttl,
             retired_in: None,
             witnesses: (input == 0 && plan.has_witnesses()).then(Witnesses::default),
-            has_retractions: plan.retracts_rows(input),
             identity: plan.retracts_rows(input).then(|| Identity::with_volatile(rows, &plan.volatile[input])),
             partners: plan.kind.counts(input).then(Pages::new),
             deleted: (input == 1 && plan.versions_end).then(Pages::new),
@@ -252,7 +250,6 @@ impl Side {
         if let Some(identity) = &mut self.identity {
             identity.add(&self.rows, values, slot, row);
         }
-        self.renew(slot);
         Ok(slot)
     }
 
@@ -326,16 +323,9 @@ impl Side {
         self.identity.as_mut()?.find(&self.rows, values, key, row)
     }
 
-    /// Returns whether an insert restarts the TTL of the stored rows that equal it.
-    pub(super) fn renews_copies(&self) -> bool {
-        self.has_retractions && self.rows.lifetime_ms().is_some()
-    }
-
-    /// Restarts the TTL of a row and its copies, if the input has retractions.
+    /// Restarts the TTL of the row that [`Side::find`] has returned, as if it had been retracted and inserted again.
     pub(super) fn renew(&mut self, slot: u32) {
-        if self.renews_copies()
-            && let Some(identity) = &mut self.identity
-        {
+        if let Some(identity) = self.identity.as_mut().filter(|_| self.rows.lifetime_ms().is_some()) {
             identity.renew(&mut self.rows, slot);
         }
     }

@@ -86,15 +86,15 @@ impl Rank {
             let adds = op == RowOp::Insert as u8 || op == RowOp::UpdateAfter as u8;
             let value_key = sorted.value_key(&input, FRESH | row as u32);
             let may_be_leading = value_key.as_slice() <= leading.end;
-            let may_change_one = if changing.upserts() {
+            let may_remove_one = if changing.upserts() {
                 requests.index_entries(ROWS_TABLE, row, lookup.input_item(&input, row)).next().is_some()
             } else {
-                (!adds || changing.renews_copies(sorted)) && (may_be_leading || !changing.retracts_sort_values(sorted))
+                !adds && (may_be_leading || !changing.retracts_sort_values(sorted))
             };
             let adds_one = adds && may_be_leading && (precedes_ties || !leading.end.starts_with(&value_key));
             *ranks += u64::from(adds_one);
             let has_no_place = adds_one && !(accepts_rows && *ranks < self.ranks.to);
-            if may_change_one || has_no_place || leading.expires_ms <= sorted.now_ms() {
+            if may_remove_one || has_no_place || leading.expires_ms <= sorted.now_ms() {
                 requests.item(ROWS_TABLE, row, LeadingRows::item());
             }
         }

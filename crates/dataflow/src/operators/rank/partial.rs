@@ -171,10 +171,6 @@ impl PartialKeys for Rank {
             requests.item(ROWS_TABLE, row, item);
             first_removals.entry((hashes[row], item)).or_insert(row);
         }
-        if self.changing.as_ref().is_some_and(|changing| changing.renews_copies(&self.sorted)) {
-            let copies = lookup.removed_items(batch, &rows, true)?;
-            copies.into_iter().for_each(|(row, item)| requests.item(ROWS_TABLE, row, item));
-        }
         let keys = self.sorted.plan.keys.iter().map(|&key| Values::for_key(batch.rows.column(key)));
         let keys = keys.collect::<Result<Vec<_>>>()?;
         let mut checked = HashSet::new();

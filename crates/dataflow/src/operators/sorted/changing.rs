@@ -68,11 +68,6 @@ impl<T> Changing<T> {
         self.upserts
     }
 
-    /// Returns whether an insert restarts the TTL of the stored rows that equal it.
-    pub(crate) fn renews_copies(&self, sorted: &Sorted) -> bool {
-        self.identity.is_some() && !self.upserts && sorted.rows.lifetime_ms().is_some() && sorted.idle.is_none()
-    }
-
     /// Returns whether a retraction always has the sort values of the row that it removes.
     pub(crate) fn retracts_sort_values(&self, sorted: &Sorted) -> bool {
         let stable_columns = self.identity.as_ref().and_then(Identity::stable_columns);
@@ -104,7 +99,6 @@ impl<T> Changing<T> {
         let mut keys = keys.into_iter();
         let key_of = |row| if adds(row) { keys.next() } else { sorted.keys.find(input.hashes[row], &input.keys, row) };
         let keys: Vec<Option<u32>> = (0..input.rows).map(key_of).collect();
-        let renews_copies = self.renews_copies(sorted);
         // The row that the previous change has retracted as the first half of an update.
         let mut retracted = None;
         for (row, &key) in keys.iter().enumerate() {
@@ -137,9 +131,6 @@ impl<T> Changing<T> {
                 let kept = keep_numbered(&mut sorted.rows, input, (key, number), row)?;
                 if let Some(identity) = &mut self.identity {
                     identity.add(&sorted.rows, &input.values, kept, row);
-                    if renews_copies {
-                        identity.renew(&mut sorted.rows, kept);
-                    }
                 }
                 self.came.push(kept);
                 let entry = input.entry(row, kept);

@@ -1,7 +1,8 @@
 //! Finds the stored row that a change refers to, either by the whole row or by its unique key.
 //!
-//! Equal rows form a chain, and a retraction removes its first row. With a TTL, that is the row that expires first. Without a TTL it
-//! is the newest row, unless the rows differ in volatile columns.
+//! Equal rows form a chain, and a retraction removes its first row. With a TTL, that is the row that expires first, because the
+//! retraction may mean any of them, and the others must not expire early. Without a TTL it is the newest row, unless the rows differ
+//! in volatile columns.
 
 use std::hint::black_box;
 
@@ -191,16 +192,11 @@ impl Identity {
         self.index.find(hash, |&slot| rows.owner(slot) == key && rows.get(slot).content() == self.packed).copied()
     }
 
-    /// Restarts the TTL of a row and of all rows that a retraction cannot tell from it. If one of them expired earlier, its
-    /// retraction would remove another one.
+    /// Restarts the TTL of a row, and makes it the last of the equal rows to be retracted.
     pub(crate) fn renew(&mut self, rows: &mut RowTable, slot: u32) {
-        if let Some(fallback) = &mut self.fallback {
-            return fallback.renew(rows, slot);
-        }
-        self.order_chains(rows);
-        let hash = self.hashes[slot as usize];
-        let first = self.index.find(hash, |first| self.hashes[*first as usize] == hash);
-        self.renew_copies(rows, first.copied().unwrap_or(slot));
+        rows.mark(slot);
+        self.move_to_end(slot);
+        self.fallback.iter_mut().for_each(|fallback| fallback.move_to_end(slot));
     }
 
     /// Restarts the TTL of the row that [`Identity::find`] has returned, and of its copies. A copy is visited only once in each
@@ -211,6 +207,21 @@ impl Identity {
         while slot != NONE && rows.expires_at_ms(slot) < rows.expires_at_ms(first) {
             rows.mark(slot);
             slot = self.next[slot as usize];
+        }
+    }
+
+    fn move_to_end(&mut self, slot: u32) {
+        // Only the first row of a chain leads to the last one, so any other row is moved by sorting.
+        let hash = self.hashes[slot as usize];
+        let second = self.next[slot as usize];
+        match self.index.find_mut(hash, |first| *first == slot) {
+            _ if second == NONE => {}
+            Some(first) => {
+                *first = second;
+                self.next[self.previous[slot as usize] as usize] = slot;
+                self.next[slot as usize] = NONE;
+            }
+            None => _ = self.unordered.insert(hash),
         }
     }
 
@@ -438,27 +449,28 @@ mod tests {
     }
 
     #[test]
-    fn renewing_any_row_restarts_the_ttl_of_all_copies() {
-        for renewed in 0..5 {
-            let (mut identity, mut rows, _) = copies(&[400, 0, 400, 200, 0]);
-            rows.set_time(400);
-            identity.renew(&mut rows, renewed);
-            let expiries: Vec<_> = (0..5).map(|slot| rows.expires_at_ms(slot)).collect();
-            assert_eq!(expiries, [copies(&[400]).1.expires_at_ms(0); 5]);
-        }
+    fn a_refresh_restarts_the_ttl_of_all_copies() {
+        let (mut identity, mut rows, values) = copies(&[400, 0, 400, 200, 0]);
+        rows.set_time(400);
+        let first = identity.find(&rows, &values, 0, 0).unwrap();
+        identity.renew_copies(&mut rows, first);
+        let expiries: Vec<_> = (0..5).map(|slot| rows.expires_at_ms(slot)).collect();
+        assert_eq!(expiries, [copies(&[400]).1.expires_at_ms(0); 5]);
     }
 
     #[test]
     fn with_a_ttl_equal_rows_are_taken_in_the_order_in_which_they_expire() {
-        for (written_ms, forgotten, taken) in [
-            ([0, 100, 200, 300], vec![], vec![0, 1, 2, 3]),
-            ([300, 0, 200, 100], vec![], vec![1, 3, 2, 0]),
-            ([0, 100, 200, 300], vec![3], vec![0, 1, 2]),
-            ([0, 100, 200, 300], vec![0], vec![1, 2, 3]),
-            ([0, 100, 200, 300], vec![3, 1, 0], vec![2]),
+        for (written_ms, forgotten, renewed, taken) in [
+            ([0, 100, 200, 300], vec![], vec![], vec![0, 1, 2, 3]),
+            ([300, 0, 200, 100], vec![], vec![], vec![1, 3, 2, 0]),
+            ([0, 100, 200, 300], vec![3], vec![0], vec![1, 2, 0]),
+            ([0, 100, 200, 300], vec![0], vec![2], vec![1, 3, 2]),
+            ([0, 100, 200, 300], vec![3, 1, 0], vec![2], vec![2]),
         ] {
-            let (mut identity, rows, values) = copies(&written_ms);
+            let (mut identity, mut rows, values) = copies(&written_ms);
             forgotten.into_iter().for_each(|slot| identity.forget(slot));
+            rows.set_time(400);
+            renewed.into_iter().for_each(|slot| identity.renew(&mut rows, slot));
             let found: Vec<u32> = std::iter::from_fn(|| identity.take(&rows, &values, 0, 0)).collect();
             assert_eq!(found, taken);
         }

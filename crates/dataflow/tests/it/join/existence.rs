@@ -208,7 +208,7 @@ fn with_a_ttl_a_matched_row_is_compared_again_only_in_the_next_slice() {
 }
 
 #[test]
-fn copies_that_are_replaced_within_the_ttl_stay() {
+fn a_retraction_removes_the_copy_that_expires_first() {
     let [insert, delete] = [RowOp::Insert, RowOp::Delete].map(|op| (op, plain(1, 0)));
     let replacements = [
         vec![vec![insert.clone()], vec![delete.clone()]],
@@ -230,35 +230,6 @@ fn copies_that_are_replaced_within_the_ttl_stay() {
         }
         subtasks.process(0, &inserts([plain(1, 7)].into_iter()), &mut folded);
         assert_eq!(folded.rows.values().sum::<usize>(), 3, "{batches:?}, {restores}");
-    }
-}
-
-#[test]
-fn the_retraction_of_an_old_row_leaves_a_younger_row_that_equals_it() {
-    let [insert, delete] = [RowOp::Insert, RowOp::Delete].map(|op| (op, plain(1, 0)));
-    // The younger row is either inserted later, or updated in a column that the join does not store.
-    let histories = [
-        [vec![insert.clone()], vec![insert.clone()]],
-        [vec![insert.clone(), insert.clone()], vec![delete.clone(), insert]],
-    ];
-    for [first, second] in &histories {
-        for (kind, restores) in
-            [JoinKind::Inner, JoinKind::Semi].into_iter().flat_map(|kind| [(kind, false), (kind, true)])
-        {
-            let hand = Arc::new(AtomicI64::new(0));
-            let mut subtasks = Subtasks::with_ttl(spec(kind, [true; 2], None, None), 1, &ttls(&hand));
-            let mut folded = Folded::default();
-            subtasks.process(1, first, &mut folded);
-            hand.store(600, Ordering::Relaxed);
-            subtasks.process(1, second, &mut folded);
-            hand.store(1200, Ordering::Relaxed);
-            if restores {
-                subtasks = subtasks.rescale(2, true);
-            }
-            subtasks.process(1, std::slice::from_ref(&delete), &mut folded);
-            subtasks.process(0, &inserts([plain(1, 7)].into_iter()), &mut folded);
-            assert_eq!(folded.rows.values().sum::<usize>(), 1, "{kind:?}, {second:?}, {restores}");
-        }
     }
 }
 

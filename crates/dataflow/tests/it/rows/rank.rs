@@ -387,21 +387,3 @@ fn state_that_is_not_written_for_its_time_to_live_is_forgotten_in_snapshots_too(
         assert_eq!(subtasks.rows_kept(), 0);
     }
 }
-
-#[test]
-fn the_retraction_of_an_old_row_leaves_a_younger_row_that_equals_it() {
-    let hand = Arc::new(AtomicI64::new(0));
-    let ttl = StateTtl { ttl_ms: Some(800), clock: Clock::Hand(Arc::clone(&hand)) };
-    let spec = RankSpec { input: RowChanges::Retracts, ..spec(vec![sort(PRICE, true)], 1, Some(1)) };
-    let mut subtasks = with_ttl(&spec, 1, ttl);
-    let mut folded = folded(&spec);
-    for (now_ms, op, price) in
-        [(0, RowOp::Insert, 9), (600, RowOp::Insert, 9), (1200, RowOp::Delete, 9), (1200, RowOp::Insert, 5)]
-    {
-        hand.store(now_ms, Ordering::Relaxed);
-        subtasks.process(&[(op, plain(price, 0))], &mut folded);
-    }
-    assert_eq!(folded.rows.keys().map(|row| row[PRICE].as_str()).collect::<Vec<_>>(), ["9"]);
-    hand.store(10_000, Ordering::Relaxed);
-    assert_eq!(subtasks.rows_kept(), 0);
-}
