@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use weir_types::debloat::{DebloatTarget, Debloater};
 
-use fixed_cost::FixedCostProbe;
+use fixed_cost::{FixedCostProbe, ShrinkMonitor};
 
 /// Batches do not shrink below this number of rows, because the fixed cost of a batch would lower the throughput further.
 const SMALLEST_BATCH_ROWS: usize = 32;
@@ -53,6 +53,10 @@ pub struct BatchSizer {
     size: BatchSize,
     debloater: Debloater,
     fixed_cost: FixedCostProbe,
+    /// Present for mini-batches, whose operators are likely to have a cost per batch.
+    shrink_monitor: Option<ShrinkMonitor>,
+    /// Whether the next load includes that of rows which this sizer has not recorded.
+    is_interrupted: bool,
     fan_out: usize,
     /// The consumer's total load when it took the previous batch.
     previous_load: Duration,
@@ -70,6 +74,8 @@ impl BatchSizer {
             size: BatchSize::fixed(rows_max),
             debloater: target.for_batches(),
             fixed_cost: FixedCostProbe::default(),
+            shrink_monitor: None,
+            is_interrupted: false,
             fan_out: fan_out.max(1),
             previous_load: Duration::ZERO,
             total_rows: (target != DebloatTarget::OFF).then_some(0),
@@ -82,7 +88,12 @@ impl BatchSizer {
     /// Returns a sizer for the mini-batches of an operator. No queue holds several of them, so they may double from
     /// the start.
     pub(crate) fn for_mini_batches(target: DebloatTarget, rows_max: usize) -> Self {
-        Self { debloater: target.for_mini_batches(), slow_start_batches: 1, ..Self::new(target, rows_max, 1) }
+        Self {
+            debloater: target.for_mini_batches(),
+            shrink_monitor: Some(ShrinkMonitor::default()),
+            slow_start_batches: 1,
+            ..Self::new(target, rows_max, 1)
+        }
     }
 
     /// Returns the size that this sizer adjusts.
@@ -96,12 +107,24 @@ impl BatchSizer {
         let load = total_load.map(|total| total.saturating_sub(std::mem::replace(&mut self.previous_load, total)));
         self.debloater.record(rows, load, now.into_std());
         self.total_rows = self.total_rows.map(|total| total.saturating_add(rows));
-        if let Some(load) = load {
+        let is_interrupted = std::mem::take(&mut self.is_interrupted);
+        if let Some(load) = load.filter(|_| !is_interrupted) {
             let rows_min = self.rows_min(rows, bytes);
             let is_too_slow = self.debloater.is_too_slow(rows_min);
             self.fixed_cost.record(rows, load, is_too_slow, rows_min < self.size.rows_max);
+            if let Some(monitor) = &mut self.shrink_monitor
+                && let Some(larger_rows) = monitor.record(rows, load, self.debloater.is_too_slow(rows))
+            {
+                self.fixed_cost.start_at(larger_rows / rows_min);
+            }
         }
         self.publish(self.rows_min(rows, bytes));
+    }
+
+    /// Records that the consumer processes other rows before the next batch. Their load would look like a sudden cost per row,
+    /// and undo the enlargement of batches.
+    pub(crate) fn interrupt(&mut self) {
+        self.is_interrupted = true;
     }
 
     /// Adjusts the size to the width of a batch that is waiting, if none has been consumed yet.
@@ -131,8 +154,7 @@ mod tests {
     const TARGET: DebloatTarget = DebloatTarget::new(Duration::from_secs(1));
 
     /// Returns a function that consumes a number of batches at the given costs, and returns their sizes.
-    fn consumer() -> impl FnMut(usize, Duration, Duration) -> Vec<usize> {
-        let mut sizer = BatchSizer::new(TARGET, 8192, 1);
+    fn consumer(mut sizer: BatchSizer) -> impl FnMut(usize, Duration, Duration) -> Vec<usize> {
         let start = Instant::now();
         let mut total = Duration::ZERO;
         move |batches, per_batch, per_row| {
@@ -148,7 +170,7 @@ mod tests {
 
     #[test]
     fn batches_stay_small_only_if_that_makes_them_faster() {
-        let mut consume = consumer();
+        let mut consume = consumer(BatchSizer::new(TARGET, 8192, 1));
         let fixed = consume(100, Duration::from_millis(300), Duration::from_micros(1));
         assert_eq!(fixed[50..], [8192; 50]);
         let proportional = consume(200, Duration::ZERO, Duration::from_millis(10));
@@ -158,10 +180,51 @@ mod tests {
 
     #[test]
     fn an_enlarged_batch_shrinks_again_when_the_fixed_cost_is_gone() {
-        let mut consume = consumer();
+        let mut consume = consumer(BatchSizer::new(TARGET, 8192, 1));
         let per_row = Duration::from_millis(10);
-        assert_eq!(consume(100, Duration::from_secs(1), per_row)[50..], [256; 50]);
-        assert_eq!(consume(1000, Duration::ZERO, per_row).last(), Some(&32));
+        let sizes = consume(100, Duration::from_secs(1), per_row);
+        assert!(sizes[50..].iter().all(|rows| (128..=512).contains(rows)), "{sizes:?}");
+        assert_eq!(consume(200, Duration::ZERO, per_row)[100..], [32; 100]);
+    }
+
+    #[test]
+    fn a_disturbed_round_delays_the_enlargement_only_briefly() {
+        let mut consume = consumer(BatchSizer::new(TARGET, 8192, 1));
+        let per_batch = Duration::from_secs(1);
+        assert_eq!(consume(12, per_batch, Duration::ZERO).last(), Some(&128));
+        consume(4, 3 * per_batch, Duration::ZERO);
+        assert_eq!(consume(60, per_batch, Duration::ZERO).last(), Some(&8192));
+    }
+
+    #[test]
+    fn mini_batches_stop_shrinking_only_if_that_does_not_make_them_faster() {
+        let fast = Duration::from_micros(1);
+        let mut consume = consumer(BatchSizer::for_mini_batches(TARGET, 65_536));
+        assert_eq!(consume(30, Duration::from_millis(10), fast).last(), Some(&65_536));
+        let fixed = [600, 700, 800, 1000].map(|ms| consume(20, Duration::from_millis(ms), fast)).concat();
+        assert!(fixed.iter().all(|rows| *rows >= 8192), "{fixed:?}");
+
+        let mut consume = consumer(BatchSizer::for_mini_batches(TARGET, 65_536));
+        consume(30, Duration::from_millis(10), fast);
+        let proportional = consume(60, Duration::ZERO, Duration::from_millis(1));
+        assert!(proportional[1..].iter().all(|rows| *rows <= 1000), "{proportional:?}");
+    }
+
+    #[test]
+    fn the_load_of_other_rows_does_not_undo_an_enlargement() {
+        let mut sizer = BatchSizer::new(TARGET, 8192, 1);
+        let start = Instant::now();
+        let mut total = Duration::ZERO;
+        for batch in 1..=100 {
+            total += Duration::from_millis(300);
+            if batch % 10 == 0 {
+                sizer.interrupt();
+                total += Duration::from_secs(5);
+            }
+            let rows = sizer.size().rows();
+            assert!(batch < 50 || rows == 8192, "batch {batch} has {rows} rows");
+            sizer.record(rows, rows * 16, Some(total), start + total);
+        }
     }
 
     #[test]

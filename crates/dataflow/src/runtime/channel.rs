@@ -409,6 +409,11 @@ impl ChannelReceiver {
         &self.shared.pause
     }
 
+    /// See [`BatchSizer::interrupt`].
+    pub(crate) fn interrupt(&self) {
+        self.shared.lock().sizer.interrupt();
+    }
+
     /// Returns the signal with which activations are acknowledged.
     pub fn acknowledgements(&self) -> &Arc<Acknowledgements> {
         &self.shared.acknowledgements

@@ -367,8 +367,15 @@ impl InputGate {
         self.total_load
     }
 
+    /// Records load that is no cost of the current batch: the subtask's own backlog, or the wait for that of a receiver.
+    pub(crate) fn interrupt(&mut self) {
+        self.coalescer.iter_mut().for_each(Coalescer::interrupt);
+        self.receivers.iter().for_each(ChannelReceiver::interrupt);
+    }
+
     /// Pauses or resumes all sending subtasks.
-    pub(crate) fn set_paused(&self, is_paused: bool) {
+    pub(crate) fn set_paused(&mut self, is_paused: bool) {
+        self.interrupt();
         self.receivers.iter().for_each(|receiver| receiver.pause().set(is_paused));
     }
 

@@ -164,6 +164,7 @@ impl OvertakingGate {
     pub(crate) fn push(&mut self, event: GateEvent) {
         if self.backlog.is_empty() {
             self.aligned.set_paused(true);
+            self.sizer.interrupt();
         }
         let cost = EVENT_BYTES + if let GateEvent::Rows { batch, .. } = &event { batch.bytes() } else { 0 };
         self.ends_event_time |= matches!(event, GateEvent::Watermark(Watermark::MAX));

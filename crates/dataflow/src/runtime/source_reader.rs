@@ -206,6 +206,11 @@ impl SourceReader {
         self.total_load += load;
     }
 
+    /// Records that the subtask has waited for a receiver's backlog, which is no cost of the current batch.
+    pub(crate) fn interrupt(&mut self) {
+        self.rules.sizer.interrupt();
+    }
+
     /// Returns the number of rows read so far.
     pub fn rows_read(&self) -> u64 {
         self.rows_read

@@ -108,12 +108,13 @@ pub struct Outputs {
     edges: Vec<EdgeOutput>,
     borders: Borders,
     limits: BatchLimits,
+    was_paused: bool,
 }
 
 impl Outputs {
     /// Creates outputs without any edges.
     pub fn new(limits: BatchLimits) -> Self {
-        Self { edges: Vec::new(), borders: Borders::NONE, limits }
+        Self { edges: Vec::new(), borders: Borders::NONE, limits, was_paused: false }
     }
 
     /// Sets the event times at which the job's windows end.
@@ -322,7 +323,14 @@ impl Outputs {
     pub(crate) fn poll_resumed(&mut self, cx: &mut Context<'_>) -> Poll<Result<()>> {
         std::task::ready!(self.poll_room(cx))?;
         let mut targets = self.edges.iter().flat_map(|edge| &edge.targets);
-        if targets.all(|target| target.poll_resumed(cx).is_ready()) { Poll::Ready(Ok(())) } else { Poll::Pending }
+        let is_paused = targets.any(|target| target.poll_resumed(cx).is_pending());
+        self.was_paused |= is_paused;
+        if is_paused { Poll::Pending } else { Poll::Ready(Ok(())) }
+    }
+
+    /// Returns whether a receiver has paused the subtask since the last call.
+    pub(crate) fn take_was_paused(&mut self) -> bool {
+        std::mem::take(&mut self.was_paused)
     }
 
     fn edge(&mut self, edge: usize) -> Result<&mut EdgeOutput> {

@@ -32,6 +32,11 @@ impl Coalescer {
         Self { edges, sizer: BatchSizer::new(target, ROWS_MAX, 1) }
     }
 
+    /// See [`BatchSizer::interrupt`].
+    pub(super) fn interrupt(&mut self) {
+        self.sizer.interrupt();
+    }
+
     /// Appends to `batch`, which came from `channel`, the rows that `gate` would deliver next.
     pub(super) fn extend(
         &mut self,

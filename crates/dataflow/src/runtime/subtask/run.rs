@@ -524,6 +524,12 @@ impl Subtask {
         let backpressured = now - scheduled_at;
         self.metrics.backpressured_us.fetch_add(micros(backpressured), Ordering::Relaxed);
         self.add_load(backpressured);
+        if self.chain.outputs().take_was_paused() {
+            match &mut self.input {
+                Input::Gate(gate) => gate.aligned.interrupt(),
+                Input::Source(reader) => reader.interrupt(),
+            }
+        }
         if let Input::Source(reader) = &mut self.input {
             reader.resume_after(now - stepped_at);
         }
