@@ -265,6 +265,12 @@ pub trait Operator {
         None
     }
 
+    /// Returns the time before which all written rows have expired, if the operator gives their places to other rows. A snapshot of
+    /// spilled state can still have them, and a restore must not revive them with a longer TTL.
+    fn expired_before_ms(&self) -> Option<i64> {
+        None
+    }
+
     /// Returns the maximum number of milliseconds by which the time of an emitted row can precede the watermark. The
     /// chain holds back the downstream watermark by this amount.
     fn delay_ms(&self) -> i64 {

@@ -9,6 +9,7 @@ use weir_state::spill::{EagerRows, IndexEntry, Item, ItemStore, ItemTable, Outli
 use weir_types::Result;
 
 use crate::element::{Batch, Watermark};
+use crate::operator::Progress;
 
 /// A [`crate::operator::Keyed`] operator that can work on partial keys. Tables are identified by their index in
 /// [`PartialKeys::item_tables`]. Requested rows arrive through [`crate::operator::Operator::restore`].
@@ -53,6 +54,16 @@ pub trait PartialKeys {
     /// `INTERNAL` if an outline is malformed.
     fn unloaded_timers(&self, _stores: &[&ItemStore], _show: &mut dyn FnMut(u64, i64)) -> Result<()> {
         Ok(())
+    }
+
+    /// Performs one step of computing the parts of outlines that need a worker. While it returns [`Progress::More`], the caller
+    /// waits for [`crate::operator::Operator::poll_ready`] and repeats the call. In between, it opens and flushes the entry stores, and
+    /// passes no input.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`crate::operator::Operator::process`].
+    fn prepare_eviction(&mut self, _stores: &[&ItemStore]) -> Result<Progress> {
+        Ok(Progress::Done)
     }
 
     /// Announces the last freeze of an instance. `number` is greater than that of any earlier instance.
@@ -147,6 +158,11 @@ impl<'a> Requests<'a> {
     /// Returns whether the operator has all rows of an item of a partial key.
     pub(crate) fn has_item(&self, table: usize, hash: u64, item: Item) -> bool {
         !self.stores[table].may_lack(hash, item)
+    }
+
+    /// Returns whether a key is partial in `table`, and its eager rows have yet to be loaded.
+    pub(crate) fn lacks_eager_rows(&self, table: usize, hash: u64) -> bool {
+        self.stores[table].lacks_eager_rows(hash) == Some(true)
     }
 
     /// Returns whether a key is partial in any table.

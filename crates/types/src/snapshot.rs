@@ -444,6 +444,9 @@ pub struct OperatorSnapshot {
     /// For an aggregation with a group per window: the latest window end among all rows that it has received.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub latest_window_end_ms: Option<i64>,
+    /// For a Top-N with a TTL: the rows that were written before this time have expired, even if the files still have them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expired_before_ms: Option<i64>,
     /// Keyed state.
     pub files: Vec<StateFile>,
     /// For a source: the positions of the splits that this subtask owns.

@@ -257,6 +257,7 @@ impl From<&OperatorSnapshot> for pb::OperatorSnapshot {
             watermark_ms,
             released,
             latest_window_end_ms,
+            expired_before_ms,
             files,
             splits,
             prepared,
@@ -271,6 +272,7 @@ impl From<&OperatorSnapshot> for pb::OperatorSnapshot {
             written_keys: written_keys.clone().into(),
             released: released.iter().map(Into::into).collect(),
             latest_window_end_ms: *latest_window_end_ms,
+            expired_before_ms: *expired_before_ms,
         }
     }
 }
@@ -288,12 +290,14 @@ impl TryFrom<pb::OperatorSnapshot> for OperatorSnapshot {
             released,
             written_keys,
             latest_window_end_ms,
+            expired_before_ms,
         } = snapshot;
         Ok(Self {
             uid,
             watermark_ms,
             released: all(released)?,
             latest_window_end_ms,
+            expired_before_ms,
             files: all(files)?,
             splits: splits.into_iter().map(Into::into).collect(),
             prepared: prepared.map(Into::into),

@@ -4,6 +4,7 @@
 
 mod deletions;
 mod existence;
+mod expiring_ranks;
 mod frames;
 mod leading_rows;
 mod patterns;

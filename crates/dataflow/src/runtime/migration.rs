@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, UInt64Array, new_null_array};
 use arrow::compute::{cast, filter_record_batch};
-use arrow::datatypes::UInt64Type;
+use arrow::datatypes::{TimestampMillisecondType, UInt64Type};
 use arrow_schema::{ArrowError, Field, Schema};
+use weir_state::expiry::WRITTEN;
 use weir_state::schema::{NUMBER, deleted_field, is_optional, operator_tables, partners_field};
 use weir_state::{RestoredRows, columns};
 use weir_types::graph::{JobGraph, Operator, ScalarExpr};
@@ -22,29 +23,48 @@ const SEEN: &str = "seen";
 /// Converts the state tables of one operator.
 #[derive(Debug)]
 pub(crate) struct StateConverter {
-    /// The migration of each table, with the schema that the operator expects.
+    /// The migration of each table, with the schema that the operator expects. Empty if the tables keep their form.
     tables: Vec<(TableMigration, Schema)>,
+    /// The rows that were written before this time are dropped.
+    expired_before_ms: Option<i64>,
+}
+
+/// Returns the latest [`OperatorSnapshot::expired_before_ms`] of an operator.
+pub(crate) fn expired_before_ms(parts: &[OperatorSnapshot]) -> Option<i64> {
+    parts.iter().filter_map(|part| part.expired_before_ms).max()
 }
 
 impl StateConverter {
-    /// Returns `None` if the migration leaves the tables unchanged.
-    pub(crate) fn new(graph: &JobGraph, operator: &Operator, migration: &StateMigration) -> Option<Self> {
+    /// Returns `None` if the stored rows need no change.
+    pub(crate) fn new(
+        graph: &JobGraph,
+        operator: &Operator,
+        migration: Option<&StateMigration>,
+        expired_before_ms: Option<i64>,
+    ) -> Option<Self> {
         let with_migration = |(name, schema): (String, Schema)| {
-            Some((migration.tables.iter().find(|table| table.to == name)?.clone(), schema))
+            Some((migration?.tables.iter().find(|table| table.to == name)?.clone(), schema))
         };
-        let tables: Vec<_> = operator_tables(graph, operator)?.into_iter().filter_map(with_migration).collect();
-        (!tables.is_empty()).then_some(Self { tables })
+        let tables = migration.and_then(|_| operator_tables(graph, operator));
+        let tables: Vec<_> = tables.into_iter().flatten().filter_map(with_migration).collect();
+        (!tables.is_empty() || expired_before_ms.is_some()).then_some(Self { tables, expired_before_ms })
     }
 
     /// Removes the files of the tables that the operator no longer needs, so that they are not read.
     pub(crate) fn select_files(&self, parts: &mut [OperatorSnapshot]) {
-        for part in parts {
+        for part in parts.iter_mut().filter(|_| !self.tables.is_empty()) {
             part.files.retain(|file| self.tables.iter().any(|(table, _)| table.from == file.table));
         }
     }
 
     /// Converts a batch. The result can be empty.
     pub(crate) fn convert(&self, mut state: RestoredRows) -> Result<RestoredRows> {
+        if let Some(expired_before_ms) = self.expired_before_ms {
+            state.rows = written_since(&state.rows, expired_before_ms)?;
+        }
+        if self.tables.is_empty() {
+            return Ok(state);
+        }
         let found = self.tables.iter().find(|(table, _)| table.from == state.table);
         let (table, schema) = found.ok_or_else(|| Error::internal("a state table has no migration"))?;
         let rows = table.filters.iter().try_fold(state.rows.clone(), |rows, filter| filtered(&rows, filter))?;
@@ -87,6 +107,13 @@ fn filtered(rows: &RecordBatch, filter: &ScalarExpr) -> Result<RecordBatch> {
     let result = evaluated(rows, filter)?;
     let mask = result.as_boolean_opt().ok_or_else(|| Error::internal("a condition is not boolean"))?;
     filter_record_batch(rows, mask).map_err(failed)
+}
+
+fn written_since(rows: &RecordBatch, since_ms: i64) -> Result<RecordBatch> {
+    let column = rows.schema_ref().fields().iter().position(|field| columns::id(field) == WRITTEN);
+    let written = column.and_then(|column| rows.column(column).as_primitive_opt::<TimestampMillisecondType>());
+    let Some(written) = written else { return Ok(rows.clone()) };
+    filter_record_batch(rows, &BooleanArray::from_unary(written, |ms| ms >= since_ms)).map_err(failed)
 }
 
 /// Selects, orders and widens the columns of `rows` as `target` requires.

@@ -37,7 +37,7 @@ pub struct RestoredRows {
     pub horizon: Horizon,
     /// The name of the state table.
     pub table: String,
-    /// The rows, with the key hash followed by the operator's columns. Only a migration can leave it empty.
+    /// The rows, with the key hash followed by the operator's columns. Only a conversion can leave it empty.
     pub rows: RecordBatch,
     /// If set, exactly the rows of all tables up to this hash have been delivered, including this batch. `None` if that
     /// is not the case or is unknown.

@@ -205,7 +205,7 @@ impl<'t> Eviction<'t> {
             part.map_or(Ok(()), |part| part.itemize(hash, items, &mut outline))?;
             items.add_index(hash, &mut outline)?;
             items.write_rows(hash, &mut outline)?;
-            outlines.extend((outline.rows > 0).then_some((*table, outline)));
+            outlines.extend((outline.rows() > 0).then_some((*table, outline)));
         }
         Ok(outlines)
     }

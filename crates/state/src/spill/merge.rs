@@ -146,7 +146,7 @@ impl Merge {
                     expired_owners.push(hash);
                 }
                 let items =
-                    outlines.into_iter().map(|(table, outline)| ExpiredItems { hash, table, bytes: outline.bytes });
+                    outlines.into_iter().map(|(table, outline)| ExpiredItems { hash, table, bytes: outline.all.bytes });
                 expired_items.extend(items);
             }
             if let Some(due_ms) = entry.due_ms {

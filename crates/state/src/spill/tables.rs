@@ -213,7 +213,9 @@ impl SpilledTables {
             tables.push((frozen, number.unwrap_or(self.tables.len())));
             self.tables.extend(number.is_none().then(|| Table::of(frozen)).transpose()?);
         }
-        self.stamp = Stamp(self.stamp.0 + 1).max(self.stamp_of(evicted.now_ms));
+        let now = self.stamp_of(evicted.now_ms);
+        let lives_from = self.lives_from(now);
+        self.stamp = Stamp(self.stamp.0 + 1).max(now);
         let eviction = Eviction::new(&tables, &self.tables);
         let keys = eviction.rows + replaced.len();
         if keys == 0 {
@@ -229,6 +231,7 @@ impl SpilledTables {
         for (store, number) in self.items.iter_mut().zip(numbers) {
             let eager = evicted.eager.iter().position(|eager| eager.table == store.spec().name);
             let eager = eager.map(|place| evicted.eager.swap_remove(place));
+            store.expire_before(lives_from);
             let items = ItemEviction::new(store, eager, (&self.disk, self.stamp), eviction.rows, limits);
             stores.extend(number.map(|number| (number, items)));
         }
@@ -329,7 +332,12 @@ impl SpilledTables {
         self.base = self.worth_building_on(self.base);
         self.last = self.worth_building_on(self.last);
         let told_until = self.base.or(self.last).map_or(self.stamp, |checkpointed| checkpointed.stamp);
-        Purge { told_until, lives_from: Stamp(now.0.saturating_sub(self.layout.lifetime_ms.unwrap_or(u64::MAX))) }
+        Purge { told_until, lives_from: self.lives_from(now) }
+    }
+
+    /// Returns the stamp before which rows have expired.
+    fn lives_from(&self, now: Stamp) -> Stamp {
+        Stamp(now.0.saturating_sub(self.layout.lifetime_ms.unwrap_or(u64::MAX)))
     }
 
     /// Forces a full checkpoint after a merge has dropped expired rows. If their key reappeared, no tombstone would

@@ -122,6 +122,11 @@ impl Expiry {
         slice.saturating_add(self.slices + 1).saturating_mul(self.slice_ms)
     }
 
+    /// Returns the earliest write time of a row that has not expired at `now_ms`.
+    pub fn expired_before_ms(&self, now_ms: i64) -> i64 {
+        self.absolute_slice(now_ms).saturating_sub(self.slices).saturating_mul(self.slice_ms)
+    }
+
     /// Records that the row in `slot` was removed.
     pub fn forget(&mut self, slot: u32) {
         if (slot as usize) < self.written.len() {
@@ -231,6 +236,7 @@ mod tests {
             expiry.touch(&[3], written);
             let timer = expiry.timer_ms().unwrap();
             assert!(timer >= written + ttl && timer <= written + ttl + (ttl / 8 + 1) * 2, "{written} {ttl} {timer}");
+            assert!((expiry.expired_before_ms(timer - 1)..expiry.expired_before_ms(timer)).contains(&written));
             assert_eq!(expiry.take(timer - 1), [0u32; 0]);
             assert_eq!(expiry.take(timer), [3]);
             assert_eq!((expiry.take(timer), expiry.timer_ms()), (vec![], None));

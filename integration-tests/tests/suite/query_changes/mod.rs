@@ -1,5 +1,6 @@
 //! Tests that a job gives the results of its new query after the query has changed.
 
+mod expiry;
 mod migrations;
 
 use std::collections::BTreeMap;

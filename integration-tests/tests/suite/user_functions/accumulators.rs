@@ -183,3 +183,42 @@ async fn a_running_aggregate_continues_from_an_accumulator_and_from_stored_rows(
         assert_eq!(sums, [1, 3, 7, 12, 19, 27], "{state}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_views_of_a_large_frame_are_rebuilt_when_a_restore_spills_it() {
+    if !has_python() {
+        return;
+    }
+    let mut cluster = Cluster::start(0, 0);
+    cluster.add_task_manager_with("spilling", 2, &["state.memory=1KiB"]);
+    let script = format!(
+        "{PYTHON_SUMMARY} CREATE TABLE t (n BIGINT, p AS PROCTIME()) WITH ('connector' = 'stream-store', 'stream' = 'test/in');
+         CREATE TABLE summaries WITH ('connector' = 'stream-store', 'stream' = 'test/out') AS
+            SELECT n, summary(n) OVER (PARTITION BY n % 2 ORDER BY p ROWS 199 PRECEDING) AS checked FROM t;"
+    );
+    // One partition fixes the order of the rows.
+    assert_eq!(cluster.weir(&["stream", "create", "test/in"]).code, 0);
+    let append = |numbers: Range<u32>| {
+        let lines: Vec<String> = numbers.map(|n| json!({"n": n}).to_string()).collect();
+        let file = cluster.write("rows.jsonl", &lines.join("\n"));
+        assert_eq!(cluster.weir(&["stream", "append", "test/in", &file]).code, 0);
+    };
+    append(0..400);
+    let job = submit(&cluster, &script, &[]);
+    covering(&cluster, &job, 400).await;
+    let savepoint = cluster.weir_json(&["stop", &job]);
+    let job = submit(&cluster, &script, &["-p", "2", "-s", savepoint["id"].as_str().expect("an id")]);
+    covering(&cluster, &job, 400).await;
+    append(400..404);
+    covering(&cluster, &job, 404).await;
+    drain(&cluster, &job).await;
+
+    let mut rows = read(&cluster, "test/out");
+    rows.sort_by_key(|row| row["n"].as_u64());
+    let expected = (400..404_u32).map(|n| {
+        let sum: u32 = (n - 398..=n).step_by(2).sum();
+        // The accumulator has seen the 199 restored rows and the new ones.
+        json!({"n": n, "checked": format!("200/{sum}/{}", n / 2)})
+    });
+    assert_eq!(rows[400..], Vec::from_iter(expected));
+}

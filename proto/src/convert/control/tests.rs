@@ -35,6 +35,7 @@ fn acknowledgement() -> SubtaskSnapshot {
         prepared: Some(vec![1, 2]),
         written_keys: vec![3],
         latest_window_end_ms: Some(-7),
+        expired_before_ms: Some(8),
     };
     SubtaskSnapshot {
         subtask: subtask(),

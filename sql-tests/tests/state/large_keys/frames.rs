@@ -1,5 +1,7 @@
 //! Tests the frames of `OVER` on large spilled keys.
 
+use weir_dataflow::memory::MemoryBudget;
+
 use super::*;
 
 const FRAME_CALLS: &str = "COUNT(v) OVER w AS n, SUM(v) OVER w AS total, AVG(v) FILTER (WHERE f > 0) OVER w AS mean,
@@ -208,6 +210,40 @@ async fn frames_expire_with_their_accumulators() {
 async fn appends_continue_the_accumulators_of_frames_without_their_rows() {
     let frames = user_frames();
     check_appends(4000, &[0, 1, 4, 6, 7].map(|index| frames[index].replace("00 PRECEDING", "0000 PRECEDING"))).await;
+}
+
+#[tokio::test]
+async fn the_first_append_after_a_restore_continues_the_accumulators_of_frames() {
+    for query in [0, 1, 4, 6, 7].map(|index| user_frames()[index].replace("00 PRECEDING", "0000 PRECEDING")) {
+        let subject = Subject::last(CHANGES, &query);
+        let mut probe = Probe::new(&subject, &query);
+        let steps = [probe.rows(0, 4000, 0, START_MS), Step::Watermark(Watermark(START_MS + 300))];
+        probe.part_read_by(&steps).await;
+        let part = probe.checkpoints.take(&mut probe.spilling, true).await;
+        let machine = Machine::new(u64::MAX, 0);
+        probe.spilling = subject.spilling(KeyRange::FULL, &machine);
+        let written = std::mem::replace(&mut probe.checkpoints, Checkpoints::new());
+        written.restore(&part, KeyRange::FULL, &mut probe.spilling, &MemoryBudget::unlimited()).await;
+        let steps = [probe.rows(0, 2, 0, START_MS + 500), Step::Watermark(Watermark(START_MS + 800))];
+        let part = probe.part_read_by(&steps).await;
+        assert!(part > 0.0 && part < 0.1, "{query}: {part}");
+    }
+}
+
+#[tokio::test]
+async fn the_first_append_after_a_backlog_reads_a_small_part_of_the_key() {
+    let frames =
+        [(FRAME_CALLS, "t ROWS 5000 PRECEDING"), (VALUE_CALLS, "p ROWS 100000 PRECEDING"), (VALUE_CALLS, "id")];
+    for query in frames.map(|(calls, frame)| over(calls, "e", frame)) {
+        let subject = Subject::last(CHANGES, &query);
+        let mut probe = Probe::new(&subject, &query);
+        for (number, count) in (0..).zip([6000, 3000, 2]) {
+            let now_ms = START_MS + number * 500;
+            let steps = [probe.rows(0, count, 0, now_ms), Step::Watermark(Watermark(now_ms + 300))];
+            let part = probe.part_read_by(&steps).await;
+            assert!(count > 2 || (part > 0.0 && part < 0.1), "{query}: {part}");
+        }
+    }
 }
 
 fn distinct_float_sums() -> Vec<String> {

@@ -1,8 +1,8 @@
 //! The accumulators of user-defined aggregates over frames whose rows the operator stores.
 //!
 //! Each key has one accumulator per call, which follows the frame from row to row. Like [`super::running`], it is not part
-//! of snapshots. A key without one, for example after a restore, accumulates its stored rows again. The outline of a large
-//! spilled key has its accumulators, so that they can continue without the rows on disk.
+//! of snapshots. A key without one, for example after a restore, accumulates its stored rows again. A large key does so
+//! before it is spilled, because its outline has its accumulators, so that they can continue without the rows on disk.
 
 use std::ops::Range;
 use std::task::{Context, Poll};
@@ -19,6 +19,9 @@ use crate::operators::aggregate::views::{Owners, Views};
 use crate::operators::encoding::{Encoded, read_bytes, write_bytes};
 use crate::operators::sorted::{Input, Picked, Sorted};
 use crate::operators::user_function::mismatch;
+
+/// The number of rows from which no more keys are added to a request that rebuilds accumulators.
+const REBUILT_ROWS_MAX: usize = 1 << 16;
 
 /// The user-defined calls of an operator, with their accumulators by key slot.
 #[derive(Debug, Default)]
@@ -200,6 +203,44 @@ impl FrameAccumulators {
         let replies = Replies::new(replies);
         self.pending = Some(PendingMoves { keys, points: points.into(), forgotten: Vec::new(), replies });
         Ok(())
+    }
+
+    /// Requests new accumulators for the first of `keys`, and for as many of the following ones as fit. Each key is paired with the
+    /// number of its leading rows that they include. Returns the keys of the request.
+    pub(super) fn rebuild(
+        &mut self,
+        sorted: &Sorted,
+        mut keys: impl Iterator<Item = (u32, usize)>,
+    ) -> Result<Vec<(u32, usize)>> {
+        let mut moves = FrameMoves::default();
+        let mut rebuilt = Vec::new();
+        while moves.steps.rows.len() < REBUILT_ROWS_MAX
+            && let Some((key, rows)) = keys.next()
+        {
+            self.forget(key)?;
+            moves.start_key(key);
+            moves.push_rows(sorted.lists[key as usize].iter().take(rows).map(|entry| entry.row), false);
+            rebuilt.push((key, rows));
+        }
+        if !rebuilt.is_empty() {
+            self.request(sorted, moves)?;
+        }
+        Ok(rebuilt)
+    }
+
+    /// Applies the replies to [`FrameAccumulators::rebuild`], or returns false if one is still missing. The views move to their store
+    /// at once, because memory is already low.
+    pub(super) fn finish_rebuild(&mut self, sorted: &Sorted) -> Result<bool> {
+        let keys = self.pending.as_ref().map(|pending| pending.keys.clone()).unwrap_or_default();
+        if self.finish()?.is_none() {
+            return Ok(false);
+        }
+        for key in keys {
+            let mut evicted = Vec::new();
+            self.evict(key, sorted.keys.hash(key), &mut evicted)?;
+            self.adopt(key, &evicted)?;
+        }
+        Ok(true)
     }
 
     pub(super) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {

@@ -15,6 +15,7 @@ use super::inserts::Ordered;
 use super::running::Running;
 use super::span_totals::SpanTotals;
 use super::spilled_values::ValueArguments;
+use crate::operator::{Operator, Progress};
 use crate::operators::encoding::Encoded;
 use crate::operators::sorted::ROWS;
 use crate::partial_keys::Requests;
@@ -155,6 +156,33 @@ impl Ordered {
         Ok(true)
     }
 
+    /// Returns the number of rows before the first gap of a complete key, or `None` if the key is better spilled as a whole.
+    fn start_of_new_gap(&self, key: u32, store: &ItemStore) -> Option<usize> {
+        let rows_before = 1 + store.spare_rows(self.sorted.keys.hash(key));
+        let emitted = self.emitted_rows(key);
+        let waiting = self.sorted.lists[key as usize].len() - emitted;
+        (emitted > rows_before + ITEMIZED_ROWS_MIN.max(waiting)).then_some(rows_before)
+    }
+
+    /// Performs one step of rebuilding the accumulators that keys need for their first gaps.
+    pub(super) fn rebuild_accumulators(&mut self, store: &ItemStore) -> Result<Progress> {
+        if self.accumulators.is_empty() {
+            return Ok(Progress::Done);
+        }
+        if !self.accumulators.finish_rebuild(&self.sorted)? || self.expire_state()? == Progress::More {
+            return Ok(Progress::More);
+        }
+        let needs_accumulators = |key: &u32| {
+            self.accumulators.lacks(*key)
+                && store.outline(self.sorted.keys.hash(*key)).is_none()
+                && self.start_of_new_gap(*key, store).is_some()
+        };
+        let keys = self.sorted.large_or_partial_keys(store).into_iter().filter(needs_accumulators);
+        let keys: Vec<(u32, usize)> = keys.map(|key| (key, self.emitted_rows(key))).collect();
+        let rebuilt = self.accumulators.rebuild(&self.sorted, keys.into_iter())?;
+        Ok(if rebuilt.is_empty() { Progress::Done } else { Progress::More })
+    }
+
     /// Returns the gap that a key has after the eviction, or `None` if it cannot have one or is better spilled as a whole.
     fn widened_gap(&mut self, key: u32, store: &ItemStore) -> Result<Option<Gap>> {
         let hash = self.sorted.keys.hash(key);
@@ -163,13 +191,8 @@ impl Ordered {
             self.adopt_gap(key, outline)?;
             self.gaps.take(key)
         } else {
-            let rows_before = 1 + store.spare_rows(hash);
-            let waiting = self.sorted.lists[key as usize].len() - emitted;
-            let is_completed_often = self.calls.have_percentiles() || self.event_time.is_some();
-            let is_worthwhile = emitted > rows_before + ITEMIZED_ROWS_MIN.max(waiting)
-                && !self.accumulators.lacks(key)
-                && !(is_completed_often && self.sorted.is_in_backlog(key, store));
-            is_worthwhile.then(|| Gap { rows_before, rows: 0, totals: SpanTotals::new(&self.calls) })
+            let rows_before = self.start_of_new_gap(key, store).filter(|_| !self.accumulators.lacks(key));
+            rows_before.map(|rows_before| Gap { rows_before, rows: 0, totals: SpanTotals::new(&self.calls) })
         };
         let Some(mut gap) = gap else { return Ok(None) };
         let rows = self.sorted.lists[key as usize]

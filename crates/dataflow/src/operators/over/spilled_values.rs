@@ -81,7 +81,7 @@ impl Calls {
         !self.plan.sets.is_empty() || self.have_percentiles()
     }
 
-    pub(super) fn have_percentiles(&self) -> bool {
+    fn have_percentiles(&self) -> bool {
         self.summarizers.iter().any(Option::is_some)
     }
 }

@@ -96,6 +96,15 @@ impl UserResults {
         self.accumulators.request(sorted, moves)
     }
 
+    /// Like [`FrameAccumulators::rebuild`]. Returns whether it has made a request.
+    pub(super) fn rebuild(&mut self, sorted: &Sorted, keys: Vec<(u32, usize)>) -> Result<bool> {
+        let rebuilt = self.accumulators.rebuild(sorted, keys.into_iter())?;
+        for &(key, rows) in &rebuilt {
+            self.included.insert(key, (rows, last_row(&sorted.lists[key as usize].ranked(), rows)));
+        }
+        Ok(!rebuilt.is_empty())
+    }
+
     /// Encodes the accumulators of a key whose first `skipped` rows stay on disk. Returns `None` unless they include these rows.
     pub(super) fn evict_accumulators(&self, key: u32, hash: u64, skipped: usize) -> Result<Option<Vec<u8>>> {
         let Some(rows) = self.included.get(&key).and_then(|(rows, _)| rows.checked_sub(skipped)) else {

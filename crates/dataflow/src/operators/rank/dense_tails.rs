@@ -4,12 +4,14 @@
 //! later ranks if their change is emitted. If it precedes the tail, it also loads its own rank, which shows whether its value is
 //! new. A rank with many rows keeps an eager row for that purpose.
 //!
-//! Invariant: every rank of the tail has a row in memory. An earlier rank without one has all of its rows on disk.
+//! Invariant: every rank of the tail has a row in memory. An earlier rank without one has all of its rows on disk. The eager
+//! row of a rank is the last one to expire.
 
 use hashbrown::HashMap;
 use weir_state::spill::{ITEMIZED_ROWS_MIN, Item, ItemStore, Outline, SPARE_ROWS_PARTS};
 
 use super::Rank;
+use super::expiring_count::ExpiringCount;
 use super::ranks::Ranks;
 use super::tails::{Tail, TailStart};
 use crate::operators::sorted::list::Entry;
@@ -19,9 +21,11 @@ use crate::partial_keys::Requests;
 /// The rows that one rank has in memory.
 #[derive(Clone, Copy, Debug)]
 struct TiedRows {
-    first: Entry,
+    /// The first of the rows that expire last.
+    longest_lived: Entry,
     rows: usize,
-    least_number: i64,
+    /// The time from which the rank has expired if only the rows from disk are counted, or `None` if all rows are new.
+    spilled_expires_ms: Option<i64>,
 }
 
 /// The effect of the leading rows of a batch on a partial key.
@@ -39,37 +43,46 @@ pub(super) struct DenseForecast {
 }
 
 impl Rank {
-    fn tied_rows(&self, key: u32) -> Vec<TiedRows> {
+    /// Returns the ranks that a key has in memory. `tail` is its outline.
+    fn tied_rows(&self, key: u32, tail: Option<&Tail>) -> Vec<TiedRows> {
         let no_input = Input::default();
         let mut all: Vec<TiedRows> = Vec::new();
         for entry in self.sorted.lists[key as usize].iter() {
-            let number = self.sorted.rows.number(entry.row);
-            match all.last_mut().filter(|tied| self.sorted.compare(&no_input, tied.first, entry).is_eq()) {
+            let expires_ms = self.expires_ms(entry);
+            let was_spilled = tail.is_some_and(|tail| self.sorted.rows.number(entry.row) < tail.next_number);
+            let spilled_expires_ms = was_spilled.then_some(expires_ms);
+            match all.last_mut().filter(|tied| self.sorted.compare(&no_input, tied.longest_lived, entry).is_eq()) {
                 Some(tied) => {
-                    *tied = TiedRows { rows: tied.rows + 1, least_number: tied.least_number.min(number), ..*tied }
+                    tied.rows += 1;
+                    tied.spilled_expires_ms = tied.spilled_expires_ms.max(spilled_expires_ms);
+                    if expires_ms > self.expires_ms(tied.longest_lived) {
+                        tied.longest_lived = entry;
+                    }
                 }
-                None => all.push(TiedRows { first: entry, rows: 1, least_number: number }),
+                None => all.push(TiedRows { longest_lived: entry, rows: 1, spilled_expires_ms }),
             }
         }
         all
     }
 
     /// Returns the number of the `stored` ranks that precede a key's tail, and the number of its ranks that are only on disk.
-    fn ranks_before_tail(&self, key: u32, stored: &[TiedRows], tail: &Tail) -> (usize, u64) {
+    fn ranks_before_tail(&self, key: u32, stored: &[TiedRows], tail: &Tail) -> (usize, ExpiringCount) {
         let mut rows_left = self.rows_before_tail(key, &tail.start);
         let in_memory =
             stored.iter().map_while(|tied| rows_left.checked_sub(tied.rows).map(|left| rows_left = left)).count();
-        let loaded = stored[..in_memory].iter().filter(|tied| tied.least_number < tail.next_number).count();
-        (in_memory, tail.start.earlier.saturating_sub(loaded as u64))
+        let mut on_disk = tail.start.earlier.clone();
+        stored[..in_memory].iter().filter_map(|tied| tied.spilled_expires_ms).for_each(|time| on_disk.remove(time));
+        (in_memory, on_disk)
     }
 
     fn item_of(&self, tied: &TiedRows) -> Item {
-        RowLookup::by_order(&self.sorted.plan).stored_item(self.sorted.rows.get(tied.first.row))
+        RowLookup::by_order(&self.sorted.plan).stored_item(self.sorted.rows.get(tied.longest_lived.row))
     }
 
     pub(super) fn dense_forecast(&self, key: u32, tail: &Tail) -> DenseForecast {
-        let stored = self.tied_rows(key);
-        let (tail_start, skipped) = self.ranks_before_tail(key, &stored, tail);
+        let stored = self.tied_rows(key, Some(tail));
+        let (tail_start, on_disk) = self.ranks_before_tail(key, &stored, tail);
+        let skipped = on_disk.at(self.sorted.now_ms());
         DenseForecast {
             ranks: self.ranks_after(skipped, skipped + 1),
             tail_start: tail.start.bound.is_some().then_some(tail_start),
@@ -91,8 +104,8 @@ impl Rank {
         let entry = input.entry(row, FRESH | row as u32);
         let compare = |other: Entry| self.sorted.compare(input, other, entry);
         let stored = &forecast.stored;
-        let position = stored.partition_point(|tied| compare(tied.first).is_lt());
-        let is_known = stored.get(position).is_some_and(|tied| compare(tied.first).is_eq());
+        let position = stored.partition_point(|tied| compare(tied.longest_lived).is_lt());
+        let is_known = stored.get(position).is_some_and(|tied| compare(tied.longest_lived).is_eq());
         let precedes_tail = forecast.tail_start.is_some_and(|start| position + usize::from(is_known) <= start);
         if precedes_tail && !self.ignores_new_ranks() {
             return false;
@@ -111,10 +124,10 @@ impl Rank {
         }
         similar.push(entry);
         forecast.new_ranks += 1;
-        let remaining = stored.len().saturating_sub(forecast.new_ranks.saturating_sub(free_ranks) as usize);
-        if forecast.tail_start.is_some_and(|start| remaining <= start) {
+        if forecast.tail_start.is_some_and(|start| start as u64 + forecast.new_ranks >= forecast.ranks.capacity()) {
             return false;
         }
+        let remaining = stored.len().saturating_sub(forecast.new_ranks.saturating_sub(free_ranks) as usize);
         let changed_start = if self.ignores_new_ranks() { remaining } else { remaining.min(position) };
         for tied in stored.get(changed_start..forecast.requested_start).unwrap_or_default() {
             requests.item(ROWS_TABLE, row, self.item_of(tied));
@@ -131,25 +144,28 @@ impl Rank {
         store: &ItemStore,
     ) -> Option<(TailStart, Vec<Entry>)> {
         let hash = self.sorted.keys.hash(key);
-        let stored = self.tied_rows(key);
-        let (old_start, skipped) = old.map_or((0, 0), |old| self.ranks_before_tail(key, &stored, old));
+        let stored = self.tied_rows(key, old);
+        let (old_start, mut earlier) = old.map(|old| self.ranks_before_tail(key, &stored, old)).unwrap_or_default();
         let knows_all_ranks = old.is_none_or(|old| old.start.bound.is_none());
         let rows = self.sorted.lists[key as usize].len().max(store.outline(hash).map_or(0, Outline::rows));
         let start = stored.len().saturating_sub(1 + store.spare_rows(hash)).max(old_start);
         // One row of each rank suffices to rank the rows that tie with them. The limit grows while such rows complete the key.
         let has_few_ranks = stored.len() <= (rows / 2).min(store.spare_rows(hash) * SPARE_ROWS_PARTS);
         if knows_all_ranks && (start == 0 || (!self.ignores_new_ranks() && has_few_ranks)) {
-            return Some((TailStart::default(), stored.iter().map(|tied| tied.first).collect()));
+            return Some((TailStart::default(), stored.iter().map(|tied| tied.longest_lived).collect()));
         }
-        let bound = self.sorted.value_key(&Input::default(), stored.get(start)?.first.row);
+        let first_values =
+            stored.get(start).map(|tied| self.sorted.value_key(&Input::default(), tied.longest_lived.row));
+        let bound = first_values.or_else(|| old?.start.bound.clone())?;
         // The square root limits both the number of large ranks and the size of the others.
         let is_large = |(index, tied): &(usize, &TiedRows)| {
             tied.rows >= ITEMIZED_ROWS_MIN.max(rows.isqrt())
                 || (*index < old_start && store.may_lack(hash, self.item_of(tied)))
         };
         let large = stored[..start].iter().enumerate().filter(|_| self.ignores_new_ranks()).filter(is_large);
-        let eager = large.map(|(_, tied)| tied).chain(&stored[start..]).map(|tied| tied.first).collect();
-        let earlier = skipped + start as u64;
-        Some((TailStart { bound: Some(bound), earlier, rank: earlier + 1 }, eager))
+        let eager = large.map(|(_, tied)| tied).chain(&stored[start..]).map(|tied| tied.longest_lived).collect();
+        stored[..start].iter().for_each(|tied| earlier.add(self.expires_ms(tied.longest_lived)));
+        let earlier = earlier.without_expired(self.sorted.now_ms());
+        Some((TailStart { bound: Some(bound), earlier, tied: ExpiringCount::default() }, eager))
     }
 }

@@ -7,6 +7,7 @@ use weir_types::Result;
 use super::Rank;
 use super::ranks::Ranks;
 use crate::element::Watermark;
+use crate::operator::Progress;
 use crate::operators::sorted::list::Entry;
 use crate::operators::sorted::{FRESH, Input, Sorted, keep};
 
@@ -81,6 +82,11 @@ impl Rank {
 
     /// Removes the restored rows whose rank exceeds the limit. They exist if the snapshot's job had a higher limit.
     pub(super) fn trim_restored(&mut self, key: u32) -> Result<()> {
+        if self.ranks.within(&self.sorted, &Input::default(), key) == self.sorted.lists[key as usize].len() {
+            return Ok(());
+        }
+        // Rows that have expired on disk have given their places to others.
+        while self.expire_rows()? == Progress::More {}
         let within = self.ranks.within(&self.sorted, &Input::default(), key);
         let Sorted { keys, rows, lists, .. } = &mut self.sorted;
         let list = &mut lists[key as usize];

@@ -1,8 +1,8 @@
 //! Lets a Top-N over changes with a large limit leave the first rows of a [partial key](super::partial) on disk.
 //!
-//! These *leading rows* are one item, and the outline has the number of ranks that they take. They are loaded before one of them
-//! is removed or expires, before they could reach the limit, and before a new row among them changes ranks that the output
-//! depends on. An upsert does not carry the old sort values of its row, so an index entry marks the identity of each leading row.
+//! These *leading rows* are one item, and the outline has the [number of ranks](super::expiring_count) that they take. They are
+//! loaded before one of them is removed, before they could reach the limit, and before a new row among them changes ranks that the
+//! output depends on. An upsert does not carry the old sort values of its row, so an index entry marks the identity of each leading row.
 
 use hashbrown::HashMap;
 use weir_state::keys::KeyValue;
@@ -10,6 +10,7 @@ use weir_state::spill::{Bounds, EagerRows, ITEMIZED_ROWS_MIN, IndexEntries, Inde
 use weir_types::Result;
 
 use super::Rank;
+use super::expiring_count::ExpiringCount;
 use super::ranks::{Ranked, Ranks};
 use crate::element::{Batch, RowOp};
 use crate::operators::encoding::Encoded;
@@ -22,9 +23,10 @@ use crate::partial_keys::Requests;
 pub(super) struct LeadingRows<'a> {
     /// The least sort key of a row that is not leading.
     end: &'a [u8],
-    pub(super) ranks: u64,
-    /// The time at which the first of the rows expires.
-    expires_ms: i64,
+    /// See [`Sorted::encoded_key`](crate::operators::sorted::Sorted::encoded_key).
+    key: &'a [u8],
+    /// An encoded [`ExpiringCount`].
+    ranks: &'a [u8],
 }
 
 impl<'a> LeadingRows<'a> {
@@ -34,9 +36,12 @@ impl<'a> LeadingRows<'a> {
     }
 
     fn of(outline: &'a Outline) -> Option<Self> {
-        let [_, Some(end), Some(numbers)] = outline.bounds.as_slice() else { return None };
-        let numbers = &mut numbers.as_slice();
-        Some(Self { end, ranks: u64::read(numbers)?, expires_ms: i64::read(numbers)? })
+        let [_, Some(end), Some(key), Some(ranks)] = outline.bounds.as_slice() else { return None };
+        Some(Self { end, key, ranks })
+    }
+
+    pub(super) fn ranks(mut self) -> ExpiringCount {
+        ExpiringCount::read(&mut self.ranks).unwrap_or_default()
     }
 
     /// Returns the leading rows of a key if they are on disk.
@@ -45,7 +50,7 @@ impl<'a> LeadingRows<'a> {
     }
 
     pub(super) fn to_bounds(self) -> Bounds {
-        vec![Some(self.end.to_vec()), Some([self.ranks.to_bytes(), self.expires_ms.to_bytes()].concat())]
+        [self.end, self.key, self.ranks].map(|bytes| Some(bytes.to_vec())).into()
     }
 }
 
@@ -68,19 +73,25 @@ impl Rank {
             (!requests.has_item(ROWS_TABLE, hash, LeadingRows::item())).then_some((row, leading))
         };
         let rows: Vec<_> = rows.iter().copied().filter_map(leading_of).collect();
-        let Some((changing, lookup)) = self.changing.as_ref().zip(self.lookup()).filter(|_| !rows.is_empty()) else {
+        if rows.is_empty() {
             return Ok(());
+        }
+        let input = Input::new(&self.sorted.plan, batch, self.range)?;
+        let key_of = |&(row, leading): &(usize, LeadingRows<'_>)| {
+            self.sorted.find_partial_key(&input, row, requests, || Some(leading.key.to_vec()))
         };
+        let keys = rows.iter().map(key_of).collect::<Result<Vec<_>>>()?;
+        let Some((changing, lookup)) = self.changing.as_ref().zip(self.lookup()) else { return Ok(()) };
         let sorted = &self.sorted;
-        let input = Input::new(&sorted.plan, batch, self.range)?;
         let accepts_rows = self.ignores_new_ranks() && self.ranks.from == 1 && !self.is_dense();
         let precedes_ties = self.ranks.are_places() && sorted.is_newest_first();
         // For each key, the ranks that its rows on disk take, and those that all rows before their end may take.
         let mut taken: HashMap<u32, (u64, u64)> = HashMap::new();
-        for (row, leading) in rows {
-            let Some(key) = sorted.keys.find(input.hashes[row], &input.keys, row) else { continue };
+        for ((row, leading), key) in rows.into_iter().zip(keys) {
+            let Some(key) = key else { continue };
             let (_, ranks) = taken.entry(key).or_insert_with(|| {
-                (leading.ranks, leading.ranks + sorted.rank_by_sort_key(key, |row| row < leading.end) as u64)
+                let skipped = leading.ranks().at(sorted.now_ms());
+                (skipped, skipped + sorted.rank_by_sort_key(key, |row| row < leading.end) as u64)
             });
             let op = batch.ops.as_ref().map_or(RowOp::Insert as u8, |ops| ops[row]);
             let adds = op == RowOp::Insert as u8 || op == RowOp::UpdateAfter as u8;
@@ -94,7 +105,7 @@ impl Rank {
             let adds_one = adds && may_be_leading && (precedes_ties || !leading.end.starts_with(&value_key));
             *ranks += u64::from(adds_one);
             let has_no_place = adds_one && !(accepts_rows && *ranks < self.ranks.to);
-            if may_remove_one || has_no_place || leading.expires_ms <= sorted.now_ms() {
+            if may_remove_one || has_no_place {
                 requests.item(ROWS_TABLE, row, LeadingRows::item());
             }
         }
@@ -103,17 +114,16 @@ impl Rank {
         Ok(())
     }
 
-    /// Returns how many of a key's `known` rows become leading rows, and the rank of the next row. The square root of the result's
-    /// size stays eager, so that loading the leading rows costs as much per added row as loading the eager ones does.
-    fn leading_length(&self, key: u32, known: &[Entry], unloaded: Option<LeadingRows<'_>>) -> (usize, u64) {
-        let ranks = self.ranks_after_leading(unloaded.map_or(0, |old| old.ranks));
+    /// Returns how many of a key's `known` rows become leading rows. The square root of the result's size stays eager, so
+    /// that loading the leading rows costs as much per added row as loading the eager ones does.
+    fn leading_length(&self, key: u32, known: &[Entry], unloaded: Option<LeadingRows<'_>>) -> usize {
+        let ranks = self.ranks_after_leading(unloaded.map_or(0, |old| old.ranks().at(self.sorted.now_ms())));
         let ranked: Vec<Ranked> = ranks.ranked(&self.sorted, &Input::default(), known.iter().copied()).collect();
         let last_rank = ranked.last().map_or(0, |last| last.rank).min(ranks.to);
         let within = ranked.partition_point(|row| row.rank <= last_rank - last_rank.isqrt());
         let first_eager_rank = ranked[..within].last().map_or(0, |row| row.rank);
         let old_length = unloaded.map_or(0, |old| self.sorted.rank_by_sort_key(key, |row| row < old.end));
-        let length = ranked.partition_point(|row| row.rank < first_eager_rank).max(old_length);
-        (length, ranked.get(length).map_or(ranks.first + length as u64, |row| row.rank))
+        ranked.partition_point(|row| row.rank < first_eager_rank).max(old_length)
     }
 
     /// Makes the first of a key's `known` rows leading rows if that is worthwhile. Returns their number and the key's further bounds.
@@ -126,11 +136,10 @@ impl Rank {
         let sorted = &self.sorted;
         let hash = sorted.keys.hash(key);
         let unloaded = LeadingRows::unloaded(store, hash);
-        let (length, next_rank) = self.leading_length(key, known, unloaded);
+        let length = self.leading_length(key, known, unloaded);
         let end = match (known.get(length), unloaded) {
             (_, None) if length < ITEMIZED_ROWS_MIN => return (0, Bounds::new()),
-            (Some(next), _) if self.ranks.are_places() => sorted.sort_key(next.row),
-            (Some(next), _) => sorted.value_key(&Input::default(), next.row),
+            (Some(next), _) => self.least_key_of_rank(*next),
             (None, old) => old.map(|old| old.end.to_vec()).unwrap_or_default(),
         };
         let rows = || known[..length].iter().map(|entry| entry.row);
@@ -150,8 +159,7 @@ impl Rank {
             }
             eager.index.insert(hash, entries);
         }
-        let expiries = rows().filter_map(|row| sorted.rows.expires_at_ms(row));
-        let expires_ms = expiries.fold(unloaded.map_or(i64::MAX, |old| old.expires_ms), i64::min);
-        (length, LeadingRows { end: &end, ranks: next_rank - 1, expires_ms }.to_bounds())
+        let ranks = self.add_ranks(unloaded.map(LeadingRows::ranks).unwrap_or_default(), &known[..length]);
+        (length, LeadingRows { end: &end, key: &sorted.encoded_key(key), ranks: &ranks.to_bytes() }.to_bounds())
     }
 }

@@ -16,6 +16,8 @@ mod at_end;
 mod deduplicate;
 mod dense_tails;
 mod emit;
+mod expiring_count;
+mod heads;
 mod inserts;
 mod leading;
 mod partial;
@@ -299,6 +301,10 @@ impl Operator for Rank {
 
     fn horizon(&self) -> Option<Horizon> {
         self.windows.as_ref().map(|windows| windows.fired_until.clone())
+    }
+
+    fn expired_before_ms(&self) -> Option<i64> {
+        self.sorted.rows.expired_before_ms(self.sorted.now_ms())
     }
 
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {

@@ -34,6 +34,15 @@ impl Rank {
         places.saturating_add(usize::from(!self.ranks.are_places()))
     }
 
+    /// Returns the least sort key that a row with the same rank as a stored row can have.
+    pub(super) fn least_key_of_rank(&self, entry: Entry) -> Vec<u8> {
+        if self.ranks.are_places() {
+            self.sorted.sort_key(entry.row)
+        } else {
+            self.sorted.value_key(&Input::default(), entry.row)
+        }
+    }
+
     /// Returns the rows of a key, each with whether it is the first of its place.
     fn places(&self, key: u32) -> impl Iterator<Item = (Entry, bool)> {
         let no_input = Input::default();
@@ -78,7 +87,8 @@ impl Rank {
         if self.sorted.lists[key as usize].len() <= spare + surplus {
             return None;
         }
-        let mut places = self.needed_places(LeadingRows::unloaded(store, hash).map_or(0, |leading| leading.ranks));
+        let skipped = LeadingRows::unloaded(store, hash).map_or(0, |leading| leading.ranks().at(self.sorted.now_ms()));
+        let mut places = self.needed_places(skipped);
         let mut rows = self.places(key).skip_while(|(_, starts_place)| {
             places -= usize::from(*starts_place);
             places > 0
@@ -134,6 +144,10 @@ impl Rank {
                 eager.bounds.insert(hash, [vec![bound.map(<[u8]>::to_vec)], leading_bounds].concat());
             }
         }
+        // A key without rows in memory may have lost its leading rows, and its outline must then stop counting them.
+        for (hash, outline) in store.outlines().filter(|(hash, _)| LeadingRows::unloaded(store, *hash).is_none()) {
+            eager.bounds.entry(hash).or_insert_with(|| vec![bound_of(outline).map(<[u8]>::to_vec)]);
+        }
         eager
     }
 
@@ -151,7 +165,7 @@ impl PartialKeys for Rank {
         let of_inserts = || {
             let by_value = self.is_dense().then(|| RowLookup::by_order(&self.sorted.plan).item_table(ROWS));
             let lookup_columns = by_value.map(|table| table.lookup_columns).unwrap_or_default();
-            ItemTable { name: ROWS.to_owned(), lookup_columns, do_rows_expire: false }
+            ItemTable { name: ROWS.to_owned(), lookup_columns, do_rows_expire: true }
         };
         vec![self.lookup().map_or_else(of_inserts, |lookup| lookup.item_table(ROWS))]
     }

@@ -54,22 +54,26 @@ impl<'a> RowLookup<'a> {
 
     /// Returns bytes that are equal for two stored rows only if their lookup columns are.
     pub(crate) fn encoded_values(&self, row: PackedRow<'_>) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        for column in &self.columns {
-            let value = row.key_value(*column, self.plan.value_forms[*column]);
-            bytes.push(matches!(value, KeyValue::Null).into());
-            match value {
-                KeyValue::Null => {}
-                KeyValue::Word(word) => bytes.extend(word.to_ne_bytes()),
-                KeyValue::Wide(wide) => bytes.extend(wide.to_ne_bytes()),
-                KeyValue::Bytes(string) => bytes.extend(string.len().to_ne_bytes().iter().chain(string)),
-            }
-        }
-        bytes
+        encode_values(self.columns.iter().map(|column| row.key_value(*column, self.plan.value_forms[*column])))
     }
 
     pub(crate) fn stored_item(&self, row: PackedRow<'_>) -> Item {
         let value = |column: &usize| -> KeyValue<'_> { row.key_value(*column, self.plan.value_forms[*column]) };
         Item::of(self.columns.iter().map(value))
     }
+}
+
+/// Returns bytes that are equal for two rows of the same columns only if their values are.
+pub(super) fn encode_values<'a>(values: impl Iterator<Item = KeyValue<'a>>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for value in values {
+        bytes.push(matches!(value, KeyValue::Null).into());
+        match value {
+            KeyValue::Null => {}
+            KeyValue::Word(word) => bytes.extend(word.to_ne_bytes()),
+            KeyValue::Wide(wide) => bytes.extend(wide.to_ne_bytes()),
+            KeyValue::Bytes(string) => bytes.extend(string.len().to_ne_bytes().iter().chain(string)),
+        }
+    }
+    bytes
 }

@@ -35,7 +35,7 @@ pub(crate) use identity::Identity;
 use list::{Entry, List, Spot};
 pub(crate) use lookup::RowLookup;
 use order::{View, is_unambiguous};
-pub(crate) use partial::ROWS_TABLE;
+pub(crate) use partial::{ROWS_TABLE, value_key_of};
 pub(crate) use plan::{ColumnLocation, RowPlan, SplitRows};
 pub(crate) use refreshes::RefreshedRows;
 pub(crate) use row_columns::Picked;
@@ -112,8 +112,6 @@ pub(crate) struct Sorted {
     now_ms: i64,
     /// The keys whose rows are being restored and are not sorted yet, each with the number of its earlier rows.
     restored: Vec<(u32, usize)>,
-    /// The greatest sequence number of a restored row.
-    restored_number: i64,
 }
 
 impl Sorted {
@@ -130,7 +128,6 @@ impl Sorted {
             clock: None,
             now_ms: 0,
             restored: Vec::new(),
-            restored_number: i64::MIN,
         }
     }
 

@@ -1,16 +1,20 @@
 //! Helpers for operators that have only some sorted rows of their large spilled keys.
 
 use hashbrown::HashMap;
-use weir_state::spill::{ITEMIZED_ROWS_MIN, ItemStore, SPARE_ROWS_PARTS};
+use weir_state::spill::{ITEMIZED_ROWS_MIN, ItemStore};
+use weir_types::Result;
 
+use super::lookup::encode_values;
 use super::{Input, Sorted};
 use crate::partial_keys::Requests;
 
 /// The index of the sorted rows among the item tables of their operator.
 pub(crate) const ROWS_TABLE: usize = 0;
 
-/// The number of new rows from which a key can be [in a backlog](Sorted::is_in_backlog).
-const BACKLOG_ROWS_MIN: usize = 128;
+/// Returns the [value key](Sorted::value_key) of the row that has this sort key.
+pub(crate) fn value_key_of(sort_key: &[u8]) -> &[u8] {
+    &sort_key[..sort_key.len().saturating_sub(size_of::<i64>())]
+}
 
 impl Sorted {
     /// Returns the keys that may be spilled by item. An outline describes one key, so keys with equal hashes are omitted.
@@ -59,18 +63,29 @@ impl Sorted {
         value_key
     }
 
-    /// Returns whether a stored row has been loaded rather than received by this instance.
-    fn is_restored(&self, row: u32) -> bool {
-        self.rows.number(row) <= self.restored_number
+    /// Returns bytes that distinguish a key from others with the same hash. An outline needs them if all eager rows can expire.
+    pub(crate) fn encoded_key(&self, key: u32) -> Vec<u8> {
+        encode_values((0..self.keys.columns()).map(|column| self.keys.key(column, key)))
     }
 
-    /// Returns whether a key has been loaded as a whole, and has then received more rows than any reserve allows for. Its next
-    /// visit probably needs all rows again, which are loaded faster if the key is also spilled as a whole.
-    pub(crate) fn is_in_backlog(&self, key: u32, store: &ItemStore) -> bool {
-        let list = &self.lists[key as usize];
-        let new_rows = || list.iter().filter(|entry| !self.is_restored(entry.row)).count();
-        let backlog = BACKLOG_ROWS_MIN.max(list.len() / SPARE_ROWS_PARTS)..list.len();
-        store.outline(self.keys.hash(key)).is_none() && backlog.contains(&new_rows())
+    /// Returns the slot of the partial key of an input row, and allocates one if all eager rows of the key have expired. Returns
+    /// `None` if they have yet to be loaded, or if the outline, whose [key](Sorted::encoded_key) `outlined` returns, has another key.
+    pub(crate) fn find_partial_key(
+        &mut self,
+        input: &Input,
+        row: usize,
+        requests: &Requests<'_>,
+        outlined: impl FnOnce() -> Option<Vec<u8>>,
+    ) -> Result<Option<u32>> {
+        let found = self.keys.find(input.hashes[row], &input.keys, row);
+        if found.is_some() || requests.lacks_eager_rows(ROWS_TABLE, input.hashes[row]) {
+            return Ok(found);
+        }
+        let mut slots = Vec::new();
+        if outlined() == Some(encode_values(input.keys.iter().map(|values| values.key_value(row)))) {
+            self.locate(input, &[row as u32], &mut slots)?;
+        }
+        Ok(slots.pop())
     }
 
     /// Returns the number of a key's stored rows for whose sort key `is_before` holds.

@@ -46,7 +46,6 @@ impl Sorted {
                 idle.touch_if_later(key, written_ms);
             }
             let slot = self.rows.restore(key, numbers[row], &input.values, row)?;
-            self.restored_number = self.restored_number.max(numbers[row]);
             if slot >= FRESH {
                 return Err(Error::new(Code::Unsupported, "a snapshot holds 2³¹ rows for one subtask")
                     .with_hint("Restore at a higher parallelism."));

@@ -28,6 +28,8 @@ pub struct FrozenOperator {
     pub released: Vec<Released>,
     /// For an aggregation with a group per window: the latest window end among all rows that it has received.
     pub latest_window_end_ms: Option<i64>,
+    /// See [`Operator::expired_before_ms`].
+    pub expired_before_ms: Option<i64>,
     /// The frozen state.
     pub state: Frozen,
     /// A sink's prepare phase, which is still in flight.
@@ -186,6 +188,7 @@ impl OperatorChain {
                         watermark,
                         released,
                         latest_window_end_ms,
+                        expired_before_ms: stage.operator().and_then(Operator::expired_before_ms),
                         state,
                         prepared,
                         splits,

@@ -289,6 +289,9 @@ impl Spilling {
         if self.disk.is_lent() {
             return Ok(false);
         }
+        if let Eviction::Preparing { seen_until_ms } = self.eviction {
+            return self.evict(seen_until_ms).map(|()| false);
+        }
         self.disk.adopt_merged(&self.share)?;
         Ok(!self.disk.is_busy())
     }
@@ -366,9 +369,23 @@ impl Spilling {
         self.is_used && gains && self.share.must_spill(bytes, reserve)
     }
 
-    /// Starts writing the operator's state to disk, and replaces the operator with an empty instance. The stored timers
-    /// are all later than `seen_until_ms`.
+    /// Starts an eviction, which [`Spilling::collect`] continues. The stored timers are all later than `seen_until_ms`.
     fn evict(&mut self, seen_until_ms: i64) -> Result<()> {
+        if let Some(operator) = self.operator.partial_keys()
+            && operator.prepare_eviction(&self.disk.item_stores())? == Progress::More
+        {
+            self.eviction = Eviction::Preparing { seen_until_ms };
+            self.operator.use_entry_stores(&mut self.disk.entries)?;
+            if self.disk.entries.change_bytes() > 0 {
+                self.disk.flush_entries(&self.share);
+            }
+            return Ok(());
+        }
+        self.write_instance(seen_until_ms)
+    }
+
+    /// Starts writing the operator's state to disk, and replaces the operator with an empty instance.
+    fn write_instance(&mut self, seen_until_ms: i64) -> Result<()> {
         let mut timers = Vec::new();
         if let Some(earliest_ms) = seen_until_ms.checked_add(1) {
             let mut add = |hash, due_ms: i64| timers.push(Timer { due_ms: due_ms.max(earliest_ms), hash });
@@ -439,7 +456,11 @@ impl Operator for Spilling {
 
     fn expire_state(&mut self) -> Result<Progress> {
         let has_incomplete_keys = self.restored_from.is_some() || self.disk.summary.is_loading_key;
-        if has_incomplete_keys { Ok(Progress::Done) } else { self.operator.expire_state() }
+        if has_incomplete_keys || self.eviction.is_preparing() {
+            Ok(Progress::Done)
+        } else {
+            self.operator.expire_state()
+        }
     }
 
     fn portion(&self, batch: &Batch) -> Result<Portion> {
@@ -490,11 +511,11 @@ impl Operator for Spilling {
 
     fn emits_key_by_key(&self) -> bool {
         // A sweep fires all timers of the keys that fit in memory before it loads the next keys.
-        self.operator.emits_key_by_key() || !self.disk.is_empty() || self.disk.is_lent()
+        self.operator.emits_key_by_key() || !self.disk.is_empty() || self.disk.is_lent() || self.eviction.is_preparing()
     }
 
     fn timer_ms(&self) -> Option<i64> {
-        if self.sweep.is_some() || self.disk.is_busy() {
+        if self.sweep.is_some() || self.disk.is_busy() || self.eviction.is_preparing() {
             return Some(i64::MIN);
         }
         let interval_ms = match self.restoring {
@@ -524,13 +545,17 @@ impl Operator for Spilling {
         if self.disk.is_empty() { self.operator.horizon() } else { self.operator.released() }
     }
 
+    fn expired_before_ms(&self) -> Option<i64> {
+        self.operator.expired_before_ms()
+    }
+
     fn delay_ms(&self) -> i64 {
         self.operator.delay_ms()
     }
 
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
         let is_working = self.disk.is_lent() || self.incomplete.is_some() || self.reordering.holds_rows();
-        if is_working || (self.is_used && !self.disk.is_empty()) {
+        if is_working || self.eviction.is_preparing() || (self.is_used && !self.disk.is_empty()) {
             return Err(Error::internal("a barrier arrived while state was being spilled or reloaded"));
         }
         self.fetched = Fetched::Nothing;

@@ -1,7 +1,7 @@
 //! The phases through which a spilling stage passes, and the small records that depend on them.
 //!
 //! ```text
-//! Eviction   None ──memory is low──▶ Writing ──the run is on disk──▶ Written ──the next check of memory──▶ None
+//! Eviction   None ──memory is low──▶ Preparing ──▶ Writing ──the run is on disk──▶ Written ──the next check of memory──▶ None
 //! Fetched    Nothing ──rows arrive──▶ KeysOfRows ──▶ ItemsOfRows ──▶ RestOfKeys ──they are processed──▶ Nothing
 //!            Nothing ──a barrier arrives, and all state fits──▶ AllForBarrier ──the state is frozen──▶ Nothing
 //! ```
@@ -12,6 +12,10 @@ use weir_state::Since;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Eviction {
     None,
+    /// The operator waits for its workers. Its timers up to this time have fired.
+    Preparing {
+        seen_until_ms: i64,
+    },
     /// The previous instance still takes this much memory.
     Writing {
         bytes: u64,
@@ -23,15 +27,19 @@ pub(super) enum Eviction {
 impl Eviction {
     /// Records that the disk has finished its job.
     pub(super) fn finish(&mut self) {
-        if *self != Self::None {
+        if matches!(self, Self::Writing { .. }) {
             *self = Self::Written;
         }
+    }
+
+    pub(super) fn is_preparing(self) -> bool {
+        matches!(self, Self::Preparing { .. })
     }
 
     pub(super) fn bytes(self) -> u64 {
         match self {
             Self::Writing { bytes } => bytes,
-            Self::None | Self::Written => 0,
+            Self::None | Self::Preparing { .. } | Self::Written => 0,
         }
     }
 }

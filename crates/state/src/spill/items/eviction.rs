@@ -82,17 +82,17 @@ impl<'s> ItemEviction<'s> {
     /// `is_whole` is false if the ordinary runs have further rows of the key.
     pub(in crate::spill) fn begin_key(&mut self, hash: u64, is_large: bool, is_whole: bool) -> Result<Option<Outline>> {
         let bounds = self.eager.as_mut().map(|eager| eager.bounds.remove(&hash));
-        if let Some(key) = self.store.partial.remove(&hash) {
+        if let Some(mut key) = self.store.partial.remove(&hash) {
+            key.outline.forget_expired(self.store.lives_from, self.output.stamp);
             return Ok(Some(Outline { bounds: bounds.flatten().unwrap_or(key.outline.bounds), ..key.outline }));
         }
         let bounds = bounds.unwrap_or_else(|| is_large.then(Vec::new)).filter(|_| is_whole);
         let since = self.output.stamp;
-        let outline =
-            bounds.map(|bounds| Outline { since, rows: 0, bytes: 0, spare_rows: self.store.spare_rows(hash), bounds });
+        let outline = bounds.map(|bounds| Outline::new(since, self.store.spare_rows(hash), bounds));
         let completed = self.store.completed.remove(&hash);
         if outline.is_some() || completed.is_some() {
             let clearing = Record::clearing(hash, since);
-            self.store.garbage_bytes += completed.map_or(0, |outline| outline.bytes + clearing.bytes());
+            self.store.garbage_bytes += completed.map_or(0, |outline| outline.all.bytes + clearing.bytes());
             self.output.push(clearing)?;
             while self.loaded.get(self.next_loaded).is_some_and(|record| record.address.hash <= hash) {
                 self.next_loaded += 1;
@@ -115,7 +115,6 @@ impl<'s> ItemEviction<'s> {
         outline: &mut Outline,
     ) -> Result<()> {
         let record = Record::new(Address { hash, item }, Stamp::default(), identity, Change::Row(values));
-        outline.rows += 1;
         self.add_record(record, outline)
     }
 
@@ -131,7 +130,6 @@ impl<'s> ItemEviction<'s> {
     }
 
     fn add_record(&mut self, record: Record<'_>, outline: &mut Outline) -> Result<()> {
-        outline.bytes += record.bytes();
         self.rows.push(record);
         if self.rows.bytes() < self.chunk_bytes {
             return Ok(());
@@ -158,11 +156,10 @@ impl<'s> ItemEviction<'s> {
             next_row += usize::from(row.is_some());
             if let Some(loaded) = loaded {
                 self.next_loaded += 1;
-                outline.rows = outline.rows.saturating_sub(1);
-                outline.bytes = outline.bytes.saturating_sub(loaded.bytes());
                 if row.is_some_and(|row| row.change == loaded.change) {
                     continue;
                 }
+                outline.remove(loaded);
                 self.store.garbage_bytes += loaded.bytes();
                 if row.is_none() {
                     let tombstone = Record { change: Change::Delete, ..loaded };
@@ -170,10 +167,13 @@ impl<'s> ItemEviction<'s> {
                     self.output.push(tombstone)?;
                 }
             }
-            row.map_or(Ok(()), |row| self.output.push(Record { is_first: loaded.is_none(), ..row }))?;
+            if let Some(row) = row {
+                outline.add(row);
+                self.output.push(Record { is_first: loaded.is_none(), ..row })?;
+            }
         }
         self.rows.clear();
-        self.output.largest_key_bytes = self.output.largest_key_bytes.max(outline.bytes);
+        self.output.largest_key_bytes = self.output.largest_key_bytes.max(outline.all.bytes);
         Ok(())
     }
 

@@ -108,12 +108,11 @@ impl ItemMerge {
             seen = seen.wrapping_add(1);
             let is_row = matches!(record.change, Change::Row(_));
             let is_needless = match record.change {
-                Change::Row(_) => has_oldest_run && record.stamp < self.purge.lives_from,
+                Change::Row(_) | Change::Entry(_) => has_oldest_run && record.stamp < self.purge.lives_from,
                 // Rows pass through the eager item, whose tombstones would otherwise be read until all runs are merged.
                 Change::Delete | Change::Clear => {
                     (has_oldest_run || record.is_first) && record.stamp <= self.purge.told_until
                 }
-                Change::Entry(_) => false,
             };
             if is_needless {
                 has_expired |= is_row;

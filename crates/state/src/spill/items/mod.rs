@@ -78,7 +78,7 @@ pub struct ItemTable {
     pub name: String,
     /// The indexes of the columns by which rows are looked up, not counting the key hash.
     pub lookup_columns: Vec<usize>,
-    /// Whether each row expires by the time of its own last write. Otherwise, rows expire with their key.
+    /// Whether each row and index entry expires by the time of its own last write. Otherwise, they expire with their key.
     pub do_rows_expire: bool,
 }
 
@@ -114,6 +114,8 @@ pub struct ItemStore {
     items_at_once: usize,
     /// The size of the obsolete records in the runs.
     garbage_bytes: u64,
+    /// The stamp before which records had expired at the last eviction.
+    lives_from: Stamp,
 }
 
 #[derive(Debug)]
@@ -134,6 +136,7 @@ impl ItemStore {
             loaded_index: LoadedIndex::default(),
             items_at_once: ITEMS_MAX,
             garbage_bytes: 0,
+            lives_from: Stamp::default(),
         }
     }
 
@@ -193,8 +196,15 @@ impl ItemStore {
         if let Some(outline) = self.outline(hash) {
             return outline.spare_rows;
         }
-        let grown = |outline: &Outline| (outline.spare_rows * SPARE_ROWS_GROWTH).min(outline.rows / SPARE_ROWS_PARTS);
+        let grown = |outline: &Outline| (outline.spare_rows * SPARE_ROWS_GROWTH).min(outline.rows() / SPARE_ROWS_PARTS);
         self.completed.get(&hash).map_or(0, grown).max(SPARE_ROWS_MIN)
+    }
+
+    /// Declares that the rows before a stamp have expired, if rows expire individually.
+    pub(super) fn expire_before(&mut self, lives_from: Stamp) {
+        if self.spec.do_rows_expire {
+            self.lives_from = self.lives_from.max(lives_from);
+        }
     }
 
     /// Records that the operator has received the other tables of a key.
@@ -267,7 +277,7 @@ impl ItemStore {
     /// Declares a partial key complete, and returns a reader of the rows that the operator lacks. Blocks.
     pub(super) fn complete(&mut self, hash: u64) -> Result<Option<RemainingRows>> {
         let Some(PartialKey { outline, .. }) = self.partial.remove(&hash) else { return Ok(None) };
-        let since = outline.since;
+        let since = outline.since.max(self.lives_from);
         self.completed.insert(hash, outline);
         let runs = self.runs.iter().filter(|run| run.file.newest >= since);
         let reader = ItemReader::new(runs.filter_map(|run| run.span_of_key(hash)))?;

@@ -1,12 +1,14 @@
 //! The summaries that a key's entry has of the tables that are spilled by item.
 //!
 //! ```text
-//! outlines  total bytes, repeated: table number, since, rows, bytes, spare rows, number of bounds, bounds
-//! bound     0, or 1, length, bytes
+//! outlines     total bytes, repeated: table number, since, all, recent, spare rows, number of bounds, bounds
+//! all, recent  since, rows, bytes
+//! bound        0, or 1, length, bytes
 //! ```
 
 use weir_types::{Error, Result};
 
+use super::run::{Change, Record};
 use crate::spill::run::Stamp;
 use crate::tables::varint::{Reader, put};
 
@@ -16,29 +18,75 @@ const ROW_OVERHEAD_BYTES: u64 = 96;
 /// The limits of a key's eager rows, in an encoding that the operator defines.
 pub type Bounds = Vec<Option<Vec<u8>>>;
 
+/// The number of rows and the size of the records that a key has written since some time. The size includes index entries.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::spill) struct Tally {
+    since: Stamp,
+    pub(in crate::spill) rows: usize,
+    pub(in crate::spill) bytes: u64,
+}
+
+impl Tally {
+    fn new(since: Stamp) -> Self {
+        Self { since, rows: 0, bytes: 0 }
+    }
+
+    fn read(bytes: &mut Reader<'_>) -> Option<Self> {
+        Some(Self { since: Stamp(bytes.number()?), rows: bytes.number()? as usize, bytes: bytes.number()? })
+    }
+}
+
 /// The summary of the rows that one key has in an item store.
 #[derive(Clone, Debug)]
 pub struct Outline {
     /// The stamp before which the records of the key are obsolete.
     pub(in crate::spill) since: Stamp,
-    /// The number and the size of the rows. They include expired rows that a merge has dropped, and the size includes
-    /// index entries.
-    pub(in crate::spill) rows: usize,
-    pub(in crate::spill) bytes: u64,
+    /// The records of the key, except for those that are known to have expired.
+    pub(in crate::spill) all: Tally,
+    /// The records that have been written lately. This tally replaces `all` when all earlier records have expired.
+    pub(in crate::spill) recent: Tally,
     pub(in crate::spill) spare_rows: usize,
     /// See [`super::EagerRows::bounds`].
     pub bounds: Bounds,
 }
 
 impl Outline {
+    /// Creates the outline of a key that has no records yet.
+    pub(super) fn new(since: Stamp, spare_rows: usize, bounds: Bounds) -> Self {
+        Self { since, all: Tally::new(since), recent: Tally::new(since), spare_rows, bounds }
+    }
+
+    /// Counts a record that is written now.
+    pub(super) fn add(&mut self, record: Record<'_>) {
+        for tally in [&mut self.all, &mut self.recent] {
+            tally.rows += usize::from(matches!(record.change, Change::Row(_)));
+            tally.bytes += record.bytes();
+        }
+    }
+
+    /// Stops counting a stored row.
+    pub(super) fn remove(&mut self, row: Record<'_>) {
+        for tally in [&mut self.all, &mut self.recent].into_iter().filter(|tally| row.stamp >= tally.since) {
+            tally.rows = tally.rows.saturating_sub(1);
+            tally.bytes = tally.bytes.saturating_sub(row.bytes());
+        }
+    }
+
+    /// Stops counting records before `lives_from`, if the tallies allow it. An active key would otherwise seem to grow forever.
+    pub(super) fn forget_expired(&mut self, lives_from: Stamp, now: Stamp) {
+        if self.recent.since < lives_from {
+            self.all = std::mem::replace(&mut self.recent, Tally::new(now));
+        }
+    }
+
     /// Returns the number of rows that the key had when it was last evicted.
     pub fn rows(&self) -> usize {
-        self.rows
+        self.all.rows
     }
 
     /// Estimates the memory that all rows would take in an operator, if each of them has `columns` columns.
     pub(in crate::spill) fn memory_bytes(&self, columns: usize) -> u64 {
-        self.bytes + self.rows as u64 * (ROW_OVERHEAD_BYTES + (columns * size_of::<i64>()) as u64)
+        self.all.bytes + self.all.rows as u64 * (ROW_OVERHEAD_BYTES + (columns * size_of::<i64>()) as u64)
     }
 
     /// Encodes the outlines of one key, each with the number of its table.
@@ -46,10 +94,12 @@ impl Outline {
         if outlines.is_empty() {
             return;
         }
-        put(into, outlines.iter().map(|(_, outline)| outline.bytes).sum());
+        put(into, outlines.iter().map(|(_, outline)| outline.all.bytes).sum());
         for (table, outline) in outlines {
-            let Self { since, rows, bytes, spare_rows, bounds } = outline;
-            for number in [*table as u64, since.0, *rows as u64, *bytes, *spare_rows as u64, bounds.len() as u64] {
+            let Self { since, all, recent, spare_rows, bounds } = outline;
+            let [all, recent] = [all, recent].map(|tally| [tally.since.0, tally.rows as u64, tally.bytes]);
+            let sizes = [*spare_rows as u64, bounds.len() as u64];
+            for number in [*table as u64, since.0].into_iter().chain(all).chain(recent).chain(sizes) {
                 put(into, number);
             }
             for bound in bounds {
@@ -65,13 +115,13 @@ impl Outline {
     fn read(bytes: &mut Reader<'_>) -> Option<(usize, Self)> {
         let table = bytes.number()? as usize;
         let since = Stamp(bytes.number()?);
-        let rows = bytes.number()? as usize;
-        let size = bytes.number()?;
+        let all = Tally::read(bytes)?;
+        let recent = Tally::read(bytes)?;
         let spare_rows = bytes.number()? as usize;
         let count = bytes.number()?;
         let bound = |_| if bytes.number()? == 0 { Some(None) } else { Some(Some(bytes.counted()?.to_vec())) };
         let bounds = (0..count).map(bound).collect::<Option<_>>()?;
-        Some((table, Self { since, rows, bytes: size, spare_rows, bounds }))
+        Some((table, Self { since, all, recent, spare_rows, bounds }))
     }
 }
 

@@ -411,6 +411,26 @@ fn rows_that_expire_individually_are_removed_from_an_active_key() {
 }
 
 #[test]
+fn expired_rows_and_index_entries_do_not_accumulate_in_an_active_key() {
+    let mut subject = Subject::new(Layout { lifetime_ms: Some(LIFETIME_MS), ..Layout::default() }, LIMITS, true);
+    subject.has_eager_rows = true;
+    let item = Item::of([KeyValue::Word(-5)]);
+    let entries = |subject: &mut Subject| {
+        subject.load(1, Some(-5));
+        subject.store().index_entries(hash(1), item).count()
+    };
+    for round in 0..20 {
+        let now_ms = i64::from(round) * (LIFETIME_MS as i64 + 1);
+        subject.insert(1, subject.next_number..subject.next_number + 100);
+        subject.index.entry(hash(1)).or_default().push(IndexEntry { item, key: &[round], value: &[] });
+        subject.evict(now_ms);
+        subject.merge(now_ms);
+    }
+    assert!((1..=3).contains(&entries(&mut subject)));
+    assert!((100..=300).contains(&subject.store().outline(hash(1)).unwrap().rows()));
+}
+
+#[test]
 fn a_key_that_may_exceed_the_memory_is_loaded_as_a_whole() {
     let mut subject = Subject::new(Layout::default(), Limits { key: 100_000, ..LIMITS }, false);
     for (rows, loaded) in [(500, 1), (500, 1000)] {

@@ -99,7 +99,7 @@ impl SpilledTables {
         let mut seen = hashbrown::HashSet::new();
         let mut bytes = 0;
         for &(store, hash) in keys.iter().filter(|key| seen.insert(**key)) {
-            bytes += self.items[store].outline(hash).map_or(0, |outline| outline.bytes);
+            bytes += self.items[store].outline(hash).map_or(0, |outline| outline.all.bytes);
             if bytes > limits.load as u64 && !self.completions.is_empty() {
                 break;
             }
@@ -143,7 +143,8 @@ impl SpilledTables {
         while self.completions.current.is_none()
             && let Some((store, hash)) = self.completions.queued.pop_front()
         {
-            let is_large = self.items[store].outline(hash).is_some_and(|outline| outline.bytes > limits.load as u64);
+            let is_large =
+                self.items[store].outline(hash).is_some_and(|outline| outline.all.bytes > limits.load as u64);
             let rows = self.items[store].complete(hash)?;
             loaded.keys += u64::from(rows.is_some());
             self.completions.current = rows.map(|rows| Completion { store, rows, is_large, bytes: 0 });

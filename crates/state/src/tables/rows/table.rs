@@ -100,6 +100,11 @@ impl RowTable {
         self.expiry.as_ref()?.0.expires_at_ms(slot)
     }
 
+    /// Returns [`Expiry::expired_before_ms`], or `None` if the table has no TTL.
+    pub fn expired_before_ms(&self, now_ms: i64) -> Option<i64> {
+        Some(self.expiry.as_ref()?.0.expired_before_ms(now_ms))
+    }
+
     /// Returns the time from which a row that is written now has expired, or `None` if the table has no TTL.
     pub fn new_rows_expire_at_ms(&self) -> Option<i64> {
         Some(self.expiry.as_ref()?.0.end_of_life_ms(self.current_slice()?))

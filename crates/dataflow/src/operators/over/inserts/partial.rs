@@ -162,6 +162,10 @@ impl PartialKeys for Ordered {
         (self.totals.is_none() && lacks_gap(outline)).then_some(i64::MIN)
     }
 
+    fn prepare_eviction(&mut self, stores: &[&ItemStore]) -> Result<Progress> {
+        if self.totals.is_some() { Ok(Progress::Done) } else { self.rebuild_accumulators(stores[ROWS_TABLE]) }
+    }
+
     fn begin_eviction(&mut self, number: i64) {
         self.totals.iter_mut().for_each(|totals| totals.begin_eviction(number));
     }

@@ -20,7 +20,7 @@ use weir_types::graph::AggregateFunction;
 use super::Updating;
 use super::pages::has_pages;
 use crate::element::{Batch, RowOp};
-use crate::operator::Progress;
+use crate::operator::{Operator, Progress};
 use crate::operators::over::prefixes::Prefix;
 use crate::operators::over::span_totals::SpanTotals;
 use crate::operators::over::spilled_values::ValueArguments;
@@ -128,6 +128,18 @@ impl Updating {
         self.changing.identity().map(|identity| RowLookup::new(&self.sorted.plan, identity))
     }
 
+    /// Returns the ranks of the rows around the newest row of a key, or `None` if the key has no rows in memory or too few others.
+    fn eager_ranks(&self, key: u32, store: &ItemStore) -> Option<Range<usize>> {
+        let sorted = &self.sorted;
+        let hash = sorted.keys.hash(key);
+        let list = sorted.lists[key as usize].ranked();
+        let newest = list.range(0..list.len()).max_by_key(|entry| sorted.rows.number(entry.row))?;
+        let read = self.reach.read_after_prefix().around_row((sorted, &Input::default()), &list, newest);
+        let spare = 1 + store.spare_rows(hash);
+        let ranks = read.start.saturating_sub(spare)..list.len().min(read.end + spare);
+        (store.outline(hash).is_some() || list.len() - ranks.len() >= ITEMIZED_ROWS_MIN).then_some(ranks)
+    }
+
     /// Chooses the eager rows of a key. Returns `None` if the key is better spilled as a whole.
     fn next_span(&mut self, key: u32, store: &ItemStore) -> Result<Option<NextSpan>> {
         let sorted = &self.sorted;
@@ -136,23 +148,16 @@ impl Updating {
         let outline = store.outline(hash);
         let span = outline.map(Span::of).unwrap_or_default();
         let within = span.ranks(sorted, key);
-        let newest = list.range(0..list.len()).max_by_key(|entry| sorted.rows.number(entry.row));
         let rows_of = |ranks: Range<usize>| list.range(ranks).map(|entry| entry.row).collect::<Vec<_>>();
         let lacks_totals = outline.is_some() && self.prefixes.is_some() && span.totals.is_none();
         let mut index = IndexEntries::default();
-        let Some(newest) = newest.filter(|_| within.len() == list.len() && !lacks_totals) else {
+        let is_usable = within.len() == list.len() && !lacks_totals;
+        let Some(ranks) = is_usable.then(|| self.eager_ranks(key, store)).flatten() else {
             // A lookup has found a row outside the span, and the change that would have completed the key has not arrived yet.
             // The totals are dropped, because the distinct values of the newer rows may be missing from them.
             let bounds = [span.low, span.high].map(|limit| limit.map(<[u8]>::to_vec)).into();
             return Ok(outline.map(|_| NextSpan { eager_rows: rows_of(within), bounds, index }));
         };
-        let read = self.reach.read_after_prefix().around_row((sorted, &Input::default()), &list, newest);
-        let spare = 1 + store.spare_rows(hash);
-        let ranks = read.start.saturating_sub(spare)..list.len().min(read.end + spare);
-        let is_in_backlog = self.calls.have_percentiles() && sorted.is_in_backlog(key, store);
-        if outline.is_none() && (list.len() - ranks.len() < ITEMIZED_ROWS_MIN || is_in_backlog) {
-            return Ok(None);
-        }
         let mut accumulators = None;
         if let Some(user) = &mut self.user {
             span.accumulators.map(|encoded| user.adopt_accumulators(sorted, key, encoded)).transpose()?;
@@ -174,7 +179,7 @@ impl Updating {
                 (None, None) => Prefix::new(SpanTotals::new(&self.calls)),
             };
             let mut of_prefix = prefix.into_totals(&self.calls, sorted, key, ranks.start)?;
-            index = of_prefix.spill_values((&self.calls, sorted), &eager_rows, spare)?;
+            index = of_prefix.spill_values((&self.calls, sorted), &eager_rows, 1 + store.spare_rows(hash))?;
             totals = Some(of_prefix.encode());
         }
         Ok(Some(NextSpan { eager_rows, bounds: vec![low, high, totals, accumulators], index }))
@@ -277,6 +282,21 @@ impl PartialKeys for Updating {
             }
         }
         Ok(())
+    }
+
+    fn prepare_eviction(&mut self, stores: &[&ItemStore]) -> Result<Progress> {
+        let Some(user) = &mut self.user else { return Ok(Progress::Done) };
+        if !user.accumulators.finish_rebuild(&self.sorted)? || self.expire_state()? == Progress::More {
+            return Ok(Progress::More);
+        }
+        let mut keys = self.sorted.large_or_partial_keys(stores[ROWS_TABLE]);
+        keys.retain(|key| self.user.as_ref().is_some_and(|user| user.accumulators.lacks(*key)));
+        keys.retain(|key| stores.iter().all(|store| store.outline(self.sorted.keys.hash(*key)).is_none()));
+        // Accumulators cannot go back, so they include only the rows that stay on disk, which precede the end of every later frame.
+        let with_rows = |key| Some((key, self.eager_ranks(key, stores[ROWS_TABLE])?.start));
+        let keys = keys.into_iter().filter_map(with_rows).filter(|(_, rows)| *rows > 0).collect();
+        let has_requested = self.user.as_mut().map_or(Ok(false), |user| user.rebuild(&self.sorted, keys))?;
+        Ok(if has_requested { Progress::More } else { Progress::Done })
     }
 
     fn eager_rows(&mut self, stores: &[&ItemStore]) -> Result<Vec<EagerRows>> {

@@ -37,6 +37,7 @@ fn frozen(tables: Vec<FrozenTable>) -> FrozenOperator {
         splits: Vec::new(),
         written_keys: Vec::new(),
         latest_window_end_ms: None,
+        expired_before_ms: None,
         memory: None,
     }
 }

@@ -1,0 +1,91 @@
+//! Tests a Top-N whose rows expire while they are on disk.
+
+use super::*;
+
+const EIGHTH_MS: i64 = 1000;
+const LONG_TTL: &str = "SET 'table.exec.state.ttl' = '8 s';";
+
+fn over_changes(columns: &str, function: &str, order: &str, ranks: &str) -> String {
+    ranked_inserts(columns, function, order, ranks).replace("FROM e", "FROM x")
+}
+
+/// Compares the results of a steady input, during which the rows of one key expire several times. A checkpoint is restored too.
+async fn check_steady_input(queries: &[String]) {
+    let seeds: u64 = std::env::var("WEIR_SPILL_SEEDS").map_or(1, |seeds| seeds.parse().expect("a number"));
+    for (query, seed) in queries.iter().flat_map(|query| (0..seeds).map(move |seed| (query, seed))) {
+        let subject = Subject::last(&format!("{CHANGES} {TTL}"), query);
+        subject.set_clock(START_MS);
+        let mut probe = Probe::new(&subject, query);
+        probe.changes = Changes::new(&subject, seed, 1, [400, 60, 5000][seed as usize % 3]);
+        let mut restored = subject.plain();
+        let mut random = Random(seed);
+        let mut now_ms = START_MS;
+        for number in 0..70 {
+            now_ms += random.below(160);
+            subject.set_clock(now_ms);
+            let count = 1 + random.below(if number % 9 == 0 { 200 } else { 6 });
+            let step = probe.rows(0, count, i64::from(number % 5 == 0), now_ms);
+            let expected = net_changes(probe.plain.as_mut(), &step).await;
+            let how = format!("{query}, seed {seed}, step {number}");
+            assert_eq!(net_changes(&mut probe.spilling, &step).await, expected, "spilled: {how}");
+            assert_eq!(net_changes(restored.as_mut(), &step).await, expected, "restored: {how}");
+            let part = probe.checkpoints.take(&mut probe.spilling, true).await;
+            if number % 10 == 0 {
+                restored = probe.checkpoints.restore_plain(&part, &subject).await;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn ranks_of_steady_inserts_are_the_same() {
+    check_steady_input(&append_only_ranks()[..11]).await;
+}
+
+#[tokio::test]
+async fn dense_and_emitted_ranks_and_offsets_of_steady_inserts_are_the_same() {
+    check_steady_input(&append_only_ranks()[11..]).await;
+}
+
+#[tokio::test]
+async fn ranks_of_steady_changes_are_the_same() {
+    check_steady_input(&[
+        over_changes("k, id", "ROW_NUMBER", "id DESC", "<= 300"),
+        over_changes("k, id", "ROW_NUMBER", "v", "<= 200"),
+        over_changes("k, id, n", "ROW_NUMBER", "id", "<= 5000"),
+        over_changes("k, id, n", "RANK", "id", "BETWEEN 30 AND 250"),
+        over_changes("k, id, n", "DENSE_RANK", "id", "<= 5000"),
+        over_changes("k, id", "DENSE_RANK", "v", "<= 100"),
+    ])
+    .await;
+}
+
+#[tokio::test]
+async fn an_append_after_an_expiry_reads_a_small_part_of_the_key() {
+    for query in [
+        ranked_inserts("k, id, s", "ROW_NUMBER", "id DESC", "<= 15000"),
+        ranked_inserts("k, id, s", "ROW_NUMBER", "v", "<= 9000"),
+        ranked_inserts("k, id, n", "ROW_NUMBER", "id", "> 10 AND n <= 27000"),
+        ranked_inserts("k, id", "ROW_NUMBER", "s", "> 3"),
+        ranked_inserts("k, id", "RANK", "id DESC", "<= 15000"),
+        ranked_inserts("k, id, n", "RANK", "skewed", "= 1"),
+        ranked_inserts("k, id, n", "DENSE_RANK", "few DESC", "BETWEEN 2 AND 6"),
+        ranked_inserts("k, id, n", "DENSE_RANK", "rising", "<= 27000"),
+        ranked_inserts("k, id", "DENSE_RANK", "id DESC", "<= 27000"),
+        over_changes("k, id, s", "ROW_NUMBER", "id DESC", "<= 100000"),
+        over_changes("k, id", "RANK", "v", "<= 100000"),
+        over_changes("k, id, n", "DENSE_RANK", "id", "<= 100000"),
+    ] {
+        let subject = Subject::last(&format!("{CHANGES} {LONG_TTL}"), &query);
+        subject.set_clock(START_MS);
+        let mut probe = Probe::new(&subject, &query);
+        // The first rows expire in the ninth eighth, and the next ones in the tenth.
+        for (eighth, count) in [(0, 1800), (1, 1800), (7, 10_800), (8, 2), (9, 2), (10, 2)] {
+            let now_ms = START_MS + eighth * EIGHTH_MS;
+            subject.set_clock(now_ms);
+            let steps = [probe.rows(0, count, 0, now_ms)];
+            let part = probe.part_read_by(&steps).await;
+            assert!(eighth < 9 || (part > 0.0 && part < 0.1), "{query}, eighth {eighth}: {part}");
+        }
+    }
+}
