@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions, TimestampMillisecondArray};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit, TimestampMillisecondType};
-use weir_state::columns;
 use weir_state::merge::TableReader;
 use weir_state::store::SnapshotStore;
+use weir_state::{ExpiredRows, columns};
 use weir_types::ids::OperatorUid;
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::{OperatorSnapshot, StateFile};
@@ -114,7 +114,8 @@ impl Table {
     /// obsolete.
     pub fn rows(&self) -> Option<u64> {
         let told = self.parts.iter().all(|part| part.files.len() == 1 && part.files[0].live_from.is_none());
-        told.then(|| self.files().fold(0_u64, |rows, file| rows.saturating_add(file.rows)))
+        (told && ExpiredRows::of(&self.parts).is_none())
+            .then(|| self.files().fold(0_u64, |rows, file| rows.saturating_add(file.rows)))
     }
 
     /// Reads the table's columns from its file headers.
@@ -136,7 +137,7 @@ impl Table {
     /// Like `scan`, but only for rows whose key hash is in `range`.
     pub(crate) fn scan_range(&self, projection: &[usize], range: KeyRange) -> Result<Scan> {
         let Some(rows) = self.open(range)? else {
-            return Ok(Scan { rows: None, schema: Arc::new(Schema::empty()), origins: Vec::new() });
+            return Ok(Scan { rows: None, schema: Arc::new(Schema::empty()), origins: Vec::new(), expired: None });
         };
         let columns = Columns::of(rows.schema());
         let schema = columns.schema.project(projection).map_err(|error| broken(&error))?;
@@ -153,7 +154,9 @@ impl Table {
             Origin::End(stored, span_ms) => Origin::End(place(stored), span_ms),
         });
         let origins = origins.collect();
-        Ok(Scan { rows: Some(rows.project(&read)?), schema: Arc::new(schema), origins })
+        let expired = ExpiredRows::of(&self.parts);
+        read.extend(expired.and(ExpiredRows::column(&columns.stored)).filter(|written| !read.contains(written)));
+        Ok(Scan { rows: Some(rows.project(&read)?), schema: Arc::new(schema), origins, expired })
     }
 
     fn open(&self, range: KeyRange) -> Result<Option<TableReader>> {
@@ -167,6 +170,7 @@ pub struct Scan {
     schema: SchemaRef,
     /// The source of each output column, relative to the columns that are read.
     origins: Vec<Origin>,
+    expired: Option<ExpiredRows>,
 }
 
 impl fmt::Debug for Scan {
@@ -176,7 +180,10 @@ impl fmt::Debug for Scan {
 }
 
 impl Scan {
-    fn shape(&self, batch: &RecordBatch) -> Result<RecordBatch> {
+    fn shape(&self, mut batch: RecordBatch) -> Result<RecordBatch> {
+        if let Some(expired) = self.expired {
+            batch = expired.remove_from(&batch)?;
+        }
         let columns = self.origins.iter().map(|origin| match *origin {
             Origin::Stored(place) => Ok(Arc::clone(batch.column(place))),
             Origin::End(place, span_ms) => ends(batch.column(place), span_ms),
@@ -193,7 +200,7 @@ impl Iterator for Scan {
 
     fn next(&mut self) -> Option<Self::Item> {
         let batch = self.rows.as_mut()?.next()?;
-        Some(batch.and_then(|batch| self.shape(&batch)))
+        Some(batch.and_then(|batch| self.shape(batch)))
     }
 }
 

@@ -19,6 +19,7 @@ pub use format::reader::{self, FileReader};
 pub use format::{columns, in_flight, manifest, schema};
 pub use snapshot::budget::{Budgeted, Unlimited, WriteBudget};
 pub use snapshot::copies::{self, LocalCopies};
+pub use snapshot::expired::ExpiredRows;
 pub use snapshot::horizon::Horizon;
 pub use snapshot::merge::{self, TableReader};
 pub use snapshot::restore::{self, RestoredRows, StateReader, read_state};

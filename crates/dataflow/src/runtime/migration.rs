@@ -1,4 +1,4 @@
-//! Converts the state that another version of the job wrote, one batch at a time, while an operator restores it.
+//! Converts the state that another version of the job wrote and omits expired rows, one batch at a time, while an operator restores it.
 //!
 //! Batches are converted after the runs of a table have been merged, so tombstones need no conversion. The snapshot
 //! itself is never modified: an attempt that fails before its first checkpoint converts the state again.
@@ -7,11 +7,10 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, UInt64Array, new_null_array};
 use arrow::compute::{cast, filter_record_batch};
-use arrow::datatypes::{TimestampMillisecondType, UInt64Type};
+use arrow::datatypes::UInt64Type;
 use arrow_schema::{ArrowError, Field, Schema};
-use weir_state::expiry::WRITTEN;
 use weir_state::schema::{NUMBER, deleted_field, is_optional, operator_tables, partners_field};
-use weir_state::{RestoredRows, columns};
+use weir_state::{ExpiredRows, RestoredRows, columns};
 use weir_types::graph::{JobGraph, Operator, ScalarExpr};
 use weir_types::migration::{StateMigration, TableMigration};
 use weir_types::snapshot::OperatorSnapshot;
@@ -25,29 +24,29 @@ const SEEN: &str = "seen";
 pub(crate) struct StateConverter {
     /// The migration of each table, with the schema that the operator expects. Empty if the tables keep their form.
     tables: Vec<(TableMigration, Schema)>,
-    /// The rows that were written before this time are dropped.
-    expired_before_ms: Option<i64>,
-}
-
-/// Returns the latest [`OperatorSnapshot::expired_before_ms`] of an operator.
-pub(crate) fn expired_before_ms(parts: &[OperatorSnapshot]) -> Option<i64> {
-    parts.iter().filter_map(|part| part.expired_before_ms).max()
+    expired: Option<ExpiredRows>,
 }
 
 impl StateConverter {
-    /// Returns `None` if the stored rows need no change.
+    /// Returns `None` if the rows in `parts` need no change.
     pub(crate) fn new(
         graph: &JobGraph,
         operator: &Operator,
         migration: Option<&StateMigration>,
-        expired_before_ms: Option<i64>,
+        parts: &[OperatorSnapshot],
     ) -> Option<Self> {
+        let expired = ExpiredRows::of(parts);
         let with_migration = |(name, schema): (String, Schema)| {
             Some((migration?.tables.iter().find(|table| table.to == name)?.clone(), schema))
         };
         let tables = migration.and_then(|_| operator_tables(graph, operator));
         let tables: Vec<_> = tables.into_iter().flatten().filter_map(with_migration).collect();
-        (!tables.is_empty() || expired_before_ms.is_some()).then_some(Self { tables, expired_before_ms })
+        (!tables.is_empty() || expired.is_some()).then_some(Self { tables, expired })
+    }
+
+    /// Returns whether a new snapshot may have rows that were not converted. See [`crate::operator::Operator::expired_before_ms`].
+    pub(crate) fn allows_copies(&self, expired_before_ms: Option<i64>) -> bool {
+        self.tables.is_empty() && self.expired.map(|expired| expired.before_ms) <= expired_before_ms
     }
 
     /// Removes the files of the tables that the operator no longer needs, so that they are not read.
@@ -59,8 +58,8 @@ impl StateConverter {
 
     /// Converts a batch. The result can be empty.
     pub(crate) fn convert(&self, mut state: RestoredRows) -> Result<RestoredRows> {
-        if let Some(expired_before_ms) = self.expired_before_ms {
-            state.rows = written_since(&state.rows, expired_before_ms)?;
+        if let Some(expired) = self.expired {
+            state.rows = expired.remove_from(&state.rows)?;
         }
         if self.tables.is_empty() {
             return Ok(state);
@@ -107,13 +106,6 @@ fn filtered(rows: &RecordBatch, filter: &ScalarExpr) -> Result<RecordBatch> {
     let result = evaluated(rows, filter)?;
     let mask = result.as_boolean_opt().ok_or_else(|| Error::internal("a condition is not boolean"))?;
     filter_record_batch(rows, mask).map_err(failed)
-}
-
-fn written_since(rows: &RecordBatch, since_ms: i64) -> Result<RecordBatch> {
-    let column = rows.schema_ref().fields().iter().position(|field| columns::id(field) == WRITTEN);
-    let written = column.and_then(|column| rows.column(column).as_primitive_opt::<TimestampMillisecondType>());
-    let Some(written) = written else { return Ok(rows.clone()) };
-    filter_record_batch(rows, &BooleanArray::from_unary(written, |ms| ms >= since_ms)).map_err(failed)
 }
 
 /// Selects, orders and widens the columns of `rows` as `target` requires.

@@ -3,6 +3,7 @@
 pub(crate) mod budget;
 mod compaction;
 pub mod copies;
+pub(crate) mod expired;
 pub(crate) mod gather;
 pub(crate) mod horizon;
 pub mod merge;

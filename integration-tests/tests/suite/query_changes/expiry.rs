@@ -37,10 +37,14 @@ async fn a_longer_ttl_does_not_revive_the_rows_of_a_top_n_that_have_expired_on_d
     append(200..250);
     covering(&cluster, &job, 150).await;
     let savepoint = cluster.weir_json(&["stop", &job]);
+    let savepoint = savepoint["id"].as_str().expect("an id");
+    let table = &cluster.weir_json(&["snapshots", "query", savepoint, "--tables"])[0]["table"];
+    let count = format!("SELECT COUNT(*) FROM {} WHERE id < 100", table.as_str().expect("a name"));
+    assert_eq!(cluster.weir(&["snapshots", "query", savepoint, &count, "--csv"]).stdout.lines().nth(1), Some("0"));
     // Revived rows would take all places before these.
     append(150..200);
     for (ttl, output) in [(Duration::from_secs(3600), "test/longer"), (Duration::ZERO, "test/unlimited")] {
-        let job = submit(&cluster, &script(ttl, output), &["-s", savepoint["id"].as_str().expect("an id")]);
+        let job = submit(&cluster, &script(ttl, output), &["-s", savepoint]);
         covering(&cluster, &job, 200).await;
         drain(&cluster, &job).await;
         let changes = net_changes(&read(&cluster, output), |row| row["id"].to_string());

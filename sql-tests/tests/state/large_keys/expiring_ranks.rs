@@ -89,3 +89,29 @@ async fn an_append_after_an_expiry_reads_a_small_part_of_the_key() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_key_continues_after_both_of_its_ends_have_expired() {
+    for ranks in ["<= 9000", "BETWEEN 5 AND 9000"] {
+        let query = ranked_inserts("k, id", "ROW_NUMBER", "id", ranks);
+        let subject = Subject::last(&format!("{CHANGES} {LONG_TTL}"), &query);
+        subject.set_clock(START_MS);
+        let machine = Machine::new(u64::MAX, 100_000);
+        let mut probe = Probe::new(&subject, &query);
+        probe.spilling = subject.spilling(KeyRange::FULL, &machine);
+        // The first and the last rows are the oldest. They expire in memory during a batch of another key.
+        let batches = [(0, 1, 0, 100), (0, 1, 90_000, 100), (5, 1, 1000, 6000), (8, 1, 8000, 1), (9, 1 << 30, 0, 1)];
+        for (eighth, keys, next_id, count) in batches.into_iter().chain([(9, 1, 0, 3), (9, 1, 95_000, 3)]) {
+            let now_ms = START_MS + eighth * EIGHTH_MS;
+            subject.set_clock(now_ms);
+            (probe.changes.keys, probe.changes.next_id) = (keys, next_id);
+            let step = probe.rows(0, count, 0, now_ms);
+            let expected = net_changes(probe.plain.as_mut(), &step).await;
+            assert!(net_changes(&mut probe.spilling, &step).await == expected, "{query}, eighth {eighth}");
+            if eighth != 8 {
+                probe.checkpoints.take(&mut probe.spilling, true).await;
+            }
+        }
+        assert!(probe.spilling.spill_progress().misses > 0, "{query}");
+    }
+}

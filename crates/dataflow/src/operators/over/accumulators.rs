@@ -28,6 +28,8 @@ const REBUILT_ROWS_MAX: usize = 1 << 16;
 pub(super) struct FrameAccumulators {
     calls: Vec<FrameCall>,
     pending: Option<PendingMoves>,
+    /// The hashes of the keys whose rebuilt views have moved to their store.
+    rebuilt_hashes: Vec<u64>,
 }
 
 #[derive(Debug)]
@@ -120,7 +122,7 @@ impl FrameAccumulators {
             accumulator_bytes: 0,
             views: Views::transient(user.index),
         };
-        Self { calls: calls.iter().map(call).collect(), pending: None }
+        Self { calls: calls.iter().map(call).collect(), ..Self::default() }
     }
 
     /// Returns whether the operator has no user-defined calls.
@@ -140,7 +142,8 @@ impl FrameAccumulators {
 
     /// Removes the views of the keys that are no longer spilled by item after an eviction with these `eager` rows.
     pub(super) fn drop_evicted_views(&self, store: &ItemStore, eager: &EagerRows) {
-        for hash in store.completed_hashes().filter(|hash| !eager.bounds.contains_key(hash)) {
+        let with_stored_views = store.completed_hashes().chain(self.rebuilt_hashes.iter().copied());
+        for hash in with_stored_views.filter(|hash| !eager.bounds.contains_key(hash)) {
             self.calls.iter().for_each(|call| call.views.drop_evicted_group(hash));
         }
     }
@@ -238,6 +241,7 @@ impl FrameAccumulators {
         for key in keys {
             let mut evicted = Vec::new();
             self.evict(key, sorted.keys.hash(key), &mut evicted)?;
+            self.rebuilt_hashes.push(sorted.keys.hash(key));
             self.adopt(key, &evicted)?;
         }
         Ok(true)

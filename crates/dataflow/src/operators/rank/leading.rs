@@ -27,6 +27,8 @@ pub(super) struct LeadingRows<'a> {
     key: &'a [u8],
     /// An encoded [`ExpiringCount`].
     ranks: &'a [u8],
+    /// The sequence number that follows those of the rows.
+    next_number: i64,
 }
 
 impl<'a> LeadingRows<'a> {
@@ -36,8 +38,8 @@ impl<'a> LeadingRows<'a> {
     }
 
     fn of(outline: &'a Outline) -> Option<Self> {
-        let [_, Some(end), Some(key), Some(ranks)] = outline.bounds.as_slice() else { return None };
-        Some(Self { end, key, ranks })
+        let [_, Some(end), Some(key), Some(ranks), Some(number)] = outline.bounds.as_slice() else { return None };
+        Some(Self { end, key, ranks, next_number: i64::read(&mut number.as_slice())? })
     }
 
     pub(super) fn ranks(mut self) -> ExpiringCount {
@@ -50,7 +52,7 @@ impl<'a> LeadingRows<'a> {
     }
 
     pub(super) fn to_bounds(self) -> Bounds {
-        [self.end, self.key, self.ranks].map(|bytes| Some(bytes.to_vec())).into()
+        [self.end, self.key, self.ranks, &self.next_number.to_bytes()].map(|bytes| Some(bytes.to_vec())).into()
     }
 }
 
@@ -150,16 +152,23 @@ impl Rank {
             let old = store.outline(hash).and_then(LeadingRows::of);
             let old_length = old.map_or(0, |old| sorted.rank_by_sort_key(key, |row| row < old.end));
             let mut entries = IndexEntries::default();
-            for (index, row) in rows().map(|row| sorted.rows.get(row)).enumerate() {
+            for (index, slot) in rows().enumerate() {
+                let row = sorted.rows.get(slot);
                 let item = lookup.stored_item(row);
-                // A row before the old end has an entry already, unless its upsert has just looked for one.
-                if index >= old_length || !store.may_lack(hash, item) {
+                let was_leading =
+                    index < old_length && old.is_some_and(|old| sorted.rows.number(slot) < old.next_number);
+                // The entry of a row that has just been looked up is written again, because a refresh may have restarted its TTL.
+                if !was_leading || !store.may_lack(hash, item) {
                     entries.push(IndexEntry { item, key: &lookup.encoded_values(row), value: &[] });
                 }
             }
             eager.index.insert(hash, entries);
         }
         let ranks = self.add_ranks(unloaded.map(LeadingRows::ranks).unwrap_or_default(), &known[..length]);
-        (length, LeadingRows { end: &end, key: &sorted.encoded_key(key), ranks: &ranks.to_bytes() }.to_bounds())
+        let next_number = sorted.rows.next_number();
+        (
+            length,
+            LeadingRows { end: &end, key: &sorted.encoded_key(key), ranks: &ranks.to_bytes(), next_number }.to_bounds(),
+        )
     }
 }

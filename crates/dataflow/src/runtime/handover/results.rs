@@ -30,7 +30,7 @@ use crate::operators::calc::Calc;
 use crate::operators::group::GroupAggregate;
 use crate::operators::unnest::Unnest;
 use crate::runtime::exchange::BatchLimits;
-use crate::runtime::migration::{StateConverter, expired_before_ms};
+use crate::runtime::migration::StateConverter;
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::spill::StoredState;
 use crate::runtime::subtask::{keyed_maker, summarizers_of_input, summarizers_of_output};
@@ -90,7 +90,7 @@ impl ResultScan {
         if migration.is_some_and(|migration| migration.from.is_none()) {
             parts.clear();
         }
-        let converter = StateConverter::new(graph, origin, migration, expired_before_ms(&parts));
+        let converter = StateConverter::new(graph, origin, migration, &parts);
         if let Some(converter) = &converter {
             converter.select_files(&mut parts);
         }

@@ -185,7 +185,7 @@ impl Spilling {
     /// # Errors
     /// As [`Spilling::spill_if_needed`].
     pub fn prepare_freeze(&mut self) -> Result<Progress> {
-        let mode = if self.restoring.as_ref().is_some_and(Restoring::has_other_columns) {
+        let mode = if self.restoring.as_ref().is_some_and(Restoring::needs_conversion) {
             ScanMode::Running
         } else {
             ScanMode::Paused

@@ -62,7 +62,12 @@ impl Spilling {
         memory: Memory,
     ) -> Result<()> {
         self.restored_from = Some(Horizon::restored(&stored.parts, stored.range));
-        self.restoring = Some(Restoring::open(stored, converter, &self.share.space, memory).await?);
+        let expired_before_ms = self.operator.expired_before_ms();
+        let allows_copies = converter.as_ref().is_none_or(|converter| converter.allows_copies(expired_before_ms));
+        let restoring = self.restoring.insert(Restoring::open(stored, converter, &self.share.space, memory).await?);
+        if !allows_copies {
+            restoring.forbid_copies();
+        }
         self.end_restore()
     }
 
@@ -158,7 +163,7 @@ impl Spilling {
     /// the restore.
     pub(super) fn can_copy_unrestored(&mut self) -> Result<bool> {
         let Some(restoring) = &mut self.restoring else { return Ok(true) };
-        if restoring.has_other_columns() {
+        if restoring.needs_conversion() {
             return Ok(false);
         }
         // No checkpoint builds on state that was frozen during a restore, so this loses no record of changes.
@@ -166,8 +171,8 @@ impl Spilling {
         let in_memory = tables.iter().map(|table| (table.name().to_owned(), table.schema()));
         let mut schemas = in_memory.chain(self.disk.schemas());
         if !schemas.all(|(table, schema)| restoring.adopt_schema(&table, schema)) {
-            restoring.note_other_columns();
+            restoring.forbid_copies();
         }
-        Ok(!restoring.has_other_columns())
+        Ok(!restoring.needs_conversion())
     }
 }

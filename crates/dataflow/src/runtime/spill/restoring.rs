@@ -141,8 +141,8 @@ pub(super) struct Restoring {
     /// The snapshots that wait for the end of the restore.
     snapshots: Vec<oneshot::Sender<()>>,
     converter: Option<StateConverter>,
-    /// Whether the stored columns differ from the operator's, so that stored rows cannot be copied into a snapshot.
-    has_other_columns: bool,
+    /// Whether stored rows cannot be copied into a snapshot, because the operator has other columns or a longer TTL.
+    needs_conversion: bool,
 }
 
 impl Restoring {
@@ -173,7 +173,7 @@ impl Restoring {
             mid_key: None,
             waiting: None,
             snapshots: Vec::new(),
-            has_other_columns: converter.is_some(),
+            needs_conversion: false,
             converter,
         };
         restoring.start_scan(scan, false);
@@ -184,12 +184,12 @@ impl Restoring {
         self.converter.as_ref()
     }
 
-    pub(super) fn has_other_columns(&self) -> bool {
-        self.has_other_columns
+    pub(super) fn needs_conversion(&self) -> bool {
+        self.needs_conversion
     }
 
-    pub(super) fn note_other_columns(&mut self) {
-        self.has_other_columns = true;
+    pub(super) fn forbid_copies(&mut self) {
+        self.needs_conversion = true;
     }
 
     fn start_scan(&mut self, mut reader: StateReader, is_mid_key: bool) {

@@ -54,7 +54,7 @@ use crate::runtime::input_gate::{GateEvent, InputGate};
 use crate::runtime::key_sampler::KeySampler;
 use crate::runtime::late::Borders;
 use crate::runtime::memory::{MemoryBudget, SnapshotAccount};
-use crate::runtime::migration::{StateConverter, expired_before_ms};
+use crate::runtime::migration::StateConverter;
 use crate::runtime::overtaking::OvertakingGate;
 use crate::runtime::plan::{Endpoint, SubtaskPlan};
 use crate::runtime::source_reader::{FileTable, Files, Pairing, ReaderRules, SourceCalls, SourceReader};
@@ -400,10 +400,9 @@ impl<'a> Builder<'a> {
         let first = make().map_err(|error| named(&operator.name, error))?;
         let migration = self.plan.restore.as_ref().and_then(|restore| restore.migrations.get(operator.uid.as_ref()?));
         let mut stored = self.stored(migration.map_or(&operator.uid, |migration| &migration.from).clone()).await?;
-        // The operator removes the expired rows itself unless its TTL has grown, and a converter would delay the first checkpoint.
-        let expired = stored.as_ref().and_then(|stored| expired_before_ms(&stored.parts));
-        let revived = expired.filter(|ms| Some(*ms) > first.expired_before_ms());
-        let converter = StateConverter::new(&self.plan.graph, operator, migration, revived);
+        let converter = stored
+            .as_ref()
+            .and_then(|stored| StateConverter::new(&self.plan.graph, operator, migration, &stored.parts));
         if let (Some(stored), Some(converter)) = (&mut stored, &converter) {
             converter.select_files(&mut stored.parts);
         }
