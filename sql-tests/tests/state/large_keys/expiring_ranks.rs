@@ -56,6 +56,9 @@ async fn ranks_of_steady_changes_are_the_same() {
         over_changes("k, id, n", "RANK", "id", "BETWEEN 30 AND 250"),
         over_changes("k, id, n", "DENSE_RANK", "id", "<= 5000"),
         over_changes("k, id", "DENSE_RANK", "v", "<= 100"),
+        over_changes("k, id", "DENSE_RANK", "v", "BETWEEN 6 AND 150"),
+        over_changes("k, id", "RANK", "v", "BETWEEN 10 AND 300"),
+        over_changes("k, id", "ROW_NUMBER", "id", "> 12"),
     ])
     .await;
 }
@@ -74,6 +77,7 @@ async fn an_append_after_an_expiry_reads_a_small_part_of_the_key() {
         ranked_inserts("k, id", "DENSE_RANK", "id DESC", "<= 27000"),
         over_changes("k, id, s", "ROW_NUMBER", "id DESC", "<= 100000"),
         over_changes("k, id", "RANK", "v", "<= 100000"),
+        over_changes("k, id", "DENSE_RANK", "v", "BETWEEN 3 AND 100000"),
         over_changes("k, id, n", "DENSE_RANK", "id", "<= 100000"),
     ] {
         let subject = Subject::last(&format!("{CHANGES} {LONG_TTL}"), &query);

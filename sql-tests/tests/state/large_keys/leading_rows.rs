@@ -19,6 +19,8 @@ fn large_limits() -> Vec<String> {
         ranked("k, id", "DENSE_RANK", "v", "x", "<= 50"),
         ranked("k, id, n", "RANK", "id", UPSERTS, "<= 300"),
         ranked("k, id", "ROW_NUMBER", "v", "x", "> 5"),
+        ranked("k, id", "DENSE_RANK", "s", UPSERTS, "BETWEEN 4 AND 90"),
+        ranked("k, id", "RANK", "v DESC", UPSERTS, "BETWEEN 9 AND 200"),
     ]
 }
 
@@ -63,6 +65,10 @@ async fn an_append_reads_a_small_part_of_the_result() {
         ranked("k, id, s", "ROW_NUMBER", "s", UPSERTS, "<= 7000"),
         ranked("k, id", "RANK", "v", "x", "<= 7000"),
         ranked("k, id, n", "DENSE_RANK", "id", "x", "<= 100000"),
+        ranked("k, id", "DENSE_RANK", "v", "x", "<= 7000"),
+        ranked("k, id", "DENSE_RANK", "s", UPSERTS, "BETWEEN 5 AND 7000"),
+        ranked("k, id", "RANK", "v", "x", "BETWEEN 20 AND 7000"),
+        ranked("k, id", "ROW_NUMBER", "id DESC", "x", "> 10"),
     ];
     check_appends(8000, &queries).await;
 }

@@ -1,7 +1,7 @@
-//! The *head* of a partial key of a Top-N over inserts, which consists of the rows before the offset.
+//! The *head* of a partial key of a Top-N, which consists of the rows before the offset.
 //!
-//! If the ranks are not emitted, new rows move these rows into the result, so they are eager like the [tail](super::tails). With a
-//! TTL, the head also has a reserve of later rows, which take the places of expired ones.
+//! If the ranks are not emitted, new rows move these rows into the result, so they are eager. With a TTL,
+//! the head also has a reserve of later rows, which take the places of expired ones.
 
 use weir_state::spill::ItemStore;
 
@@ -30,11 +30,24 @@ impl Rank {
         self.ranks.ranked(&self.sorted, &Input::default(), entries).collect()
     }
 
-    /// Returns whether a head that ends at `end` still has all rows before the offset.
-    pub(super) fn reaches_offset(&self, key: u32, end: &[u8]) -> bool {
-        let rows = self.rows_before(key, Some(end));
-        let ranks = if self.is_dense() { rows.last().map_or(0, |last| last.rank) } else { rows.len() as u64 };
-        ranks + 1 >= self.ranks.from
+    /// Returns the number of ranks that a key's rows in memory take before the sort key `end`.
+    pub(super) fn ranks_before(&self, key: u32, end: &[u8]) -> u64 {
+        if self.is_dense() {
+            self.rows_before(key, Some(end)).last().map_or(0, |last| last.rank)
+        } else {
+            self.sorted.rank_by_sort_key(key, |row| row < end) as u64
+        }
+    }
+
+    /// Returns whether a head that ends at `end` still has all rows before the offset. The rows from the sequence number `next_number`
+    /// on do not count, because they have no index entries, and an upsert could remove them unnoticed.
+    pub(super) fn reaches_offset(&self, key: u32, end: &[u8], next_number: i64) -> bool {
+        let mut rows = self.rows_before(key, Some(end));
+        rows.retain(|row| self.sorted.rows.number(row.entry.row) < next_number);
+        if self.is_dense() {
+            rows.dedup_by_key(|row| row.rank);
+        }
+        rows.len() as u64 + 1 >= self.ranks.from
     }
 
     /// Returns the head that a key has after an eviction. `old_end` is the end of its current one.

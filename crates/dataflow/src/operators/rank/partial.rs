@@ -14,7 +14,6 @@ use weir_state::values::Values;
 use weir_types::Result;
 
 use super::Rank;
-use super::leading::LeadingRows;
 use super::tails::Tail;
 use crate::element::Batch;
 use crate::operator::Progress;
@@ -87,7 +86,7 @@ impl Rank {
         if self.sorted.lists[key as usize].len() <= spare + surplus {
             return None;
         }
-        let skipped = LeadingRows::unloaded(store, hash).map_or(0, |leading| leading.ranks().at(self.sorted.now_ms()));
+        let skipped = self.unloaded_rows(store, hash).map_or(0, |leading| leading.ranks(self.sorted.now_ms()));
         let mut places = self.needed_places(skipped);
         let mut rows = self.places(key).skip_while(|(_, starts_place)| {
             places -= usize::from(*starts_place);
@@ -131,22 +130,25 @@ impl Rank {
                 // The outline belongs to another key with this hash.
                 continue;
             }
-            let unloaded = LeadingRows::unloaded(store, hash);
+            let unloaded = self.unloaded_rows(store, hash);
             let knows_ranks =
                 store.lacks_eager_rows(hash) != Some(true) && (unloaded.is_some() || large_keys.contains(&key));
             let (leading, leading_bounds) = if can_lead && knows_ranks {
                 self.assign_leading_rows((key, &known), store, &mut eager)
             } else {
-                (0, unloaded.map(LeadingRows::to_bounds).unwrap_or_default())
+                (0..0, unloaded.map(|leading| leading.to_bounds()).unwrap_or_default())
             };
-            if is_itemized || leading > 0 {
-                eager.slots.extend(known[leading..].iter().map(|entry| entry.row));
+            if is_itemized || !leading.is_empty() {
+                eager.slots.extend(known[..leading.start].iter().chain(&known[leading.end..]).map(|entry| entry.row));
                 eager.bounds.insert(hash, [vec![bound.map(<[u8]>::to_vec)], leading_bounds].concat());
             }
         }
         // A key without rows in memory may have lost its leading rows, and its outline must then stop counting them.
-        for (hash, outline) in store.outlines().filter(|(hash, _)| LeadingRows::unloaded(store, *hash).is_none()) {
-            eager.bounds.entry(hash).or_insert_with(|| vec![bound_of(outline).map(<[u8]>::to_vec)]);
+        for (hash, outline) in store.outlines() {
+            eager.bounds.entry(hash).or_insert_with(|| {
+                let leading_bounds = self.unloaded_rows(store, hash).map(|leading| leading.to_bounds());
+                [vec![bound_of(outline).map(<[u8]>::to_vec)], leading_bounds.unwrap_or_default()].concat()
+            });
         }
         eager
     }

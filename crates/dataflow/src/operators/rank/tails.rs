@@ -135,7 +135,7 @@ impl Rank {
     /// Prepares a partial key for a batch. Returns `None` if the key must be completed for any row.
     fn adopt_tail(&mut self, key: u32, tail: &Tail) -> Option<Allowance> {
         self.worst.resize(self.sorted.keys.slots(), u64::MAX);
-        if tail.head_end.as_ref().is_some_and(|end| !self.reaches_offset(key, end)) {
+        if tail.head_end.as_ref().is_some_and(|end| !self.reaches_offset(key, end, tail.next_number)) {
             return None;
         }
         let (ranks, allowance) = if self.is_dense() {
