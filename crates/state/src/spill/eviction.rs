@@ -201,6 +201,9 @@ impl<'t> Eviction<'t> {
         for (table, items) in stores {
             let part = self.parts.iter_mut().find(|part| part.table.1 == *table);
             let is_large = part.as_ref().is_some_and(|part| part.is_large_key(hash));
+            if part.as_ref().is_none_or(|part| part.next_hash() != Some(hash)) {
+                items.complete_if_empty(hash);
+            }
             let Some(mut outline) = items.begin_key(hash, is_large, is_whole)? else { continue };
             part.map_or(Ok(()), |part| part.itemize(hash, items, &mut outline))?;
             items.add_index(hash, &mut outline)?;

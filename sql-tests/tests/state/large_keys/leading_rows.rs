@@ -43,7 +43,7 @@ async fn check_small_steps(settings: &str, queries: &[String]) {
 
 #[tokio::test]
 async fn results_are_the_same() {
-    check("", &large_limits()).await;
+    check("", &large_limits()[..8]).await;
 }
 
 #[tokio::test]

@@ -173,7 +173,8 @@ impl PartialKeys for Rank {
     }
 
     fn request_rows(&mut self, _input: usize, batch: &Batch, requests: &mut Requests<'_>) -> Result<()> {
-        while self.expire_rows()? == Progress::More {}
+        // A pass keeps the time of its start. The rows on disk expire by the current time, so the last pass must find nothing.
+        while self.expire_rows()? == Progress::More || self.expire_rows()? == Progress::More {}
         if self.changing.is_none() {
             return self.request_beyond_tails(batch, requests);
         }

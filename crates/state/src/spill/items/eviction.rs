@@ -78,6 +78,18 @@ impl<'s> ItemEviction<'s> {
         &self.store.spec
     }
 
+    /// Declares a partial key without rows in memory complete if only index entries remain of it, because they would outlast its
+    /// outline. Call this before [`ItemEviction::begin_key`].
+    pub(in crate::spill) fn complete_if_empty(&mut self, hash: u64) {
+        let Some(mut remaining) = self.store.outline(hash).cloned() else { return };
+        remaining.forget_expired(self.store.lives_from, self.output.stamp);
+        let loaded = (self.next_loaded..).map_while(|index| self.loaded.get(index));
+        loaded.take_while(|record| record.address.hash == hash).for_each(|record| remaining.remove(record));
+        if remaining.rows() == 0 && remaining.all.bytes > 0 {
+            self.store.completed.extend(self.store.partial.remove(&hash).map(|key| (hash, key.outline)));
+        }
+    }
+
     /// Starts a key, and returns its outline if it is spilled by item. `is_large` tells whether the key has many rows.
     /// `is_whole` is false if the ordinary runs have further rows of the key.
     pub(in crate::spill) fn begin_key(&mut self, hash: u64, is_large: bool, is_whole: bool) -> Result<Option<Outline>> {

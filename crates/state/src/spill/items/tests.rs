@@ -325,6 +325,20 @@ fn an_index_entry_lasts_until_it_is_replaced_or_its_key_is_completed() {
 }
 
 #[test]
+fn the_index_entries_of_a_partial_key_are_removed_with_its_last_row() {
+    let mut subject = Subject::new(Layout::default(), LIMITS, false);
+    subject.has_eager_rows = true;
+    subject.insert(1, std::iter::repeat_n(3, 100));
+    let entry = IndexEntry { item: Item::of([KeyValue::Word(-5)]), key: &[1], value: &[] };
+    subject.index.entry(hash(1)).or_default().push(entry);
+    subject.checkpoint(0, true);
+    subject.load(1, Some(3)).into_iter().for_each(|identity| subject.set(identity, None));
+    subject.checkpoint(0, true);
+    subject.merge(0);
+    assert_eq!(subject.store().disk_bytes(), 0);
+}
+
+#[test]
 fn a_lookup_does_not_read_through_a_large_neighbour() {
     let mut subject = Subject::new(Layout::default(), LIMITS, false);
     let mut values = [3, 4];
