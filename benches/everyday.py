@@ -38,6 +38,7 @@ ORDER = """order_id STRING, customer_id STRING, status STRING, product STRING, q
     updated_at TIMESTAMP(3), PRIMARY KEY (order_id) NOT ENFORCED"""
 CUSTOMER = "customer_id STRING, name STRING, country STRING, tier STRING, PRIMARY KEY (customer_id) NOT ENFORCED"
 ROCKSDB_MIB_MIN = 256
+MEMORY_BUDGET = {"WEIR_TASKMANAGER_MEMORY_BUDGET": "4GiB"}
 DISCARD = "'connector' = 'blackhole'"
 
 
@@ -53,17 +54,20 @@ class Job:
         return max(8, limits[0] * records // 1_000_000) if limits else None
 
 
-JOBS = {
-    name: Job(query, flags.split())
-    for name, flags, query in re.findall(r"^-- ([a-z-]+):(.*)\n([^;]+);", (DIRECTORY / "jobs.sql").read_text(), re.MULTILINE)
-}
+def read_jobs(path: Path) -> dict[str, Job]:
+    """Returns the queries of a file by name. Each follows a comment with its name and its flags."""
+    jobs = re.findall(r"^-- ([a-z-]+):(.*)\n([^;]+);", path.read_text(), re.MULTILINE)
+    return {name: Job(query, flags.split()) for name, flags, query in jobs}
+
+
+JOBS = read_jobs(DIRECTORY / "jobs.sql")
 
 # Runs a script with a limit in MiB on the memory of its state, and returns its CPU time.
 Engine = Callable[[Job, str, int | None], float]
 
 
 def run_weir(programs: str, _job: Job, script: str, memory_mib: int | None) -> float:
-    limits = {"WEIR_TASKMANAGER_MEMORY_BUDGET": "4GiB"} | ({"WEIR_TASKMANAGER_STATE__MEMORY": f"{memory_mib}MiB"} if memory_mib else {})
+    limits = MEMORY_BUDGET | ({"WEIR_TASKMANAGER_STATE__MEMORY": f"{memory_mib}MiB"} if memory_mib else {})
     with cluster(programs, environment=os.environ | limits) as running:
         seconds = running.run(f"SET 'pipeline.name' = 'measured'; {script}")
         running.show("measured")
