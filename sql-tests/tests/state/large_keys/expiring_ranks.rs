@@ -95,6 +95,25 @@ async fn an_append_after_an_expiry_reads_a_small_part_of_the_key() {
 }
 
 #[tokio::test]
+async fn an_offset_outlasts_the_expiry_of_half_of_the_rows() {
+    for query in [
+        ranked_inserts("k, id", "ROW_NUMBER", "v", "BETWEEN 100 AND 100000"),
+        over_changes("k, id", "RANK", "v", "BETWEEN 100 AND 100000"),
+    ] {
+        let subject = Subject::last(&format!("{CHANGES} {LONG_TTL}"), &query);
+        subject.set_clock(START_MS);
+        let mut probe = Probe::new(&subject, &query);
+        for (eighth, count) in [(0, 7000), (7, 7000), (8, 2), (9, 2)] {
+            let now_ms = START_MS + eighth * EIGHTH_MS;
+            subject.set_clock(now_ms);
+            let steps = [probe.rows(0, count, 0, now_ms)];
+            let part = probe.part_read_by(&steps).await;
+            assert!(eighth < 9 || (part > 0.0 && part < 0.1), "{query}, eighth {eighth}: {part}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_key_continues_after_both_of_its_ends_have_expired() {
     for ranks in ["<= 9000", "BETWEEN 5 AND 9000"] {
         let query = ranked_inserts("k, id", "ROW_NUMBER", "id", ranks);

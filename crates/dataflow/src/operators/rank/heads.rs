@@ -10,6 +10,10 @@ use super::ranks::Ranked;
 use crate::operators::sorted::Input;
 use crate::operators::sorted::list::Entry;
 
+/// The rows that the reserve of a head has for each rank before the offset. Rows expire together, so a fixed number would not
+/// suffice for a large offset. With this ratio, the head outlasts the expiry of more than half of its rows.
+const RESERVE_PER_RANK: usize = 2;
+
 /// The first rows of a key.
 #[derive(Debug, Default)]
 pub(super) struct Head {
@@ -57,8 +61,10 @@ impl Rank {
         }
         let sorted = &self.sorted;
         let known = self.rows_before(key, old_end);
-        let spare = sorted.rows.lifetime_ms().map_or(0, |_| store.spare_rows(sorted.keys.hash(key)));
-        let wanted = known.partition_point(|row| row.rank < self.ranks.from) + spare;
+        let before_offset = known.partition_point(|row| row.rank < self.ranks.from);
+        let ranks = (self.ranks.from - 1).min(before_offset as u64) as usize;
+        let reserve = |_| store.spare_rows(sorted.keys.hash(key)) + RESERVE_PER_RANK * ranks;
+        let wanted = before_offset + sorted.rows.lifetime_ms().map_or(0, reserve);
         // The rows of one rank cross the offset together, so they must not be separated.
         let length = known.get(wanted).map_or(known.len(), |next| known.partition_point(|row| row.rank < next.rank));
         let end = known.get(length).map(|next| self.least_key_of_rank(next.entry));
