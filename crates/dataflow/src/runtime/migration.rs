@@ -22,8 +22,7 @@ const SEEN: &str = "seen";
 /// Converts the state tables of one operator.
 #[derive(Debug)]
 pub(crate) struct StateConverter {
-    /// The migration of each table, with the schema that the operator expects. Empty if the tables keep their form.
-    tables: Vec<(TableMigration, Schema)>,
+    migrator: Option<TableMigrator>,
     expired: Option<ExpiredRows>,
 }
 
@@ -35,24 +34,21 @@ impl StateConverter {
         migration: Option<&StateMigration>,
         parts: &[OperatorSnapshot],
     ) -> Option<Self> {
+        let migrator = migration.and_then(|migration| TableMigrator::new(graph, operator, migration));
         let expired = ExpiredRows::of(parts);
-        let with_migration = |(name, schema): (String, Schema)| {
-            Some((migration?.tables.iter().find(|table| table.to == name)?.clone(), schema))
-        };
-        let tables = migration.and_then(|_| operator_tables(graph, operator));
-        let tables: Vec<_> = tables.into_iter().flatten().filter_map(with_migration).collect();
-        (!tables.is_empty() || expired.is_some()).then_some(Self { tables, expired })
+        (migrator.is_some() || expired.is_some()).then_some(Self { migrator, expired })
     }
 
     /// Returns whether a new snapshot may have rows that were not converted. See [`crate::operator::Operator::expired_before_ms`].
     pub(crate) fn allows_copies(&self, expired_before_ms: Option<i64>) -> bool {
-        self.tables.is_empty() && self.expired.map(|expired| expired.before_ms) <= expired_before_ms
+        self.migrator.is_none() && self.expired.map(|expired| expired.before_ms) <= expired_before_ms
     }
 
     /// Removes the files of the tables that the operator no longer needs, so that they are not read.
     pub(crate) fn select_files(&self, parts: &mut [OperatorSnapshot]) {
-        for part in parts.iter_mut().filter(|_| !self.tables.is_empty()) {
-            part.files.retain(|file| self.tables.iter().any(|(table, _)| table.from == file.table));
+        let Some(migrator) = &self.migrator else { return };
+        for part in parts {
+            part.files.retain(|file| migrator.table(&file.table).is_some());
         }
     }
 
@@ -61,10 +57,36 @@ impl StateConverter {
         if let Some(expired) = self.expired {
             state.rows = expired.remove_from(&state.rows)?;
         }
-        if self.tables.is_empty() {
-            return Ok(state);
+        match &self.migrator {
+            Some(migrator) => migrator.migrate(state),
+            None => Ok(state),
         }
-        let found = self.tables.iter().find(|(table, _)| table.from == state.table);
+    }
+}
+
+/// Gives stored tables the form that a new version of their operator expects.
+#[derive(Debug)]
+struct TableMigrator {
+    /// The migration of each table, with its new schema.
+    tables: Vec<(TableMigration, Schema)>,
+}
+
+impl TableMigrator {
+    /// Returns `None` if the tables keep their form.
+    fn new(graph: &JobGraph, operator: &Operator, migration: &StateMigration) -> Option<Self> {
+        let with_migration = |(name, schema): (String, Schema)| {
+            Some((migration.tables.iter().find(|table| table.to == name)?.clone(), schema))
+        };
+        let tables: Vec<_> = operator_tables(graph, operator)?.into_iter().filter_map(with_migration).collect();
+        (!tables.is_empty()).then_some(Self { tables })
+    }
+
+    fn table(&self, stored_name: &str) -> Option<&(TableMigration, Schema)> {
+        self.tables.iter().find(|(table, _)| table.from == stored_name)
+    }
+
+    fn migrate(&self, mut state: RestoredRows) -> Result<RestoredRows> {
+        let found = self.table(&state.table);
         let (table, schema) = found.ok_or_else(|| Error::internal("a state table has no migration"))?;
         let rows = table.filters.iter().try_fold(state.rows.clone(), |rows, filter| filtered(&rows, filter))?;
         state.rows = projected(&with_computed(rows, table)?, table, schema).map_err(failed)?;
