@@ -110,6 +110,8 @@ pub struct Handover {
     pub abandoned: Option<JobGraph>,
     /// See [`UpdateRecipe::holds_sources`].
     pub holds_sources: bool,
+    /// When the snapshot completed. All scans ignore the state that had expired by then, so that they agree with each other.
+    pub taken_at: Millis,
 }
 
 /// Describes how to compute the old and the new contents of a sink from state.

@@ -37,8 +37,8 @@ use crate::tables::{checks, extents, identities, output, sources};
 /// The default lifetime of the savepoint that an update takes.
 const SAVEPOINT_LIFETIME_MS: u64 = 60 * 60 * 1000;
 
-const FROM_NOW_HINT: &str = "The job is unchanged. Add --from-now to keep its state and apply the edit to new rows only; \
-    --plan then shows which results are partial. Or run the script as a new job with new sinks.";
+const FROM_NOW_HINT: &str = "The job is unchanged. Add --from-now to keep all compatible state and apply the edit to new \
+    rows only; --plan then shows which state is rebuilt and which results are partial. Or run the script as a new job with new sinks.";
 
 /// A request for an update, with the leader's knowledge of the job.
 pub(crate) struct UpdateOrder {

@@ -1,5 +1,6 @@
 //! Converts the handover in the deployment of an update.
 
+use weir_types::time::Millis;
 use weir_types::update::Handover;
 use weir_types::{Error, Result};
 
@@ -12,13 +13,14 @@ fn malformed(error: serde_json::Error) -> Error {
 
 impl From<&Handover> for control::Handover {
     fn from(handover: &Handover) -> Self {
-        let Handover { previous, seeded_edges, corrections, abandoned, holds_sources } = handover;
+        let Handover { previous, seeded_edges, corrections, abandoned, holds_sources, taken_at } = handover;
         Self {
             previous: Some(previous.into()),
             seeded_edges: seeded_edges.clone(),
             corrections: serde_json::to_string(corrections).unwrap_or_default(),
             abandoned: abandoned.as_ref().map(Into::into),
             holds_sources: *holds_sources,
+            taken_at_ms: taken_at.0,
         }
     }
 }
@@ -27,13 +29,14 @@ impl TryFrom<control::Handover> for Handover {
     type Error = Error;
 
     fn try_from(handover: control::Handover) -> Result<Self> {
-        let control::Handover { previous, seeded_edges, corrections, abandoned, holds_sources } = handover;
+        let control::Handover { previous, seeded_edges, corrections, abandoned, holds_sources, taken_at_ms } = handover;
         Ok(Self {
             previous: required("previous graph", previous)?.try_into()?,
             seeded_edges,
             corrections: serde_json::from_str(&corrections).map_err(malformed)?,
             abandoned: abandoned.map(TryInto::try_into).transpose()?,
             holds_sources,
+            taken_at: Millis(taken_at_ms),
         })
     }
 }

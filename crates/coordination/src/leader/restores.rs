@@ -100,17 +100,18 @@ impl Core {
             .map(|entry| entry.barrier);
         let update = record.update.as_ref().filter(|update| Some(update.handover_barrier) == barrier);
         let snapshot = point.and_then(|point| point.snapshot.as_ref());
+        let taken_at = snapshot.and_then(|snapshot| turn.entry(snapshot)?.ended_at).unwrap_or_default();
         let undo = record.pending_undo().filter(|undo| Some(&undo.snapshot) == snapshot);
         let undo = undo.zip(restore.as_ref()).map(|(undo, restore)| (undo.plan.clone(), restore.operators.clone()));
         let prepared = match (update.and_then(|update| update.plan.as_ref()), restore) {
-            (Some(plan), Some(restore)) => crate::update::lay_out_handover(&record, plan, restore),
+            (Some(plan), Some(restore)) => crate::update::lay_out_handover(&record, plan, restore, taken_at),
             (_, restore) => lay_out(&record, restore, point.is_some_and(|point| point.own)),
         };
         match prepared {
             Ok(prepared) => {
                 let mut prepared = Box::new(prepared);
                 if let Some((plan, parts)) = undo {
-                    crate::update::add_undo(&mut prepared, &plan, &parts);
+                    crate::update::add_undo(&mut prepared, &plan, &parts, taken_at);
                 }
                 // The snapshot has not pinned the input of the sources that an update adds.
                 let pins_start = pins_start || prepared.handover.is_some();

@@ -8,6 +8,7 @@ use weir_types::deployment::Restore;
 use weir_types::graph::{JobGraph, Operator, OperatorSpec};
 use weir_types::ids::OperatorUid;
 use weir_types::snapshot::{OperatorSnapshot, SourcePositions, SplitPosition};
+use weir_types::time::Millis;
 use weir_types::update::{Handover, PathGraph, ShadowRole, SinkCorrection, UpdateRecipe};
 
 use super::operators::{find, uid};
@@ -97,7 +98,12 @@ fn renamed(parts: &[OperatorSnapshot], from: &str, to: &str) -> Vec<OperatorSnap
 }
 
 /// Prepares an attempt that starts from the checkpoint at which an update changed the job's graph.
-pub(crate) fn lay_out_handover(job: &JobRecord, plan: &UpdatePlan, mut restore: Restore) -> Result<Prepared> {
+pub(crate) fn lay_out_handover(
+    job: &JobRecord,
+    plan: &UpdatePlan,
+    mut restore: Restore,
+    taken_at: Millis,
+) -> Result<Prepared> {
     let parts = restore.operators.clone();
     let mut job = Cow::Borrowed(job);
     restore.migrations = job.graph.options.state_migrations.clone();
@@ -107,6 +113,7 @@ pub(crate) fn lay_out_handover(job: &JobRecord, plan: &UpdatePlan, mut restore: 
         corrections: Vec::new(),
         abandoned: None,
         holds_sources: false,
+        taken_at,
     };
     if job.update_state() == Some(UpdateState::Rebuilding) {
         handover.seeded_edges.clone_from(&plan.recipe.seeded_edges);
@@ -152,7 +159,7 @@ pub(crate) fn lay_out_handover(job: &JobRecord, plan: &UpdatePlan, mut restore: 
 
 /// Makes an attempt of the old version remove the rows of the abandoned version of `plan`. `parts` is the checkpoint of
 /// the switch, which has the state of both.
-pub(crate) fn add_undo(prepared: &mut Prepared, plan: &UpdatePlan, parts: &[OperatorSnapshot]) {
+pub(crate) fn add_undo(prepared: &mut Prepared, plan: &UpdatePlan, parts: &[OperatorSnapshot], taken_at: Millis) {
     let Some((undo, restore)) = plan.undo().zip(prepared.restore.as_mut()) else { return };
     if undo.corrections.is_empty() {
         return;
@@ -163,6 +170,7 @@ pub(crate) fn add_undo(prepared: &mut Prepared, plan: &UpdatePlan, parts: &[Oper
         corrections: undo.corrections.clone(),
         abandoned: Some(plan.new.graph.clone()),
         holds_sources: false,
+        taken_at,
     };
     let new_parts = if plan.combined.is_some() { promote_shadows(&plan.new.graph, parts) } else { parts.to_vec() };
     restore.operators.extend(origin_state(&handover, PathGraph::Previous, parts));

@@ -14,7 +14,6 @@ use super::shadow::Branch;
 use super::sink_table::{Sink, SinkTable};
 use super::sinks::{SinkEffect, SinkPlan};
 use super::sources::lineage;
-use super::steps::PARTIAL_SINK;
 use crate::metadata::{JobRecord, State};
 
 /// Returns the history that the last switch of a job, or of a job that it was restored from, has left, with the results
@@ -113,7 +112,7 @@ fn partial_results(
         }
         let detail = match &compared.state {
             StateVerdict::Partial { changes } => Some(changes.join("; ")),
-            _ => (effect == SinkEffect::Partial).then(|| PARTIAL_SINK.to_owned()),
+            _ => (effect == SinkEffect::Partial).then(|| sinks.partial_detail(operator.id).to_owned()),
         };
         let is_inherited =
             |old: &&PartialResult| compared.from.as_ref() == Some(&old.uid) && detail.as_ref() != Some(&old.detail);

@@ -29,6 +29,7 @@ mod sources;
 mod state_reuse;
 mod steps;
 mod time_index;
+mod unexpired;
 mod verification;
 mod window_cuts;
 
@@ -219,6 +220,10 @@ fn design(input: &UpdateInput<'_>, reuse: StateReuse) -> Result<UpdateDesign> {
             next.rebuilt.insert(operator.id);
         }
     }
+    if input.is_from_now() {
+        // Such an edit has no collectors, so its sinks can depend on the final extent of the rebuild.
+        next.settle_rebuild(input.savepoint.is_some());
+    }
     let mut recipe = UpdateRecipe::default();
     let tables = SinkTable::all(input);
     let mut sinks = SinkPlan::default();
@@ -274,7 +279,7 @@ fn design(input: &UpdateInput<'_>, reuse: StateReuse) -> Result<UpdateDesign> {
     recipe.output.former_starts = returning_sources::former_starts(input);
     returning_sources::check_input(input, &new, combined.as_ref(), &recipe)?;
     let steps = steps::describe(input, &next, combined.as_ref(), &recipe, &sinks);
-    reversal::plan(input, &tables, &sinks, &mut recipe);
+    reversal::plan(input, &next, &tables, &sinks, &mut recipe);
     recipe.corrections = sinks.corrections;
     resync::finish(input, combined.as_ref(), &mut recipe)?;
     Ok(UpdateDesign { combined, new, recipe, steps })

@@ -93,6 +93,21 @@ pub(super) fn holds_keyed_results(graph: &JobGraph, operator: &Operator) -> bool
     }
 }
 
+/// Like [`holds_results`], but without the results whose state has expired. A row of any other join than an inner one keeps its
+/// result when its match expires, so its result cannot be computed again.
+pub(super) fn holds_unexpired_results(graph: &JobGraph, operator: &Operator) -> bool {
+    if !graph.has_ttl(operator) {
+        return holds_results(graph, operator);
+    }
+    operator.spec.user_functions().is_empty()
+        && match &operator.spec {
+            OperatorSpec::GroupAggregate(_) => true,
+            OperatorSpec::Rank(rank) => !rank.is_final(),
+            OperatorSpec::Join(join) => join.kind == JoinKind::Inner,
+            _ => false,
+        }
+}
+
 /// Returns whether the operator keeps the newest of the rows that have the same primary key of a sink.
 pub(super) fn is_materializer(operator: &Operator) -> bool {
     matches!(&operator.spec, OperatorSpec::Rank(rank) if rank.is_newest())

@@ -15,7 +15,7 @@ use weir_types::ids::OperatorId;
 use weir_types::update::{PathGraph, ResultPath};
 
 use super::UpdateInput;
-use super::operators::{expressions, find, holds_results, uid};
+use super::operators::{expressions, find, holds_results, holds_unexpired_results, is_materializer, uid};
 use super::shadow::Branch;
 
 /// The maximum number of paths to one sink. Nested unions can have exponentially many.
@@ -38,49 +38,65 @@ pub(super) fn primary_key(sink: &Operator) -> &[usize] {
     }
 }
 
-/// Returns the paths to the rows that the old version has sent to a sink.
-pub(super) fn old_paths(input: &UpdateInput<'_>, sink: &Operator) -> Option<Vec<ResultPath>> {
-    let paths = paths(&input.job.graph, sink)?;
-    // Without a key, a retraction must equal its row.
-    if primary_key(sink).is_empty() && is_volatile(input, &paths) {
-        return None;
-    }
-    Some(paths.into_iter().map(|path| ResultPath { graph: PathGraph::Previous, ..path }).collect())
-}
-
 /// Returns whether paths of the old version can give other values than the sink has received.
 pub(super) fn is_volatile(input: &UpdateInput<'_>, paths: &[ResultPath]) -> bool {
     let steps = paths.iter().flat_map(|path| &path.steps).filter_map(|step| input.job.graph.operator(*step));
     steps.flat_map(expressions).any(input.is_volatile)
 }
 
-/// Returns the paths to the rows that a sink must hold under the new version.
-pub(super) fn new_paths(graph: &JobGraph, sink: &Operator) -> Option<Vec<ResultPath>> {
-    // Of several inserts with one key, the sink keeps the last, and state does not tell which that is. For updating
-    // results, the planner has added an operator that stores this order.
-    let has_values = (1..sink.schema.fields().len()).contains(&primary_key(sink).len());
-    if has_values && is_correctable(graph, sink) && graph.changelog(sink.id).is_inserts() {
-        return None;
-    }
-    paths(graph, sink)
+/// The operators at which the paths to a sink start.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origins {
+    /// The last stateful operators, which must hold all of their results.
+    Complete,
+    /// The last stateful operators, which may have a TTL; see [`super::unexpired`].
+    Unexpired,
+    /// Like [`Self::Unexpired`], but a path passes a materializer as if it forwarded all rows.
+    BeforeMaterializers,
 }
 
-/// Returns the paths from state to a sink, or `None` if some of its rows are in no operator's state.
-pub(super) fn paths(graph: &JobGraph, sink: &Operator) -> Option<Vec<ResultPath>> {
-    let mut paths = Vec::new();
-    let mut pending: Vec<_> = graph.inputs(sink.id).map(|edge| (edge.from, Vec::new())).collect();
-    while let Some((id, mut steps)) = pending.pop() {
-        let operator = graph.operator(id)?;
-        if matches!(operator.spec, OperatorSpec::Calc(_) | OperatorSpec::Unnest(_)) {
-            steps.insert(0, id);
-            pending.extend(graph.inputs(id).map(|edge| (edge.from, steps.clone())));
-        } else if holds_results(graph, operator) && paths.len() < PATHS_MAX {
-            paths.push(ResultPath { graph: PathGraph::Current, origin: id, steps, is_counted: false });
-        } else {
+impl Origins {
+    /// Returns the paths to the rows that the old version has sent to a sink.
+    pub(super) fn old_paths(self, input: &UpdateInput<'_>, sink: &Operator) -> Option<Vec<ResultPath>> {
+        let paths = self.paths(&input.job.graph, sink)?;
+        // Without a key, a retraction must equal its row.
+        if primary_key(sink).is_empty() && is_volatile(input, &paths) {
             return None;
         }
+        Some(paths.into_iter().map(|path| ResultPath { graph: PathGraph::Previous, ..path }).collect())
     }
-    Some(paths)
+
+    /// Returns the paths to the rows that a sink must hold under the new version.
+    pub(super) fn new_paths(self, graph: &JobGraph, sink: &Operator) -> Option<Vec<ResultPath>> {
+        // Of several inserts with one key, the sink keeps the last, and state does not tell which that is. For updating
+        // results, the planner has added an operator that stores this order.
+        let has_values = (1..sink.schema.fields().len()).contains(&primary_key(sink).len());
+        if has_values && is_correctable(graph, sink) && graph.changelog(sink.id).is_inserts() {
+            return None;
+        }
+        self.paths(graph, sink)
+    }
+
+    /// Returns the paths from state to a sink, or `None` if some of its rows are in no operator's state.
+    pub(super) fn paths(self, graph: &JobGraph, sink: &Operator) -> Option<Vec<ResultPath>> {
+        let is_origin = if self == Self::Complete { holds_results } else { holds_unexpired_results };
+        let mut paths = Vec::new();
+        let mut pending: Vec<_> = graph.inputs(sink.id).map(|edge| (edge.from, Vec::new())).collect();
+        while let Some((id, mut steps)) = pending.pop() {
+            let operator = graph.operator(id)?;
+            if matches!(operator.spec, OperatorSpec::Calc(_) | OperatorSpec::Unnest(_)) {
+                steps.insert(0, id);
+            } else if self != Self::BeforeMaterializers || !is_materializer(operator) {
+                if !is_origin(graph, operator) || paths.len() == PATHS_MAX {
+                    return None;
+                }
+                paths.push(ResultPath { graph: PathGraph::Current, origin: id, steps, is_counted: false });
+                continue;
+            }
+            pending.extend(graph.inputs(id).map(|edge| (edge.from, steps.clone())));
+        }
+        Some(paths)
+    }
 }
 
 /// Replaces a sink with an operator that keeps the last row of each key, or counts equal rows if there is no key.
@@ -140,15 +156,24 @@ pub fn retracts_old_rows(
     is_continued: impl Fn(&Operator) -> bool,
 ) -> bool {
     let Some(old_sink) = find(old, uid(sink)).filter(|old| old.schema == sink.schema) else { return false };
-    let Some((old_paths, new_paths)) = paths(old, old_sink).zip(paths(new, sink)) else { return false };
+    let both = Origins::Complete.paths(old, old_sink).zip(Origins::Complete.paths(new, sink));
+    let Some((old_paths, new_paths)) = both else { return false };
+    have_same_operators((old, &old_paths), (new, &new_paths))
+        && new_paths.iter().all(|path| new.operator(path.origin).is_some_and(&is_continued))
+}
+
+/// Returns whether the paths of two versions turn equal state into equal rows.
+pub(super) fn have_same_operators(
+    (old, old_paths): (&JobGraph, &[ResultPath]),
+    (new, new_paths): (&JobGraph, &[ResultPath]),
+) -> bool {
     let is_same = |old_id: OperatorId, new_id: OperatorId| {
         let both = old.operator(old_id).zip(new.operator(new_id));
         both.is_some_and(|(old, new)| old.spec == new.spec && old.schema == new.schema)
     };
     old_paths.len() == new_paths.len()
-        && old_paths.iter().zip(&new_paths).all(|(old_path, new_path)| {
+        && old_paths.iter().zip(new_paths).all(|(old_path, new_path)| {
             is_same(old_path.origin, new_path.origin)
-                && new.operator(new_path.origin).is_some_and(&is_continued)
                 && old_path.steps.len() == new_path.steps.len()
                 && old_path.steps.iter().zip(&new_path.steps).all(|(old, new)| is_same(*old, *new))
         })

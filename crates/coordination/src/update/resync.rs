@@ -19,7 +19,7 @@ use weir_types::update::{ShadowRole, SinkCorrection, StoredRows, UpdateRecipe};
 use weir_types::{Code, Error, Result};
 
 use super::operators::{find, uid, upstream};
-use super::results::{collect, paths};
+use super::results::{Origins, collect};
 use super::shadow::Branch;
 use super::sink_table::{Sink, SinkTable};
 use super::sources::{record, scan};
@@ -88,7 +88,7 @@ impl Resync {
         let can_read_back = |sink: &Sink<'_>| sink.spec.connector.kind.read_back(&sink.spec.connector).is_some();
         let is_possible =
             sinks.iter().all(can_read_back) && endless_sources(graph, sinks).all(|source| captured(source).is_some());
-        sinks.iter().any(|sink| paths(graph, sink.operator).is_none())
+        sinks.iter().any(|sink| Origins::Complete.paths(graph, sink.operator).is_none())
             || (is_possible && (self.prunes || self.has_unrecorded_writes(graph, sinks)))
     }
 

@@ -19,9 +19,11 @@ use weir_types::update::{PartialResult, PathGraph, ResultPath, Reversal, SinkCor
 use super::UpdateInput;
 use super::history::{has_known_keys, has_partial_input};
 use super::operators::upstream;
-use super::results::old_paths;
+use super::results::Origins;
+use super::shadow::Branch;
 use super::sink_table::{Sink, SinkTable};
 use super::sinks::{SinkEffect, SinkPlan, correction};
+use super::unexpired::UnexpiredResults;
 
 const ABANDONED_ROWS: &str = "the table may hold rows of the abandoned version";
 
@@ -34,7 +36,13 @@ enum Repair {
 }
 
 /// Adds the way back to a recipe.
-pub(super) fn plan(input: &UpdateInput<'_>, tables: &[SinkTable<'_>], sinks: &SinkPlan, recipe: &mut UpdateRecipe) {
+pub(super) fn plan(
+    input: &UpdateInput<'_>,
+    next: &Branch,
+    tables: &[SinkTable<'_>],
+    sinks: &SinkPlan,
+    recipe: &mut UpdateRecipe,
+) {
     let committed = CommittedSink::of(input.graph);
     let shows_new_results = |sink: &Sink<'_>| {
         let is_changed = sinks.effect(sink.operator.id) != SinkEffect::Kept || has_partial_input(input, *sink);
@@ -61,7 +69,7 @@ pub(super) fn plan(input: &UpdateInput<'_>, tables: &[SinkTable<'_>], sinks: &Si
         });
         output.partial.extend(marks.clone());
         recipe.undo_logs.extend(table.old.iter().filter_map(|old| inherited_undo_log(input, table, *old)));
-        let repair = repair(input, table, sinks);
+        let repair = repair(input, next, table, sinks);
         // It is unknown which retractions of a changelog have been delivered, so only its last row of each key is repaired.
         let is_exact = match repair {
             Repair::NotNeeded => true,
@@ -86,7 +94,7 @@ pub(super) fn plan(input: &UpdateInput<'_>, tables: &[SinkTable<'_>], sinks: &Si
     recipe.reversal = Some(Reversal { sql: input.job.sql.clone(), explain: input.job.plan.clone(), output, undo });
 }
 
-fn repair(input: &UpdateInput<'_>, table: &SinkTable<'_>, sinks: &SinkPlan) -> Repair {
+fn repair(input: &UpdateInput<'_>, next: &Branch, table: &SinkTable<'_>, sinks: &SinkPlan) -> Repair {
     let is_own = |correction: &&SinkCorrection| table.new.iter().any(|sink| sink.operator.id == correction.sink);
     let forward: Vec<_> = sinks.corrections.iter().filter(is_own).collect();
     // A resync that is abandoned is repeated.
@@ -108,12 +116,13 @@ fn repair(input: &UpdateInput<'_>, table: &SinkTable<'_>, sinks: &SinkPlan) -> R
     {
         return Repair::Impossible;
     }
-    let in_state: Option<Vec<_>> = table.old.iter().map(|old| old_paths(input, old.operator)).collect();
+    let in_state: Option<Vec<_>> =
+        table.old.iter().map(|old| Origins::Complete.old_paths(input, old.operator)).collect();
+    let unexpired = || UnexpiredResults::of(input, next, &table.old, &table.new).filter(|results| !results.are_rebuilt);
+    let in_state = in_state.map(|paths| paths.concat()).or_else(|| Some(unexpired()?.old));
     let old_results = match (in_state, forward.as_slice()) {
-        (Some(paths), _) => {
-            paths.concat().into_iter().map(|path| ResultPath { graph: PathGraph::Current, ..path }).collect()
-        }
-        (None, [collected]) if !collected.old.is_empty() => collected.old.clone(),
+        (Some(paths), _) => paths.into_iter().map(|path| ResultPath { graph: PathGraph::Current, ..path }).collect(),
+        (None, [collected]) if !collected.old.is_empty() && !input.is_from_now() => collected.old.clone(),
         (None, _) => return Repair::Impossible,
     };
     let abandoned = |path: &ResultPath| match path.graph {

@@ -20,7 +20,8 @@ use weir_types::migration::{JOB_PARAMETERS, StateMigration};
 use weir_types::update::{ResultPath, SHADOW_SUFFIX, ShadowRole, UpdateRecipe};
 
 use super::operators::{
-    expressions, holds_keyed_results, holds_results, is_materializer, is_stateful, needs_history, pads, uid, upstream,
+    expressions, holds_keyed_results, holds_results, holds_unexpired_results, is_materializer, is_stateful,
+    needs_history, pads, uid, upstream,
 };
 use super::{UpdateInput, obstacle, resync, window_cuts};
 
@@ -101,7 +102,7 @@ impl Branch {
     }
 
     /// Extends the rebuild, and gives up the kept inputs that would receive their past rows again.
-    fn settle_rebuild(&mut self, is_saved: bool) {
+    pub(super) fn settle_rebuild(&mut self, is_saved: bool) {
         loop {
             self.extend_rebuild(is_saved);
             let is_replayed = |edge: &&Edge| {
@@ -132,10 +133,14 @@ impl Branch {
                     matches!(&operator.spec, OperatorSpec::Rank(rank) if rank.input == RowChanges::Inserts);
                 let needs_order = needs_history(operator) && !(self.is_approximate && is_materializer(operator));
                 let is_ordered = is_saved || (needs_order && (has_inserts || !self.collectors.contains(&operator.id)));
-                let can_fill = if self.is_approximate { holds_keyed_results } else { holds_results };
+                let holds = if self.is_approximate { holds_keyed_results } else { holds_results };
+                let accepts_unexpired = self.accepts_unexpired_results(operator);
+                let can_fill = |feeder: &Operator| {
+                    holds(&self.graph, feeder) || (accepts_unexpired && holds_unexpired_results(&self.graph, feeder))
+                };
                 let feeders = if is_ordered { upstream(&needed, operator.id, |_| false) } else { feeders };
                 for feeder in feeders.into_iter().filter(|feeder| is_stateful(feeder)) {
-                    if is_ordered || !can_fill(&self.graph, feeder) {
+                    if is_ordered || !can_fill(feeder) {
                         self.rebuilt.insert(feeder.id);
                     }
                 }
@@ -144,6 +149,15 @@ impl Branch {
                 return;
             }
         }
+    }
+
+    /// Returns whether an operator can be filled without the expired results of its feeders, which a replay would revive.
+    /// Without a TTL of its own, it would be taken for complete, and its sinks would lose those results.
+    fn accepts_unexpired_results(&self, operator: &Operator) -> bool {
+        self.is_approximate
+            && is_materializer(operator)
+            && self.graph.has_ttl(operator)
+            && !self.graph.downstream(operator.id).into_iter().any(is_stateful)
     }
 
     /// Returns the variant of an operator that serves a consumer with this demand.

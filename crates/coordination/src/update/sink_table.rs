@@ -40,6 +40,11 @@ impl<'a> Sink<'a> {
         self.spec.connector.kind.descriptor().storage
     }
 
+    /// Returns whether a change must repeat the row that it replaces.
+    pub(super) fn needs_old_rows(self) -> bool {
+        self.spec.connector.takes() == Takes::All && self.storage() == SinkStorage::Stored
+    }
+
     pub(super) fn is_among(self, sinks: &[Self]) -> bool {
         sinks.iter().any(|sink| sink.uid() == self.uid())
     }

@@ -1,7 +1,7 @@
 //! Decides which rows each table receives at the switch. The statements that write one table are planned together,
 //! because a row can move from one to another, and several can produce the same key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::Result;
 use weir_types::changelog::Takes;
@@ -13,12 +13,14 @@ use weir_types::update::{PartialResult, ResultPath, SinkCorrection};
 
 use super::dead_letters::new_failures;
 use super::operators::{is_stateful, uid, upstream};
-use super::results::{collect, is_correctable, is_volatile, new_paths, old_paths, paths};
+use super::results::{Origins, collect, is_correctable, is_volatile};
 use super::reversal::may_keep_abandoned_rows;
 use super::rollback::{Resumption, resumption};
 use super::shadow::Branch;
 use super::sink_table::{Sink, SinkTable};
 use super::sources::{record, scan};
+use super::steps::{PARTIAL_SINK, UNEXPIRED_SINK};
+use super::unexpired::UnexpiredResults;
 use super::{UpdateInput, appends, obstacle, resync};
 
 /// The effect of an update on a sink.
@@ -43,6 +45,8 @@ pub(super) enum SinkEffect {
 pub(super) struct SinkPlan {
     pub(super) corrections: Vec<SinkCorrection>,
     effects: BTreeMap<OperatorId, SinkEffect>,
+    /// The partial sinks that lack only the effect of the edit on expired results.
+    unexpired: BTreeSet<OperatorId>,
 }
 
 impl SinkPlan {
@@ -51,7 +55,22 @@ impl SinkPlan {
     }
 
     fn set_effect(&mut self, sinks: &[Sink<'_>], effect: SinkEffect) {
-        self.effects.extend(sinks.iter().map(|sink| (sink.operator.id, effect)));
+        for sink in sinks {
+            self.effects.insert(sink.operator.id, effect);
+            self.unexpired.remove(&sink.operator.id);
+        }
+    }
+
+    /// Describes the way in which a sink is partial.
+    pub(super) fn partial_detail(&self, sink: OperatorId) -> &'static str {
+        if self.unexpired.contains(&sink) { UNEXPIRED_SINK } else { PARTIAL_SINK }
+    }
+
+    /// Adds a correction with the unexpired results of `sinks`. `has_old_results` is false if the table may differ from them.
+    fn add_unexpired(&mut self, sinks: &[Sink<'_>], correction: SinkCorrection, has_old_results: bool) {
+        self.corrections.push(correction);
+        self.set_effect(sinks, SinkEffect::Partial);
+        self.unexpired.extend(sinks.iter().filter(|_| has_old_results).map(|sink| sink.operator.id));
     }
 
     /// Records that an append-only sink receives other rows, although the comparison has found no difference.
@@ -130,9 +149,15 @@ impl SinkPlan {
                 check_no_empty_state(input, *sink)?;
             }
             let would_repeat = is_former && first.spec.connector.takes() == Takes::All;
-            if !is_updating || would_repeat || sinks.iter().any(|sink| new_paths(input.graph, sink.operator).is_none())
-            {
+            if !is_updating || would_repeat {
                 return self.leave_partial(input, sinks);
+            }
+            if !is_in_state(input, &[], sinks) {
+                let Some(UnexpiredResults { new, .. }) = UnexpiredResults::of(input, next, &[], sinks) else {
+                    return self.leave_partial(input, sinks);
+                };
+                self.add_unexpired(sinks, SinkCorrection { new, ..correction(*first, *first) }, !is_former);
+                return Ok(());
             }
         } else if is_former && !(is_upsert && input.accepts_stale_keys) {
             return Err(obstacle(format!(
@@ -170,17 +195,30 @@ impl SinkPlan {
         let doubt = doubt(input, table);
         let problem = match &doubt {
             _ if table.has_other_writers(input) => Some("the script declares its table in several ways"),
-            Some(doubt) if needs_old_rows(first) => Some(doubt.as_str()),
+            Some(doubt) if first.needs_old_rows() => Some(doubt.as_str()),
             _ => None,
         };
+        let writer = new.first().copied().unwrap_or(first);
         if input.is_from_now() {
-            if !is_in_state(input, &old, &new) || table.has_other_writers(input) {
+            if table.has_other_writers(input) {
                 return self.leave_partial(input, &table.new);
+            }
+            if !is_in_state(input, &old, &new) {
+                let Some(results) = UnexpiredResults::of(input, next, &old, &new) else {
+                    return self.leave_partial(input, &table.new);
+                };
+                let correction = SinkCorrection {
+                    old: results.old,
+                    new: results.new,
+                    rewrites_all: doubt.is_some(),
+                    ..correction(table.old[0], writer)
+                };
+                self.add_unexpired(&[new, vec![writer]].concat(), correction, !table.may_have_moved(input));
+                return Ok(());
             }
         } else if let Some(problem) = problem {
             return Err(obstacle(format!("the old rows of {name} cannot be replaced, because {problem}")));
         }
-        let writer = new.first().copied().unwrap_or(first);
         let stored = resync::stored_rows(input, table, past)?;
         let is_distrusted = input.resync.is_some_and(|resync| resync.rewrites) && stored.is_none();
         self.corrections.push(SinkCorrection {
@@ -202,7 +240,7 @@ impl SinkPlan {
     /// Lets sinks continue without their past results.
     fn leave_partial(&mut self, input: &UpdateInput<'_>, sinks: &[Sink<'_>]) -> Result<()> {
         let retracts =
-            |sink: &&Sink<'_>| needs_old_rows(**sink) && !input.graph.changelog(sink.operator.id).is_inserts();
+            |sink: &&Sink<'_>| sink.needs_old_rows() && !input.graph.changelog(sink.operator.id).is_inserts();
         if let Some(sink) = sinks.iter().find(retracts) {
             return Err(obstacle(format!("{} would retract rows that it has never written", sink.operator.name)));
         }
@@ -218,8 +256,9 @@ impl SinkPlan {
         let compare = |sinks: &[Sink<'_>]| {
             let mut both = correction(sinks[0], sinks[0]);
             for sink in sinks {
-                both.old.extend(old_paths(input, table.old.iter().find(|old| old.uid() == sink.uid())?.operator)?);
-                both.new.extend(paths(input.graph, sink.operator)?);
+                let old = table.old.iter().find(|old| old.uid() == sink.uid())?;
+                both.old.extend(Origins::Complete.old_paths(input, old.operator)?);
+                both.new.extend(Origins::Complete.paths(input.graph, sink.operator)?);
             }
             (is_correctable(input.graph, sinks[0].operator) && !is_volatile(input, &both.old)).then_some(both)
         };
@@ -245,15 +284,10 @@ pub(super) fn correction(old: Sink<'_>, new: Sink<'_>) -> SinkCorrection {
     }
 }
 
-/// Returns whether a change must repeat the row that it replaces.
-fn needs_old_rows(sink: Sink<'_>) -> bool {
-    sink.spec.connector.takes() == Takes::All && sink.storage() == SinkStorage::Stored
-}
-
 /// Returns whether the old and the new results of some statements can be computed without a replay.
 fn is_in_state(input: &UpdateInput<'_>, old: &[Sink<'_>], new: &[Sink<'_>]) -> bool {
-    old.iter().all(|sink| old_paths(input, sink.operator).is_some())
-        && new.iter().all(|sink| new_paths(input.graph, sink.operator).is_some())
+    old.iter().all(|sink| Origins::Complete.old_paths(input, sink.operator).is_some())
+        && new.iter().all(|sink| Origins::Complete.new_paths(input.graph, sink.operator).is_some())
 }
 
 /// Returns whether a partial upsert table receives all rows again although its statements are unchanged. If that cannot
@@ -265,7 +299,7 @@ fn needs_repair(input: &UpdateInput<'_>, table: &SinkTable<'_>) -> bool {
         input.partial_results(old.uid()).any(|partial| !input.has_unknown_rows(old.uid()) || is_first(partial))
     };
     table.old.iter().any(is_due)
-        && !needs_old_rows(table.new[0])
+        && !table.new[0].needs_old_rows()
         && !table.has_other_writers(input)
         && is_in_state(input, &table.old, &table.new)
 }
@@ -290,7 +324,10 @@ fn new_results(input: &UpdateInput<'_>, sinks: &[Sink<'_>], next: &mut Branch) -
             || paths.iter().flat_map(|path| &path.steps).all(|step| new_failures(input, *step).is_none())
     };
     let results = |sink: &Sink<'_>| {
-        new_paths(input.graph, sink.operator).filter(is_safe).unwrap_or_else(|| collect(next, sink.operator))
+        Origins::Complete
+            .new_paths(input.graph, sink.operator)
+            .filter(is_safe)
+            .unwrap_or_else(|| collect(next, sink.operator))
     };
     sinks.iter().flat_map(results).collect()
 }
@@ -299,7 +336,7 @@ fn old_results(input: &UpdateInput<'_>, sinks: &[Sink<'_>], past: &mut Branch) -
     let mut results = Vec::new();
     for &Sink { operator, .. } in sinks {
         let mut feeders = upstream(&input.job.graph, operator.id, |_| false).into_iter().chain([operator]);
-        results.extend(match old_paths(input, operator) {
+        results.extend(match Origins::Complete.old_paths(input, operator) {
             Some(paths) => paths,
             None if input.resync.is_some() => {
                 return Err(obstacle(format!("the old rows of {} cannot be computed again", operator.name)));
@@ -320,7 +357,7 @@ fn old_results(input: &UpdateInput<'_>, sinks: &[Sink<'_>], past: &mut Branch) -
 fn check_no_reset(input: &UpdateInput<'_>, old_sinks: &[Sink<'_>]) -> Result<()> {
     let old_graph = &input.job.graph;
     let accumulates = |old: &&Sink<'_>| {
-        paths(old_graph, old.operator).is_some() || !old_graph.changelog(old.operator.id).is_inserts()
+        Origins::Complete.paths(old_graph, old.operator).is_some() || !old_graph.changelog(old.operator.id).is_inserts()
     };
     let accumulated: Vec<_> = old_sinks.iter().filter(accumulates).copied().collect();
     Sink::all(input.graph)
@@ -328,7 +365,7 @@ fn check_no_reset(input: &UpdateInput<'_>, old_sinks: &[Sink<'_>]) -> Result<()>
         .try_for_each(|sink| check_no_empty_state(input, sink))
 }
 
-fn check_no_empty_state(input: &UpdateInput<'_>, sink: Sink<'_>) -> Result<()> {
+pub(super) fn check_no_empty_state(input: &UpdateInput<'_>, sink: Sink<'_>) -> Result<()> {
     for feeder in upstream(input.graph, sink.operator.id, |_| false) {
         let Some(compared) = input.comparison.operator(uid(feeder)) else { continue };
         let starts_empty = compared.from.is_none() && matches!(compared.state, StateVerdict::Partial { .. });

@@ -67,7 +67,7 @@ pub(super) fn approximations(
     let graph = &next.without_kept_inputs();
     let is_rebuilt = |operator: &Operator| next.rebuilt.contains(&operator.id);
     let omits_null_keys = |feeder: &Operator| {
-        is_stateful(feeder)
+        holds_keyed_results(input.graph, feeder)
             && !holds_results(input.graph, feeder)
             && (!is_rebuilt(feeder) || next.pads_kept_rows(feeder.id))
     };

@@ -14,6 +14,8 @@ use crate::metadata::{JobVersion, UpdateStep};
 
 /// The description of a sink that is neither corrected nor filled exactly.
 pub(super) const PARTIAL_SINK: &str = "the results of earlier rows may be missing or outdated";
+/// The description of a sink that is corrected or filled from state with a TTL. The history of a job stores it.
+pub(super) const UNEXPIRED_SINK: &str = "the results whose state has expired may be missing or outdated";
 
 /// Lists the differences between the versions that require past input.
 pub(super) fn changes(input: &UpdateInput<'_>) -> String {
@@ -56,9 +58,9 @@ pub(super) fn describe(
                 ("continued", "receives the dead letters that occur after the switch".to_owned())
             }
             (OperatorSpec::Sink(_), _) if is_recomputed(next, sinks, operator) => {
-                sink_effect(operator, SinkEffect::Corrected)
+                sink_effect(operator, SinkEffect::Corrected, sinks)
             }
-            (OperatorSpec::Sink(_), _) => sink_effect(operator, sinks.effect(operator.id)),
+            (OperatorSpec::Sink(_), _) => sink_effect(operator, sinks.effect(operator.id), sinks),
             (_, StateVerdict::Rebuilt { reason }) => {
                 ("rebuilt", format!("from {}: {reason}", origins(input, next, operator)))
             }
@@ -113,7 +115,7 @@ fn is_recomputed(next: &Branch, sinks: &SinkPlan, sink: &Operator) -> bool {
         && corrections.flat_map(|correction| &correction.new).any(|path| next.rebuilt.contains(&path.origin))
 }
 
-fn sink_effect(sink: &Operator, effect: SinkEffect) -> (&'static str, String) {
+fn sink_effect(sink: &Operator, effect: SinkEffect, sinks: &SinkPlan) -> (&'static str, String) {
     let (action, detail) = match effect {
         SinkEffect::Kept => ("kept", ""),
         SinkEffect::Corrected => ("corrected", "receives the difference between the old and the new results"),
@@ -124,7 +126,7 @@ fn sink_effect(sink: &Operator, effect: SinkEffect) -> (&'static str, String) {
         }
         SinkEffect::Resumed => ("filled", "receives the results that it has missed since its statement was removed"),
         SinkEffect::Continued => ("continued", "append-only: the rows written before the switch stay as they are"),
-        SinkEffect::Partial => ("partial", PARTIAL_SINK),
+        SinkEffect::Partial => ("partial", sinks.partial_detail(sink.id)),
     };
     (action, detail.to_owned())
 }

@@ -35,13 +35,18 @@ impl JobGraph {
 
     /// Returns whether a state TTL applies to the operator.
     pub fn has_ttl(&self, operator: &Operator) -> bool {
+        self.input_ttls_ms(operator) != [None; 2]
+    }
+
+    /// Returns the TTL that applies to the state of each of the operator's inputs.
+    pub fn input_ttls_ms(&self, operator: &Operator) -> [Option<u64>; 2] {
         let uid = operator.uid.as_deref().unwrap_or_default();
         match &operator.spec {
-            OperatorSpec::Over(_) => self.options.state_ttl_ms(uid).is_some(),
-            spec if spec.is_timed() => false,
-            OperatorSpec::Join(_) => self.options.join_ttls_ms(uid) != [None; 2],
-            OperatorSpec::GroupAggregate(_) | OperatorSpec::Rank(_) => self.options.state_ttl_ms(uid).is_some(),
-            _ => false,
+            OperatorSpec::Over(_) => [self.options.state_ttl_ms(uid), None],
+            spec if spec.is_timed() => [None; 2],
+            OperatorSpec::Join(_) => self.options.join_ttls_ms(uid),
+            OperatorSpec::GroupAggregate(_) | OperatorSpec::Rank(_) => [self.options.state_ttl_ms(uid), None],
+            _ => [None; 2],
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Tests `weir update`: the exact rows that sinks receive, rejections, cancellation, and crashes between its steps.
 
+mod expiring;
 mod grouped_window_cuts;
 mod obsolete_rows;
 mod partial;

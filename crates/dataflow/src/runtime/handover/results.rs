@@ -1,18 +1,21 @@
 //! Computes the current results of an operator from its state in a snapshot, a few keys at a time and in order of key hash.
 //!
-//! An aggregate reports its groups. Other operators store input rows, which a new instance processes again.
+//! An aggregate reports its groups. Other operators store input rows, which a new instance processes again. State with a TTL
+//! is taken as it was when the snapshot completed.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::{concat_batches, filter_record_batch, sort_to_indices, take_record_batch};
 use arrow::datatypes::Int64Type;
 use arrow_schema::SchemaRef;
 use tokio::task::JoinHandle;
+use weir_state::expiry::Expiry;
 use weir_state::memory::uncounted;
 use weir_state::schema::NUMBER;
 use weir_state::store::check_roots;
-use weir_state::{Horizon, RestoredRows, StateReader, columns, open_store};
+use weir_state::{ExpiredRows, Horizon, RestoredRows, StateReader, columns, open_store};
 use weir_types::graph::{self, JobGraph, OperatorSpec, Output};
 use weir_types::ids::OperatorId;
 use weir_types::key_range::KeyRange;
@@ -28,6 +31,7 @@ use crate::operator::{Collector, Operator, Progress};
 use crate::operators::aggregate::summary::Summarizer;
 use crate::operators::calc::Calc;
 use crate::operators::group::GroupAggregate;
+use crate::operators::ttl::StateTtl;
 use crate::operators::unnest::Unnest;
 use crate::runtime::exchange::BatchLimits;
 use crate::runtime::migration::StateConverter;
@@ -200,21 +204,31 @@ impl ResultScan {
         if chunk.is_empty() {
             return out.net(&schema);
         }
+        let taken_at = self.plan.handover.as_ref().map_or(0, |handover| handover.taken_at.0);
+        let clock = Clock::Hand(Arc::new(AtomicI64::new(i64::try_from(taken_at).unwrap_or(i64::MAX))));
+        let ttls_ms = graph.input_ttls_ms(origin);
         if let OperatorSpec::GroupAggregate(spec) = &origin.spec {
             let input = input_schema(graph, origin.id, 0)?;
-            let mut groups = GroupAggregate::new(spec, input, Arc::clone(&origin.schema), KeyRange::FULL)?;
+            let mut groups = GroupAggregate::new(spec, input, Arc::clone(&origin.schema), KeyRange::FULL)?
+                .with_ttl(&StateTtl { ttl_ms: ttls_ms[0], clock })?;
             chunk.into_iter().try_for_each(|rows| groups.restore(rows))?;
             groups.finish_restore(Horizon::restored(&self.stored.parts, self.stored.range))?;
+            while groups.expire_state()? == Progress::More {}
             groups.emit_all(&mut out)?;
             return out.net(&schema);
         }
-        let make = keyed_maker(graph, origin, KeyRange::FULL, &Clock::Machine, None)?;
+        let make = keyed_maker(graph, origin, KeyRange::FULL, &clock, None)?;
         let mut instance = make.ok_or_else(|| Error::internal(format!("{} has no state", origin.name)))?()?;
         for input in (0..origin.spec.inputs()).rev() {
             let of_input = chunk.iter().filter(|rows| usize::from(rows.table == "right") == input);
             let stored: Vec<&RecordBatch> = of_input.map(|rows| &rows.rows).collect();
             let Some(first) = stored.first() else { continue };
-            let stored = concat_batches(&first.schema(), stored).map_err(failed)?;
+            let mut stored = concat_batches(&first.schema(), stored).map_err(failed)?;
+            // The files of spilled state can have expired rows, which have not met the later ones.
+            if let Some(ttl_ms) = ttls_ms[input] {
+                let before_ms = Expiry::new(ttl_ms)?.expired_before_ms(clock.now_ms());
+                stored = ExpiredRows { before_ms }.remove_from(&stored)?;
+            }
             let rows = input_rows(stored, instance.key_columns(input), input_schema(graph, origin.id, input)?)?;
             out.process(instance.as_mut(), input, rows)?;
         }
