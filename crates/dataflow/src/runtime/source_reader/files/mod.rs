@@ -181,9 +181,10 @@ impl Files {
 
     /// Waits for the next step of a listing. Cancel safe.
     pub(super) async fn next(&mut self) -> ListingEvent {
+        let due_at = if self.has_unread() { self.schedule.due_in_backlog_at() } else { self.schedule.due_at() };
         let Origin::Listing { lister, step, .. } = &mut self.origin else { return std::future::pending().await };
         if step.is_none() {
-            sleep_until(self.schedule.due_at()).await;
+            sleep_until(due_at).await;
             self.overdue_at = Some(Instant::now() + OVERDUE_AFTER);
         }
         let list = || lister.list(self.range, self.schedule.since()).map_ok(ListingEvent::Listed).boxed();

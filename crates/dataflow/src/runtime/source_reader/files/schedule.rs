@@ -12,6 +12,8 @@ use weir_types::event_time::PeerTime;
 
 /// The longest pause after a listing that has failed.
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// The ratio of the pause after a listing to its duration, while files remain to be read.
+const BACKLOG_PAUSE_RATIO: u32 = 4;
 
 /// The times of a subtask's listings.
 #[derive(Debug)]
@@ -25,6 +27,8 @@ pub(super) struct Schedule {
     listed_at: Option<Instant>,
     /// The time before which no listing begins.
     not_before: Instant,
+    /// The time before which no listing begins while files remain to be read.
+    not_before_in_backlog: Instant,
     is_failing: bool,
     /// The number of files that the table's subtasks had found before the last listing.
     confirmed_files: Option<u64>,
@@ -45,6 +49,7 @@ impl Schedule {
             created_at: now,
             listed_at: None,
             not_before: now,
+            not_before_in_backlog: now,
             is_failing: false,
             confirmed_files: None,
             confirmed_ms: None,
@@ -72,12 +77,20 @@ impl Schedule {
         }
     }
 
+    /// Like [`Self::due_at`], for a subtask with unread files. Listings that take longer than the interval would otherwise leave
+    /// it almost no time to read them.
+    pub(super) fn due_in_backlog_at(&self) -> Instant {
+        self.due_at().max(self.not_before_in_backlog)
+    }
+
     /// Records a listing whose files are all queued.
     pub(super) fn on_listed(&mut self, started_at: Instant, now: Instant) {
         self.listed_at = Some(started_at);
         self.is_failing = false;
-        // A large directory is listed for at most half of the time.
-        self.not_before = now + now.saturating_duration_since(started_at).min(self.interval);
+        // The pause relieves the storage of a large directory, but must not delay new files by more than the interval.
+        let duration = now.saturating_duration_since(started_at);
+        self.not_before = now + duration.min(self.interval);
+        self.not_before_in_backlog = now + duration * BACKLOG_PAUSE_RATIO;
         if let Some((answer, _)) = self.unconfirmed.take_if(|(_, at)| started_at > *at) {
             self.confirmed_files = Some(answer.table_splits);
             self.confirmed_ms = self.confirmed_ms.max(answer.table_ms);
@@ -140,6 +153,14 @@ mod tests {
         assert_eq!(schedule.limit(answer(4, 300), at(16)).0, Some(200));
         schedule.on_listed(at(17), at(18));
         assert_eq!(schedule.limit(answer(5, 400), at(19)).0, Some(300), "a stream of files does not stop event time");
+    }
+
+    #[test]
+    fn only_a_slow_listing_waits_for_unread_files() {
+        let (mut schedule, at) = listed_once();
+        assert_eq!(schedule.due_in_backlog_at(), schedule.due_at());
+        schedule.on_listed(at(100_000), at(200_000));
+        assert_eq!((schedule.due_at(), schedule.due_in_backlog_at()), (at(200_000) + INTERVAL, at(600_000)));
     }
 
     #[test]
