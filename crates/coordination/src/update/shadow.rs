@@ -227,7 +227,9 @@ impl Branch {
                 ..operator.clone()
             };
             if is_stateful(operator) {
-                self.copy_ttls(uid(operator), uid(&shadow), combined);
+                // The inputs of a join are replayed at different speeds, so the rows of one could expire before their matches arrive.
+                let suspends_ttl = demand != Demand::Changes && matches!(operator.spec, OperatorSpec::Join(_));
+                self.copy_ttls(uid(operator), uid(&shadow), suspends_ttl, combined);
                 let migration = match demand {
                     Demand::Changes => {
                         input.comparison.operator(uid(operator)).and_then(|compared| compared.migration.clone())
@@ -278,10 +280,11 @@ impl Branch {
         spec.user_functions_mut().into_iter().try_for_each(copy)
     }
 
-    fn copy_ttls(&self, original: &str, shadow: &str, combined: &mut JobGraph) {
+    fn copy_ttls(&self, original: &str, shadow: &str, is_suspended: bool, combined: &mut JobGraph) {
         let keys = |uid: &str| [uid.to_owned(), join_side(uid, 0), join_side(uid, 1)];
         for (from, to) in keys(original).into_iter().zip(keys(shadow)) {
-            combined.options.state_ttls.insert(to, self.graph.options.state_ttl_ms(&from).unwrap_or(0));
+            let ttl_ms = self.graph.options.state_ttl_ms(&from).filter(|_| !is_suspended);
+            combined.options.state_ttls.insert(to, ttl_ms.unwrap_or(0));
         }
     }
 

@@ -1,7 +1,8 @@
 //! Fills rebuilt operators from stored rows instead of a replay, if past input has expired.
 //!
 //! A join can keep the rows of an unchanged input, which is exact. An edit from now on may also use results that are only
-//! approximate: an outer join does not store the rows whose key is NULL, and no operator stores the order of its results.
+//! approximate: an outer join does not store the rows whose key is NULL, an input with a TTL lacks its expired rows, and no
+//! operator stores the order of its results.
 //! It may also evaluate past rows again whose results depend on the time, as a new job would.
 //!
 //! Invariant: approximate state is reported as partial, and no table loses a result because that state lacks it.
@@ -11,7 +12,7 @@ use std::collections::BTreeMap;
 use weir_types::Result;
 use weir_types::changelog::Takes;
 use weir_types::connector::SinkStorage;
-use weir_types::graph::{Operator, OperatorSpec};
+use weir_types::graph::{JobGraph, Operator, OperatorSpec};
 use weir_types::ids::OperatorId;
 use weir_types::migration::StateVerdict;
 use weir_types::update::PartialResult;
@@ -47,11 +48,23 @@ pub(super) fn alternatives(input: &UpdateInput<'_>) -> Vec<StateReuse> {
     let mut all = vec![select(false, false)];
     if input.is_from_now() {
         // A join whose new column would be NULL in its stored rows obtains the values if their input can be read again.
-        all.extend([select(true, true), select(true, false)]);
+        let approximate = [select(true, true), select(true, false)];
+        let without_expiring_inputs = |reuse: &StateReuse| {
+            let mut kept_inputs = reuse.kept_inputs.clone();
+            kept_inputs.retain(|join, (number, _)| !has_expiring_input(input.graph, *join, *number));
+            StateReuse { kept_inputs, is_approximate: true }
+        };
+        all.extend(approximate.iter().map(without_expiring_inputs));
+        let has_expiring_inputs = |reuse: &StateReuse| *reuse != without_expiring_inputs(reuse);
+        all.extend(approximate.into_iter().filter(has_expiring_inputs));
     }
     all.dedup();
     all.retain(|reuse| *reuse != StateReuse::default());
     all
+}
+
+fn has_expiring_input(graph: &JobGraph, join: OperatorId, input: usize) -> bool {
+    graph.operator(join).is_some_and(|join| graph.input_ttls_ms(join)[input].is_some())
 }
 
 /// Returns the rebuilt operators whose state is approximate, and keeps the sinks after them from deleting rows.
@@ -71,13 +84,20 @@ pub(super) fn approximations(
             && !holds_results(input.graph, feeder)
             && (!is_rebuilt(feeder) || next.pads_kept_rows(feeder.id))
     };
+    let omits_expired_rows = |feeder: &Operator| {
+        next.kept_inputs.get(&feeder.id).is_some_and(|(number, _)| has_expiring_input(input.graph, feeder.id, *number))
+    };
+    let omitted_rows = |join: &Operator| match omits_expired_rows(join) {
+        true => format!("rows that have expired in {}", join.name),
+        false => format!("rows whose key in {} is NULL", join.name),
+    };
     let depends_on_time = |operator: &Operator| next.check_deterministic(operator, input).is_err();
     // For each operator that lacks rows, the join that has not stored them.
     let mut incomplete: BTreeMap<OperatorId, &Operator> = BTreeMap::new();
     let mut partial = Vec::new();
     for operator in graph.operators.iter().filter(|operator| is_rebuilt(operator)) {
         let feeders = upstream(graph, operator.id, is_stateful);
-        let direct = feeders.iter().copied().find(|feeder| omits_null_keys(feeder));
+        let direct = feeders.iter().copied().find(|feeder| omits_null_keys(feeder) || omits_expired_rows(feeder));
         let detail = if let Some(join) =
             direct.or_else(|| feeders.iter().find_map(|feeder| incomplete.get(&feeder.id).copied()))
         {
@@ -88,7 +108,7 @@ pub(super) fn approximations(
                 )));
             }
             incomplete.insert(operator.id, join);
-            format!("it lacks the earlier rows whose key in {} is NULL", join.name)
+            format!("it lacks the earlier {}", omitted_rows(join))
         } else if is_materializer(operator)
             && upstream(graph, operator.id, |_| false)
                 .into_iter()
@@ -113,8 +133,9 @@ pub(super) fn approximations(
             sink.spec.connector.takes() != Takes::All && affected.iter().copied().all(tolerates_missing_rows);
         if has_rows && sink.storage() == SinkStorage::Stored && !can_keep_rows {
             return Err(obstacle(format!(
-                "{} would lose the results of the rows whose key in {} is NULL; --from-now can fill a new table without them",
-                sink.operator.name, join.name
+                "{} would lose the results of the {}; --from-now can fill a new table without them",
+                sink.operator.name,
+                omitted_rows(join)
             )));
         }
         sinks.keep_old_rows(table);

@@ -84,8 +84,8 @@ impl Run<'_> {
         let begun = self.begin_update(&[&file, "-d", "--from-now"])?;
         self.write(&changes);
         match begun {
-            // The state of a join lacks these rows, so it cannot refill the operators after it.
-            Err(failure) if failure.detail.contains("would lose the results of the rows whose key") => {
+            // The state of a join lacks the rows with a NULL key and any expired ones, so it cannot refill the operators after it.
+            Err(failure) if failure.detail.contains("would lose the results of the rows") => {
                 return Ok(Effect::Rejected(failure.detail));
             }
             begun => begun?,

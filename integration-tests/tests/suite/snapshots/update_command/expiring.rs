@@ -86,6 +86,33 @@ async fn an_aggregation_corrects_only_its_unexpired_groups() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn totals_after_a_rebuilt_join_keep_its_expired_rows_or_the_update_is_rejected() {
+    let totals = |least: u32| {
+        format!(
+            "CREATE TABLE other WITH ('stream' = 'test/other') LIKE input;
+             CREATE VIEW sums AS SELECT k, SUM(v) AS v FROM other GROUP BY k HAVING COUNT(*) > {least};
+             INSERT INTO changes SELECT v, SUM(k) FROM (
+               SELECT /*+ STATE_TTL('a' = '1 ms') */ a.k, b.v FROM input a JOIN sums b ON a.k = b.k) GROUP BY v;"
+        )
+    };
+    for has_input in [true, false] {
+        let mut job = UpdatedJob::start_with(&totals(0), &["test/other"], &[(7, 0)]).await;
+        job.append_to("test/other", &[(1, 4), (1, 5), (2, 3)]);
+        job.new_output().await;
+        job.append(&[(1, 0), (2, 0)]);
+        assert_eq!(job.new_output().await, ["+3=2", "+9=1"]);
+        if has_input {
+            job.update_with(&totals(1), &["--from-now"]);
+            assert_eq!(job.new_output().await, ["-3=2"]);
+        } else {
+            job.cluster.weir_json(&["stream", "truncate", "test/in", "--before", "0=3", "--force"]);
+            let rejected = job.cluster.weir(&["update", &job.id, &job.file(&totals(1)), "--from-now"]).stderr;
+            assert!(rejected.contains("would lose the results of the rows that have expired"), "{rejected}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_filter_before_an_inner_join_retracts_the_results_of_the_rows_that_it_removes() {
     let pairs = |filter: &str, factor: u32| {
         format!("INSERT INTO changes SELECT a.v, {factor} * b.v FROM input a JOIN input b ON a.k = b.k {filter};")
