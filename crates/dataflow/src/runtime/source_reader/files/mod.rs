@@ -185,6 +185,7 @@ impl Files {
         let Origin::Listing { lister, step, .. } = &mut self.origin else { return std::future::pending().await };
         if step.is_none() {
             sleep_until(due_at).await;
+            self.schedule.on_requested(Instant::now());
             self.overdue_at = Some(Instant::now() + OVERDUE_AFTER);
         }
         let list = || lister.list(self.range, self.schedule.since()).map_ok(ListingEvent::Listed).boxed();

@@ -14,6 +14,8 @@ use weir_types::event_time::PeerTime;
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// The ratio of the pause after a listing to its duration, while files remain to be read.
 const BACKLOG_PAUSE_RATIO: u32 = 4;
+/// The longest such pause. A listing can also take long because its storage hangs, or the subtask is backpressured.
+const BACKLOG_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The times of a subtask's listings.
 #[derive(Debug)]
@@ -23,6 +25,8 @@ pub(super) struct Schedule {
     requested_interval: Option<Duration>,
     has_peers: bool,
     created_at: Instant,
+    /// When the subtask last asked for a listing. It can receive an earlier one of another subtask.
+    requested_at: Instant,
     /// The start of the last listing that has succeeded.
     listed_at: Option<Instant>,
     /// The time before which no listing begins.
@@ -47,6 +51,7 @@ impl Schedule {
             requested_interval: None,
             has_peers,
             created_at: now,
+            requested_at: now,
             listed_at: None,
             not_before: now,
             not_before_in_backlog: now,
@@ -83,14 +88,18 @@ impl Schedule {
         self.due_at().max(self.not_before_in_backlog)
     }
 
+    pub(super) fn on_requested(&mut self, now: Instant) {
+        self.requested_at = now;
+    }
+
     /// Records a listing whose files are all queued.
     pub(super) fn on_listed(&mut self, started_at: Instant, now: Instant) {
         self.listed_at = Some(started_at);
         self.is_failing = false;
         // The pause relieves the storage of a large directory, but must not delay new files by more than the interval.
-        let duration = now.saturating_duration_since(started_at);
-        self.not_before = now + duration.min(self.interval);
-        self.not_before_in_backlog = now + duration * BACKLOG_PAUSE_RATIO;
+        self.not_before = now + now.saturating_duration_since(started_at).min(self.interval);
+        let duration = now.saturating_duration_since(self.requested_at);
+        self.not_before_in_backlog = now + (duration * BACKLOG_PAUSE_RATIO).min(BACKLOG_PAUSE_MAX);
         if let Some((answer, _)) = self.unconfirmed.take_if(|(_, at)| started_at > *at) {
             self.confirmed_files = Some(answer.table_splits);
             self.confirmed_ms = self.confirmed_ms.max(answer.table_ms);
@@ -157,10 +166,17 @@ mod tests {
 
     #[test]
     fn only_a_slow_listing_waits_for_unread_files() {
-        let (mut schedule, at) = listed_once();
-        assert_eq!(schedule.due_in_backlog_at(), schedule.due_at());
-        schedule.on_listed(at(100_000), at(200_000));
-        assert_eq!((schedule.due_at(), schedule.due_in_backlog_at()), (at(200_000) + INTERVAL, at(600_000)));
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        for (started_ms, requested_ms, listed_ms, due_ms) in
+            [(0, 0, 10, 200), (0, 0, 2_000, 10_000), (0, 0, 60_000, 90_000), (0, 1_990, 2_000, 2_200)]
+        {
+            let mut schedule = Schedule::new(Duration::from_millis(200), true, start);
+            schedule.on_requested(at(requested_ms));
+            schedule.on_listed(at(started_ms), at(listed_ms));
+            assert_eq!(schedule.due_in_backlog_at(), at(due_ms));
+            assert!(schedule.due_at() <= at(listed_ms + 200));
+        }
     }
 
     #[test]
