@@ -227,9 +227,7 @@ impl Branch {
                 ..operator.clone()
             };
             if is_stateful(operator) {
-                // The inputs of a join are replayed at different speeds, so the rows of one could expire before their matches arrive.
-                let suspends_ttl = demand != Demand::Changes && matches!(operator.spec, OperatorSpec::Join(_));
-                self.copy_ttls(uid(operator), uid(&shadow), suspends_ttl, combined);
+                self.copy_ttls(operator, uid(&shadow), demand, combined);
                 let migration = match demand {
                     Demand::Changes => {
                         input.comparison.operator(uid(operator)).and_then(|compared| compared.migration.clone())
@@ -280,11 +278,15 @@ impl Branch {
         spec.user_functions_mut().into_iter().try_for_each(copy)
     }
 
-    fn copy_ttls(&self, original: &str, shadow: &str, is_suspended: bool, combined: &mut JobGraph) {
-        let keys = |uid: &str| [uid.to_owned(), join_side(uid, 0), join_side(uid, 1)];
-        for (from, to) in keys(original).into_iter().zip(keys(shadow)) {
-            let ttl_ms = self.graph.options.state_ttl_ms(&from).filter(|_| !is_suspended);
-            combined.options.state_ttls.insert(to, ttl_ms.unwrap_or(0));
+    /// Gives a shadow the TTLs of the state that it continues. Rebuilt state has none until the switch, because inputs are replayed at
+    /// different speeds, and a row could expire before its match arrives.
+    fn copy_ttls(&self, original: &Operator, shadow: &str, demand: Demand, combined: &mut JobGraph) {
+        let kept_input = self.kept_inputs.get(&original.id).map(|(input, _)| *input);
+        for input in [None, Some(0), Some(1)] {
+            let key = |uid: &str| input.map_or_else(|| uid.to_owned(), |input| join_side(uid, input));
+            let is_continued = demand == Demand::Changes || (input.is_some() && input == kept_input);
+            let ttl_ms = self.graph.options.state_ttl_ms(&key(uid(original))).filter(|_| is_continued);
+            combined.options.state_ttls.insert(key(shadow), ttl_ms.unwrap_or(0));
         }
     }
 

@@ -131,9 +131,17 @@ pub(super) fn approximations(
         let has_rows = !table.old.is_empty() || input.is_former_sink(&sink.spec.connector);
         let can_keep_rows =
             sink.spec.connector.takes() != Takes::All && affected.iter().copied().all(tolerates_missing_rows);
-        if has_rows && sink.storage() == SinkStorage::Stored && !can_keep_rows {
+        let is_at_risk = sink.storage() == SinkStorage::Stored && !can_keep_rows;
+        if is_at_risk && has_rows {
             return Err(obstacle(format!(
                 "{} would lose the results of the {}; --from-now can fill a new table without them",
+                sink.operator.name,
+                omitted_rows(join)
+            )));
+        }
+        if is_at_risk && omits_expired_rows(join) && has_updating_kept_input(next, join) {
+            return Err(obstacle(format!(
+                "{} would retract the results of the {}",
                 sink.operator.name,
                 omitted_rows(join)
             )));
@@ -146,6 +154,11 @@ pub(super) fn approximations(
 /// Returns whether the results of other rows do not depend on a missing row, and its retraction does no harm.
 fn tolerates_missing_rows(operator: &Operator) -> bool {
     is_materializer(operator) || matches!(operator.spec, OperatorSpec::Join(_))
+}
+
+fn has_updating_kept_input(next: &Branch, operator: &Operator) -> bool {
+    let OperatorSpec::Join(join) = &operator.spec else { return false };
+    next.kept_inputs.get(&operator.id).is_some_and(|(number, _)| join.inputs[*number].retracting)
 }
 
 /// Returns whether the rows that a join emits without a match can be retracted.

@@ -39,9 +39,11 @@ impl UnexpiredResults {
             || new.iter().any(|sink| check_no_empty_state(input, *sink).is_err())
         {
             return None;
+        } else if is_changelog && !next.rebuilt.is_empty() {
+            // A result that has expired in the old version, but not in its shadow, would be written a second time.
+            return None;
         } else if are_rebuilt {
-            // A changelog would receive its expired results a second time.
-            paths_before_rebuild(input, next, old, new).filter(|_| !is_changelog)?
+            paths_before_rebuild(input, next, old, new)?
         } else {
             old_paths(input, Origins::Unexpired, old).filter(|paths| have_same_rows(input, paths, &new_paths))?
         };
@@ -84,23 +86,15 @@ fn paths_before_rebuild(
     let expiring = feeders(input, new).filter(|feeder| input.graph.has_ttl(feeder));
     let (rebuilt, kept): (Vec<_>, Vec<_>) = expiring.partition(|feeder| next.rebuilt.contains(&feeder.id));
     let is_replayed = kept.is_empty() && feeders(input, new).all(|feeder| !next.kept_inputs.contains_key(&feeder.id));
-    let paths = if is_replayed {
-        old_paths(input, Origins::Unexpired, old)?
-    } else {
-        // The old materializer can have results for longer than the state that fills the new one.
-        let filling = new_paths(input, Origins::BeforeMaterializers, new)?;
-        let is_filled = rebuilt.iter().copied().all(is_materializer)
-            && filling.iter().all(|path| !next.rebuilt.contains(&path.origin));
-        old_paths(input, Origins::BeforeMaterializers, old)
-            .filter(|paths| is_filled && have_same_rows(input, paths, &filling))?
-    };
-    // Results must not expire during a long rebuild while the old version still has them.
-    let lifetime_ms = |graph: &JobGraph, operator: &Operator| {
-        graph.input_ttls_ms(operator).into_iter().flatten().min().unwrap_or(u64::MAX)
-    };
-    let shortest_ms = rebuilt.iter().map(|operator| lifetime_ms(input.graph, operator)).min().unwrap_or(u64::MAX);
-    let mut origins = paths.iter().filter_map(|path| input.job.graph.operator(path.origin));
-    origins.all(|origin| lifetime_ms(&input.job.graph, origin) <= shortest_ms).then_some(paths)
+    if is_replayed {
+        return old_paths(input, Origins::Unexpired, old);
+    }
+    // The old materializer can have results for longer than the state that fills the new one.
+    let filling = new_paths(input, Origins::BeforeMaterializers, new)?;
+    let is_filled =
+        rebuilt.into_iter().all(is_materializer) && filling.iter().all(|path| !next.rebuilt.contains(&path.origin));
+    old_paths(input, Origins::BeforeMaterializers, old)
+        .filter(|paths| is_filled && have_same_rows(input, paths, &filling))
 }
 
 /// Returns whether an earlier update may have left a changelog uncorrected, which it does only if the results are inserts.
