@@ -93,7 +93,8 @@ fn snapshot(criterion: &mut Criterion) {
     let directory = tempfile::tempdir().unwrap();
     let store = LocalDirectory::new(directory.path());
     let mut number = 0;
-    let mut files = Vec::new();
+    // A filter can skip the next benchmark.
+    let mut files = write_tables(vec![freeze(&mut state)], &store, "s0").unwrap();
     group.bench_function("asynchronous part", |bencher| {
         bencher.iter(|| {
             number += 1;
