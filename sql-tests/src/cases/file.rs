@@ -6,7 +6,7 @@ use sqllogictest::{Condition, DefaultColumnType, QueryExpect, Record, StatementE
 use weir_types::{Error, Result};
 
 use super::values::Exactness;
-use super::{Asked, Failure, Input, Way, values};
+use super::{Asked, Failure, Input, SKIPPED, Way, difference};
 
 /// The parsed contents of a case file.
 #[derive(Debug)]
@@ -32,6 +32,7 @@ pub struct Question {
 
 #[derive(Debug)]
 enum Expected {
+    /// The lines below `----`, including Weir's section if there is one.
     Rows(Vec<String>),
     Refused(sqllogictest::ExpectedError),
 }
@@ -107,19 +108,14 @@ impl Question {
     /// Compares a result with the expectation, and returns the failure if they differ.
     pub(super) fn judge(&self, answer: Result<Vec<String>>) -> Option<Failure> {
         let why = match (&self.expected, answer) {
-            (Expected::Rows(expected), Ok(found)) => values::same(&found, expected, self.exactness).err(),
-            (Expected::Rows(_), Err(error)) => Some(format!("it fails: {}", whole(&error))),
+            (Expected::Rows(expected), answer) => difference::judge(expected, self.differs, answer, self.exactness),
+            (Expected::Refused(_), _) if self.differs => Some(format!("`query error` cannot be marked `{SKIPPED}`")),
             (Expected::Refused(_), Ok(found)) => Some(format!("it should be refused, but gives {} rows", found.len())),
             (Expected::Refused(expected), Err(error)) => {
                 let text = whole(&error);
                 (!expected.is_match(&text, None)).then(|| format!("it fails with {text}, expected {expected}"))
             }
-        };
-        let why = match (why, self.differs) {
-            (Some(_), true) => return None,
-            (None, true) => "it gives what is expected: take `skipif weir` away".to_owned(),
-            (why, false) => why?,
-        };
+        }?;
         Some(Failure { place: self.place.clone(), sql: self.sql.clone(), why })
     }
 }

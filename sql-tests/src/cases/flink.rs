@@ -1,4 +1,5 @@
-//! Runs the cases on Flink and writes its results into the case files. Weir's own results are never written there.
+//! Runs the cases on Flink and writes its results into the case files. Weir's own results are never written there,
+//! and the reason and expected result of a case that is marked `skipif weir` are kept.
 
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
@@ -9,7 +10,8 @@ use sqlparser::tokenizer::{Token, Tokenizer};
 use tempfile::TempDir;
 use weir_types::{Code, Error, Result};
 
-use super::scripts::{Script, Scripts, expanded, rows};
+use super::difference;
+use super::scripts::{Scripts, expanded, rows};
 use super::values::fields;
 
 /// The official Python package that contains Flink's libraries.
@@ -151,6 +153,8 @@ struct Question {
     conditions: String,
     expression: String,
     table: String,
+    /// The lines with the reason and Weir's result, if that differs from Flink's.
+    weir_section: Vec<String>,
     /// The expression's type, and its value for each row, prefixed with the row's id.
     answer: Result<(String, Vec<String>)>,
 }
@@ -160,8 +164,17 @@ impl Question {
         let asked = text.lines().find_map(|line| line.strip_prefix("SELECT id, "))?;
         let (expression, table) = asked.rsplit_once(" FROM ")?;
         let conditions = text.lines().take_while(|line| line.contains("if ")).map(|line| format!("{line}\n")).collect();
+        let lines: Vec<String> = text.lines().map(str::to_owned).collect();
+        let weir_section = difference::split(&lines).1.to_vec();
         let answer = Err(Error::internal("not asked"));
-        Some(Self { block, conditions, expression: expression.to_owned(), table: table.to_owned(), answer })
+        Some(Self {
+            block,
+            conditions,
+            expression: expression.to_owned(),
+            table: table.to_owned(),
+            weir_section,
+            answer,
+        })
     }
 
     /// Formats the block with Flink's result.
@@ -172,8 +185,9 @@ impl Question {
             other if other.contains("FLOAT") => "I?",
             _ => "IT",
         };
-        let Self { conditions, expression, table, .. } = self;
-        format!("{conditions}query {kind} rowsort\nSELECT id, {expression} FROM {table}\n----\n{}", rows.join("\n"))
+        let Self { conditions, expression, table, weir_section, .. } = self;
+        let results = [rows, weir_section.as_slice()].concat().join("\n");
+        format!("{conditions}query {kind} rowsort\nSELECT id, {expression} FROM {table}\n----\n{results}")
     }
 }
 
@@ -261,7 +275,7 @@ fn scripts(flink: &mut Flink, tables: &Path, file: &Path) -> Result<String> {
         let out: TempDir = tempfile::tempdir().map_err(|error| Error::io("no directory for tables", &error))?;
         let text = expanded(&format!("{declarations}\n{}", script.text), tables, &out.path().display().to_string());
         match flink.run(&text).and_then(|()| rows(out.path(), out.path())) {
-            Ok(rows) => answered.push(Script { rows, ..script }),
+            Ok(rows) => answered.push(script.answered(&rows)),
             Err(error) if error.code == Code::InvalidSql => {
                 eprintln!("left out, as Flink does not answer it: {}\n   {}", script.name, error.message);
             }
@@ -269,4 +283,31 @@ fn scripts(flink: &mut Flink, tables: &Path, file: &Path) -> Result<String> {
         }
     }
     Ok(Scripts { declarations, scripts: answered }.write())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rewriting_an_expression_replaces_only_the_rows_of_flink() {
+        for block in [
+            "query IT rowsort\nSELECT id, x FROM t\n----\n1 old",
+            "skipif weir\nquery IT rowsort\nSELECT id, x FROM t\n----\n1 old\n---- weir: A reason.\n1 a\n2 b",
+        ] {
+            let question = Question::read((0, &block.to_owned())).unwrap();
+            assert_eq!(question.answered("STRING", &["1 new".to_owned()]), block.replace("old", "new"));
+        }
+    }
+
+    #[test]
+    fn rewriting_scripts_replaces_only_the_rows_of_flink() {
+        let text = "-- Declarations.\n\n=== marked\nskipif weir\nSELECT 1;\n--- about\nout [old]\n\
+                    ---- weir: A reason.\nerror UNSUPPORTED: x\n\n===\nSELECT 2;\n---\nout [old]\n";
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), text).unwrap();
+        let Scripts { declarations, scripts } = Scripts::read(file.path()).unwrap();
+        let scripts = scripts.into_iter().map(|script| script.answered(&["out [new]".to_owned()])).collect();
+        assert_eq!(Scripts { declarations, scripts }.write(), text.replace("old", "new"));
+    }
 }

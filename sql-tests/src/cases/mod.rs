@@ -5,6 +5,7 @@
 //! successive versions. It also determines whether the job has one subtask or three, and whether it runs straight
 //! through or is restored from a checkpoint. The result must always be the same.
 
+mod difference;
 mod file;
 pub mod flink;
 mod inputs;

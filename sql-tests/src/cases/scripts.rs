@@ -10,15 +10,16 @@
 //!
 //! `${items.jsonl}` expands to the options of an input table whose rows are in `cases/tables`, and `${out}` to the
 //! options of an output table. After `--- about`, `DOUBLE` values have to agree only in their leading digits.
-//! `skipif weir` below the name marks a script for which Weir gives a different result, as in the other cases.
+//! `skipif weir` below the name marks a script for which Weir gives a different result, which follows Flink's
+//! rows as described in `difference.rs`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use weir_types::{Error, Result};
 
-use super::values::{Exactness, fields, same};
-use super::{Failure, SKIPPED};
+use super::values::{Exactness, fields};
+use super::{Failure, SKIPPED, difference};
 use crate::job::{Leg, run};
 
 /// The separator between a script and its expected rows.
@@ -42,10 +43,18 @@ pub struct Script {
     pub text: String,
     /// The separator line: [`ROWS`] and any text after it.
     pub mark: String,
-    /// The expected rows, each as `TABLE [value,…]`.
+    /// Flink's rows, each as `TABLE [value,…]`, followed by Weir's section if there is one.
     pub rows: Vec<String>,
     /// Whether the script is marked `skipif weir`.
     pub differs: bool,
+}
+
+impl Script {
+    /// Replaces Flink's rows, and keeps Weir's section.
+    pub(super) fn answered(self, flink_rows: &[String]) -> Self {
+        let rows = [flink_rows, difference::split(&self.rows).1].concat();
+        Self { rows, ..self }
+    }
 }
 
 impl Scripts {
@@ -123,15 +132,7 @@ pub fn check(path: &Path) -> Result<Vec<Failure>> {
         let text = expanded(&format!("{declarations}\n{}", script.text), &tables, &out.path().display().to_string());
         let found = run(&text, &[Leg::to_the_end(1)]).and_then(|_| rows(out.path(), out.path()));
         let exactness = if script.mark == ROWS { Exactness::Whole } else { Exactness::Double };
-        let why = match found {
-            Ok(found) => same(&found, &script.rows, exactness).err(),
-            Err(error) => Some(format!("it fails: {error} ({})", error.detail.as_deref().unwrap_or_default())),
-        };
-        let why = match (why, script.differs) {
-            (Some(_), true) | (None, false) => continue,
-            (None, true) => "it gives what is expected: take `skipif weir` away".to_owned(),
-            (Some(why), false) => why,
-        };
+        let Some(why) = difference::judge(&script.rows, script.differs, found, exactness) else { continue };
         failures.push(Failure { place: format!("{}: {}", path.display(), script.name), sql: script.text, why });
     }
     Ok(failures)

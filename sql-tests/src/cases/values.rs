@@ -153,8 +153,9 @@ fn with_pairs_joined(row: &str) -> String {
 }
 
 fn in_one_form(number: &str, exactness: Exactness) -> String {
-    if number.is_empty() {
-        return String::new();
+    // A hyphen in unquoted text, such as an error message, is not a number.
+    if !number.contains(|letter: char| letter.is_ascii_digit()) {
+        return number.to_owned();
     }
     match (exactness.digits(), number.parse::<f64>()) {
         (Some(digits), Ok(value)) => plain(&format!("{value:.*e}", digits - 1)),
@@ -222,6 +223,7 @@ mod tests {
             r#"1.5 "1.50" [2,0] 1000 true null -0.012"#
         );
         assert_eq!(exact("12345678901234567890.1234567890"), "12345678901234567890.123456789");
+        assert_eq!(exact("US-ASCII column-expansion"), "US-ASCII column-expansion");
         assert_ne!(exact("0.30000000000000004"), exact("0.3"));
         assert_eq!(canonical("0.30000000000000004 12", Exactness::Double), "0.3 12");
     }
