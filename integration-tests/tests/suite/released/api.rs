@@ -10,27 +10,40 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::Cluster;
+use weir_testkit::functions::has_python;
+use weir_testkit::programs::installed;
 
-use super::{fixtures, new_fixture, recorded_version, run};
+use super::harness::{fixtures, new_fixture, repository, run, version_of};
 use crate::python::{NO_OTHER_HOSTS, pytest_of};
 
 #[test]
-fn released_clients_keep_working() {
+fn api_is_compatible_with_released_documents() {
     let current = document(&Cluster::start(0, 0));
     if let Some(archive) = new_fixture("api") {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let file = directory.path().join("openapi.json");
         std::fs::write(&file, format!("{current:#}")).expect("a file");
         let mut git = Command::new("git");
-        git.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).args(["archive", "--add-file"]).arg(file);
-        return run(git.arg("--output").arg(archive).args(recorded_version()).arg("python"));
+        git.current_dir(repository()).args(["archive", "--add-file"]).arg(file);
+        run(git.arg("--output").arg(&archive).args([version_of(&archive), "python"]));
+        return;
+    }
+    for archive in fixtures("api") {
+        let released = run(Command::new("tar").arg("-xzOf").arg(&archive).arg("openapi.json"));
+        let changes = breaking_changes(&serde_json::from_str(&released).expect("JSON"), &current);
+        assert!(changes.is_empty(), "{}: {changes:#?}", archive.display());
+    }
+}
+
+#[test]
+fn released_clients_keep_working() {
+    // While a release is being recorded, the test above writes the archive.
+    if installed("schemathesis").is_none() || !has_python() || new_fixture("api").is_some() {
+        return;
     }
     for archive in fixtures("api") {
         let cluster = Cluster::start_secured_with(1, 1, 8, &[NO_OTHER_HOSTS]);
         run(Command::new("tar").args(["-C", &cluster.path(""), "-xzf"]).arg(&archive));
-        let released = std::fs::read(cluster.path("openapi.json")).expect("a document");
-        let changes = breaking_changes(&serde_json::from_slice(&released).expect("JSON"), &current);
-        assert!(changes.is_empty(), "{}: {changes:#?}", archive.display());
         pytest_of(Path::new(&cluster.path("python")), &cluster, &["jobmanager"], &["test_client.py"]);
     }
 }

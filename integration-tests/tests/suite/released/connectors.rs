@@ -4,13 +4,10 @@
 //! directory and MySQL's binlog. Every job sums the same numbers into a table of its own name, so a lost or repeated row
 //! changes the result.
 
-use std::fs::{self, File};
 use std::ops::RangeInclusive;
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::json;
-use tokio::net::TcpListener;
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::proxy::Proxy;
 use weir_integration_tests::snapshot_storage::{BucketKind, in_bucket};
@@ -18,11 +15,9 @@ use weir_integration_tests::workload::{lines, rows_covered};
 use weir_testkit::database::{DatabaseServer, PASSWORD, Product};
 use weir_testkit::functions::has_python;
 
-use super::{fixtures, new_fixture, run};
+use super::harness::{Place, fixtures, forward, new_fixture, postgres, run};
 use crate::support::capture::becomes;
 
-/// The jobs store this path and these ports. The ports are below those that other tests choose.
-const PLACE: &str = "/tmp/weir-released-connectors";
 const POSTGRES_PORT: u16 = 9432;
 const MYSQL_PORT: u16 = 9306;
 
@@ -83,6 +78,7 @@ struct Site {
     postgres: DatabaseServer,
     mysql: DatabaseServer,
     _proxies: [Proxy; 2],
+    place: Place,
 }
 
 impl Site {
@@ -91,18 +87,14 @@ impl Site {
         let postgres = DatabaseServer::start(Product::Postgres)?;
         let mysql = DatabaseServer::start(Product::MySql)?;
         let cluster = in_bucket(BucketKind::S3, || Cluster::start(0, 0))?;
-        let proxy = async |port: u16, server: &DatabaseServer| {
-            let listener = TcpListener::bind(("127.0.0.1", port)).await.expect("the port of the fixtures");
-            Proxy::between(listener, format!("127.0.0.1:{}", server.port()))
-        };
-        let proxies = [proxy(POSTGRES_PORT, &postgres).await, proxy(MYSQL_PORT, &mysql).await];
-        let _removed = fs::remove_dir_all(PLACE);
-        fs::create_dir_all(format!("{PLACE}/files")).expect("a directory");
-        Some(Self { cluster, postgres, mysql, _proxies: proxies })
+        let place = Place::claim("connectors");
+        let proxies = [forward(POSTGRES_PORT, &postgres).await, forward(MYSQL_PORT, &mysql).await];
+        Some(Self { cluster, postgres, mysql, _proxies: proxies, place })
     }
 
     fn script(&self, (name, aggregate, input): (&str, &str, &str)) -> String {
-        let functions = self.cluster.write("functions.py", &FUNCTIONS.replace("PLACE", PLACE));
+        let functions = self.cluster.write("functions.py", &FUNCTIONS.replace("PLACE/", &self.place.path("")));
+        let files = self.place.path("files");
         let captured = format!("'hostname' = '127.0.0.1', 'password' = '{PASSWORD}', 'table-name' = 'numbers'");
         let script = format!(
             "SET 'execution.checkpointing.interval' = '1 h'; SET 'python.files' = '{functions}';
@@ -110,7 +102,7 @@ impl Site {
              CREATE TEMPORARY FUNCTION slowed AS 'functions.slowed' LANGUAGE PYTHON;
              CREATE TEMPORARY FUNCTION total AS 'functions.total' LANGUAGE PYTHON;
              CREATE TABLE from_stream (id BIGINT) WITH ('connector' = 'stream-store', 'stream' = 'test/numbers');
-             CREATE TABLE from_files (id BIGINT) WITH ('connector' = 'filesystem', 'path' = '{PLACE}/files',
+             CREATE TABLE from_files (id BIGINT) WITH ('connector' = 'filesystem', 'path' = '{files}',
                'format' = 'json', 'source.monitor-interval' = '300 ms');
              CREATE TABLE from_postgres (id BIGINT PRIMARY KEY NOT ENFORCED) WITH ('connector' = 'postgres-cdc',
                {captured}, 'port' = '{POSTGRES_PORT}', 'username' = 'postgres', 'database-name' = 'postgres');
@@ -132,10 +124,9 @@ impl Site {
     fn feed(&self, ids: RangeInclusive<u64>) {
         self.postgres.sql(&insert(ids.clone()));
         self.mysql.sql(&insert(ids.clone()));
-        let hidden = format!("{PLACE}/files/.new");
-        fs::write(&hidden, lines(&ids.clone().map(|id| json!({"id": id})).collect::<Vec<_>>())).expect("a file");
-        self.cluster.weir_json(&["stream", "append", "test/numbers", &hidden, "--create", "2"]);
-        fs::rename(hidden, format!("{PLACE}/files/{}.json", ids.start())).expect("a new name");
+        let rows = lines(&ids.clone().map(|id| json!({"id": id})).collect::<Vec<_>>());
+        let file = self.place.write(&format!("files/{}.json", ids.start()), &rows);
+        self.cluster.weir_json(&["stream", "append", "test/numbers", &file, "--create", "2"]);
     }
 
     fn await_sums(&self, last_id: u64) {
@@ -153,11 +144,7 @@ impl Site {
 
     /// Brings each job into the state that its name describes, and archives everything.
     fn record(mut self, archive: &Path) {
-        // The template databases and the WAL of the initialisation would be most of the archive.
-        self.postgres.sql(
-            "ALTER SYSTEM SET wal_recycle = off; SELECT pg_reload_conf(); UPDATE pg_database SET datistemplate = false;
-             DROP DATABASE template0; DROP DATABASE template1; SELECT pg_switch_wal(); CHECKPOINT",
-        );
+        postgres::shrink(&self.postgres);
         self.cluster.add_task_manager("tm-1", 2 * JOBS.len() as u32);
         self.postgres.sql(&format!("{CREATE_TABLE}; ALTER TABLE numbers REPLICA IDENTITY FULL"));
         self.mysql.sql(CREATE_TABLE);
@@ -171,7 +158,7 @@ impl Site {
         }
         self.await_sums(100);
         self.postgres.sql("ALTER TABLE staged_output ADD CONSTRAINT closed CHECK (n < 0) NOT VALID");
-        File::create(format!("{PLACE}/slow")).expect("a file");
+        let slow = self.place.write("slow", "");
         // Many small batches fill the function's queue, and then the channels before it.
         (101..RECORDED_ROWS).step_by(100).for_each(|first| self.feed(first..=first + 99));
         let unfinished = ["in_flight_rows", "staged_output"];
@@ -185,7 +172,7 @@ impl Site {
         self.cluster.kill("jobmanager");
         self.cluster.kill("tm-1");
         self.cluster.kill("store");
-        fs::remove_file(format!("{PLACE}/slow")).expect("a file");
+        std::fs::remove_file(slow).expect("a file");
         self.pack(archive);
     }
 
@@ -203,16 +190,14 @@ impl Site {
     }
 
     fn pack(&self, archive: &Path) {
-        self.postgres.kill();
+        postgres::save(&self.postgres, &self.place);
         self.mysql.kill();
-        self.cluster.storage.download(Path::new(&format!("{PLACE}/bucket")));
-        run(self
-            .shell(
-                r#"cp -Rp "$CLUSTER/jobmanager" "$CLUSTER/store" .; cp -Rp "$POSTGRES" postgres; rm postgres/postmaster.*
-                   mkdir mysql; cp "$MYSQL/auto.cnf" "$MYSQL"/binlog.* mysql
-                   tar --format=posix --owner=0 --group=0 -c . | gzip -9 > "$ARCHIVE""#,
-            )
-            .env("ARCHIVE", archive));
+        self.cluster.storage.download(Path::new(&self.place.path("bucket")));
+        self.shell(
+            r#"cp -Rp "$CLUSTER/jobmanager" "$CLUSTER/store" .
+               mkdir mysql; cp "$MYSQL/auto.cnf" "$MYSQL"/binlog.* mysql"#,
+        );
+        self.place.pack(archive);
     }
 
     /// Replaces the data of all servers with the fixture's, and lets the jobs continue.
@@ -221,16 +206,14 @@ impl Site {
             .sql(&format!("SET sql_log_bin = 0; {CREATE_TABLE}; {}; FLUSH ENGINE LOGS", insert(1..=RECORDED_ROWS)));
         self.cluster.kill("jobmanager");
         self.cluster.kill("store");
-        self.postgres.kill();
         self.mysql.kill();
-        run(self
-            .shell(
-                r#"tar -xzf "$ARCHIVE"; rm -r "$CLUSTER/jobmanager" "$CLUSTER/store" "$POSTGRES" "$MYSQL"/binlog.*
-                   mv jobmanager store "$CLUSTER"; mv postgres "$POSTGRES"; mv mysql/* "$MYSQL""#,
-            )
-            .env("ARCHIVE", archive));
-        self.cluster.storage.replace_with(Path::new(&format!("{PLACE}/bucket")));
-        self.postgres.restart();
+        self.place.unpack(archive);
+        self.shell(
+            r#"rm -r "$CLUSTER/jobmanager" "$CLUSTER/store" "$MYSQL"/binlog.*
+               mv jobmanager store "$CLUSTER"; mv mysql/* "$MYSQL""#,
+        );
+        self.cluster.storage.replace_with(Path::new(&self.place.path("bucket")));
+        postgres::restore(&self.postgres, &self.place);
         self.mysql.restart();
         self.cluster.restart("store");
         self.cluster.restart("jobmanager");
@@ -239,17 +222,8 @@ impl Site {
         self.cluster.add_task_manager("tm-1", 2 * JOBS.len() as u32);
     }
 
-    fn shell(&self, script: &str) -> Command {
-        let mut command = Command::new("sh");
-        command.args(["-ec", script]).current_dir(PLACE).env("CLUSTER", self.cluster.path(""));
-        command.env("POSTGRES", self.postgres.data_directory()).env("MYSQL", self.mysql.data_directory());
-        command
-    }
-}
-
-impl Drop for Site {
-    fn drop(&mut self) {
-        let _removed = fs::remove_dir_all(PLACE);
+    fn shell(&self, script: &str) {
+        run(self.place.shell(script).env("CLUSTER", self.cluster.path("")).env("MYSQL", self.mysql.data_directory()));
     }
 }
 
