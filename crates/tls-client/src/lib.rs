@@ -18,12 +18,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::ring;
 use rustls::version::{TLS12, TLS13};
 use weir_types::{Error, Result};
 
 use identity::Identities;
-pub use unverified::accept_any_certificate;
+use unverified::EncryptionOnlyVerifier;
 use verifier::ServerVerifier;
 
 /// The certificates that a client trusts and presents. The default trusts the certificate authorities of the operating system.
@@ -37,8 +38,10 @@ pub struct TlsOptions {
     pub key_store: Option<Store>,
     /// The password of the private keys, if it differs from that of the key store.
     pub key_password: Option<Secret>,
-    /// Whether host name verification is disabled. The certificate chain is always verified.
+    /// Whether host name verification is disabled. The certificate chain is still verified.
     pub accepts_any_host: bool,
+    /// Whether every server is accepted. Connections are then protected only against passive eavesdropping.
+    pub accepts_any_certificate: bool,
     /// The protocol versions to offer.
     pub versions: TlsVersions,
 }
@@ -100,7 +103,14 @@ impl TlsOptions {
     /// algorithm.
     pub fn client_config(&self) -> Result<ClientConfig> {
         let provider = Arc::new(ring::default_provider());
-        let verifier = ServerVerifier::new(self, provider.signature_verification_algorithms)?;
+        let algorithms = provider.signature_verification_algorithms;
+        let verifier: Arc<dyn ServerCertVerifier> = if self.accepts_any_certificate {
+            // A damaged trust store is reported although it is not used.
+            self.trust_store.as_ref().map(store::trusted_certificates).transpose()?;
+            Arc::new(EncryptionOnlyVerifier(algorithms.supported_schemes()))
+        } else {
+            Arc::new(ServerVerifier::new(self, algorithms)?)
+        };
         let versions: &[_] = match self.versions {
             TlsVersions::All => &[&TLS13, &TLS12],
             TlsVersions::Only12 => &[&TLS12],
@@ -110,7 +120,7 @@ impl TlsOptions {
             .with_protocol_versions(versions)
             .map_err(|error| Error::internal("TLS cannot be set up").with_detail(error.to_string()))?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
+            .with_custom_certificate_verifier(verifier);
         let Some(key_store) = &self.key_store else { return Ok(builder.with_no_client_auth()) };
         let identities = Identities::new(store::private_keys(key_store, self.key_password.as_ref())?)?;
         Ok(builder.with_client_cert_resolver(Arc::new(identities)))

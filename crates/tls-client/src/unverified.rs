@@ -1,19 +1,11 @@
 //! TLS without authentication of the server, for tables whose options ask for it.
 
-use std::sync::Arc;
-
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
-
-/// Makes a client accept every server. Its connections are then protected only against passive eavesdropping.
-pub fn accept_any_certificate(config: &mut ClientConfig) {
-    let schemes = config.crypto_provider().signature_verification_algorithms.supported_schemes();
-    config.dangerous().set_certificate_verifier(Arc::new(EncryptionOnlyVerifier(schemes)));
-}
+use rustls::{DigitallySignedStruct, SignatureScheme};
 
 #[derive(Debug)]
-struct EncryptionOnlyVerifier(Vec<SignatureScheme>);
+pub(super) struct EncryptionOnlyVerifier(pub(super) Vec<SignatureScheme>);
 
 impl ServerCertVerifier for EncryptionOnlyVerifier {
     fn verify_server_cert(

@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderValue, Method};
 use serde_json::Value;
 use weir_connector_kinds::search::hosts;
 use weir_net::outbound::{HostPolicy, HttpClient, HttpUrl};
-use weir_tls_client::{Store, TlsOptions, accept_any_certificate};
+use weir_tls_client::{Store, TlsOptions};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
@@ -24,7 +24,6 @@ pub(super) struct BulkClient {
     table: String,
     http: HttpClient,
     tls: TlsOptions,
-    is_insecure: bool,
     /// The bulk endpoints. The first one is used until it fails.
     urls: Vec<HttpUrl>,
     headers: HeaderMap,
@@ -72,8 +71,12 @@ impl BulkClient {
         Ok(Self {
             table: name.to_owned(),
             http,
-            tls: TlsOptions { trust_store: store("truststore"), key_store: store("keystore"), ..TlsOptions::default() },
-            is_insecure: table.boolean("allow-insecure", false)?,
+            tls: TlsOptions {
+                trust_store: store("truststore"),
+                key_store: store("keystore"),
+                accepts_any_certificate: table.boolean("allow-insecure", false)?,
+                ..TlsOptions::default()
+            },
             urls,
             headers,
             timeout,
@@ -85,10 +88,7 @@ impl BulkClient {
         if self.urls.iter().any(HttpUrl::is_https) {
             let options = self.tls.clone();
             let loaded = tokio::task::spawn_blocking(move || options.client_config()).await;
-            let mut config = loaded.map_err(|_| Error::internal("loading the certificates was interrupted"))??;
-            if self.is_insecure {
-                accept_any_certificate(&mut config);
-            }
+            let config = loaded.map_err(|_| Error::internal("loading the certificates was interrupted"))??;
             self.http = self.http.with_tls(Arc::new(config));
         }
         Ok(())

@@ -6,7 +6,7 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsConnector;
-use weir_tls_client::{Store, TlsOptions, accept_any_certificate};
+use weir_tls_client::{Store, TlsOptions};
 use weir_types::{Error, Result};
 
 use super::{Stream, connection_lost};
@@ -49,6 +49,7 @@ async fn client_config(settings: &ConnectionSettings) -> Result<ClientConfig> {
     let mut options = TlsOptions {
         trust_store: settings.root_certificates.as_ref().map(|path| Store::file(path, None)),
         accepts_any_host: settings.tls < TlsMode::VerifyFull,
+        accepts_any_certificate: settings.tls < TlsMode::VerifyCa,
         ..TlsOptions::default()
     };
     if let Some((certificate, key)) = &settings.identity {
@@ -56,9 +57,5 @@ async fn client_config(settings: &ConnectionSettings) -> Result<ClientConfig> {
         options.key_store = Some(Store::Pem(both.as_str().into()));
     }
     let built = tokio::task::spawn_blocking(move || options.client_config()).await;
-    let mut config = built.map_err(|error| settings.tls_error(error))??;
-    if settings.tls < TlsMode::VerifyCa {
-        accept_any_certificate(&mut config);
-    }
-    Ok(config)
+    built.map_err(|error| settings.tls_error(error))?
 }

@@ -44,6 +44,7 @@ fn tls_options(given: &mut Properties<'_>, trust_store: Option<Store>) -> Result
         }
     };
     Ok(TlsOptions {
+        accepts_any_certificate: false,
         trust_store,
         adds_system_roots: false,
         key_store: key_store(given)?,
