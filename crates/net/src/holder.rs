@@ -5,12 +5,17 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::LazyLock;
 
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpStream;
 
 /// The uid that the kernel reports for any user who is not mapped in this process's user namespace.
 const OVERFLOW_USER: u32 = 65_534;
+
+/// Whether [`OVERFLOW_USER`] can only mean the real user with that uid, who is usually named `nobody`.
+static ARE_ALL_USERS_MAPPED: LazyLock<bool> =
+    LazyLock::new(|| std::fs::read_to_string("/proc/self/uid_map").is_ok_and(|map| maps_all_users(&map)));
 
 // From sock_diag(7) and netlink(7).
 const AF_INET: u8 = 2;
@@ -28,7 +33,12 @@ const INODE_AT: usize = 84;
 
 /// Returns whether a user has full control over this process, as root or as the process's own user.
 pub(crate) fn is_admin(user: u32) -> bool {
-    user == 0 || (user == rustix::process::geteuid().as_raw() && user != OVERFLOW_USER)
+    user == 0 || (user == rustix::process::geteuid().as_raw() && (user != OVERFLOW_USER || *ARE_ALL_USERS_MAPPED))
+}
+
+/// Returns whether the contents of a `uid_map` file leave no user unmapped. See user_namespaces(7).
+fn maps_all_users(uid_map: &str) -> bool {
+    uid_map.split_whitespace().eq(["0", "0", "4294967295"])
 }
 
 /// Returns the uid of the peer, or `None` if the peer is remote or no process has its socket open.
@@ -127,6 +137,14 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+
+    #[test]
+    fn the_user_namespace_of_a_container_leaves_users_unmapped() {
+        assert!(maps_all_users("         0          0 4294967295\n"));
+        for map in ["", "0 0 65536\n", "0 1000 1\n1 100000 65536\n"] {
+            assert!(!maps_all_users(map), "{map}");
+        }
+    }
 
     #[tokio::test]
     async fn the_owner_of_a_socket_is_known_only_while_it_is_open() {
