@@ -121,6 +121,14 @@ pub(crate) fn cast(value: &ArrayRef, target: &DataType, attempt: bool) -> Result
         (_, DataType::Decimal128(precision, scale)) => to_decimal(value, *precision, *scale),
         (DataType::Decimal128(_, scale), _) => from_decimal(value, *scale, target),
         (_, _) if types::is_numeric(from) && types::is_numeric(target) => number(value, target),
+        (DataType::Timestamp(..), DataType::Date32) if !attempt => {
+            // Arrow replaces a day number that exceeds 32 bits with null.
+            let dates = temporal(value, target)?;
+            if dates.null_count() > value.null_count() {
+                return exec_err!("the time is out of range for DATE");
+            }
+            Ok(dates)
+        }
         (_, _) if types::is_temporal(from) && types::is_temporal(target) => temporal(value, target),
         (_, _) if from.is_nested() && attempt => nested::attempt(value, target),
         (_, _) if from.is_nested() => nested::by_parts(value, target),
