@@ -7,22 +7,19 @@
 //! WEXP VERSION MESSAGE         a weir.expression.v1.Expression; the version is one byte
 //! ```
 //!
-//! Earlier releases used DataFusion's serialisation, which only the same DataFusion release can read. The two formats
-//! are distinguishable because no protobuf message begins with `W`. The legacy format stays readable as long as Weir
-//! links the DataFusion release that wrote it.
+//! The first release used DataFusion's serialisation, which the module `legacy` reads. The two formats are distinguishable
+//! because no protobuf message begins with `W`.
 
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, NullArray, RecordBatch};
 use arrow::datatypes::SchemaRef;
-use datafusion::DATAFUSION_VERSION;
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::ColumnarValue;
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use datafusion::prelude::Expr;
-use datafusion_proto::bytes::Serializeable;
 use prost::Message;
 use weir_stored::pb::expression::v1 as pb;
 use weir_types::graph::ScalarExpr;
@@ -30,15 +27,13 @@ use weir_types::{Code, Error, Result};
 
 use crate::bound::{bounded, evaluation_bytes_max};
 use crate::operators::runnable;
-use crate::{coalesce, expression, failure, registry};
+use crate::{coalesce, expression, failure, legacy};
 
 /// The identifier of this encoding in a job graph.
 pub const EXPRESSION_VERSION: &str = "weir 1";
 
 const MAGIC: &[u8] = b"WEXP";
 const VERSION: u8 = 1;
-/// The version prefix of the DataFusion release that wrote the legacy format.
-const DATAFUSION_BEFORE: &str = "55.";
 
 /// Encodes an expression over columns without qualifiers.
 ///
@@ -61,36 +56,20 @@ pub fn encode_expr(expr: &Expr, text: String) -> Result<ScalarExpr> {
 /// # Errors
 /// `CORRUPT` if the bytes are not a valid expression, `UNSUPPORTED` if this release does not support it.
 pub fn decode_logical(expr: &ScalarExpr) -> Result<Expr> {
-    let Some(rest) = expr.bytes.strip_prefix(MAGIC) else { return decode_before(expr, DATAFUSION_VERSION) };
-    let decoded = match rest.split_first() {
-        Some((&VERSION, message)) => pb::Expression::decode(message)
-            .map_err(|error| Error::new(Code::Corrupt, error.to_string()))
-            .and_then(expression::from_wire),
-        _ => Err(Error::new(Code::Unsupported, "its encoding is not supported by this release")),
+    let message = match expr.bytes.strip_prefix(MAGIC) {
+        None => legacy::decode(&expr.bytes),
+        Some([VERSION, message @ ..]) => {
+            pb::Expression::decode(message).map_err(|error| Error::new(Code::Corrupt, error.to_string()))
+        }
+        Some(_) => Err(Error::new(Code::Unsupported, "its encoding is not supported by this release")),
     };
-    decoded.map_err(|error| {
+    message.and_then(expression::from_wire).map_err(|error| {
         let (code, hint) = match error.code {
             Code::Unsupported => (error.code, "The job was planned by a later release of Weir; use that release."),
             _ => (Code::Corrupt, "Resubmit the job's script, restoring from its latest snapshot."),
         };
         let detail = error.detail.map_or(error.message.clone(), |detail| format!("{}: {detail}", error.message));
         Error::new(code, format!("the expression {} cannot be read", expr.text)).with_detail(detail).with_hint(hint)
-    })
-}
-
-/// Decodes an expression in the legacy DataFusion format. `linked` is the version of the linked DataFusion.
-fn decode_before(expr: &ScalarExpr, linked: &str) -> Result<Expr> {
-    if !linked.starts_with(DATAFUSION_BEFORE) {
-        let what = format!("the expression {} is stored in a format that this release no longer supports", expr.text);
-        return Err(Error::new(Code::Unsupported, what).with_hint(
-            "Resubmit the job's script, restoring from its latest snapshot: `weir run -s SNAPSHOT SCRIPT` \
-             replans it in the current format.",
-        ));
-    }
-    Expr::from_bytes_with_ctx(&expr.bytes, registry().context()).map_err(|error| {
-        Error::new(Code::Corrupt, format!("the expression {} cannot be read", expr.text))
-            .with_detail(failure::reason(&error))
-            .with_hint("Resubmit the job's script, restoring from its latest snapshot.")
     })
 }
 
@@ -135,6 +114,7 @@ mod tests {
     use datafusion::prelude::col;
 
     use super::*;
+    use crate::registry;
 
     /// A recovering job runs its stored plan, whichever version of Weir created it.
     #[test]
@@ -159,15 +139,5 @@ mod tests {
             assert_eq!(value.data_type().to_string(), data_type, "{function}");
             assert_eq!(array_value_to_string(&value, 0).unwrap(), expected, "{function}");
         }
-    }
-
-    #[test]
-    fn the_form_of_earlier_releases_is_read_by_the_datafusion_that_wrote_it_only() {
-        let expr = col("a").eq(lit(1));
-        let stored = ScalarExpr { bytes: expr.to_bytes().unwrap().to_vec(), text: "a = 1".to_owned() };
-        assert_eq!(decode_logical(&stored).unwrap(), expr);
-        let error = decode_before(&stored, "56.0.0").unwrap_err();
-        assert_eq!(error.code, Code::Unsupported);
-        assert!(error.hint.unwrap().contains("weir run -s SNAPSHOT SCRIPT"));
     }
 }

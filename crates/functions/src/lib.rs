@@ -21,6 +21,7 @@ pub mod user;
 mod bound;
 mod coalesce;
 mod expression;
+mod legacy;
 mod literal;
 mod operators;
 mod scalar;

@@ -1,16 +1,11 @@
 //! The registry of all functions by name. The planner uses it to resolve calls, and the runtime to evaluate stored
 //! expressions.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 use datafusion::common::{Result, plan_err};
-use datafusion::execution::TaskContext;
-use datafusion::execution::runtime_env::RuntimeEnv;
-use datafusion::logical_expr::planner::ExprPlanner;
-use datafusion::logical_expr::registry::FunctionRegistry;
-use datafusion::logical_expr::{AggregateUDF, HigherOrderUDF, ScalarUDF, WindowUDF};
-use datafusion::prelude::SessionConfig;
+use datafusion::logical_expr::ScalarUDF;
 
 use crate::definition::{Definition, Function};
 use crate::scalar;
@@ -19,7 +14,6 @@ use crate::scalar;
 pub struct Registry {
     by_name: HashMap<&'static str, &'static Definition>,
     udfs: HashMap<String, Arc<ScalarUDF>>,
-    context: Arc<TaskContext>,
 }
 
 /// Returns the global registry.
@@ -44,18 +38,7 @@ impl Registry {
         // This is the only DataFusion function that is used unchanged, because it evaluates its arguments lazily.
         let coalesce = datafusion::functions::core::coalesce();
         udfs.insert(coalesce.name().to_owned(), coalesce);
-        let none = HashMap::new;
-        let context = TaskContext::new(
-            None,
-            String::new(),
-            SessionConfig::new(),
-            udfs.clone(),
-            none(),
-            HashMap::new(),
-            HashMap::new(),
-            Arc::new(RuntimeEnv::default()),
-        );
-        Self { by_name, udfs, context: Arc::new(context) }
+        Self { by_name, udfs }
     }
 
     /// Looks up a function by its SQL name or an alias, ignoring case.
@@ -87,46 +70,8 @@ impl Registry {
         names
     }
 
-    /// Returns the context that DataFusion needs to decode expressions.
-    pub(crate) fn context(&self) -> &TaskContext {
-        &self.context
-    }
-}
-
-impl FunctionRegistry for Registry {
-    fn udfs(&self) -> HashSet<String> {
-        self.udfs.keys().cloned().collect()
-    }
-
-    fn udf(&self, name: &str) -> Result<Arc<ScalarUDF>> {
-        self.function(name)
-    }
-
-    fn higher_order_function_names(&self) -> HashSet<String> {
-        HashSet::new()
-    }
-
-    fn higher_order_function(&self, name: &str) -> Result<Arc<HigherOrderUDF>> {
-        plan_err!("no higher-order function {name}")
-    }
-
-    fn udafs(&self) -> HashSet<String> {
-        HashSet::new()
-    }
-
-    fn udaf(&self, name: &str) -> Result<Arc<AggregateUDF>> {
-        plan_err!("no aggregate function {name}")
-    }
-
-    fn udwfs(&self) -> HashSet<String> {
-        HashSet::new()
-    }
-
-    fn udwf(&self, name: &str) -> Result<Arc<WindowUDF>> {
-        plan_err!("no window function {name}")
-    }
-
-    fn expr_planners(&self) -> Vec<Arc<dyn ExprPlanner>> {
-        Vec::new()
+    /// Returns the canonical names of all functions, including those that only the planner calls.
+    pub fn canonical_names(&self) -> impl Iterator<Item = &str> {
+        self.udfs.keys().map(String::as_str)
     }
 }

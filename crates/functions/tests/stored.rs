@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, Int32Builder, MapBuilder, StringBuilder};
 use arrow::datatypes::{DataType, Field, Fields, IntervalUnit, TimeUnit};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use datafusion::common::ScalarValue;
 use datafusion::common::scalar::ScalarStructBuilder;
 use datafusion::logical_expr::expr::{InList, ScalarFunction};
-use datafusion::logical_expr::registry::FunctionRegistry;
 use datafusion::logical_expr::{Between, BinaryExpr, Case, Cast, Like, Operator, TryCast};
 use datafusion::prelude::{Expr, col, lit};
 use proptest::prelude::*;
@@ -135,7 +135,7 @@ fn operators() -> impl Strategy<Value = Operator> {
 /// Generates expressions of every shape. They need not be well typed, since the planner checks types.
 fn expressions() -> impl Strategy<Value = Expr> {
     let leaf = prop_oneof!["[a-z.$ ]{1,9}".prop_map(|name| Expr::Column(name_of(name))), constants().prop_map(lit)];
-    let names: Vec<String> = registry().udfs().into_iter().collect::<BTreeSet<_>>().into_iter().collect();
+    let names: Vec<&str> = registry().canonical_names().collect::<BTreeSet<_>>().into_iter().collect();
     leaf.prop_recursive(5, 40, 4, move |inner| {
         let one = || inner.clone().prop_map(Box::new);
         let some = |range| prop::collection::vec(inner.clone(), range);
@@ -157,7 +157,7 @@ fn expressions() -> impl Strategy<Value = Expr> {
                 operands.into_iter().reduce(join).unwrap()
             }),
             (prop::sample::select(names.clone()), some(0..4)).prop_map(|(name, arguments)| {
-                Expr::ScalarFunction(ScalarFunction::new_udf(registry().function(&name).unwrap(), arguments))
+                Expr::ScalarFunction(ScalarFunction::new_udf(registry().function(name).unwrap(), arguments))
             }),
             (one(), prop::sample::select(tests)).prop_map(|(expr, test)| test(expr)),
             (prop::option::of(one()), prop::collection::vec((one(), one()), 1..3), prop::option::of(one()))
@@ -241,6 +241,37 @@ fn expressions_stored_by_an_earlier_release_keep_their_meaning() {
     let price = exprs.iter().find(|expr| expr.text == "(event_type = 2) AND (bid.price > 10000000)").unwrap();
     let read = decode_logical(price).unwrap().to_string();
     assert_eq!(read, "event_type = Int32(2) AND bid.price > Int64(10000000)");
+}
+
+/// Returns every kind of expression, constant and type, as DataFusion 55 and as the release 7d26daae encoded it.
+fn legacy_and_current_encodings() -> impl Iterator<Item = [ScalarExpr; 2]> {
+    include_str!("legacy_expressions.tsv").lines().map(|line| {
+        let fields: Vec<&str> = line.split('\t').collect();
+        [fields[1], fields[2]]
+            .map(|bytes| ScalarExpr { bytes: BASE64_STANDARD.decode(bytes).unwrap(), text: fields[0].to_owned() })
+    })
+}
+
+#[test]
+fn both_encodings_of_an_expression_have_the_same_meaning() {
+    for [legacy, current] in legacy_and_current_encodings() {
+        assert_eq!(decode_logical(&legacy).unwrap(), decode_logical(&current).unwrap(), "{}", legacy.text);
+    }
+}
+
+#[test]
+fn a_damaged_legacy_expression_is_rejected_or_read_as_another() {
+    for [legacy, _] in legacy_and_current_encodings() {
+        for place in 0..legacy.bytes.len() {
+            let truncated = ScalarExpr { bytes: legacy.bytes[..place].to_vec(), ..legacy.clone() };
+            assert_eq!(decode_logical(&truncated).unwrap_err().code, Code::Corrupt, "{}", legacy.text);
+            let mut flipped = legacy.clone();
+            flipped.bytes[place] ^= 0x15;
+            if let Err(error) = decode_logical(&flipped) {
+                assert_eq!(error.message, format!("the expression {} cannot be read", legacy.text));
+            }
+        }
+    }
 }
 
 #[test]

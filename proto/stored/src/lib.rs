@@ -13,6 +13,9 @@ pub mod pb {
             include!(concat!(env!("OUT_DIR"), "/weir.schema.v1.rs"));
         }
     }
+    pub mod legacy_expression {
+        include!(concat!(env!("OUT_DIR"), "/weir.legacy_expression.rs"));
+    }
     pub mod expression {
         pub mod v1 {
             include!(concat!(env!("OUT_DIR"), "/weir.expression.v1.rs"));
