@@ -1,14 +1,20 @@
 //! Sets up DataFusion for queries over stored state, with Weir's functions and simplifications.
+//!
+//! The futures are boxed, because an `async fn` would compile DataFusion's planner again in each crate that polls it.
 
 use std::sync::Arc;
 
 use datafusion::catalog::memory::{MemoryCatalogProvider, MemorySchemaProvider};
 use datafusion::catalog::{CatalogProvider, CatalogProviderList, SchemaProvider, TableProvider};
 use datafusion::common::{Result, TableReference};
-use datafusion::execution::SessionStateBuilder;
 use datafusion::execution::context::SessionContext;
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
+use datafusion::execution::{SendableRecordBatchStream, SessionState, SessionStateBuilder};
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::physical_plan::execute_stream;
 use datafusion::prelude::SessionConfig;
+use datafusion::sql::parser::Statement;
+use futures::future::BoxFuture;
 
 use crate::simplify;
 
@@ -43,6 +49,16 @@ pub fn context(config: SessionConfig, runtime: RuntimeEnvBuilder) -> Result<Sess
         }
     }
     Ok(context)
+}
+
+/// Plans a statement over the tables that are registered in `state`.
+pub fn plan(state: &SessionState, statement: Statement) -> BoxFuture<'_, Result<LogicalPlan>> {
+    Box::pin(state.statement_to_plan(statement))
+}
+
+/// Optimises the plan of a query, and starts to execute it.
+pub fn execute<'a>(state: &'a SessionState, plan: &'a LogicalPlan) -> BoxFuture<'a, Result<SendableRecordBatchStream>> {
+    Box::pin(async move { execute_stream(state.create_physical_plan(plan).await?, state.task_ctx()) })
 }
 
 /// Makes a table known under the name that a query uses for it, unless a table has that name already.

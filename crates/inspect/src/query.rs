@@ -86,11 +86,11 @@ impl Queries {
         for reference in references {
             self.register(&context, reference)?;
         }
-        let plan = context.state().statement_to_plan(statement).await.map_err(query_error)?;
+        let state = context.state();
+        let plan = engine::plan(&state, statement).await.map_err(query_error)?;
         let options = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
         options.verify_plan(&plan).map_err(|error| read_only().with_detail(error.strip_backtrace()))?;
-        let frame = context.execute_logical_plan(plan).await.map_err(query_error)?;
-        let stream = frame.execute_stream().await.map_err(query_error)?;
+        let stream = engine::execute(&state, &plan).await.map_err(query_error)?;
         Ok(Rows { schema: stream.schema(), stream })
     }
 

@@ -18,6 +18,7 @@ mod store;
 
 use std::sync::{Arc, OnceLock};
 
+use futures::future::BoxFuture;
 use weir_access::{Authenticator, CallContext, Caller, Subject, Trail};
 use weir_coordination::metadata::{AccessChange, State};
 use weir_replication::Node;
@@ -230,6 +231,16 @@ impl Authorizer {
         if !call_context.caller.is_checked() {
             return act.await;
         }
+        self.audit_in_task(call_context, subject, Box::pin(act)).await
+    }
+
+    /// Takes a boxed future, so that the code of a task is not compiled again for each kind of request.
+    async fn audit_in_task<T: Made>(
+        &self,
+        call_context: &CallContext,
+        subject: Subject,
+        act: BoxFuture<'static, Result<T>>,
+    ) -> Result<T> {
         let authorizer = self.clone();
         let call_context = call_context.clone();
         let audited = tokio::spawn(async move {

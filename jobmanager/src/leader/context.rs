@@ -7,6 +7,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use futures::future::BoxFuture;
 use tokio::sync::{Notify, mpsc};
 use weir_coordination::leader::{Core, Effect, Event as CoreEvent, Now};
 use weir_coordination::metadata::{Command, JobRecord, Reply, SnapshotEntry, State};
@@ -171,11 +172,16 @@ impl Context {
     /// Runs `work` in a background task until it completes or leadership ends. Its result, if any, is sent to the loop
     /// as an event.
     pub(super) fn work<E: Into<Option<Event>> + Send>(&self, work: impl Future<Output = E> + Send + 'static) {
+        self.spawn(Box::pin(async move { work.await.into() }));
+    }
+
+    /// Takes a boxed future, so that the code of a task is not compiled again for each caller.
+    fn spawn(&self, work: BoxFuture<'static, Option<Event>>) {
         let events = self.services.events.clone();
         let leadership = self.services.leadership.clone();
         tokio::spawn(async move {
             let event = tokio::select! {
-                event = work => event.into(),
+                event = work => event,
                 () = leadership.requested() => return,
             };
             let Some(event) = event else { return };

@@ -76,6 +76,8 @@ pub(crate) struct Inner {
 
 /// Runs `work` on the blocking thread pool.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    // Without the box, the code of a task would be compiled again for each closure.
+    let work: Box<dyn FnOnce() -> Result<T> + Send> = Box::new(work);
     let done = tokio::task::spawn_blocking(work).await;
     done.unwrap_or_else(|error| Err(failed(&error)))
 }

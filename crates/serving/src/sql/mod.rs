@@ -29,7 +29,6 @@ use datafusion::execution::context::SQLOptions;
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::execution::{FunctionRegistry, SessionState};
 use datafusion::logical_expr::LogicalPlan;
-use datafusion::physical_plan::execute_stream;
 use datafusion::prelude::SessionConfig;
 use datafusion::sql::parser::Statement;
 use futures::TryStreamExt;
@@ -237,7 +236,7 @@ impl Engine {
             let Read::Query(query) = &*read else { return Err(Error::internal("a subscription has no plan").into()) };
             let statement = Statement::Statement(Box::new(rewrite::rewrite(&query.statement, &parameters)?));
             let state = engine.state_with_tables(&own_scope, &statement).await?;
-            let plan = Box::pin(state.statement_to_plan(statement)).await?;
+            let plan = engine::plan(&state, statement).await?;
             let options = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
             options.verify_plan(&plan).map_err(|_| Error::new(Code::Unsupported, "a query cannot change tables"))?;
             restrictions::check_subqueries(&plan)?;
@@ -310,8 +309,7 @@ impl Plan {
             PlanKind::Query(planned) => {
                 Rows::spawn(self.schema, &engine.runtime, Some(scope.timeout), |output| async move {
                     let (state, plan) = &*planned;
-                    let mut batches =
-                        execute_stream(Box::pin(state.create_physical_plan(plan)).await?, state.task_ctx())?;
+                    let mut batches = engine::execute(state, plan).await?;
                     while let Some(batch) = batches.try_next().await? {
                         output.send(batch).await;
                     }
