@@ -29,7 +29,7 @@ def free_port() -> int:
 
 def build_programs() -> str:
     """Builds Weir's programs in the release profile, and returns their directory."""
-    build = ["cargo", "build", "--release", "--locked", "--workspace", "--bins", "--exclude", "xtask", "--exclude", "weir-benches"]
+    build = ["cargo", "build", "--release", "--locked", "--package", "weir"]
     try:
         subprocess.run(build, cwd=ROOT, check=True)
     except (FileNotFoundError, subprocess.CalledProcessError) as error:

@@ -266,7 +266,7 @@ impl Cluster {
             .stdout(out.try_clone().expect("a second handle"))
             .stderr(out)
             .spawn()
-            .unwrap_or_else(|error| panic!("could not start {binary}: {error}; build it with `cargo build --bins`"));
+            .unwrap_or_else(|error| panic!("could not start {binary}: {error}; build it with `cargo build -p weir`"));
         let deadline = Instant::now() + DEADLINE;
         loop {
             match AddressFile::read(&file).expect("a readable address file") {

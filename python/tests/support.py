@@ -1,4 +1,4 @@
-"""Access to the cluster that `cargo xtask test python` starts for these tests."""
+"""Access to the cluster that `cargo xtask test --all python` starts for these tests."""
 
 import hashlib
 import json

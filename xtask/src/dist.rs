@@ -13,7 +13,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::run::{self, cargo, root, succeed};
+use crate::run::{self, cargo, root, succeed, write_executable};
 
 /// The oldest glibc that the packages support, which is that of Debian 11 and Ubuntu 20.04.
 const GLIBC: &str = "2.31";
@@ -70,11 +70,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
 fn build(glibc: &str, output: &Path) -> Result<PathBuf> {
     let mut command = cargo();
     command.args(["build", "--release", "--locked", "--workspace", "--features", "weir/packages"]);
-    command.args(["--bin", "weir-all", "--bin", "weir-pages"]);
-    // Debug information would be stripped anyway.
-    command.env("CARGO_PROFILE_RELEASE_DEBUG", "false");
-    // One codegen unit builds more slowly, but gives a smaller binary.
-    command.env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "1");
+    command.args(["--bin", "weir", "--bin", "weir-pages"]);
     let mut built = run::target_directory()?;
     if glibc != "host" {
         // Use one target directory per glibc version. Cargo does not track the version, and would reuse stale
@@ -99,7 +95,7 @@ fn build(glibc: &str, output: &Path) -> Result<PathBuf> {
         let zig = zig.join("bin");
         // An instrumented build passes `-u SYMBOL`, which Zig accepts only as one word.
         let join = r#"for word; do shift; if [ "$word" = -u ]; then u=-u; else set -- "$@" "$u$word"; u=; fi; done"#;
-        executable(
+        write_executable(
             &linkers.join("cc"),
             &format!(
                 "#!/bin/sh\nu=\n{join}\nPATH='{}':$PATH exec cargo-zigbuild zig cc -- -target {target} \"$@\"\n",
@@ -124,7 +120,7 @@ impl Package {
     /// Copies all files to their install locations in the staging directory.
     fn lay_out(&self, programs: &Path) -> Result<()> {
         let bin = self.directory("usr/bin")?;
-        succeed(Command::new("strip").arg("-o").arg(bin.join("weir")).arg(programs.join("weir-all")))?;
+        succeed(Command::new("strip").arg("-o").arg(bin.join("weir")).arg(programs.join("weir")))?;
         for server in SERVERS {
             symlink("weir", bin.join(server))?;
         }
@@ -231,7 +227,7 @@ impl Package {
             control.join("conffiles"),
             "/etc/weir/store.toml\n/etc/weir/jobmanager.toml\n/etc/weir/taskmanager.toml\n",
         )?;
-        executable(&control.join("postinst"), &installed()?)?;
+        write_executable(&control.join("postinst"), &installed()?)?;
         let file = self.output.join(format!("weir_{}_{machine}.deb", self.version));
         succeed(Command::new("dpkg-deb").args(["--root-owner-group", "-Zgzip", "--build"]).arg(&tree).arg(&file))?;
         Ok(Some(file))
@@ -267,12 +263,6 @@ fn installed() -> Result<String> {
 
 fn has(program: &str) -> bool {
     Command::new(program).arg("--version").output().is_ok()
-}
-
-fn executable(path: &Path, text: &str) -> Result<()> {
-    use std::os::unix::fs::PermissionsExt;
-    fs::write(path, text)?;
-    Ok(fs::set_permissions(path, fs::Permissions::from_mode(0o755))?)
 }
 
 fn copy_folder(from: &Path, to: &Path) -> Result<()> {

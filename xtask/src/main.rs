@@ -14,8 +14,12 @@ use anyhow::{Result, bail};
 const USAGE: &str = "\
 Usage: cargo xtask COMMAND [ARGUMENTS]
 
-  test [--release] [FILTER…]     build the binaries, fetch the servers that tests need, and run all but the long tests
-  long [--release]               do the same for the long tests, which .config/long-tests.txt lists
+  test [--release] [FLAG…] [FILTER…]
+                                 run the quick in-process and cluster tests, or those whose name contains a FILTER
+      --all                      add all other tests, and fetch the external servers that the selected tests need
+      --full-size                use many more rows, seeds and steps
+      --resume                   omit the tests that have already passed
+      --jobs COUNT               run this many tests at the same time (one more than the number of cores)
   quickstart [--release] [ARG…]  build the binaries, then run `weir quickstart ARG…`
   sim [SEEDS]                    run this many seeds of the simulations (default 10000)
   random [QUERIES]               compare this many random queries with DuckDB (default 10000)
@@ -50,7 +54,6 @@ fn dispatch(arguments: &[String]) -> Result<()> {
     let Some((command, rest)) = arguments.split_first() else { bail!("no command given\n\n{USAGE}") };
     match command.as_str() {
         "test" => suite::run(rest),
-        "long" => suite::run_long(rest),
         "quickstart" => run::quickstart(rest),
         "sim" => run::simulate(rest),
         "random" => run::random(rest),

@@ -3,13 +3,18 @@
 //!
 //! The binaries are always built first, with the same profile, so that none is stale.
 
-use std::path::PathBuf;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
 /// The environment variable that gives tests the directory of the binaries.
 pub(crate) const BIN_DIR_VARIABLE: &str = "WEIR_BIN_DIR";
+
+/// The environment variable that tells tests to `skip` or to `fetch` external servers.
+pub(crate) const EXTERNAL_VARIABLE: &str = "WEIR_TEST_EXTERNAL";
 
 /// The default duration of a soak test.
 const SOAK_MINUTES: &str = "30";
@@ -37,7 +42,7 @@ impl Profile {
         }
     }
 
-    fn directory(self) -> &'static str {
+    pub(crate) fn directory(self) -> &'static str {
         match self {
             Profile::Dev => "debug",
             Profile::Release => "release",
@@ -73,8 +78,9 @@ pub(crate) fn random(arguments: &[String]) -> Result<()> {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_secs();
     let seed = std::env::var("WEIR_RANDOM_SEED").unwrap_or_else(|_| (now * 1_000_000).to_string());
     println!("from seed {seed}");
-    let arguments = ["test", "--workspace", "--locked", "--test", "cases", "random"];
-    succeed(cargo().args(arguments).env("WEIR_RANDOM_QUERIES", queries).env("WEIR_RANDOM_SEED", seed))
+    let arguments = ["test", "--locked", "--package", "weir-sql-tests", "--test", "it", "cases::random"];
+    let variables = [("WEIR_RANDOM_QUERIES", queries), ("WEIR_RANDOM_SEED", &seed), (EXTERNAL_VARIABLE, "fetch")];
+    succeed(cargo().args(arguments).envs(variables))
 }
 
 /// Runs random scenarios. Each flag becomes a variable of the test, and the first seed defaults to the current time.
@@ -100,18 +106,7 @@ pub(crate) fn scenarios(arguments: &[String]) -> Result<()> {
         Some(given) => std::path::absolute(given)?,
         None => build_binaries(Profile::Dev)?,
     };
-    fetch_servers(&["duckdb", "kafka", "postgres", "mysql9", "opensearch", "minio", "pyarrow"]);
-    succeed(command.env(BIN_DIR_VARIABLE, binaries))
-}
-
-/// Fetches the named servers, or all if `names` is empty, unless `WEIR_TEST_SERVERS` provides them. The tests report
-/// any that are still missing.
-pub(crate) fn fetch_servers(names: &[&str]) {
-    if std::env::var_os("WEIR_TEST_SERVERS").is_none()
-        && let Err(error) = succeed(Command::new(root().join(".ci/servers")).arg("--best-effort").args(names))
-    {
-        eprintln!("warning: {error:#}");
-    }
+    succeed(command.env(BIN_DIR_VARIABLE, binaries).env(EXTERNAL_VARIABLE, "fetch"))
 }
 
 /// Runs the long steady-state test, which checks that the memory, disk and checkpoint sizes of every stateful operator
@@ -121,7 +116,7 @@ pub(crate) fn steady(arguments: &[String]) -> Result<()> {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_secs();
     let seed = std::env::var("WEIR_STEADY_SEED").unwrap_or_else(|_| now.to_string());
     println!("with seed {seed}");
-    let arguments = ["test", "--workspace", "--locked", "--test", "state", "steady_state"];
+    let arguments = ["test", "--locked", "--package", "weir-sql-tests", "--test", "it", "steady_state"];
     succeed(cargo().args(arguments).env("WEIR_STEADY_CHECKPOINTS", checkpoints).env("WEIR_STEADY_SEED", seed))
 }
 
@@ -184,14 +179,9 @@ pub(crate) fn soak(arguments: &[String]) -> Result<()> {
     succeed(&mut command)
 }
 
-/// Builds all binaries and returns their directory. Building the whole workspace keeps features the same for every
-/// command, so compiled dependencies are reused.
+/// Builds the four programs and returns their directory.
 pub(crate) fn build_binaries(profile: Profile) -> Result<PathBuf> {
-    let mut command = cargo();
-    command
-        .args(["build", "--workspace", "--bins", "--locked", "--exclude", "xtask", "--exclude", "weir-benches"])
-        .args(profile.flags());
-    succeed(&mut command)?;
+    succeed(cargo().args(["build", "--locked", "--package", "weir"]).args(profile.flags()))?;
     Ok(target_directory()?.join(profile.directory()))
 }
 
@@ -215,11 +205,21 @@ pub(crate) fn resolved() -> Result<serde_json::Value> {
 fn ask_for_metadata(arguments: &[&str]) -> Result<serde_json::Value> {
     let mut command = cargo();
     command.args(["metadata", "--format-version", "1", "--locked"]).args(arguments);
+    Ok(serde_json::from_str(&output_of(&mut command)?)?)
+}
+
+/// Runs a command that must succeed, and returns its standard output.
+pub(crate) fn output_of(command: &mut Command) -> Result<String> {
     let output = command.stderr(Stdio::inherit()).output().with_context(|| format!("could not start {command:?}"))?;
     if !output.status.success() {
-        bail!("cargo metadata failed");
+        bail!("{} failed: {}", command.get_program().display(), output.status);
     }
-    Ok(serde_json::from_slice(&output.stdout)?)
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+pub(crate) fn write_executable(path: &Path, script: &str) -> Result<()> {
+    fs::write(path, script)?;
+    Ok(fs::set_permissions(path, fs::Permissions::from_mode(0o755))?)
 }
 
 /// Returns a command that runs, in the workspace root, the same cargo that started this program.

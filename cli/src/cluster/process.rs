@@ -197,7 +197,7 @@ fn find_binary(name: &str) -> Result<PathBuf> {
     let candidates = own.into_iter().chain(std::env::split_paths(&path).map(|dir| dir.join(name)));
     candidates.into_iter().find(|path| path.is_file()).ok_or_else(|| {
         Error::not_found(format!("could not find the binary {name} next to weir or on the PATH"))
-            .with_hint("Build all binaries with `cargo build --bins`.")
+            .with_hint("Build all binaries with `cargo build --package weir`.")
     })
 }
 

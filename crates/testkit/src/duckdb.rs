@@ -1,29 +1,23 @@
 //! Runs the DuckDB command-line client to compute expected results.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use weir_types::{Error, Result};
 
-use crate::programs::{find_installed, report_missing};
+use crate::programs::installed;
 
 /// The DuckDB executable, which computes reference results.
 pub struct DuckDb(PathBuf);
 
 impl DuckDb {
-    /// Finds DuckDB through `WEIR_DUCKDB`, among the fetched servers, or on the `PATH`. Reports a skip otherwise.
+    /// Finds DuckDB through `WEIR_DUCKDB`, or among the fetched servers. Reports a skip otherwise.
     ///
     /// # Panics
     /// If `CI` is set and DuckDB is not found.
     pub fn find() -> Option<Self> {
-        let fetched = || find_installed("duckdb").map_or_else(|| "duckdb".into(), |directory| directory.join("duckdb"));
-        let path = std::env::var_os("WEIR_DUCKDB").map_or_else(fetched, PathBuf::from);
-        let version = Command::new(&path).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
-        if version.is_ok_and(|status| status.success()) {
-            return Some(Self(path));
-        }
-        report_missing("duckdb");
-        None
+        let given = std::env::var_os("WEIR_DUCKDB").map(PathBuf::from);
+        given.or_else(|| Some(installed("duckdb")?.join("duckdb"))).map(Self)
     }
 
     /// Returns a statement that creates a table from a JSON lines file. `columns` uses Weir's syntax.

@@ -4,10 +4,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
+use crate::external;
 use crate::programs::installed;
 
-/// Returns whether the default interpreter of Python functions is installed, and reports a skip otherwise.
+/// Returns whether the default interpreter of Python functions is installed, and reports a skip otherwise. Until a test
+/// calls this function, `cargo xtask test` hides the interpreter from it.
 pub fn has_python() -> bool {
+    if !external::is_enabled() {
+        return false;
+    }
+    external::reveal("python3");
     let check = Command::new("python3").args(["-Sc", "import sys; assert sys.version_info >= (3, 9)"]).output();
     let is_installed = check.is_ok_and(|output| output.status.success());
     if !is_installed {

@@ -3,6 +3,7 @@
 # runs and deletes the directory. Only what it has started itself is killed, and only once.
 trap '' INT HUP
 cd "$1" || exit 1
+awaited=
 while read -r verb name; do
   case $verb in
     start)
@@ -13,8 +14,14 @@ while read -r verb name; do
       pid=$(cat "$name.pid") && rm "$name.pid" && kill -9 "$pid"
       wait "$pid"
       ;;
+    await)
+      awaited=$name
+      ;;
   esac
   echo "$verb $name"
+done
+while [ -n "$awaited" ] && kill -0 "$awaited"; do
+  sleep 1
 done
 for running in *.pid; do
   [ ! -e "$running" ] || kill -9 "$(cat "$running")"

@@ -9,6 +9,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
+use crate::{external, skips};
+
 /// The script that supervises the programs.
 const KEEPER: &str = include_str!("keeper.sh");
 
@@ -83,6 +85,11 @@ impl Programs {
         self.order("kill", name)
     }
 
+    /// Lets the programs outlive this process until its parent exits. The group must then not be dropped.
+    pub(crate) fn keep_until_parent_exits(&self) -> io::Result<()> {
+        self.order("await", &std::os::unix::process::parent_id().to_string())
+    }
+
     /// Returns a program's output.
     pub fn log(&self, name: &str) -> String {
         let log = fs::read(self.directory.join(name).with_extension("log")).unwrap_or_default();
@@ -133,15 +140,17 @@ impl Drop for Programs {
 /// # Panics
 /// If it is missing and `CI` is set, because CI must not skip tests.
 pub fn installed(name: &str) -> Option<PathBuf> {
+    if !external::is_enabled() {
+        return None;
+    }
+    external::fetch(name);
     let found = find_installed(name);
     if found.is_none() {
-        report_missing(name);
+        skips::report(&format!(
+            "{name} is not installed. Run `.ci/servers {name}`, which names any tool that it lacks."
+        ));
     }
     found
-}
-
-pub(crate) fn report_missing(name: &str) {
-    crate::skips::report(&format!("{name} is not installed. Run `.ci/servers {name}`."));
 }
 
 /// Like [`installed`], for a program that the test may not need.

@@ -4,7 +4,6 @@ use std::io::{self, Read, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use crate::port::Port;
@@ -23,16 +22,7 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// Returns the registry shared by this process's tests; each test must use its own subjects. Prints a message and
-    /// returns `None` if it is not installed.
-    pub fn shared() -> Option<&'static Self> {
-        static SHARED: OnceLock<Option<Registry>> = OnceLock::new();
-        // Every test reports its own skip.
-        installed("registry")?;
-        SHARED.get_or_init(Self::start).as_ref()
-    }
-
-    /// Starts a dedicated registry and waits until it responds. Prints a message and returns `None` if it is not
+    /// Starts a registry and waits until it responds. Prints a message and returns `None` if it is not
     /// installed.
     ///
     /// # Panics

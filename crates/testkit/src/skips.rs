@@ -1,7 +1,7 @@
 //! Reports the tests that cannot run, because Rust's test harness counts an early return as a pass.
 //!
-//! `cargo xtask test` collects the reports in the file that `WEIR_TEST_SKIPS` names, and summarises them. Each line has a
-//! kind, a test and a reason, separated by tabs. Without that variable, the lines go to standard error.
+//! `cargo xtask test` collects the reports in the file `notes` of the test's directory, and summarises them. With plain
+//! `cargo test`, they go to standard error.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};
@@ -16,7 +16,7 @@ pub fn report(reason: &str) {
     report_optional(reason);
 }
 
-/// Like [`report`], for a requirement that `.ci/run` cannot install. CI reports the skip and does not fail.
+/// Like [`report`], for a requirement that this run does not provide by design. The skip is no failure in CI.
 pub fn report_optional(reason: &str) {
     write("skipped", reason);
 }
@@ -27,16 +27,14 @@ pub fn report_known_fault(description: &str) {
 }
 
 fn write(kind: &str, reason: &str) {
-    // The harness names each thread after its test. Tests of different programs can have the same name.
-    let path = env::current_exe().unwrap_or_default();
-    let program = path.file_name().unwrap_or_default().display();
-    let line = format!("{kind}\t{program} {}\t{reason}\n", thread::current().name().unwrap_or("an unnamed thread"));
-    let written = match env::var_os("WEIR_TEST_SKIPS") {
-        Some(path) => {
-            OpenOptions::new().create(true).append(true).open(path).and_then(|mut file| file.write_all(line.as_bytes()))
+    let line = format!("{kind}: {reason}\n");
+    let written = match crate::external::test_directory() {
+        Some(directory) => {
+            let file = OpenOptions::new().create(true).append(true).open(directory.join("notes"));
+            file.and_then(|mut file| file.write_all(line.as_bytes()))
         }
-        // The harness captures `eprintln!`, but not a direct write.
-        None => io::stderr().write_all(line.as_bytes()),
+        // The harness names each thread after its test. It captures `eprintln!`, but not a direct write.
+        None => write!(io::stderr(), "{}: {line}", thread::current().name().unwrap_or("an unnamed thread")),
     };
     assert!(written.is_ok(), "a skip cannot be reported: {written:?}");
 }

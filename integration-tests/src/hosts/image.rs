@@ -16,6 +16,9 @@ const TAG: &str = "latest";
 
 /// Returns why hosts cannot be started here, or `None` if they can. A reason is also reported as a skip.
 pub async fn unavailable() -> Option<String> {
+    if !weir_testkit::external::is_enabled() {
+        return Some("external servers are disabled".to_owned());
+    }
     let reason = why_unavailable().await?;
     weir_testkit::skips::report(&format!(
         "Containers are unavailable: {reason}. Start Docker, and run the tests as root."

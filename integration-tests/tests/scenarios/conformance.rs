@@ -1,9 +1,10 @@
 //! The conformance suite, which every connector passes: kills, a restore, a rescale, an update, a new address and
-//! password, an outage, and ten times the usual volume.
+//! password, and an outage. The full size adds ten times the usual volume.
 
 use std::collections::BTreeSet;
 
 use weir_integration_tests::cluster::DEADLINE;
+use weir_testkit::size::sized;
 
 use crate::model::Scenario;
 use crate::model::job::Edit;
@@ -105,7 +106,7 @@ fn steps() -> Vec<Step> {
         // The second change invalidates the password that the first one has introduced.
         Step::ChangeAccess,
         Step::ChangeAccess,
-        feed(Volume::Huge),
+        feed(sized(Volume::Medium, Volume::Huge)),
         Step::Kill(Process::FirstTaskManager),
         Step::Rescale(Parallelism::Three),
         Step::Check,

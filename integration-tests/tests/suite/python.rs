@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use weir_integration_tests::cluster::Cluster;
+use weir_testkit::functions::has_python;
 use weir_testkit::programs::installed;
 
 /// Allows tables only one loopback port, so that no script can make the cluster connect to another machine.
@@ -42,6 +43,10 @@ fn pytest(cluster: &Cluster, jobmanagers: &[&str], files: &[&str]) {
 /// Installs a package with pip into the cluster's directory, and runs test files against the named JobManagers.
 pub(crate) fn pytest_of(package: &Path, cluster: &Cluster, jobmanagers: &[&str], files: &[&str]) {
     let Some(tools) = installed("schemathesis") else { return };
+    // The client's tests declare Python functions.
+    if !has_python() {
+        return;
+    }
     let site = cluster.path("site-packages");
     let python = |arguments: &[&str]| {
         let mut command = Command::new(tools.join("bin/python"));

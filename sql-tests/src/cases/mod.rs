@@ -67,15 +67,16 @@ pub struct Failure {
     pub why: String,
 }
 
-/// Runs all queries of a file that apply to `way`, and returns the failures.
+/// Runs the queries of a file that apply to `way`, and returns the failures. It runs one query in every `stride`.
 ///
 /// # Errors
 /// If the file cannot be read or its tables cannot be written.
-pub fn check(path: &Path, way: Way) -> Result<Vec<Failure>> {
+pub fn check(path: &Path, way: Way, stride: usize) -> Result<Vec<Failure>> {
     let cases = Cases::read(path)?;
     let tables = path.parent().and_then(Path::parent).unwrap_or(Path::new(".")).join("tables");
     let run = Run::new(&cases.statements, &tables, way)?;
-    let questions: Vec<&Question> = cases.questions.iter().filter(|question| question.is_for(way)).collect();
+    let questions: Vec<&Question> =
+        cases.questions.iter().filter(|question| question.is_for(way)).step_by(stride).collect();
     let mut failures = Vec::new();
     for group in groups(&questions) {
         let asked: Vec<Asked> = group.iter().map(|question| question.asked()).collect();

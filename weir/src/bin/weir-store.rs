@@ -1,13 +1,5 @@
-//! The `weir-store` executable, which runs the stream store server.
+//! The `weir-store` executable, which runs `weir` as the stream store.
 
-use std::process::ExitCode;
-
-use weir_service::{report, version};
-use weir_stream_store::server::daemon::{Args, start};
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-fn main() -> ExitCode {
-    report::exit(start(&version::parse::<Args>(env!("WEIR_COMMIT"))))
+fn main() -> std::process::ExitCode {
+    weir::launch("weir-store")
 }

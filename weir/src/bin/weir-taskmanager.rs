@@ -1,13 +1,5 @@
-//! The `weir-taskmanager` executable, which runs the subtasks of jobs.
+//! The `weir-taskmanager` executable, which runs `weir` as a TaskManager.
 
-use std::process::ExitCode;
-
-use weir_service::{report, version};
-use weir_taskmanager::{Args, start};
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-fn main() -> ExitCode {
-    report::exit(start(&version::parse::<Args>(env!("WEIR_COMMIT"))))
+fn main() -> std::process::ExitCode {
+    weir::launch("weir-taskmanager")
 }

@@ -10,8 +10,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::{SERVERS, executable};
-use crate::run::{cargo, root, succeed};
+use super::SERVERS;
+use crate::run::{cargo, root, succeed, write_executable};
 
 /// Runs `build`, a release build into `target`, once or twice. `directory` receives the files of the training.
 pub(super) fn build_optimised(mut build: Command, target: &Path, directory: &Path) -> Result<()> {
@@ -27,7 +27,7 @@ pub(super) fn build_optimised(mut build: Command, target: &Path, directory: &Pat
     fs::create_dir_all(directory)?;
     // The wrapper's path is part of every symbol, so both builds must use the same one.
     let wrapper = directory.join("rustc-wrapper");
-    executable(&wrapper, "#!/bin/sh\nexec \"$@\" \"$WEIR_PROFILE_FLAG\"\n")?;
+    write_executable(&wrapper, "#!/bin/sh\nexec \"$@\" \"$WEIR_PROFILE_FLAG\"\n")?;
     build.env("RUSTC_WORKSPACE_WRAPPER", &wrapper);
     let mut build_with = |flag: &str, path: &Path| {
         // Cargo does not see the wrapper's flag, and would reuse the other build.
@@ -36,7 +36,7 @@ pub(super) fn build_optimised(mut build: Command, target: &Path, directory: &Pat
     };
     let counts = directory.join("counts");
     build_with("profile-generate", &counts)?;
-    train(&target.join("release/weir-all"), directory).context("the training jobs have failed")?;
+    train(&target.join("release/weir"), directory).context("the training jobs have failed")?;
     let profile = directory.join("weir.profdata");
     succeed(Command::new(merger).arg("merge").arg("--output").arg(&profile).arg(&counts))?;
     build_with("profile-use", &profile)

@@ -8,12 +8,16 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use super::has_word;
+use super::{features, has_word};
 use crate::run;
 
+/// The crate that only enables features. It uses none of its dependencies, and no code refers to it.
+const FEATURES: &str = "weir-features";
+
 /// Which of the workspace's own crates each one may link. Lower layers first; binaries never link each other.
-const MAY_LINK: [(&str, &[&str]); 40] = [
-    ("weir-time-zones", &[]),
+const MAY_LINK: [(&str, &[&str]); 42] = [
+    (FEATURES, &[]),
+    ("weir-time-zones", &[FEATURES]),
     ("weir-types", &["weir-time-zones"]),
     ("weir-durable", &["weir-types"]),
     ("weir-connector-kinds", &["weir-types"]),
@@ -31,7 +35,8 @@ const MAY_LINK: [(&str, &[&str]); 40] = [
     ("weir-metadata-proto", &["weir-types", "weir-coordination", "weir-proto"]),
     ("weir-access", &["weir-types", "weir-net", "weir-proto", "weir-service"]),
     ("weir-workers", &["weir-types", "weir-functions", "weir-service", "weir-storage"]),
-    ("weir-sql", &["weir-types", "weir-connector-kinds", "weir-functions"]),
+    ("weir-sql-visit", &[FEATURES]),
+    ("weir-sql", &["weir-types", "weir-connector-kinds", "weir-functions", "weir-sql-visit"]),
     ("weir-state", &["weir-types", "weir-storage", "weir-durable", "weir-functions"]),
     ("weir-migration", &["weir-types", "weir-functions", "weir-sql", "weir-state"]),
     ("weir-inspect", &["weir-types", "weir-functions", "weir-state"]),
@@ -43,6 +48,7 @@ const MAY_LINK: [(&str, &[&str]); 40] = [
             "weir-net",
             "weir-proto",
             "weir-service",
+            "weir-sql-visit",
             "weir-state",
             "weir-storage",
             "weir-store-client",
@@ -273,14 +279,14 @@ pub(super) fn check(sources: &[Source], problems: &mut Vec<String>) -> Result<()
                 problems.extend(forbidden(name, may_link, linked));
             }
             let called = dependency["rename"].as_str().unwrap_or(linked);
-            if !UNNAMED.contains(&(name, linked)) {
+            if !UNNAMED.contains(&(name, linked)) && name != FEATURES && linked != FEATURES {
                 problems.extend(unused(name, directory, &own, called, kind));
             }
         }
     }
     problems.extend(sources.iter().filter_map(beyond_edges));
     problems.extend(layers::upward(sources));
-    Ok(())
+    features::check(packages.iter().filter_map(|package| package["name"].as_str()), problems)
 }
 
 /// Returns the directory of the innermost package that contains a source file.

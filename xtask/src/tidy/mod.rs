@@ -3,11 +3,13 @@
 //! - Files have a header, stay within the size limit, and contain no leftover markers.
 //! - There are no symbolic links, and no module has a path attribute.
 //! - Crates have only the permitted dependencies, and only the permitted code uses the network.
+//! - A dependency has the same features in every build.
 //! - The pages that list error codes and metrics are complete.
 //! - The paths and links that pages mention exist.
 //! - A test ends a process at every fail point.
 
 mod crates;
+mod features;
 mod network;
 mod paths;
 

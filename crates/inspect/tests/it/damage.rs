@@ -10,6 +10,7 @@ use weir_inspect::export::{Format, write_table};
 use weir_inspect::snapshot::verify_directory;
 use weir_inspect::summary::{Depth, summarise};
 use weir_inspect::{Snapshot, query};
+use weir_testkit::size::sized;
 use weir_types::{Code, Error};
 
 use super::fixture::{open, state, write};
@@ -60,7 +61,7 @@ fn a_forged_bit_in_any_byte_lets_no_panic_out() {
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), "sp-a", &state(2, 20), 1, 10);
     let bytes = fs::read(directory.path().join(STATE_FILE)).unwrap();
-    for place in 0..bytes.len() {
+    for place in (0..bytes.len()).step_by(sized(7, 1)) {
         let mut forged = bytes.clone();
         // Flip one bit per byte, rotating its position. Flipping every bit would take minutes.
         forged[place] ^= 1 << (place % 8);

@@ -3,12 +3,11 @@
 //! These queries use many functions and forms that DataFusion lacks, but mostly for objects that Weir does not have, such
 //! as defaults, triggers and foreign keys. A SELECT that can have no rows is replaced before it is planned.
 
-use std::ops::ControlFlow;
-
 use sqlparser::ast::{
-    self, BinaryOperator, Expr, JoinOperator, Query, Select, SelectItem, SetExpr, TableFactor, Value, visit_expressions,
+    self, BinaryOperator, Expr, JoinOperator, Query, Select, SelectItem, SetExpr, TableFactor, Value,
 };
 use sqlparser::parser::Parser;
+use weir_sql_visit::SyntaxTree;
 
 use super::rewrite::{column_name, parse, quoted, string_value, template};
 use super::syntax::name_parts;
@@ -23,11 +22,8 @@ pub(super) fn short_circuit(select: &mut Select) -> StatementResult<()> {
         is_always_empty(relation)
             || (is_constraint(relation) && select.selection.as_ref().is_some_and(excludes_primary_keys))
     });
-    let counts = visit_expressions(&select.projection, |expr| match expr {
-        Expr::Function(function) if name_parts(&function.name).pop().is_some_and(|name| name == "count") => {
-            ControlFlow::Break(())
-        }
-        _ => ControlFlow::Continue(()),
+    let has_count = select.projection.any_expression(|expr| {
+        matches!(expr, Expr::Function(function) if name_parts(&function.name).pop().is_some_and(|name| name == "count"))
     });
     let null = |item: &SelectItem| {
         let alias = match item {
@@ -38,7 +34,7 @@ pub(super) fn short_circuit(select: &mut Select) -> StatementResult<()> {
         Some(SelectItem::ExprWithAlias { expr: Expr::value(Value::Null), alias })
     };
     if is_empty
-        && counts.is_continue()
+        && !has_count
         && let Some(projection) = select.projection.iter().map(null).collect()
     {
         *select = Select { projection, ..parse("SELECT 1 WHERE false", Parser::parse_select)? };
@@ -63,17 +59,9 @@ fn table_name(relation: &TableFactor) -> Vec<String> {
 
 fn is_always_empty(relation: &TableFactor) -> bool {
     // No table has storage options.
-    let has_options = |expr: &Expr| {
-        if column_name(expr).is_some_and(|name| name == "reloptions") {
-            ControlFlow::Break(())
-        } else {
-            ControlFlow::Continue(())
-        }
-    };
+    let has_options = |expr: &Expr| column_name(expr).is_some_and(|name| name == "reloptions");
     match &table_name(relation)[..] {
-        [schema, name] if system::is_schema(schema) && name == "unnest" => {
-            visit_expressions(relation, has_options).is_break()
-        }
+        [schema, name] if system::is_schema(schema) && name == "unnest" => relation.any_expression(has_options),
         parts => system::is_always_empty(parts),
     }
 }

@@ -5,11 +5,11 @@ use std::ops::ControlFlow;
 
 use sqlparser::ast::{
     self, AccessExpr, BinaryOperator, DateTimeField, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident,
-    ObjectName, ObjectNamePart, Query, Select, SelectItem, TableFactor, Value, Visit, VisitMut, Visitor, VisitorMut,
-    visit_expressions, visit_expressions_mut,
+    ObjectName, ObjectNamePart, Query, Select, SelectItem, TableFactor, Value, Visitor, VisitorMut,
 };
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::parser::{Parser, ParserError};
+use weir_sql_visit::SyntaxTree;
 use weir_types::{Code, Error};
 
 use super::catalog_queries::{aggregate_lookup, is_short_circuited, short_circuit};
@@ -17,7 +17,7 @@ use super::parameters::{Parameter, array_elements, data_type, engine_name, strin
 use super::restrictions::{check_joins, check_set_operations, unsupported};
 use super::syntax::{is_savepoint, name_parts, parameter_index, syntax_error};
 use super::{date_pattern, system};
-use crate::error::{StatementError, StatementResult};
+use crate::error::StatementResult;
 use crate::types::{PgType, Scalar};
 
 /// The prefix of the first part of a table's name if that part is a savepoint.
@@ -45,32 +45,26 @@ pub(super) fn rewrite(statement: &ast::Statement, parameters: &[Parameter]) -> S
     let is_asyncpg = matches!(statement, ast::Statement::Query(query)
         if query.with.iter().flat_map(|with| &with.cte_tables).any(|table| table.alias.name.value == "typeinfo_tree"));
     let mut statement = if is_asyncpg { parse(ASYNCPG_TYPES, Parser::parse_statement)? } else { statement.clone() };
-    match VisitMut::visit(&mut statement, &mut Rewriter { parameters }) {
-        ControlFlow::Continue(()) => Ok(statement),
-        ControlFlow::Break(error) => Err(*error),
-    }
+    let mut rewriter = Rewriter { parameters, result: Ok(()) };
+    let _ended = statement.walk_mut(&mut rewriter);
+    rewriter.result.map(|()| statement)
 }
 
 /// Returns the type to which a statement casts a parameter, as in `$1::int`.
 pub(super) fn cast_type(statement: &ast::Statement, index: usize) -> Option<PgType> {
-    let found = visit_expressions(statement, |expr| match expr {
+    statement.find_expression(|expr| match expr {
         Expr::Cast { expr, data_type, .. } if parameter_index(expr) == Some(index) => {
-            ControlFlow::Break(PgType::named(&data_type.to_string()))
+            Some(PgType::named(&data_type.to_string()))
         }
-        _ => ControlFlow::Continue(()),
-    });
-    found.break_value().flatten()
+        _ => None,
+    })?
 }
 
 /// Returns whether a statement uses a parameter as the array of `= ANY` or `<> ALL`.
 pub(super) fn is_list_of_values(statement: &ast::Statement, index: usize) -> bool {
-    let found = visit_expressions(statement, |expr| match expr {
-        Expr::AnyOp { right, .. } | Expr::AllOp { right, .. } if parameter_index(right) == Some(index) => {
-            ControlFlow::Break(())
-        }
-        _ => ControlFlow::Continue(()),
-    });
-    found.is_break()
+    statement.any_expression(|expr| {
+        matches!(expr, Expr::AnyOp { right, .. } | Expr::AllOp { right, .. } if parameter_index(right) == Some(index))
+    })
 }
 
 /// Returns whether a statement uses a parameter as a LIMIT or an OFFSET.
@@ -81,35 +75,29 @@ pub(super) fn is_row_count(statement: &ast::Statement, index: usize) -> bool {
         type Break = ();
 
         fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<()> {
-            let is_it = |expr: &Expr| {
-                if parameter_index(expr) == Some(self.0) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-            };
-            visit_expressions(&query.limit_clause, is_it)
+            let is_used = query.limit_clause.any_expression(|expr| parameter_index(expr) == Some(self.0));
+            if is_used { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         }
     }
 
-    Visit::visit(statement, &mut Search(index)).is_break()
+    statement.walk(&mut Search(index)).is_break()
 }
 
 struct Rewriter<'a> {
     parameters: &'a [Parameter],
-}
-
-type Flow = ControlFlow<Box<StatementError>>;
-
-fn flow(result: StatementResult<()>) -> Flow {
-    result.map_or_else(|error| ControlFlow::Break(Box::new(error)), ControlFlow::Continue)
+    /// The result of the latest step. An error ends the traversal.
+    result: StatementResult<()>,
 }
 
 impl VisitorMut for Rewriter<'_> {
-    type Break = Box<StatementError>;
+    type Break = ();
 
-    fn pre_visit_select(&mut self, select: &mut Select) -> Flow {
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         name_columns(select);
-        flow(select.from.iter().try_for_each(check_joins).and_then(|()| short_circuit(select)))
+        self.record(select.from.iter().try_for_each(check_joins).and_then(|()| short_circuit(select)))
     }
 
-    fn post_visit_query(&mut self, query: &mut Query) -> Flow {
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
         // The columns by which it would be sorted no longer exist.
         if is_short_circuited(&query.body) {
             query.order_by = None;
@@ -120,16 +108,16 @@ impl VisitorMut for Rewriter<'_> {
             let limit = Some(fetch.quantity.unwrap_or_else(|| Expr::value(Value::Number("1".to_owned(), false))));
             query.limit_clause = Some(ast::LimitClause::LimitOffset { limit, offset: None, limit_by: Vec::new() });
         }
-        flow(check_set_operations(&query.body))
+        self.record(check_set_operations(&query.body))
     }
 
-    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> Flow {
+    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
         if let TableFactor::NestedJoin { table_with_joins, .. } = factor {
-            return flow(check_joins(table_with_joins));
+            return self.record(check_joins(table_with_joins));
         }
         if let TableFactor::Table { name, args, sample, .. } = factor {
             if sample.is_some() {
-                return flow(Err(unsupported("TABLESAMPLE", "Filter by random().")));
+                return self.record(Err(unsupported("TABLESAMPLE", "Filter by random().")));
             }
             if args.is_some() {
                 remove_system_schema(name);
@@ -142,12 +130,17 @@ impl VisitorMut for Rewriter<'_> {
         ControlFlow::Continue(())
     }
 
-    fn post_visit_expr(&mut self, expr: &mut Expr) -> Flow {
-        flow(self.replacement(expr).map(|replacement| replacement.into_iter().for_each(|new| *expr = new)))
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        self.record(self.replacement(expr).map(|replacement| replacement.into_iter().for_each(|new| *expr = new)))
     }
 }
 
 impl Rewriter<'_> {
+    fn record(&mut self, result: StatementResult<()>) -> ControlFlow<()> {
+        self.result = result;
+        if self.result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    }
+
     /// Rewrites an expression whose operands have been rewritten, either in place or by returning another.
     fn replacement(&self, expr: &mut Expr) -> StatementResult<Option<Expr>> {
         if let Some(parameter) = parameter_index(expr).and_then(|index| self.parameters.get(index)) {
@@ -361,11 +354,10 @@ pub(super) fn quoted(name: String) -> Ident {
 /// Returns the expression `sql` with `operands` in the place of its parameters.
 pub(super) fn template(sql: &str, operands: &[&Expr]) -> StatementResult<Expr> {
     let mut expr = parse(sql, Parser::parse_expr)?;
-    let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
+    expr.rewrite_expressions(|expr| {
         if let Some(operand) = parameter_index(expr).and_then(|index| operands.get(index)) {
             *expr = Expr::clone(operand);
         }
-        ControlFlow::Continue(())
     });
     Ok(expr)
 }

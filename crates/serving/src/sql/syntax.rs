@@ -7,11 +7,12 @@ use std::any::TypeId;
 use std::collections::HashSet;
 use std::ops::ControlFlow;
 
-use sqlparser::ast::{self, Expr, Ident, ObjectName, Query, SetExpr, Value, Visit, Visitor};
+use sqlparser::ast::{self, Expr, Ident, ObjectName, Query, SetExpr, Value, Visitor};
 use sqlparser::dialect::{Dialect, PostgreSqlDialect};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
+use weir_sql_visit::SyntaxTree;
 use weir_types::{Code, Error, Result};
 
 use super::lookup::Lookup;
@@ -233,7 +234,7 @@ impl Read {
     fn query(parser: &mut Parser<'_>) -> Result<Self> {
         let statement = Box::new(parser.parse_statement().map_err(syntax_error)?);
         let mut survey = Survey::default();
-        if statement.visit(&mut survey).is_break() {
+        if statement.walk(&mut survey).is_break() {
             return Err(too_complex());
         }
         let lookup = if let ast::Statement::Query(query) = &*statement { Lookup::of(query) } else { None };

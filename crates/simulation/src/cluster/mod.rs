@@ -37,6 +37,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use weir_testkit::size::sized;
 use world::{Planted, World};
 
 use crate::seeds::{self, run_all};
@@ -45,7 +46,7 @@ use crate::seeds::{self, run_all};
 const TRACE_LINES: usize = 250;
 
 /// The minimum number of seeds that must cover everything in `MET`.
-const SEEDS_FOR_ALL: usize = 500;
+const SEEDS_FOR_ALL: usize = 1_000;
 /// The faults and protocol kill points that the seeds must cover together.
 const MET: [&str; 77] = [
     "a JobManager crashes",
@@ -139,9 +140,6 @@ struct Outcome {
     reached: BTreeMap<&'static str, u64>,
 }
 
-/// The default number of seeds.
-const SEEDS: u64 = 1_000;
-
 fn attempt(seed: u64, planted: Planted, trace: Option<Arc<Mutex<Vec<String>>>>) -> Result<Outcome, String> {
     seeds::outcome(|| {
         let mut world = World::new(seed, planted, trace);
@@ -169,7 +167,7 @@ fn run(seed: u64, planted: Planted) -> Result<Outcome, String> {
 
 #[test]
 fn no_seed_breaks_a_promise() {
-    let outcomes = run_all(SEEDS, |seed| run(seed, Planted::Nothing));
+    let outcomes = run_all(sized(250, SEEDS_FOR_ALL as u64), |seed| run(seed, Planted::Nothing));
     let mut reached: BTreeMap<&str, u64> = BTreeMap::new();
     for (what, times) in outcomes.iter().flat_map(|outcome| &outcome.reached) {
         *reached.entry(what).or_default() += times;

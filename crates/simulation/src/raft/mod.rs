@@ -15,6 +15,7 @@ mod clients;
 mod ledger;
 mod world;
 
+use weir_testkit::size::sized;
 use world::{Outcome, Planted, World};
 
 use crate::seeds::{self, run_all};
@@ -31,7 +32,7 @@ fn first_failure(seeds: u64, planted: Planted) -> Option<(u64, String)> {
 
 #[test]
 fn no_seed_breaks_a_promise() {
-    run_all(1_000, |seed| run(seed, Planted::Nothing));
+    run_all(sized(250, 1_000), |seed| run(seed, Planted::Nothing));
 }
 
 #[test]

@@ -5,7 +5,8 @@
 
 use std::ops::ControlFlow;
 
-use sqlparser::ast::{Expr, Visit, Visitor};
+use sqlparser::ast::{Expr, Visitor};
+use weir_sql_visit::SyntaxTree;
 
 use crate::syntax::clauses::arguments;
 
@@ -14,7 +15,7 @@ pub(crate) const COPIES_MAX: u32 = 20_000;
 
 /// Returns whether `expr` repeats an operand, and its expansion would contain too many copies of some subexpression.
 pub(super) fn are_too_many(expr: &Expr) -> bool {
-    repeated_operand(expr).is_some() && expr.visit(&mut CopyCounter::default()).is_break()
+    repeated_operand(expr).is_some() && expr.walk(&mut CopyCounter::default()).is_break()
 }
 
 /// Returns the operand that the expansion of `expr` repeats, and the number of its copies.

@@ -2,13 +2,13 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, ObjectName, Select};
 use weir_functions::{budget, types};
+use weir_sql_visit::SyntaxTree;
 use weir_types::artifact::ArtifactRef;
 use weir_types::function::{
     BoundFunction, FunctionDefinition, FunctionId, FunctionResolver, JobFunctions, Language, LiteralArguments,
@@ -86,12 +86,10 @@ impl FunctionCatalog {
     /// Returns whether a SELECT list calls a Python or Java function, whose kind is unknown until the call is bound.
     pub(crate) fn may_aggregate(&self, select: &Select) -> bool {
         let is_external = |expr: &ast::Expr| match expr {
-            ast::Expr::Function(call) if matches!(self.find(&call.name), Some((_, Implementation::External(_)))) => {
-                ControlFlow::Break(())
-            }
-            _ => ControlFlow::Continue(()),
+            ast::Expr::Function(call) => matches!(self.find(&call.name), Some((_, Implementation::External(_)))),
+            _ => false,
         };
-        !self.entries.is_empty() && ast::visit_expressions(&select.projection, is_external).is_break()
+        !self.entries.is_empty() && select.projection.any_expression(is_external)
     }
 
     /// Returns the files in which a function and its dependencies are searched.

@@ -39,9 +39,9 @@ use datafusion::logical_expr::{Between, Case, lit};
 use datafusion::prelude::Expr;
 use scope::Named;
 use sqlparser::ast::{self, Ident};
-use std::ops::ControlFlow;
 use weir_functions::definition::Nulls;
 use weir_functions::{budget, registry, types};
+use weir_sql_visit::SyntaxTree;
 use weir_types::Result;
 
 pub(crate) use context::{
@@ -532,11 +532,9 @@ fn is_character_set(prefix: &str) -> bool {
 
 /// Returns whether an expression calls a random function.
 fn is_drawn(expr: &ast::Expr) -> bool {
-    let found = ast::visit_expressions(expr, |expr| match expr {
-        ast::Expr::Function(call) if registry().is_random(&call.name.to_string()) => ControlFlow::Break(()),
-        _ => ControlFlow::Continue(()),
-    });
-    found.is_break()
+    expr.any_expression(
+        |expr| matches!(expr, ast::Expr::Function(call) if registry().is_random(&call.name.to_string())),
+    )
 }
 
 /// Returns the values of `WHEN 1, 2`, which [`crate::syntax::clauses`] has rewritten as a call.

@@ -9,9 +9,10 @@ use std::ops::ControlFlow;
 use arrow::datatypes::{DataType, Field};
 use arrow::util::display::array_value_to_string;
 use datafusion::prelude::Expr;
-use sqlparser::ast::{self, Visit, Visitor};
+use sqlparser::ast::{self, Visitor};
 use weir_functions::shape::Shape;
 use weir_functions::types;
+use weir_sql_visit::SyntaxTree;
 use weir_types::function::{
     BoundFunction, DEFAULT_ARGUMENT, FunctionId, FunctionKind, Language, LiteralArguments, NULLABLE_OFFSET,
 };
@@ -109,7 +110,7 @@ impl Context<'_> {
     /// Returns whether an expression calls a user-defined aggregate function without OVER, outside its subqueries.
     pub(crate) fn calls_user_aggregates(self, expr: &ast::Expr) -> bool {
         let has_functions = self.functions.is_some_and(|functions| !functions.entries.is_empty());
-        has_functions && expr.visit(&mut AggregateFinder { cx: self, depth: 0 }).is_break()
+        has_functions && expr.walk(&mut AggregateFinder { cx: self, depth: 0 }).is_break()
     }
 
     fn check_not_aggregated(self, name: &str, call: &ast::Function, distinct: bool) -> Result<()> {

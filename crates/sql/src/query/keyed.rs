@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use datafusion::logical_expr::Operator;
 use datafusion::prelude::Expr;
-use sqlparser::ast::{self, GroupByExpr, Ident, Query, Select, SetExpr, Visit, Visitor};
+use sqlparser::ast::{self, GroupByExpr, Ident, Query, Select, SetExpr, Visitor};
 use sqlparser::tokenizer::Location;
 use weir_functions::shape::ExprType;
+use weir_sql_visit::SyntaxTree;
 use weir_types::Result;
 
 use super::binder::{Binder, Source};
@@ -142,11 +143,7 @@ pub(super) fn single_select(query: &Query) -> Option<&Select> {
 }
 
 fn has_over(item: &ast::SelectItem) -> bool {
-    let is_over = |expr: &ast::Expr| match expr {
-        ast::Expr::Function(function) if function.over.is_some() => ControlFlow::Break(()),
-        _ => ControlFlow::Continue(()),
-    };
-    ast::visit_expressions(item, is_over).is_break()
+    item.any_expression(|expr| matches!(expr, ast::Expr::Function(function) if function.over.is_some()))
 }
 
 /// A visitor that finds references to the outer row in a SELECT, ignoring nested subqueries.
@@ -160,8 +157,8 @@ impl Names<'_> {
     fn are_in(&mut self, select: &Select, sorts: &[ast::OrderByExpr]) -> bool {
         // A bare name in ORDER BY resolves to the SELECT list first.
         let is_selected = |sort: &&ast::OrderByExpr| matches!(sort.expr, ast::Expr::Identifier(_));
-        select.projection.visit(self).is_break()
-            || sorts.iter().filter(|sort| !is_selected(sort)).any(|sort| sort.visit(self).is_break())
+        select.projection.walk(self).is_break()
+            || sorts.iter().filter(|sort| !is_selected(sort)).any(|sort| sort.walk(self).is_break())
     }
 }
 

@@ -1,9 +1,8 @@
 //! Binds ORDER BY. A sort key is a result column or any expression that could have been selected, such as `COUNT(*)`.
 //! Such an expression is added as a hidden column and removed after sorting.
 
-use std::ops::ControlFlow;
-
 use sqlparser::ast::{self, Spanned};
+use weir_sql_visit::SyntaxTree;
 use weir_types::Result;
 
 use super::projection::{Item, ItemExpr};
@@ -100,22 +99,22 @@ impl<'e> Selection<'e> {
         if self.items.iter().any(|item| matches!(item.expr, ItemExpr::Ast(selected) if selected == expr)) {
             return Ok(written);
         }
-        let visited = ast::visit_expressions_mut(&mut written, |part| {
-            let ast::Expr::Identifier(name) = &*part else { return ControlFlow::Continue(()) };
+        let mut ambiguous = None;
+        written.rewrite_expressions(|part| {
+            let ast::Expr::Identifier(name) = &*part else { return };
             let mut named = self.items.iter().filter(|item| item.name() == Some(name.value.as_str()));
             match (named.next().map(|item| &item.expr), named.next()) {
-                (Some(_), Some(_)) => return ControlFlow::Break(name.clone()),
+                (Some(_), Some(_)) => _ = ambiguous.get_or_insert_with(|| name.clone()),
                 // Leave a name that expands to itself, so that it keeps its location in the script.
                 (Some(ItemExpr::Ast(selected)), None) if *selected != part => {
                     *part = ast::Expr::Nested(Box::new((*selected).clone()));
                 }
                 _ => {}
             }
-            ControlFlow::Continue(())
         });
-        match visited {
-            ControlFlow::Continue(()) => Ok(written),
-            ControlFlow::Break(name) => {
+        match ambiguous {
+            None => Ok(written),
+            Some(name) => {
                 let at = start(name.span, cx.at);
                 Err(invalid(
                     at,

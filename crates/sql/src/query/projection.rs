@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use arrow::datatypes::{DataType, FieldRef};
-use sqlparser::ast::{self, Ident, Select, SelectItem, SelectItemQualifiedWildcardKind, Spanned, Visit, Visitor};
+use sqlparser::ast::{self, Ident, Select, SelectItem, SelectItemQualifiedWildcardKind, Spanned, Visitor};
 use sqlparser::tokenizer::Location;
+use weir_sql_visit::SyntaxTree;
 use weir_types::Result;
 
 use super::binder::{Binder, Source};
@@ -289,7 +290,7 @@ pub(crate) fn looks_around(item: &SelectItem, overs: bool) -> bool {
 }
 
 pub(crate) fn calls_aggregates(expr: &ast::Expr, overs: bool) -> bool {
-    expr.visit(&mut Calls { overs, depth: 0 }).is_break()
+    expr.walk(&mut Calls { overs, depth: 0 }).is_break()
 }
 
 /// A visitor that stops at the first aggregate call or, with `overs`, OVER call.

@@ -1,12 +1,12 @@
 //! Binds `x IN (SELECT …)`, `EXISTS (SELECT …)` and `x > ALL (SELECT …)` in WHERE as semi and anti joins.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::logical_expr::Operator;
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, BinaryOperator, GroupByExpr, Query, Select, SelectItem, SetExpr, Spanned, UnaryOperator};
 use sqlparser::tokenizer::Location;
+use weir_sql_visit::SyntaxTree;
 use weir_types::Result;
 use weir_types::graph::JoinKind;
 
@@ -261,6 +261,5 @@ pub(super) fn selected(select: &Select) -> impl Iterator<Item = &ast::Expr> {
 
 /// Returns whether an expression contains a subquery.
 pub(super) fn has_subquery(expr: &ast::Expr) -> bool {
-    let found = |expr: &ast::Expr| if is_subquery(expr) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
-    ast::visit_expressions(expr, found).is_break()
+    expr.any_expression(is_subquery)
 }

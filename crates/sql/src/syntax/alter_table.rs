@@ -1,9 +1,8 @@
 //! Parses `ALTER TABLE` and applies it to a table definition. Statements planned earlier keep the old definition.
 
-use std::ops::ControlFlow;
-
-use sqlparser::ast::{Expr, Ident, visit_expressions};
+use sqlparser::ast::{Expr, Ident};
 use sqlparser::tokenizer::Token;
+use weir_sql_visit::SyntaxTree;
 use weir_types::Result;
 
 use super::reader::Reader;
@@ -142,16 +141,13 @@ pub(crate) fn changed(old: &CreateTable, alter: &Alter) -> Result<CreateTable> {
 /// Rejects renaming a column that a computed column or the watermark expression reads, as Flink does.
 fn check_unreferenced(table: &CreateTable, name: &Ident) -> Result<()> {
     let check = |expr: &Expr, user: &str| {
-        let found = visit_expressions(expr, |part| {
-            let is_reference = match part {
-                Expr::Identifier(column) => column.value == name.value,
-                Expr::CompoundIdentifier(path) => matches!(path.as_slice(), [first, second, ..]
+        let is_referenced = expr.any_expression(|part| match part {
+            Expr::Identifier(column) => column.value == name.value,
+            Expr::CompoundIdentifier(path) => matches!(path.as_slice(), [first, second, ..]
                     if first.value == name.value || (first.value == table.name.value && second.value == name.value)),
-                _ => false,
-            };
-            if is_reference { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            _ => false,
         });
-        if found.is_continue() {
+        if !is_referenced {
             return Ok(());
         }
         Err(invalid(name.span.start, format!("column {} cannot be renamed, because {user} uses it", name.value))

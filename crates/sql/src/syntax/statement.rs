@@ -1,10 +1,10 @@
 //! The syntax tree of statements.
 
 use std::cell::Cell;
-use std::ops::ControlFlow;
 
-use sqlparser::ast::{Expr, Ident, Query, VisitMut, visit_expressions_mut};
+use sqlparser::ast::{Expr, Ident, Query};
 use sqlparser::tokenizer::Location;
+use weir_sql_visit::SyntaxTree;
 use weir_types::access::Secret;
 use weir_types::function::Language;
 
@@ -82,13 +82,15 @@ impl StatementKind {
         match self {
             Self::CreateTable(table) => table.each_expression(visit),
             Self::AlterTable(Alter { change: Change::Items { items, .. }, .. }) => items.each_expression(visit),
-            Self::CreateView(view) => each_expression(&mut view.query, visit),
-            Self::CreateMaterialized(table) => each_expression(&mut table.query, visit),
-            Self::Insert(insert) => each_expression(&mut insert.query, visit),
-            Self::Explain(inserts) => inserts.iter_mut().for_each(|insert| each_expression(&mut insert.query, visit)),
-            Self::Query(query) | Self::ExplainQuery(query) => each_expression(query, visit),
+            Self::CreateView(view) => view.query.rewrite_expressions(&mut *visit),
+            Self::CreateMaterialized(table) => table.query.rewrite_expressions(&mut *visit),
+            Self::Insert(insert) => insert.query.rewrite_expressions(&mut *visit),
+            Self::Explain(inserts) => {
+                inserts.iter_mut().for_each(|insert| insert.query.rewrite_expressions(&mut *visit))
+            }
+            Self::Query(query) | Self::ExplainQuery(query) => query.rewrite_expressions(&mut *visit),
             Self::CreateFunction(CreateFunction { body: FunctionBody::Sql(function), .. }) => {
-                each_expression(&mut function.expression, visit)
+                function.expression.rewrite_expressions(&mut *visit)
             }
             Self::AlterTable(_)
             | Self::AddJar(_)
@@ -110,14 +112,6 @@ impl StatementKind {
             | Self::Nothing => {}
         }
     }
-}
-
-fn each_expression(tree: &mut impl VisitMut, visit: &mut dyn FnMut(&mut Expr)) {
-    // The visitor never breaks.
-    let _: ControlFlow<()> = visit_expressions_mut(tree, |expr| {
-        visit(expr);
-        ControlFlow::Continue(())
-    });
 }
 
 /// `CREATE TABLE`.
@@ -174,11 +168,11 @@ impl CreateTable {
     fn each_expression(&mut self, visit: &mut dyn FnMut(&mut Expr)) {
         for column in &mut self.columns {
             if let ColumnKind::Computed(expr) = &mut column.kind {
-                each_expression(expr, visit);
+                expr.rewrite_expressions(&mut *visit);
             }
         }
-        self.watermark.iter_mut().for_each(|(_, expr)| each_expression(expr, visit));
-        self.query.iter_mut().for_each(|query| each_expression(query, visit));
+        self.watermark.iter_mut().for_each(|(_, expr)| expr.rewrite_expressions(&mut *visit));
+        self.query.iter_mut().for_each(|query| query.rewrite_expressions(&mut *visit));
     }
 
     /// Returns whether the watermark is `SOURCE_WATERMARK()`.

@@ -9,6 +9,7 @@ mod queries;
 mod statements;
 
 use weir_sql::{PlanContext, plan};
+use weir_testkit::size::sized;
 
 const TABLES: &str = "CREATE TABLE t (a INT, b STRING, ts TIMESTAMP(3), r ROW<x INT>, WATERMARK FOR ts AS ts) \
     WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'json');\n\
@@ -404,7 +405,7 @@ fn no_prefix_of_a_script_makes_the_planner_panic() {
         GROUP BY window_start, window_end HAVING MAX(price) > 2;",
         include_str!("nexmark.sql")
     );
-    for (end, _) in script.char_indices() {
+    for (end, _) in script.char_indices().step_by(sized(7, 1)) {
         // A prefix may be valid or not, but must never cause an internal error.
         if let Err(error) = plan(&script[..end], &PlanContext::default()) {
             assert_ne!(error.code, weir_types::Code::Internal, "{}: {error:?}", &script[..end]);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema};
 use proptest::prelude::*;
+use weir_testkit::size::sized;
 use weir_types::Code;
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::OperatorSnapshot;
@@ -112,7 +113,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(40))]
+    #![proptest_config(ProptestConfig::with_cases(sized(10, 40)))]
 
     #[test]
     fn spilled_keys_and_checkpoints_round_trip(steps in steps(), appends: bool, index in prop_oneof![Just(0), Just(1 << 20)]) {

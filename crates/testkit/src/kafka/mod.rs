@@ -3,14 +3,18 @@
 //! Every node is both a broker and a controller, and has a listener for each authentication method. A test that does
 //! not stop or change nodes should use [`Kafka::shared`], with topics of its own.
 
+mod class_archive;
+
 use std::fmt::Write as _;
-use std::fs;
+use std::fs::{self, File};
 use std::io::{self, Read, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
 
 use crate::port::Port;
 use crate::programs::{Programs, installed, started};
@@ -75,28 +79,46 @@ pub struct Options {
 /// A running cluster. It ends when it is dropped, or with the process.
 #[derive(Debug)]
 pub struct Kafka {
-    programs: Programs,
+    /// `None` if the process of another test has started the cluster.
+    programs: Option<Programs>,
+    _ports: Vec<Port>,
     jars: PathBuf,
     nodes: Vec<Node>,
     optimised: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Deserialize, Serialize)]
 struct Node {
     name: String,
-    controller: Port,
+    controller: SocketAddr,
     /// In the order of [`Listener::ALL`].
-    listeners: [Port; 4],
+    listeners: [SocketAddr; 4],
 }
 
 impl Kafka {
-    /// Returns the single-node cluster shared by this process's tests. Prints a message and returns `None` if Kafka is
+    /// Returns the single-node cluster that all tests of a run share. Prints a message and returns `None` if Kafka is
     /// not installed.
     pub fn shared() -> Option<&'static Self> {
-        static SHARED: OnceLock<Option<Kafka>> = OnceLock::new();
+        static SHARED: OnceLock<Kafka> = OnceLock::new();
         // Every test reports its own skip.
-        installed("kafka")?;
-        SHARED.get_or_init(|| Self::start(Options::default())).as_ref()
+        let jars = installed("kafka")?;
+        Some(SHARED.get_or_init(|| match std::env::var_os("WEIR_TEST_RUN") {
+            Some(run) => started(Self::of_run(jars, Path::new(&run))),
+            None => started(Self::new(jars, Options::default())),
+        }))
+    }
+
+    /// Returns the cluster that is registered in the directory of a `cargo xtask test`, or starts and registers it.
+    fn of_run(jars: PathBuf, run: &Path) -> io::Result<Self> {
+        let registration = File::options().create(true).read(true).append(true).open(run.join("kafka.json"))?;
+        registration.lock()?;
+        if let Ok(nodes) = serde_json::from_reader(&registration) {
+            return Ok(Self { programs: None, _ports: Vec::new(), jars, nodes, optimised: false });
+        }
+        let kafka = Self::new(jars, Options::default())?;
+        kafka.programs().keep_until_parent_exits()?;
+        serde_json::to_writer(&registration, &kafka.nodes)?;
+        Ok(kafka)
     }
 
     /// Starts a dedicated cluster and waits until it responds. Prints a message and returns `None` if Kafka is not
@@ -109,14 +131,16 @@ impl Kafka {
     }
 
     fn new(jars: PathBuf, options: Options) -> io::Result<Self> {
+        let mut ports = Vec::new();
+        let mut reserve = || Port::reserve().map(|port| ports.push_mut(port).address());
         let node = |number: usize| {
-            let port = |_| Port::reserve();
-            let [a, b, c, d] = [0; 4].map(port);
-            Ok(Node { name: format!("node-{number}"), controller: Port::reserve()?, listeners: [a?, b?, c?, d?] })
+            let listeners = [reserve()?, reserve()?, reserve()?, reserve()?];
+            Ok(Node { name: format!("node-{number}"), controller: reserve()?, listeners })
         };
         let nodes = (1..=options.more_nodes + 1).map(node).collect::<io::Result<Vec<_>>>()?;
-        let kafka = Self { programs: Programs::new("kafka")?, jars, nodes, optimised: options.optimised };
-        let directory = kafka.programs.directory();
+        let programs = Some(Programs::new("kafka")?);
+        let kafka = Self { programs, _ports: ports, jars, nodes, optimised: options.optimised };
+        let directory = kafka.programs().directory();
         fs::write(directory.join("ca.pem"), CA)?;
         fs::write(directory.join("server.pem"), SERVER)?;
         for (index, node) in kafka.nodes.iter().enumerate() {
@@ -124,7 +148,13 @@ impl Kafka {
             kafka.launch(index, &options)?;
         }
         (0..kafka.nodes.len()).try_for_each(|node| kafka.wait_for(node, kafka.nodes.len()))?;
+        // The installation may be read-only.
+        let _created = class_archive::create(kafka.java(), &kafka.jars, directory);
         Ok(kafka)
+    }
+
+    fn programs(&self) -> &Programs {
+        started(self.programs.as_ref().ok_or_else(|| io::Error::other("a test cannot control the shared cluster")))
     }
 
     /// The addresses of all brokers, for `bootstrap.servers`.
@@ -143,7 +173,7 @@ impl Kafka {
     /// # Panics
     /// If that fails.
     pub fn kill(&self, id: usize) {
-        started(self.programs.kill(&self.nodes[id - 1].name));
+        started(self.programs().kill(&self.nodes[id - 1].name));
     }
 
     /// Restarts a killed node and waits until it responds.
@@ -168,7 +198,7 @@ impl Kafka {
     pub fn cpu_time(&self) -> io::Result<Duration> {
         let mut ticks = 0;
         for node in &self.nodes {
-            let pid = fs::read_to_string(self.programs.directory().join(&node.name).with_extension("pid"))?;
+            let pid = fs::read_to_string(self.programs().directory().join(&node.name).with_extension("pid"))?;
             let stat = fs::read_to_string(format!("/proc/{}/stat", pid.trim()))?;
             // The program's name, in parentheses, may hold spaces. User and system time are the 14th and 15th field.
             let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace();
@@ -184,13 +214,15 @@ impl Kafka {
         } else {
             &["-Xmx400m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
         });
+        // A warning about the archive would become part of a tool's output.
+        command.args(class_archive::usage_option(&self.jars)).arg("-Xlog:disable");
         command.arg("-cp").arg(self.jars.join("*"));
         command
     }
 
     fn launch(&self, index: usize, options: &Options) -> io::Result<()> {
         let node = &self.nodes[index].name;
-        let directory = self.programs.directory();
+        let directory = self.programs().directory();
         let properties = format!("{node}.properties");
         if !directory.join(node).join("meta.properties").exists() {
             let scram = ["SCRAM-SHA-256", "SCRAM-SHA-512"];
@@ -214,15 +246,18 @@ impl Kafka {
             }
         }
         let mut command = self.java();
+        if index == 0 {
+            command.arg(class_archive::listing_option(directory));
+        }
         command.args(["kafka.Kafka", &properties]);
-        self.programs.start(node, &command)
+        self.programs().start(node, &command)
     }
 
     /// Waits until a node responds and reports at least `brokers` brokers.
     fn wait_for(&self, index: usize, brokers: usize) -> io::Result<()> {
         let node = &self.nodes[index];
-        let address = node.listeners[0].address();
-        self.programs.wait_for(&node.name, || Ok(brokers_known_at(address)? >= brokers))
+        let address = node.listeners[0];
+        self.programs().wait_for(&node.name, || Ok(brokers_known_at(address)? >= brokers))
     }
 
     fn properties(&self, index: usize, options: &Options) -> String {

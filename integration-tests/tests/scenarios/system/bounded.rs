@@ -4,6 +4,7 @@
 use weir_integration_tests::cluster::DEADLINE;
 use weir_testkit::database::Product;
 use weir_testkit::programs::installed;
+use weir_testkit::size::sized;
 
 use super::deployment::{Deployment, id_of};
 use super::servers::{Database, OUTAGE, Servers};
@@ -11,10 +12,13 @@ use super::{Result, Symptom};
 use crate::model::setup::{Parallelism, Setup};
 use crate::model::step::Process;
 
-const ROWS: usize = 85_000;
-/// The rate at which a generator is still running during all faults.
-const ROWS_PER_SECOND: usize = 4_000;
+/// The time for which a generator runs, so that it meets all faults.
+const GENERATOR_SECONDS: usize = 21;
 const COLUMNS: &str = "id BIGINT, name STRING";
+
+fn row_count() -> usize {
+    sized(8_500, 85_000)
+}
 
 #[derive(Clone, Copy)]
 pub(crate) enum BoundedSource {
@@ -35,19 +39,22 @@ struct Input<'a> {
     source: BoundedSource,
     database: Option<Database<'a>>,
     host: &'static str,
+    rows_per_second: usize,
 }
 
 impl Input<'_> {
     /// Declares the view `input`, which has [`COLUMNS`].
     fn declaration(&self) -> String {
-        let generated = format!("'number-of-rows' = '{ROWS}', 'rows-per-second' = '{ROWS_PER_SECOND}'");
+        let count = row_count();
+        let rate = self.rows_per_second;
+        let generated = format!("'number-of-rows' = '{count}', 'rows-per-second' = '{rate}'");
         let options = match (self.source, &self.database) {
             (_, Some(database)) => database.jdbc_options(self.host, "a"),
             (BoundedSource::Nexmark, _) => {
                 return format!(
                     "CREATE TABLE a (event_type INT, bid ROW<auction BIGINT, bidder BIGINT, price BIGINT, channel STRING,
                      url STRING, `dateTime` TIMESTAMP(3), extra STRING>)
-                     WITH ('connector' = 'nexmark', 'events.num' = '{ROWS}', 'emit.rate' = '{ROWS_PER_SECOND}');
+                     WITH ('connector' = 'nexmark', 'events.num' = '{count}', 'emit.rate' = '{rate}');
                      CREATE VIEW input AS SELECT bid.price AS id, bid.url AS name FROM a;"
                 );
             }
@@ -91,13 +98,13 @@ pub(crate) fn check(source: BoundedSource, servers: &Servers) -> Result {
     }
     let database = database.map(|(product, _)| servers.create_database(product, "input".to_owned()));
     if let Some(database) = &database {
-        let rows: Vec<String> = (0..ROWS).map(|id| format!("({id}, 'row {id}')")).collect();
+        let rows: Vec<String> = (0..row_count()).map(|id| format!("({id}, 'row {id}')")).collect();
         database.sql(&format!(
             "CREATE TABLE a (id BIGINT PRIMARY KEY, name TEXT); INSERT INTO a VALUES {}",
             rows.join(",")
         ));
     }
-    let mut input = Input { source, database, host: "127.0.0.1" };
+    let mut input = Input { source, database, host: "127.0.0.1", rows_per_second: row_count() };
     let mut deployment = Deployment::start(&Setup::default(), 3 * DEADLINE);
     let streams = ["expected", "results", "copies"];
     for stream in streams {
@@ -107,6 +114,7 @@ pub(crate) fn check(source: BoundedSource, servers: &Servers) -> Result {
     let expected = all_rows(&deployment, streams[0])?;
     deployment.operate(&["cancel"])?;
 
+    input.rows_per_second = row_count() / GENERATOR_SECONDS;
     deployment.submit(&input.script(&streams[1..2]), Parallelism::Two, &[])?;
     for process in [Process::AllTaskManagers, Process::JobManager] {
         deployment.operate(&["checkpoint"])?;
@@ -145,14 +153,14 @@ pub(crate) fn check(source: BoundedSource, servers: &Servers) -> Result {
     Ok(())
 }
 
-/// Waits until a stream has at least [`ROWS`] committed rows, and returns them sorted.
+/// Waits until a stream has at least [`row_count`] committed rows, and returns them sorted.
 fn all_rows(deployment: &Deployment, stream: &str) -> Result<Vec<String>> {
     deployment.eventually(|| {
         deployment.operate(&["checkpoint"])?;
         let output = deployment.cluster.weir(&["stream", "read", &format!("test/{stream}")]).stdout;
         let mut rows: Vec<String> = output.lines().map(str::to_owned).collect();
         rows.sort();
-        if rows.len() >= ROWS {
+        if rows.len() >= row_count() {
             Ok(rows)
         } else {
             Err(Symptom::WrongRows.with(format!("{stream} has {} rows", rows.len())))

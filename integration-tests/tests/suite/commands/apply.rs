@@ -6,6 +6,7 @@ use serde_json::Value;
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::{job_in_state, job_until};
 use weir_proto::pb::client::v1::JobState;
+use weir_testkit::functions::has_python;
 
 use crate::support::{append, covering, drain, growing_script, of_sensors, read, submit};
 
@@ -168,6 +169,9 @@ async fn concurrent_and_killed_runs_submit_and_update_a_job_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_edit_of_a_function_beside_the_script_updates_the_job() {
+    if !has_python() {
+        return;
+    }
     let cluster = start();
     let declaration = "SET 'python.files' = 'weights.py';
         CREATE TEMPORARY FUNCTION weigh AS 'weights.weigh' LANGUAGE PYTHON;";

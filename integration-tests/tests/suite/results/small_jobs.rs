@@ -3,19 +3,20 @@
 use std::collections::BTreeMap;
 
 use weir_integration_tests::cluster::Cluster;
+use weir_testkit::size::sized;
 
 use crate::support::read;
 
-/// Enough jobs to catch a race that cuts off the last rows, which fails about one job in 20 to 30.
-const JOBS: u64 = 80;
 const GROUPS: u64 = 60;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn small_jobs_end_at_their_first_attempt_with_every_row_written_once() {
+    // A race that cuts off the last rows fails about one job in 20 to 30.
+    let job_count: u64 = sized(20, 80);
     let cluster = Cluster::start(2, 2);
     let rows: String = (0..GROUPS).map(|k| format!("{{\"k\": {k}, \"s\": \"abcdefghij\"}}\n")).collect();
     let input = cluster.write("in.json", &rows);
-    for job in 0..JOBS {
+    for job in 0..job_count {
         let script = format!(
             "CREATE TABLE t (k INT, s STRING) WITH ('connector' = 'filesystem', 'path' = '{input}', 'format' = 'json');
              CREATE TABLE o (job INT, k INT, n INT)
@@ -28,13 +29,13 @@ async fn small_jobs_end_at_their_first_attempt_with_every_row_written_once() {
     }
     let jobs = cluster.weir_json(&["list", "--all"]);
     let attempts: Vec<_> = jobs.as_array().expect("jobs").iter().map(|job| job["attempt"].as_u64()).collect();
-    assert_eq!(attempts, vec![Some(1); JOBS as usize]);
+    assert_eq!(attempts, vec![Some(1); job_count as usize]);
     let mut written = BTreeMap::new();
     for change in read(&cluster, "test/out") {
         assert_eq!((change["op"].as_str(), change["after"]["n"].as_u64()), (Some("c"), Some(100_000)), "{change}");
         *written.entry((change["after"]["job"].as_u64(), change["after"]["k"].as_u64())).or_insert(0) += 1;
     }
-    let once = (0..JOBS).flat_map(|job| (0..GROUPS).map(move |k| ((Some(job), Some(k)), 1)));
+    let once = (0..job_count).flat_map(|job| (0..GROUPS).map(move |k| ((Some(job), Some(k)), 1)));
     assert_eq!(written, once.collect());
 }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::Cluster;
+use weir_testkit::functions::has_python;
 
 use crate::support::{append, covering, drain, read, submit};
 
@@ -26,6 +27,9 @@ fn readings(reading: i64) -> Vec<Value> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn repeated_rows_keep_the_results_of_a_non_deterministic_function_in_a_join() {
+    if !has_python() {
+        return;
+    }
     let cluster = Cluster::start(1, 2);
     append(&cluster, "test/in", &readings(0));
     let script = format!(

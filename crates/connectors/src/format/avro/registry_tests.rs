@@ -261,7 +261,7 @@ async fn changes_are_written_and_read_with_the_schema_that_was_registered() {
 
 #[tokio::test]
 async fn a_real_registry_keeps_the_schemas_of_a_table_that_grows() {
-    let Some(registry) = weir_testkit::registry::Registry::shared() else { return };
+    let Some(registry) = weir_testkit::registry::Registry::start() else { return };
     let format = "avro-confluent";
     let url = registry.url();
     let given = [("format", format), ("avro-confluent.url", url.as_str()), ("avro-confluent.subject", "grows-value")];

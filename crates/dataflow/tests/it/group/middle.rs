@@ -14,7 +14,7 @@ fn with_lists(keys: &[usize]) -> GroupAggregateSpec {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sized(8, 32), ..ProptestConfig::default() })]
 
     #[test]
     fn any_changes_give_the_same_results_in_batches_as_one_by_one(

@@ -26,6 +26,7 @@ use weir_dataflow::operator::{Collector, Operator};
 use weir_state::key_hash::hash_keys;
 use weir_state::memory::uncounted;
 use weir_state::{Since, write_tables};
+use weir_testkit::size::sized;
 use weir_types::graph::{AggregateFunction, AggregateSpec, GroupAggregateSpec, OperatorSpec, Output, Phases};
 use weir_types::ids::{Parallelism, SubtaskIndex};
 use weir_types::key_range::{KeyRange, subtask_of};
@@ -488,7 +489,7 @@ fn check(spec: GroupAggregateSpec, events: &[Event]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sized(12, 48), ..ProptestConfig::default() })]
 
     #[test]
     fn results_match_the_reference_for_updating_input(events in events(), update_before in any::<bool>()) {

@@ -3,7 +3,7 @@
 use super::*;
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sized(12, 48), ..ProptestConfig::default() })]
 
     #[test]
     fn combined_rows_give_the_same_results_and_the_same_state(

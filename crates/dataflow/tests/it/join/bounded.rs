@@ -7,6 +7,7 @@ use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Expr, ident, lit};
 use proptest::prelude::*;
 use weir_dataflow::element::RowOp;
+use weir_testkit::size::sized;
 use weir_types::graph::{JoinKind, JoinSpec, TimeBounds};
 
 use super::subtasks::{Folded, Row, Subtasks, spec, text_of};
@@ -197,7 +198,7 @@ fn check_changing_versions(kind: JoinKind, events: &[Event]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sized(10, 40), ..ProptestConfig::default() })]
 
     #[test]
     fn intervals_join_as_all_rows_at_once_would(

@@ -9,6 +9,7 @@ use proptest::prelude::*;
 use weir_dataflow::clock::Clock;
 use weir_dataflow::element::RowOp;
 use weir_dataflow::ttl::StateTtl;
+use weir_testkit::size::sized;
 use weir_types::graph::JoinKind;
 
 use super::subtasks::{Folded, Row, Subtasks, inserts, less, nested_loops, plain, spec, text_of};
@@ -88,7 +89,7 @@ fn check(kind: JoinKind, retracting: [bool; 2], conditional: bool, events: &[Eve
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sized(10, 40), ..ProptestConfig::default() })]
 
     #[test]
     fn inner_joins_follow_their_inputs(events in events(), retracting: [bool; 2], conditional: bool) {

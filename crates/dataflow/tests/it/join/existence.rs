@@ -8,6 +8,7 @@ use proptest::prelude::*;
 use weir_dataflow::clock::Clock;
 use weir_dataflow::element::RowOp;
 use weir_dataflow::ttl::StateTtl;
+use weir_testkit::size::sized;
 use weir_types::graph::{JoinKind, JoinSpec};
 
 use super::subtasks::{Folded, Row, Subtasks, inserts, less, nested_loops, plain, spec, update};
@@ -351,7 +352,7 @@ fn rounds() -> impl Strategy<Value = Vec<Round>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sized(12, 48), ..ProptestConfig::default() })]
 
     #[test]
     fn a_left_row_of_a_hot_key_expires_one_ttl_after_its_last_match(

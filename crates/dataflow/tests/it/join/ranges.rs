@@ -9,6 +9,7 @@ use proptest::prelude::*;
 use weir_dataflow::clock::Clock;
 use weir_dataflow::element::RowOp;
 use weir_dataflow::ttl::StateTtl;
+use weir_testkit::size::sized;
 use weir_types::graph::{JoinKind, JoinSpec};
 
 use super::subtasks::{Folded, Row, Subtasks, inserts, keyless, less, nested_loops, plain, spec, update};
@@ -109,7 +110,7 @@ fn apply(changes: &[Change], retracting: bool, there: &mut Vec<Row>) -> Vec<(Row
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 8, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sized(4, 8), ..ProptestConfig::default() })]
 
     #[test]
     fn searched_rows_are_those_that_nested_loops_find(

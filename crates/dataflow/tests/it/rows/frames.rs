@@ -8,6 +8,7 @@ use proptest::prelude::*;
 use weir_dataflow::element::RowOp;
 use weir_dataflow::over::build;
 use weir_dataflow::ttl::StateTtl;
+use weir_testkit::size::sized;
 use weir_types::graph::{
     AggregateFunction, AggregateSpec, Frame, OverMode, OverSpec, Positional, RowChanges, SortColumn,
 };
@@ -129,7 +130,7 @@ fn edge() -> impl Strategy<Value = Option<i64>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sized(6, 24), ..ProptestConfig::default() })]
 
     #[test]
     fn frames_of_rows_may_begin_and_end_anywhere(start in edge(), end in edge(), order in orders(), events in events()) {
@@ -204,7 +205,7 @@ fn growth() -> impl Strategy<Value = Vec<(usize, usize, bool)>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 12, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sized(4, 12), ..ProptestConfig::default() })]
 
     #[test]
     fn frames_from_the_first_row_continue_the_totals_of_earlier_rows(rows: bool, end in -3i64..4, steps in growth()) {

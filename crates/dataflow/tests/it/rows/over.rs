@@ -14,6 +14,7 @@ use weir_dataflow::over::build;
 use weir_dataflow::ttl::StateTtl;
 use weir_state::columns::same;
 use weir_state::schema::over_tables;
+use weir_testkit::size::sized;
 use weir_types::Result;
 use weir_types::graph::{AggregateFunction, AggregateSpec, Frame, Output, OverMode, OverSpec, RowChanges, SortColumn};
 use weir_types::key_range::KeyRange;
@@ -118,7 +119,7 @@ fn frames() -> impl Strategy<Value = Frame> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sized(8, 32), ..ProptestConfig::default() })]
 
     #[test]
     fn in_event_time_every_row_is_emitted_once_when_the_watermark_reaches_it(

@@ -9,6 +9,7 @@ use datafusion::prelude::{Expr, col, lit};
 use proptest::prelude::*;
 use weir_dataflow::pattern::Matches;
 use weir_functions::encode_expr;
+use weir_testkit::size::sized;
 use weir_types::graph::{
     AggregateFunction, AggregateSpec, PatternCondition, PatternSpec, PatternValue, PatternVariable, SkipTo, ValueOf,
 };
@@ -155,7 +156,7 @@ fn matches(pattern: &[(Quantifier, Asks)], rows: &[&Row], skip: SkipTo, within_m
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sized(8, 32), ..ProptestConfig::default() })]
 
     #[test]
     fn every_match_is_found_once(

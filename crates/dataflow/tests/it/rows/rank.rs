@@ -13,6 +13,7 @@ use weir_dataflow::rank::build;
 use weir_dataflow::ttl::StateTtl;
 use weir_state::columns::same;
 use weir_state::schema::rank_tables;
+use weir_testkit::size::sized;
 use weir_types::graph::{RankFunction, RankSpec, RowChanges, SortColumn};
 
 use super::harness::{
@@ -152,7 +153,7 @@ fn specs() -> impl Strategy<Value = RankSpec> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: sized(8, 32), ..ProptestConfig::default() })]
 
     #[test]
     fn ranks_are_correct_for_append_only_input(spec in specs(), events in events()) {

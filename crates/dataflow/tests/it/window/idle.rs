@@ -1,9 +1,11 @@
 //! Tests of subtasks whose watermarks differ because some have learned earlier than others that an input is idle.
 
+use weir_testkit::size::sized;
+
 use super::*;
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(ProptestConfig::with_cases(sized(24, 96)))]
 
     #[test]
     fn every_key_resumes_from_its_own_watermark_at_any_parallelism(

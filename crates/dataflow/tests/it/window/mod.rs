@@ -24,6 +24,7 @@ use weir_state::key_hash::hash_keys;
 use weir_state::memory::uncounted;
 use weir_state::store::LocalDirectory;
 use weir_state::{Horizon, Since, StateReader, write_tables};
+use weir_testkit::size::sized;
 use weir_types::graph::{
     AggregateFunction, AggregateSpec, FormerWindow, Output, WindowAggregateSpec, WindowColumn, WindowSpec,
 };
@@ -445,7 +446,7 @@ fn check(window: WindowSpec, keys: &[usize], events: &[Event], p: u32, batch_row
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(ProptestConfig::with_cases(sized(24, 96)))]
 
     #[test]
     fn results_equal_the_naive_computation(
@@ -520,7 +521,7 @@ fn sample(id: i64, ts: i64) -> Row {
 
 #[test]
 fn very_many_open_windows_of_a_key_fire_in_order() {
-    let count = 20_000;
+    let count = sized(5_000, 20_000);
     for window in [tumble(10), WindowSpec::Session { gap_ms: 5 }] {
         let mut subtasks = Subtasks::new(spec(window, &[CITY]), 1, 1000);
         let rows: Vec<Row> = (0..count).map(|i| sample(i, (i * 7919) % count * 10)).collect();

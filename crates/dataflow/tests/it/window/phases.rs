@@ -1,6 +1,7 @@
 //! Compares windows over locally pre-aggregated rows with the same windows over the original rows.
 
 use weir_dataflow::local_aggregate::LocalAggregate;
+use weir_testkit::size::sized;
 use weir_types::graph::{OperatorSpec, Phases};
 
 use super::*;
@@ -83,7 +84,7 @@ impl Ways {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(sized(16, 64)))]
 
     #[test]
     fn combined_rows_give_the_same_windows_and_the_same_state(

@@ -6,6 +6,7 @@ use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Float64Array, Int32Ar
 use arrow::datatypes::{Field, Schema};
 use weir_functions::decode_expr;
 use weir_sql::{PlanContext, plan};
+use weir_testkit::size::sized;
 use weir_types::graph::{CalcSpec, OperatorSpec};
 
 const TABLE: &str = "CREATE TABLE t (a INT, k INT NOT NULL, s STRING, d DOUBLE, b BOOLEAN, f BOOLEAN NOT NULL)
@@ -277,7 +278,7 @@ fn planned_expressions_follow_three_valued_logic() {
     let first: u64 = setting("WEIR_SEED", 1);
     let rows = rows();
     let batch = batch(&rows);
-    for seed in first..first + setting("WEIR_SEEDS", 400) {
+    for seed in first..first + setting("WEIR_SEEDS", sized(50, 400)) {
         let term = predicate(&mut Draws(seed), 3);
         let sql = &term.sql;
         // The filter makes the query read a column even if the expression is constant.

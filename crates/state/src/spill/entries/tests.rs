@@ -3,6 +3,7 @@
 use arrow::array::{ArrayRef, AsArray, Int64Array};
 use arrow::datatypes::{DataType, Int64Type};
 use proptest::prelude::*;
+use weir_testkit::size::sized;
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::OperatorSnapshot;
 
@@ -88,7 +89,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(20))]
+    #![proptest_config(ProptestConfig::with_cases(sized(5, 20)))]
 
     #[test]
     fn entries_and_checkpoints_round_trip(steps in steps(), index_bytes in prop_oneof![Just(0_usize), Just(1 << 20)]) {

@@ -7,6 +7,7 @@ use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema};
 use proptest::prelude::*;
 use tempfile::TempDir;
+use weir_testkit::size::sized;
 use weir_types::Code;
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::OperatorSnapshot;
@@ -228,7 +229,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(ProptestConfig::with_cases(sized(6, 24)))]
 
     #[test]
     fn items_and_checkpoints_round_trip(steps in steps(), has_eager_rows: bool, has_little_memory: bool) {

@@ -192,6 +192,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use proptest::prelude::*;
+    use weir_testkit::size::sized;
 
     use super::*;
 
@@ -202,6 +203,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(sized(24, 256)))]
+
         #[test]
         fn keys_are_found_until_they_are_removed(steps in prop::collection::vec((any::<u8>(), any::<bool>()), 0..400)) {
             let mut index = Index::default();

@@ -3,6 +3,8 @@
 
 use std::ops::Range;
 
+use weir_testkit::functions::has_python;
+
 use super::*;
 
 const MINUTES: &str = "TUMBLE(TABLE edits, DESCRIPTOR(t), INTERVAL '60' SECOND)";
@@ -149,6 +151,9 @@ async fn two_branches_cannot_swap_their_windows_before_an_append_only_sink() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_accumulators_of_a_user_defined_aggregate_continue_up_to_the_cut() {
+    if !has_python() {
+        return;
+    }
     let totals = |cluster: &Cluster, windows: &str| {
         format!(
             "SET 'python.files' = '{}'; CREATE TEMPORARY FUNCTION total AS 'totals.total' LANGUAGE PYTHON; {}",

@@ -1,0 +1,25 @@
+//! End-to-end tests of SQL scripts, both in one process and across processes that are killed.
+
+mod batch_mode;
+mod beyond_memory;
+mod change_events;
+mod computed;
+mod declarations;
+mod edges;
+mod firsts;
+mod function_reference;
+mod generated;
+mod moves;
+mod nexmark;
+mod processes;
+mod row_filters;
+mod scripts;
+mod settled;
+mod statements;
+mod tables;
+mod tpc;
+mod unaligned;
+mod versions;
+mod volatile;
+mod watermarks;
+mod zones;

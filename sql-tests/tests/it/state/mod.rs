@@ -1,0 +1,13 @@
+//! Tests of single stateful operators that are planned from SQL and driven step by step. They cover spilling, restores,
+//! and the use of memory and disk.
+
+mod accounting;
+mod appends;
+mod distinct_frames;
+mod expiry;
+mod functions;
+mod harness;
+mod large_keys;
+mod restores;
+mod spilled;
+mod steady_state;
