@@ -271,7 +271,7 @@ const REMOVED: &str = "weir.removed";
 /// Returns the field of a column that an update has removed from a changelog. The retractions of old rows have such columns
 /// after those of the sink, because a retraction must equal the row that was written.
 pub(crate) fn removed_column(name: &str, data_type: DataType) -> Field {
-    Field::new(name, data_type, true).with_metadata([(REMOVED.to_owned(), String::new())].into())
+    Field::new(name, data_type, true).with_metadata([(REMOVED, "")])
 }
 
 /// Appends the removed columns of `batch`, if it retracts the rows of an earlier version, to other columns of the same rows.

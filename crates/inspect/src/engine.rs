@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use datafusion::catalog::memory::{MemoryCatalogProvider, MemorySchemaProvider};
 use datafusion::catalog::{CatalogProvider, CatalogProviderList, SchemaProvider, TableProvider};
-use datafusion::common::{Result, TableReference};
+use datafusion::common::{DataFusionError, Result, TableReference};
 use datafusion::execution::context::SessionContext;
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::execution::{SendableRecordBatchStream, SessionState, SessionStateBuilder};
@@ -16,7 +16,7 @@ use datafusion::prelude::SessionConfig;
 use datafusion::sql::parser::Statement;
 use futures::future::BoxFuture;
 
-use crate::simplify;
+use crate::{restrictions, simplify};
 
 /// The internal catalog and schema of unqualified tables, which user-supplied names do not resolve to.
 const CATALOG: &str = "$snapshots";
@@ -32,6 +32,8 @@ pub fn context(config: SessionConfig, runtime: RuntimeEnvBuilder) -> Result<Sess
         .with_create_default_catalog_and_schema(false)
         .with_default_catalog_and_schema(CATALOG, SCHEMA);
     config.options_mut().sql_parser.enable_ident_normalization = false;
+    // Dashboards put a LIMIT around a sorted query, and expect its first rows.
+    config.options_mut().sql_parser.enable_subquery_sort_elimination = false;
     let state = SessionStateBuilder::new()
         .with_config(config)
         .with_runtime_env(runtime.build_arc()?)
@@ -51,9 +53,14 @@ pub fn context(config: SessionConfig, runtime: RuntimeEnvBuilder) -> Result<Sess
     Ok(context)
 }
 
-/// Plans a statement over the tables that are registered in `state`.
+/// Plans a statement over the tables that are registered in `state`, unless one of the [`restrictions`] applies.
 pub fn plan(state: &SessionState, statement: Statement) -> BoxFuture<'_, Result<LogicalPlan>> {
-    Box::pin(state.statement_to_plan(statement))
+    Box::pin(async move {
+        if let Statement::Statement(statement) = &statement {
+            restrictions::check(statement).map_err(|error| DataFusionError::External(Box::new(error)))?;
+        }
+        state.statement_to_plan(statement).await
+    })
 }
 
 /// Optimises the plan of a query, and starts to execute it.

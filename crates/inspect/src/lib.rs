@@ -10,6 +10,7 @@ pub mod export;
 mod groups;
 pub mod names;
 pub mod query;
+pub mod restrictions;
 mod simplify;
 pub mod snapshot;
 pub mod summary;

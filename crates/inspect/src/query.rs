@@ -207,12 +207,12 @@ impl TableProvider for StateTable {
     async fn scan(
         &self,
         _state: &dyn Session,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         _filters: &[Expr],
         limit: Option<usize>,
     ) -> datafusion::common::Result<Arc<dyn ExecutionPlan>> {
         let all = || (0..self.columns.schema().fields().len()).collect();
-        let projection: Vec<usize> = projection.cloned().unwrap_or_else(all);
+        let projection: Vec<usize> = projection.map_or_else(all, <[usize]>::to_vec);
         let schema = Arc::new(self.columns.schema().project(&projection)?);
         let table = Arc::clone(&self.table);
         let partition = Arc::new(ScanPartition { table, projection, schema: Arc::clone(&schema) });

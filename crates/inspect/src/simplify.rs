@@ -37,10 +37,6 @@ impl OptimizerRule for Simplify {
         Some(ApplyOrder::BottomUp)
     }
 
-    fn supports_rewrite(&self) -> bool {
-        true
-    }
-
     fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
         // A table scan has nothing to simplify, because filters are not pushed into it.
         if plan.inputs().is_empty() && !matches!(plan, LogicalPlan::EmptyRelation(_) | LogicalPlan::Values(_)) {

@@ -117,7 +117,9 @@ pub fn init(program: Program, config: &LogConfig) -> Result<()> {
         None => directives(&config.level)?,
     };
     let is_whole = ["debug", "trace"].iter().any(|level| filter.contains(level));
-    let filter = EnvFilter::new(filter).and(Quiet { is_whole });
+    let filter = EnvFilter::new(filter);
+    let is_verbose = filter.max_level_hint().is_none_or(|level| level > tracing::Level::INFO);
+    let filter = filter.and(Quiet { is_whole });
     let layer = tracing_subscriber::fmt::layer().fmt_fields(EscapedFields);
     let layer = match (open(program, config)?, config.format) {
         (Some(file), LogFormat::Human) => layer.with_ansi(false).with_writer(file).boxed(),
@@ -131,6 +133,9 @@ pub fn init(program: Program, config: &LogConfig) -> Result<()> {
     // Snapshot events are recorded regardless of the log level.
     let events = events::layer(path(program, config), snapshot_events_max);
     if tracing_subscriber::registry().with(layer.with_filter(filter)).with(events).try_init().is_ok() {
+        // Libraries that use the `log` crate compute the arguments of every enabled level. At the trace level,
+        // DataFusion also prints users' rows to the standard output, which in a query server is a socket.
+        ::log::set_max_level(if is_verbose { ::log::LevelFilter::Debug } else { ::log::LevelFilter::Info });
         log_panics();
         tracing::info!(program, version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "process started");
     }

@@ -12,6 +12,7 @@
 
 mod changelog;
 mod error;
+mod interval;
 mod leader;
 mod postgres;
 mod replica;

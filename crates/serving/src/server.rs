@@ -122,7 +122,7 @@ struct Service {
 
 type Replies = BoxStream<'static, Result<client::ExecuteReply, Status>>;
 
-#[tonic::async_trait]
+#[async_trait::async_trait]
 impl QueryServer for Service {
     async fn follow(&self, request: Request<Streaming<pb::TableChanges>>) -> Result<Response<pb::Followed>, Status> {
         let replica = Arc::clone(&self.engine.replica);

@@ -8,8 +8,8 @@
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    Expr, LimitClause, ObjectName, OrderByExpr, Query, Select, SelectItem, Statement, TableFactor, ValueWithSpan,
-    Visit, VisitMut, Visitor, VisitorMut,
+    Expr, GroupByExpr, Ident, LimitClause, ObjectName, OrderBy, OrderByExpr, Query, Select, SelectItem, Statement,
+    TableFactor, ValueWithSpan, Visit, VisitMut, Visitor, VisitorMut,
 };
 
 /// A node of a syntax tree, with its descendants.
@@ -88,7 +88,11 @@ macro_rules! forward_hooks {
 
 forward_hooks! {
     Expr: pre_visit_expr, post_visit_expr;
+    GroupByExpr: pre_visit_group_by, post_visit_group_by;
+    Ident: pre_visit_ident, post_visit_ident;
     ObjectName: pre_visit_relation, post_visit_relation;
+    OrderBy: pre_visit_order_by, post_visit_order_by;
+    OrderByExpr: pre_visit_order_by_expr, post_visit_order_by_expr;
     Query: pre_visit_query, post_visit_query;
     Select: pre_visit_select, post_visit_select;
     Statement: pre_visit_statement, post_visit_statement;

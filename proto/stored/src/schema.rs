@@ -131,7 +131,7 @@ impl TryFrom<pb::Field> for Field {
     fn try_from(field: pb::Field) -> Result<Self> {
         let pb::Field { name, r#type, nullable, metadata } = field;
         let data_type = DataType::try_from(*required("type", r#type)?)?;
-        Ok(Self::new(name, data_type, nullable).with_metadata(metadata.into_iter().collect()))
+        Ok(Self::new(name, data_type, nullable).with_metadata(metadata))
     }
 }
 
@@ -146,7 +146,7 @@ impl TryFrom<pb::Schema> for Schema {
 
     fn try_from(schema: pb::Schema) -> Result<Self> {
         let pb::Schema { fields, metadata } = schema;
-        Ok(Self::new_with_metadata(fields_from_pb(fields)?, metadata.into_iter().collect()))
+        Ok(Self::new_with_metadata(fields_from_pb(fields)?, metadata))
     }
 }
 
@@ -173,7 +173,7 @@ mod tests {
         types.push(DataType::Map(Arc::new(field(DataType::Struct(entry), false)), false));
         types.extend([DataType::List(Arc::new(field(row.clone(), false))), DataType::Struct(Fields::empty()), row]);
         for data_type in types {
-            let schema = Schema::new(vec![field(data_type, true).with_metadata([("k".into(), "v".into())].into())]);
+            let schema = Schema::new(vec![field(data_type, true).with_metadata([("k", "v")])]);
             let bytes = pb::Schema::from(&schema).encode_to_vec();
             assert_eq!(Schema::try_from(pb::Schema::decode(&bytes[..]).unwrap()).unwrap(), schema);
         }

@@ -40,7 +40,7 @@ fn convert(field: &Field, depth: usize) -> Result<ColumnType> {
         (DataType::Struct(fields), _) => ColumnType::Row(Box::new(convert_fields(fields, depth)?)),
         (_, [element]) => ColumnType::Array(Box::new(convert(element, depth + 2)?)),
         (_, [key, value]) => ColumnType::Map(Box::new([convert(key, depth + 2)?, convert(value, depth + 2)?])),
-        _ if [UUID_KEY, ENUM_KEY].iter().any(|key| field.metadata().contains_key(*key)) => ColumnType::String,
+        _ if [UUID_KEY, ENUM_KEY].iter().any(|key| field.metadata().contains_key(key)) => ColumnType::String,
         (other, _) => scalar(other).ok_or_else(|| unsupported("its Parquet type has no equivalent in SQL"))?,
     })
 }

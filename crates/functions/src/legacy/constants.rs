@@ -120,7 +120,7 @@ fn fields(message: old::Fields) -> Result<Fields> {
 
 fn field(message: old::Field) -> Result<FieldRef> {
     let field = Field::new(message.name, data_type(*required(message.r#type)?)?, message.nullable);
-    Ok(Arc::new(field.with_metadata(message.metadata.into_iter().collect())))
+    Ok(Arc::new(field.with_metadata(message.metadata)))
 }
 
 fn unit(number: i32) -> Result<TimeUnit> {

@@ -172,3 +172,20 @@ fn query_that_exceeds_its_memory_limit_fails() {
     assert_eq!(error.code, Code::ResourceExhausted, "{error}");
     assert!(error.hint.unwrap().contains("--memory"));
 }
+
+#[test]
+fn a_query_whose_rows_would_be_wrong_is_rejected() {
+    let directory = tempfile::tempdir().unwrap();
+    let snapshot = write(directory.path(), "sp-a", &state(1, 2), 1, 1);
+    for sql in [
+        "SELECT n FROM groups EXCEPT ALL SELECT 1",
+        "SELECT n FROM groups TABLESAMPLE SYSTEM (1)",
+        "SELECT n FROM groups a FULL JOIN (SELECT 7 AS n) b USING (n)",
+        "SELECT * FROM groups a RIGHT JOIN (SELECT 7 AS n) b USING (n)",
+        "SELECT sensor FROM groups a FULL JOIN (SELECT 7 AS n) b USING (n) ORDER BY n LIMIT 1",
+    ] {
+        assert_eq!(run(&snapshot, sql).unwrap_err().code, Code::Unsupported, "{sql}");
+    }
+    let qualified = "SELECT COALESCE(a.n, b.n) AS n FROM groups a FULL JOIN (SELECT 7 AS n) b USING (n) ORDER BY n";
+    assert_eq!(run(&snapshot, qualified).unwrap(), [["1"], ["2"], ["7"]]);
+}

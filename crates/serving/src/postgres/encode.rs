@@ -8,7 +8,7 @@ use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringBuilder};
 use arrow::compute::{CastOptions, cast, cast_with_options};
 use arrow::datatypes::{
     DataType, Date32Type, Field, Float32Type, Float64Type, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType,
-    IntervalUnit, Schema, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
+    Schema, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
 };
 use arrow::json::writer::{EncoderOptions, make_encoder};
 use bytes::{BufMut, BytesMut};
@@ -18,6 +18,7 @@ use weir_types::{Code, Error};
 
 use super::wire::field_text;
 use crate::error::{StatementError, StatementResult, state};
+use crate::interval;
 use crate::types::{PgType, Scalar, modifier};
 
 /// The days and the microseconds from the Unix epoch to PostgreSQL's, which is 2000-01-01.
@@ -181,6 +182,24 @@ fn with_length(
     Ok(())
 }
 
+/// Returns the values of a column in the text format. An instant is written in the time zone of its type.
+pub(crate) fn text_column(column: &ArrayRef) -> StatementResult<ArrayRef> {
+    let time_zone = if let DataType::Timestamp(_, zone) = column.data_type() { zone.as_deref() } else { None };
+    let encoder = ColumnEncoder::new(column, time_zone)?;
+    let mut strings = StringBuilder::new();
+    let mut buffer = BytesMut::new();
+    for row in 0..column.len() {
+        if column.is_null(row) {
+            strings.append_null();
+            continue;
+        }
+        buffer.clear();
+        encoder.write_text(row, &mut buffer)?;
+        strings.append_value(String::from_utf8_lossy(&buffer));
+    }
+    Ok(Arc::new(strings.finish()))
+}
+
 /// A column in the one Arrow type from which its PostgreSQL type is written.
 #[derive(Debug)]
 struct ColumnEncoder {
@@ -212,7 +231,14 @@ impl ColumnEncoder {
             (Scalar::Time, _) => DataType::Time64(TimeUnit::Microsecond),
             (Scalar::Timestamp, _) => DataType::Timestamp(TimeUnit::Microsecond, None),
             (Scalar::TimestampTz, _) => DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())),
-            (Scalar::Interval, _) => DataType::Interval(IntervalUnit::MonthDayNano),
+            (Scalar::Interval, _) => {
+                return Ok(Self {
+                    scalar,
+                    values: Arc::new(interval::convert(column)?),
+                    elements: None,
+                    time_zone: None,
+                });
+            }
             _ => DataType::Utf8,
         };
         let options = CastOptions { safe: false, ..CastOptions::default() };

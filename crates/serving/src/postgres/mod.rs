@@ -23,6 +23,8 @@ use tokio::sync::Notify;
 use weir_net::Listener;
 use weir_types::{Code, Error};
 
+pub(crate) use encode::text_column;
+
 use crate::error::{StatementError, StatementResult, state};
 use crate::sql::Engine;
 

@@ -1,6 +1,6 @@
 //! Translates PostgreSQL's patterns for dates and times, such as `YYYY-MM-DD`, into those of `strftime`.
 
-use super::restrictions::unsupported;
+use super::rewrite::unsupported;
 use crate::error::StatementResult;
 
 /// A field precedes those that are its prefixes.

@@ -9,7 +9,6 @@ mod functions;
 mod lookup;
 mod parameters;
 mod provider;
-mod restrictions;
 mod rewrite;
 mod rows;
 mod scope;
@@ -34,7 +33,7 @@ use datafusion::sql::parser::Statement;
 use futures::TryStreamExt;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
-use weir_inspect::engine;
+use weir_inspect::{engine, restrictions};
 use weir_types::{Code, Error, Result};
 
 use lookup::BoundLookup;
@@ -140,10 +139,11 @@ impl Engine {
     /// Returns whether a statement names at least one table, and only tables for which `is_materialized` holds.
     pub(crate) fn reads_only(&self, scope: &Scope, read: &Read, is_materialized: impl Fn(&String) -> bool) -> bool {
         let Read::Query(query) = read else { return true };
-        let statement =
-            rewrite::rewrite(&query.statement, &[]).map(|statement| Statement::Statement(Box::new(statement)));
-        let relations =
-            statement.and_then(|statement| relations(&self.template, scope, &statement)).unwrap_or_default();
+        let relations = rewrite::rewrite(&query.statement, &[]).and_then(|statement| {
+            restrictions::check(&statement)?;
+            relations(&self.template, scope, &Statement::Statement(Box::new(statement)))
+        });
+        let relations = relations.unwrap_or_default();
         let is_served = |(_, relation): &(_, Relation)| match relation {
             Relation::Current(name) => is_materialized(name),
             Relation::System(_) | Relation::AtSavepoint { .. } => true,
@@ -239,8 +239,8 @@ impl Engine {
             let plan = engine::plan(&state, statement).await?;
             let options = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
             options.verify_plan(&plan).map_err(|_| Error::new(Code::Unsupported, "a query cannot change tables"))?;
-            restrictions::check_subqueries(&plan)?;
-            Ok(Box::new((state, semantics::apply(plan)?)))
+            let plan = semantics::apply(plan, state.config_options())?;
+            Ok(Box::new((state, plan)))
         }));
         // The margin lets a wait for a table end with its own error.
         let planned = tokio::time::timeout(scope.timeout + Duration::from_secs(1), planning).await;
@@ -258,7 +258,7 @@ impl Engine {
         let time_zone = scope.time_zone();
         let mut state = self.template.clone();
         state.register_catalog_list(Arc::new(MemoryCatalogProviderList::new()));
-        state.config_mut().options_mut().execution.time_zone = Some(time_zone.to_string());
+        state.config_mut().options_mut().execution.time_zone = Some(time_zone.parse()?);
         state.mark_start_execution();
         // Functions such as `now` have captured the template's time zone.
         let in_zone = self

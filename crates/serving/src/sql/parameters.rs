@@ -69,7 +69,7 @@ fn scalar_literal(scalar: Scalar, text: &str) -> StatementResult<Expr> {
 }
 
 /// Removes the offset from UTC that drivers append. PostgreSQL ignores it in a type without a time zone.
-fn without_offset(text: &str) -> &str {
+pub(super) fn without_offset(text: &str) -> &str {
     let Some(after_date) = text.find([' ', 'T', ':']) else { return text };
     text[after_date..].find(['+', '-', 'Z']).map_or(text, |offset| text[..after_date + offset].trim_end())
 }
@@ -106,13 +106,7 @@ pub(super) fn data_type(name: &str) -> StatementResult<ast::DataType> {
 }
 
 fn cast(expr: Expr, type_name: &str) -> StatementResult<Expr> {
-    Ok(Expr::Cast {
-        kind: CastKind::Cast,
-        expr: Box::new(expr),
-        data_type: data_type(type_name)?,
-        array: false,
-        format: None,
-    })
+    Ok(Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type: data_type(type_name)?, format: None })
 }
 
 /// Parses a one-dimensional array such as `{1,"a b",NULL}`.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
-use async_trait::async_trait;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
@@ -15,6 +14,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use futures::StreamExt;
+use futures::future::BoxFuture;
 
 use crate::replica::TableVersion;
 
@@ -38,6 +38,23 @@ impl VersionProvider {
         };
         let schema = Arc::new(Schema::new(version.schema().fields().iter().map(in_zone).collect::<Vec<_>>()));
         Self { version, schema }
+    }
+
+    fn plan_scan(
+        &self,
+        projection: Option<&[usize]>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let projection = projection.map_or_else(|| (0..self.schema.fields().len()).collect(), <[usize]>::to_vec);
+        let schema = Arc::new(self.schema.project(&projection)?);
+        let scan = Scan {
+            version: Arc::clone(&self.version),
+            keys: self.keys(filters),
+            projection,
+            schema: Arc::clone(&schema),
+        };
+        Ok(Arc::new(StreamingTableExec::try_new(schema, vec![Arc::new(scan)], None, [], false, limit)?))
     }
 
     /// Returns the columns of all keys that can satisfy `filters`, unless the filters leave a part of the key open.
@@ -104,7 +121,6 @@ fn is_column(expr: &Expr, field: &Field) -> bool {
     }
 }
 
-#[async_trait]
 impl TableProvider for VersionProvider {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
@@ -124,22 +140,21 @@ impl TableProvider for VersionProvider {
         Ok(filters.iter().map(support).collect())
     }
 
-    async fn scan(
-        &self,
-        _state: &dyn Session,
-        projection: Option<&Vec<usize>>,
-        filters: &[Expr],
+    // As an `async fn`, this would make the compiler spend many seconds on proving that the filters are `Sync`.
+    fn scan<'table, 'session, 'columns, 'filters, 'future>(
+        &'table self,
+        _state: &'session dyn Session,
+        projection: Option<&'columns [usize]>,
+        filters: &'filters [Expr],
         limit: Option<usize>,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        let projection = projection.cloned().unwrap_or_else(|| (0..self.schema.fields().len()).collect());
-        let schema = Arc::new(self.schema.project(&projection)?);
-        let scan = Scan {
-            version: Arc::clone(&self.version),
-            keys: self.keys(filters),
-            projection,
-            schema: Arc::clone(&schema),
-        };
-        Ok(Arc::new(StreamingTableExec::try_new(schema, vec![Arc::new(scan)], None, [], false, limit)?))
+    ) -> BoxFuture<'future, Result<Arc<dyn ExecutionPlan>>>
+    where
+        'table: 'future,
+        'session: 'future,
+        'columns: 'future,
+        'filters: 'future,
+    {
+        Box::pin(std::future::ready(self.plan_scan(projection, filters, limit)))
     }
 }
 

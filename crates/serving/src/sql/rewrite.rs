@@ -14,10 +14,9 @@ use weir_types::{Code, Error};
 
 use super::catalog_queries::{aggregate_lookup, is_short_circuited, short_circuit};
 use super::parameters::{Parameter, array_elements, data_type, engine_name, string};
-use super::restrictions::{check_joins, check_set_operations, unsupported};
 use super::syntax::{is_savepoint, name_parts, parameter_index, syntax_error};
 use super::{date_pattern, system};
-use crate::error::StatementResult;
+use crate::error::{StatementError, StatementResult};
 use crate::types::{PgType, Scalar};
 
 /// The prefix of the first part of a table's name if that part is a savepoint.
@@ -34,6 +33,10 @@ const ASYNCPG_TYPES: &str = "SELECT t.oid, 'pg_catalog' AS ns, t.typname AS name
     CAST(NULL AS bigint) AS range_subtype, CAST(NULL AS text) AS attrtypoids, CAST(NULL AS text) AS attrnames, 0 AS depth,
     CAST(NULL AS text) AS basetype_name, format_type(t.typelem, NULL) AS elemtype_name, CAST(NULL AS text) AS range_subtype_name
     FROM pg_catalog.pg_type t WHERE t.oid = ANY($1)";
+
+pub(super) fn unsupported(form: &str, hint: &str) -> StatementError {
+    weir_inspect::restrictions::unsupported(form, hint).into()
+}
 
 /// Returns the name that a client sees for a column of a result.
 pub(super) fn display_name(name: &str) -> &str {
@@ -94,7 +97,7 @@ impl VisitorMut for Rewriter<'_> {
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         name_columns(select);
-        self.record(select.from.iter().try_for_each(check_joins).and_then(|()| short_circuit(select)))
+        self.record(short_circuit(select))
     }
 
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
@@ -102,23 +105,21 @@ impl VisitorMut for Rewriter<'_> {
         if is_short_circuited(&query.body) {
             query.order_by = None;
         }
-        if query.limit_clause.is_none()
+        if let None | Some(ast::LimitClause::LimitOffset { limit: None, .. }) = query.limit_clause
             && let Some(fetch) = query.fetch.take_if(|fetch| !fetch.with_ties && !fetch.percent)
         {
             let limit = Some(fetch.quantity.unwrap_or_else(|| Expr::value(Value::Number("1".to_owned(), false))));
-            query.limit_clause = Some(ast::LimitClause::LimitOffset { limit, offset: None, limit_by: Vec::new() });
+            let offset = match query.limit_clause.take() {
+                Some(ast::LimitClause::LimitOffset { offset, .. }) => offset,
+                _ => None,
+            };
+            query.limit_clause = Some(ast::LimitClause::LimitOffset { limit, offset, limit_by: Vec::new() });
         }
-        self.record(check_set_operations(&query.body))
+        ControlFlow::Continue(())
     }
 
     fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
-        if let TableFactor::NestedJoin { table_with_joins, .. } = factor {
-            return self.record(check_joins(table_with_joins));
-        }
-        if let TableFactor::Table { name, args, sample, .. } = factor {
-            if sample.is_some() {
-                return self.record(Err(unsupported("TABLESAMPLE", "Filter by random().")));
-            }
+        if let TableFactor::Table { name, args, .. } = factor {
             if args.is_some() {
                 remove_system_schema(name);
             } else if let Some(ObjectNamePart::Identifier(last)) =
@@ -148,13 +149,9 @@ impl Rewriter<'_> {
         }
         Ok(match expr {
             Expr::Collate { expr, .. } => Some(Expr::clone(expr)),
-            Expr::SimilarTo { .. } => {
-                return Err(unsupported("SIMILAR TO", "Use LIKE, or ~ with a regular expression."));
-            }
             Expr::Extract { field: DateTimeField::Second | DateTimeField::Seconds, expr, .. } => {
                 Some(template(&format!("CAST({SECONDS} AS numeric(8, 6))"), &[expr])?)
             }
-            Expr::AtTimeZone { .. } => Some(template("to_local_time($1)", &[expr])?),
             Expr::Identifier(name) if name.quote_style.is_none() && name.value == "current_schema" => {
                 Some(template("current_schema()", &[])?)
             }
@@ -333,11 +330,20 @@ pub(super) fn column_name(expr: &Expr) -> Option<String> {
             Some(AccessExpr::Dot(field)) => column_name(field),
             _ => column_name(root),
         },
+        Expr::TypedString(literal) => fixed(PgType::named(&literal.data_type.to_string())?.scalar.entry().name),
+        Expr::Interval(_) => fixed("interval"),
         Expr::Case { .. } => fixed("case"),
         Expr::AtTimeZone { .. } => fixed("timezone"),
         Expr::Array(_) => fixed("array"),
         Expr::Exists { .. } => fixed("exists"),
         Expr::Extract { .. } => fixed("extract"),
+        Expr::Ceil { .. } => fixed("ceil"),
+        Expr::Floor { .. } => fixed("floor"),
+        Expr::Position { .. } => fixed("position"),
+        Expr::Substring { shorthand, .. } => fixed(if *shorthand { "substr" } else { "substring" }),
+        Expr::Trim { trim_where: Some(ast::TrimWhereField::Leading), .. } => fixed("ltrim"),
+        Expr::Trim { trim_where: Some(ast::TrimWhereField::Trailing), .. } => fixed("rtrim"),
+        Expr::Trim { .. } => fixed("btrim"),
         _ => None,
     }
 }

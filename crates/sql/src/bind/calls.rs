@@ -89,7 +89,10 @@ impl Context<'_> {
             }
             FunctionArguments::List(list) => list,
         };
-        let ast::FunctionArgumentList { duplicate_treatment, args, clauses: _ } = list;
+        let ast::FunctionArgumentList { duplicate_treatment, args, clauses } = list;
+        if clauses.iter().any(|clause| matches!(clause, ast::FunctionArgumentClause::Where(_))) {
+            return Err(unsupported(self.at, "WHERE within the arguments", "Write FILTER (WHERE …) after the call."));
+        }
         let args = args
             .iter()
             .map(|arg| match arg {

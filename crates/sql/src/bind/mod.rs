@@ -97,13 +97,13 @@ impl<'a> Context<'a> {
             ast::Expr::Between { expr, negated, low, high } => cx.between(expr, *negated, low, high),
             ast::Expr::Like { negated, any, expr, pattern, escape_char } => {
                 refuse_if(*any, cx.at, "LIKE ANY", "Combine LIKEs with OR.")?;
-                cx.like(expr, pattern, escape_char.as_ref(), *negated)
+                cx.like(expr, pattern, escape_char.as_deref(), *negated)
             }
             ast::Expr::Case { case_token: _, end_token: _, operand, conditions, else_result } => {
                 cx.case(operand.as_deref(), conditions, else_result.as_deref())
             }
-            ast::Expr::Cast { kind, expr, data_type, array, format } => {
-                refuse_if(*array || format.is_some(), cx.at, "CAST with FORMAT or ARRAY", "Write CAST(x AS type).")?;
+            ast::Expr::Cast { kind, expr, data_type, format } => {
+                refuse_if(format.is_some(), cx.at, "CAST with FORMAT", "Write CAST(x AS type).")?;
                 cx.explicit_cast(kind, expr, data_type)
             }
             ast::Expr::Function(function) => cx.function(function),
@@ -130,7 +130,7 @@ impl<'a> Context<'a> {
                 cx.call("overlay", arguments)
             }
             ast::Expr::SimilarTo { negated, expr, pattern, escape_char } => {
-                cx.similar(expr, pattern, escape_char.as_ref(), *negated)
+                cx.similar(expr, pattern, escape_char.as_deref(), *negated)
             }
             // Ignore a prefix such as `_UTF8'…'`, because all strings are UTF-8.
             ast::Expr::Prefixed { prefix, value } if is_character_set(&prefix.value) => cx.bind(value),

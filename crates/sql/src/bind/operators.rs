@@ -461,7 +461,7 @@ impl Context<'_> {
         self,
         expr: &ast::Expr,
         pattern: &ast::Expr,
-        escape: Option<&ast::ValueWithSpan>,
+        escape: Option<&ast::Expr>,
         negated: bool,
     ) -> Result<Value> {
         let subject = self.bind(expr)?;

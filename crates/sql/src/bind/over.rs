@@ -176,11 +176,11 @@ impl<'a> Context<'a> {
 
     /// Builds the sort key of an already bound ORDER BY expression. By default, nulls sort as the smallest values.
     pub(crate) fn sort_by(self, value: &Value, sort: &ast::OrderByExpr) -> Result<Sort> {
-        let ast::OrderByExpr { expr, options: ast::OrderByOptions { asc, nulls_first }, with_fill } = sort;
+        let ast::OrderByExpr { expr, options: ast::OrderByOptions { sort: direction, nulls_first }, with_fill } = sort;
         let place = start(expr.span(), self.at);
         refuse_if(with_fill.is_some(), place, "WITH FILL", "Remove it.")?;
         sortable(&value.data_type, &value.type_name(), place)?;
-        let descending = *asc == Some(false);
+        let descending = *direction == Some(ast::OrderBySort::Desc);
         Ok(Sort { expr: value.expr.clone(), descending, nulls_first: nulls_first.unwrap_or(!descending) })
     }
 

@@ -33,7 +33,7 @@ impl Context<'_> {
         self,
         expr: &ast::Expr,
         pattern: &ast::Expr,
-        escape: Option<&ast::ValueWithSpan>,
+        escape: Option<&ast::Expr>,
         negated: bool,
     ) -> Result<Value> {
         let mut arguments = vec![self.bind(expr)?, self.bind(pattern)?];
@@ -43,10 +43,14 @@ impl Context<'_> {
     }
 
     /// Returns the escape character of a clause such as `ESCAPE '!'`.
-    pub(super) fn escape(self, escape: Option<&ast::ValueWithSpan>) -> Result<Option<char>> {
-        match escape.map(|escape| &escape.value) {
+    pub(super) fn escape(self, escape: Option<&ast::Expr>) -> Result<Option<char>> {
+        match escape {
             None => Ok(None),
-            Some(ast::Value::SingleQuotedString(text)) if text.chars().count() == 1 => Ok(text.chars().next()),
+            Some(ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(text), .. }))
+                if text.chars().count() == 1 =>
+            {
+                Ok(text.chars().next())
+            }
             Some(other) => Err(invalid(self.at, format!("{other} is not an escape character"))
                 .with_hint("ESCAPE takes one character: LIKE 'a!%b' ESCAPE '!'.")),
         }

@@ -96,6 +96,16 @@ pub(crate) fn infix(parser: &mut Parser, left: &Expr) -> Option<Parsed> {
     if words(parser, &["NOT", "ILIKE"]) {
         return Some(like_in_any_case(parser, left, true));
     }
+    for (operator, negated) in [(&["LIKE"][..], false), (&["NOT", "LIKE"], true)] {
+        if words(parser, operator) {
+            return Some(like(parser, left, negated));
+        }
+    }
+    for (operator, negated) in [(&["SIMILAR", "TO"][..], false), (&["NOT", "SIMILAR", "TO"], true)] {
+        if words(parser, operator) {
+            return Some(similar_to(parser, left, negated));
+        }
+    }
     if words(parser, &["BETWEEN", "SYMMETRIC"]) {
         return Some(symmetric(parser, left, span));
     }
@@ -223,7 +233,7 @@ fn cast(parser: &mut Parser, kind: CastKind) -> Parsed {
     }
     let format = parser.parse_optional_cast_format()?;
     parser.expect_token(&Token::RParen)?;
-    Ok(Expr::Cast { kind, expr, data_type, array: false, format })
+    Ok(Expr::Cast { kind, expr, data_type, format })
 }
 
 /// Consumes the tokens up to the closing parenthesis as a custom type name, which the binder parses later.
@@ -390,14 +400,33 @@ fn between(parser: &mut Parser, left: &Expr, negated: bool) -> Parsed {
     Ok(Expr::Between { expr: Box::new(left.clone()), negated, low, high })
 }
 
+/// Parses `pattern [ESCAPE literal]`. Sqlparser would make the comparison in `… ESCAPE '!' = TRUE` part of the clause.
+fn pattern_and_escape(parser: &mut Parser) -> Result<(Box<Expr>, Option<Box<Expr>>), ParserError> {
+    let pattern = parser.parse_subexpr(GenericDialect {}.prec_value(Precedence::Like))?;
+    let escape = words(parser, &["ESCAPE"]).then(|| parser.parse_value()).transpose()?;
+    Ok((Box::new(pattern), escape.map(|literal| Box::new(Expr::Value(literal)))))
+}
+
+fn like(parser: &mut Parser, left: &Expr, negated: bool) -> Parsed {
+    let any = words(parser, &["ANY"]);
+    let (pattern, escape_char) = pattern_and_escape(parser)?;
+    Ok(Expr::Like { negated, any, expr: Box::new(left.clone()), pattern, escape_char })
+}
+
+fn similar_to(parser: &mut Parser, left: &Expr, negated: bool) -> Parsed {
+    let (pattern, escape_char) = pattern_and_escape(parser)?;
+    Ok(Expr::SimilarTo { negated, expr: Box::new(left.clone()), pattern, escape_char })
+}
+
 /// Parses `x ILIKE pattern`, known from other databases, as LIKE with both sides lowercased.
 fn like_in_any_case(parser: &mut Parser, left: &Expr, negated: bool) -> Parsed {
-    let pattern = parser.parse_subexpr(GenericDialect {}.prec_value(Precedence::Like))?;
+    let (pattern, mut escape_char) = pattern_and_escape(parser)?;
     let lower = |expr: Expr| Box::new(call("lower", expr.span(), vec![expr]));
     let expr = lower(left.clone());
-    let pattern = lower(pattern);
-    let mut escape_char = parser.parse_escape_char()?;
-    if let Some(Value::SingleQuotedString(escape)) = escape_char.as_mut().map(|escape| &mut escape.value) {
+    let pattern = lower(*pattern);
+    if let Some(Expr::Value(literal)) = escape_char.as_deref_mut()
+        && let Value::SingleQuotedString(escape) = &mut literal.value
+    {
         *escape = escape.to_lowercase();
     }
     Ok(Expr::Like { negated, any: false, expr, pattern, escape_char })

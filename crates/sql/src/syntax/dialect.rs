@@ -75,6 +75,11 @@ impl Dialect for FlinkDialect {
         false
     }
 
+    /// `GLOB` is an operator of SQLite. After an expression of this dialect, the word is an alias.
+    fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
+        parser.peek_keyword(Keyword::GLOB).then(|| Ok(self.prec_unknown()))
+    }
+
     fn parse_infix(&self, parser: &mut Parser, expr: &Expr, _precedence: u8) -> Option<Result<Expr, ParserError>> {
         budget::charge(size_of::<Expr>());
         clauses::infix(parser, expr)

@@ -424,7 +424,7 @@ INVALID_SQL: line 3, column 24: the expression is nested more than 200 levels de
     hint: Split it with a view, or write IN (…) for a chain of ORs.
 INVALID_SQL: line 3, column 20015: the statement has more than 20000 tokens
     hint: Split it with views.
-INVALID_SQL: line 3, column 279: the statement is nested too deeply
+INVALID_SQL: line 3, column 278: the statement is nested too deeply
     hint: Split it with a view.
 "##);
 }
@@ -471,4 +471,13 @@ INSERT INTO s SELECT a, 1 FROM t;
     INVALID_SQL: line 4, column 13: metadata column o of table s cannot be written
     hint: Declare it METADATA … VIRTUAL to make it read-only.
 "##);
+}
+
+#[test]
+fn extensions_of_other_dialects_neither_reserve_words_nor_are_ignored() {
+    plan(&format!("{TABLES}INSERT INTO out SELECT a, b glob FROM t"), &PlanContext::default()).expect("an alias");
+    for call in ["SUM(a WHERE a > 1) OVER (ORDER BY ts)", "ABS(a WHERE a > 1)"] {
+        let error = refusals(&[&format!("INSERT INTO out SELECT {call}, b FROM t;")]);
+        assert!(error.contains("within the arguments is not supported"), "{error}");
+    }
 }

@@ -42,7 +42,7 @@ impl Role {
 /// Creates a state table column with its id and role in the metadata.
 pub fn state_field(id: &str, role: Role, name: &str, data_type: DataType, nullable: bool) -> Field {
     let metadata = [(ID, id), (ROLE, role.as_str())].map(|(key, value)| (key.to_owned(), value.to_owned()));
-    Field::new(name, data_type, nullable).with_metadata(metadata.into())
+    Field::new(name, data_type, nullable).with_metadata(metadata)
 }
 
 /// Returns a column's id, or its name if it has none.

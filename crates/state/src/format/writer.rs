@@ -37,7 +37,7 @@ impl TableWriter {
     /// Creates a state file for a table. The first of `fields` must be the key hash.
     pub(crate) fn create(store: &dyn SnapshotStore, path: String, table: &str, fields: Vec<Field>) -> Result<Self> {
         let metadata = [("weir.table", table), ("weir.format", FORMAT_VERSION)];
-        let metadata = metadata.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        let metadata = metadata.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let schema: SchemaRef = Arc::new(Schema::new_with_metadata(fields, metadata));
         let name = store.describe(&path);
         let mut file = Checked::new(store.create(&path)?);

@@ -102,8 +102,7 @@ struct Spans(OffsetBuffer<i32>);
 impl Spans {
     /// Returns the range of elements that the rows refer to. A sliced column can contain other elements too.
     fn covered(offsets: &OffsetBuffer<i32>) -> Range<usize> {
-        let end = |end: Option<&i32>| end.map_or(0, |end| *end as usize);
-        end(offsets.first())..end(offsets.last())
+        offsets.first() as usize..offsets.last() as usize
     }
 
     /// Returns the range of a row's elements, relative to the first covered element.

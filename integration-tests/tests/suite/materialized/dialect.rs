@@ -26,6 +26,8 @@ fn a_query_returns_the_result_of_postgresql_or_is_rejected() {
         ("SELECT id * 2, sum(i - 1) FROM t GROUP BY id * 2 ORDER BY 1", "2|1999999999, 4|2"),
         ("SELECT id FROM t ORDER BY id DESC FETCH FIRST ROW ONLY", "2"),
         ("SELECT count(*) FROM t WHERE i NOT IN (SELECT v FROM u)", "0"),
+        ("SELECT id FROM t WHERE id = 1 OR i NOT IN (SELECT v FROM u)", "1"),
+        ("SELECT count(*) FROM t WHERE 3 NOT IN (SELECT v FROM u WHERE v IS NULL OR v = id)", "0"),
         ("SELECT sum(9223372036854775807 - id) FROM t", "18446744073709551611"),
         ("SELECT d > '9.5' FROM t", "t, f"),
         ("SELECT extract(second FROM TIMESTAMP '2024-03-10 01:02:03.5') = 3.5", "t"),
@@ -37,11 +39,8 @@ fn a_query_returns_the_result_of_postgresql_or_is_rejected() {
     }
     psql.fails(&query("SELECT i + i FROM t"), "22003");
     let rejected = [
-        "SELECT id FROM t WHERE id = 1 OR i NOT IN (SELECT v FROM u)",
-        "SELECT id FROM t WHERE 3 NOT IN (SELECT v FROM u WHERE v IS NULL OR v = id)",
         "SELECT i FROM t EXCEPT ALL SELECT v FROM u",
         "SELECT id FROM t a FULL JOIN t b USING (id)",
-        "SELECT 'ab' SIMILAR TO 'a%'",
         "SELECT id FROM t TABLESAMPLE SYSTEM (1)",
         "SELECT to_char(day, 'Q') FROM t",
     ];

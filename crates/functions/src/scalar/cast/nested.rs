@@ -144,9 +144,9 @@ pub(super) fn to_text(value: &ArrayRef) -> Result<ArrayRef> {
 /// Returns rebased offsets and only the child values that they refer to, so that values outside a sliced array cannot
 /// fail a cast.
 fn covered(offsets: &OffsetBuffer<i32>, values: &ArrayRef) -> (OffsetBuffer<i32>, ArrayRef) {
-    let first = offsets.first().map_or(0, |first| *first as usize);
+    let first = offsets.first() as usize;
     let offsets = OffsetBuffer::from_lengths(offsets.lengths());
-    let length = offsets.last().map_or(0, |last| *last as usize);
+    let length = offsets.last() as usize;
     (offsets, values.slice(first, length))
 }
 

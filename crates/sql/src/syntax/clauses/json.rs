@@ -24,7 +24,7 @@ fn document(parser: &mut Parser) -> Parsed<Vec<Expr>> {
 /// Parses an optional `RETURNING type` as a NULL of that type. The default is STRING.
 fn returning(parser: &mut Parser, span: Span) -> Parsed {
     let data_type = if words(parser, &["RETURNING"]) { parser.parse_data_type()? } else { ast::DataType::String(None) };
-    Ok(Expr::Cast { kind: CastKind::Cast, expr: Box::new(null(span)), data_type, array: false, format: None })
+    Ok(Expr::Cast { kind: CastKind::Cast, expr: Box::new(null(span)), data_type, format: None })
 }
 
 /// The `ON EMPTY` and `ON ERROR` behaviours, each as a keyword and, for `DEFAULT`, its value.

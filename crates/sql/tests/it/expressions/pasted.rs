@@ -22,3 +22,9 @@ fn ilike_takes_an_escape_character() {
     check_constant("'A%' ILIKE 'aX%' ESCAPE 'X'", "BOOLEAN", "true");
     check_constant("'AB' ILIKE 'aX%' ESCAPE 'X'", "BOOLEAN", "false");
 }
+
+#[test]
+fn an_escape_clause_ends_after_its_literal() {
+    check_constant("'a%' LIKE 'a!%' ESCAPE '!' = FALSE", "BOOLEAN", "false");
+    check_constant("'ab' NOT SIMILAR TO 'a!%' ESCAPE '!' = TRUE", "BOOLEAN", "true");
+}
