@@ -1,7 +1,7 @@
 //! A test harness that runs a cluster of real processes on random ports. Tests can kill and restart the processes, and
 //! use them through the CLI and the API.
 //!
-//! Every wait is for a pushed event and has a deadline. A failing test prints the logs of all processes.
+//! Every wait has a deadline. A failing test prints the logs of all processes.
 
 #![expect(
     clippy::expect_used,
@@ -17,6 +17,7 @@ pub mod jobs;
 pub mod kafka;
 pub mod linearizability;
 pub mod oracle;
+pub mod polling;
 pub mod proxy;
 pub mod random;
 pub mod snapshot_storage;

@@ -99,6 +99,7 @@ impl Report {
             elapsed.as_secs_f64()
         );
         ensure!(failures.is_empty(), "some tests failed; add --resume to run only those that have not passed");
+        ensure!(passed > 0 || skipped == 0, "every selected test was skipped");
         Ok(())
     }
 }

@@ -98,6 +98,7 @@ impl DatabaseServer {
             // With the default number of iterations, logins dominate the CPU time of unoptimised clients.
             server.try_sql(&format!(
                 "SELECT set_config(name, '2', false) FROM pg_settings WHERE name = 'scram_iterations';
+                 SELECT 'ALTER ROLE ALL SET scram_iterations = 2' FROM pg_settings WHERE name = 'scram_iterations' \\gexec
                  SET password_encryption = 'scram-sha-256'; ALTER ROLE postgres PASSWORD '{PASSWORD}'"
             ))?;
         }

@@ -20,11 +20,11 @@ mod streams;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tempfile::TempDir;
-use weir_integration_tests::cluster::{Cluster, DEADLINE, Ran, binary_path};
+use weir_integration_tests::cluster::{Cluster, Ran, binary_path};
+use weir_integration_tests::polling::Polling;
 use weir_net::Credentials;
 
 /// Exit codes.
@@ -162,9 +162,8 @@ fn each(list: &Value, key: &str) -> Vec<String> {
 /// Polls until a condition holds, for changes that have no notification.
 #[track_caller]
 fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     while !is_so() {
-        assert!(Instant::now() < deadline, "never: {what}");
-        std::thread::sleep(Duration::from_millis(50));
+        assert!(polling.retry(), "never: {what}");
     }
 }

@@ -3,10 +3,10 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
-use std::time::Instant;
 
 use serde_json::{Value, json};
-use weir_integration_tests::cluster::{Cluster, DEADLINE, Ran};
+use weir_integration_tests::cluster::{Cluster, Ran};
+use weir_integration_tests::polling::Polling;
 
 use crate::support::jobmanagers::{asked, leader};
 
@@ -26,16 +26,16 @@ fn left(cluster: &Cluster) -> (Value, Value) {
 }
 
 fn until_nothing_is_left(cluster: &Cluster) {
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     while left(cluster) != (json!([]), json!([])) {
-        assert!(Instant::now() < deadline, "{:#?}", left(cluster));
+        assert!(polling.retry(), "{:#?}", left(cluster));
     }
 }
 
 fn until_a_query_runs(cluster: &Cluster) {
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     while asked(cluster, &["list"])[0]["state"] != "RUNNING" {
-        assert!(Instant::now() < deadline, "the query does not run");
+        assert!(polling.retry(), "the query does not run");
     }
 }
 

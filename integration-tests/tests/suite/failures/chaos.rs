@@ -3,8 +3,9 @@
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
-use weir_integration_tests::cluster::{Cluster, DEADLINE};
+use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::{checkpoint_after, job_in_state, job_until};
+use weir_integration_tests::polling::Polling;
 use weir_integration_tests::random::Random;
 use weir_proto::pb::client::v1::{JobDetail, JobState};
 use weir_service::shutdown::GRACE_PERIOD;
@@ -151,7 +152,7 @@ async fn a_jobmanager_killed_during_a_savepoint_aborts_it_and_leaves_nothing_out
     let listed = savepoints(&cluster);
     assert_eq!(listed, [("FAILED".to_owned(), Some("UNAVAILABLE".to_owned()))]);
     let store = StoreClient::connect(&cluster.address("store")).expect("an address");
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     loop {
         let groups = store.list_groups(None).await.expect("groups");
         let outstanding = groups.iter().flat_map(|group| &group.checkpoints).filter(|checkpoint| {
@@ -160,7 +161,7 @@ async fn a_jobmanager_killed_during_a_savepoint_aborts_it_and_leaves_nothing_out
         if outstanding.count() == 0 {
             break;
         }
-        assert!(Instant::now() < deadline, "a group checkpoint is outstanding: {groups:?}");
+        assert!(polling.retry_async().await, "a group checkpoint is outstanding: {groups:?}");
     }
     append(&cluster, "test/in", &rows[4_000..]);
     ends_exactly_and_leaves_nothing(&cluster, &job, &rows).await;

@@ -1,11 +1,10 @@
 //! Tests recovery from damaged snapshots. A job falls back to the newest intact snapshot, reports the fallback, and
 //! never restarts from empty state.
 
-use std::time::{Duration, Instant};
-
 use serde_json::{Value, json};
-use weir_integration_tests::cluster::{Cluster, DEADLINE};
+use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::{job_in_state, job_until};
+use weir_integration_tests::polling::Polling;
 use weir_proto::pb::client::v1::JobState;
 use weir_store_client::StoreClient;
 
@@ -194,14 +193,13 @@ fn place_between(earlier: &Value, later: &Value) -> String {
 
 /// Waits until a snapshot is shown in this state.
 async fn in_state(cluster: &Cluster, snapshot: &Value, state: &str) -> Value {
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     loop {
         let shown = cluster.weir_json(&["snapshots", "show", text(snapshot, "id")]);
         if shown["state"] == state {
             return shown;
         }
-        assert!(Instant::now() < deadline, "it is not {state}: {shown:#}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        assert!(polling.retry_async().await, "it is not {state}: {shown:#}");
     }
 }
 

@@ -12,6 +12,5 @@ mod regions;
 mod repairs;
 mod restarts;
 mod snapshot_steps;
-mod store_churn;
 mod transfers;
 mod upserts;

@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use weir_integration_tests::client::Client;
-use weir_integration_tests::cluster::{Cluster, DEADLINE};
+use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::job_in_state;
 use weir_integration_tests::oracle::{fold, tumble};
+use weir_integration_tests::polling::Polling;
 use weir_integration_tests::random::Random;
 use weir_proto::pb::client::v1::JobState;
 
@@ -20,7 +21,7 @@ use super::group_clients::{Savepoints, keep_savepoints, run_jobs, set_quotas};
 use crate::support::jobmanagers::all_follow;
 use crate::support::jobmanagers::asked;
 use crate::support::leftovers::ends_exactly_and_leaves_nothing;
-use crate::support::usage::{LOOK_INTERVAL, stable_usage};
+use crate::support::usage::stable_usage;
 use crate::support::{append, read, readings, submit, totals_script};
 
 /// How long JobManagers are killed, unless the environment says otherwise.
@@ -143,14 +144,13 @@ fn jobs_are_as_promised(cluster: &Cluster, job: &str, promised: &BTreeMap<String
 
 /// Waits until garbage collection finds nothing.
 async fn there_is_no_garbage(cluster: &Cluster) {
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     loop {
         let garbage = asked(cluster, &["snapshots", "gc", "--dry-run", "--older-than", "0s"]);
         if garbage == json!([]) {
             return;
         }
-        assert!(Instant::now() < deadline, "{garbage:#}");
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        assert!(polling.retry_async().await, "{garbage:#}");
     }
 }
 

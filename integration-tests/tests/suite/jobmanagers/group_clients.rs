@@ -2,14 +2,11 @@
 //! operations.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
 
 use weir_integration_tests::client::Client;
-use weir_integration_tests::cluster::DEADLINE;
+use weir_integration_tests::polling::Polling;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Code, Error};
-
-use crate::support::usage::LOOK_INTERVAL;
 
 /// Savepoints that one client keeps at once.
 const SAVEPOINTS_MAX: usize = 6;
@@ -28,15 +25,14 @@ pub(crate) struct Savepoints {
 
 /// Waits until a job has finished.
 async fn finished(client: &mut Client, job: &str) {
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     loop {
         let summary = client.job(job).await.expect("a job that was accepted");
         let state = summary.state();
         if state == pb::JobState::Finished {
             return;
         }
-        assert!(state != pb::JobState::Failed && Instant::now() < deadline, "{summary:?}");
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        assert!(state != pb::JobState::Failed && polling.retry_async().await, "{summary:?}");
     }
 }
 

@@ -2,12 +2,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 
 use serde_json::{Value, json};
-use weir_integration_tests::cluster::{Cluster, DEADLINE};
+use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::{job_in_state, job_until};
 use weir_integration_tests::kafka::Topics;
+use weir_integration_tests::polling::Polling;
 use weir_kafka_client::{Client, Config, OffsetAt, Stage, TopicPartition};
 use weir_proto::pb::client::v1::{JobDetail, JobState};
 use weir_service::failpoint;
@@ -306,9 +306,9 @@ async fn a_savepoint_is_not_completed_while_its_commit_stalls() {
 
     cluster.restart("jobmanager");
     goes_on(&cluster, &job, 1).await;
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     while cluster.weir_json(&["snapshots", "list", "--state", "completed"]).as_array().map(Vec::len) != Some(2) {
-        assert!(Instant::now() < deadline, "the commit is not confirmed");
+        assert!(polling.retry_async().await, "the commit is not confirmed");
     }
 }
 
@@ -378,9 +378,9 @@ async fn a_topic_that_is_created_again_fails_the_job_only_if_a_transaction_had_w
     let partitions = [0, 1].map(|partition| TopicPartition::new("out", partition));
     let properties = [("bootstrap.servers".to_owned(), topics.brokers.clone())].into();
     let uncommitted = Client::new(Config::from_properties(&properties).expect("properties"));
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     while uncommitted.offsets(&partitions, OffsetAt::Latest).await.expect("offsets").values().sum::<i64>() == 0 {
-        assert!(Instant::now() < deadline, "the row is not written");
+        assert!(polling.retry_async().await, "the row is not written");
     }
     create_again().await;
     assert_eq!(cluster.weir(&["stop", &job]).code, OUTPUT_LOST_EXIT_CODE);

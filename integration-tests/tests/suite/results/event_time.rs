@@ -1,18 +1,17 @@
 //! Tests that rows which arrive in order are not dropped as late, and that backlogs are read in event-time order.
 
 use std::ops::Range;
-use std::time::Instant;
 
 use serde_json::{Value, json};
-use weir_integration_tests::cluster::{Cluster, DEADLINE};
+use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::{job_in_state, job_until};
 use weir_integration_tests::kafka::Topics;
+use weir_integration_tests::polling::Polling;
 use weir_proto::pb::client::v1::JobState;
 use weir_store_client::partition_of;
 use weir_testkit::database::{DatabaseServer, PASSWORD, Product};
 use weir_types::ids::Parallelism;
 
-use crate::support::usage::LOOK_INTERVAL;
 use crate::support::{covering, drain, has_read, lines, read, runs_after, submit};
 
 const HOUR: i64 = 3_600;
@@ -314,10 +313,9 @@ async fn the_watermark_does_not_pass_the_records_of_an_undiscovered_partition() 
     for topic in 0..3 {
         topics.append(&format!("in-{topic}"), None, &rows([3 * HOUR])).await;
     }
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     while topics.read("out").await.len() < 3 {
-        assert!(Instant::now() < deadline, "the third window stays open");
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        assert!(polling.retry_async().await, "the third window stays open");
     }
     let mut written = topics.read("out").await;
     written.sort_by_key(|row| row["s"].as_i64());

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::time::Instant;
 
 use serde_json::json;
-use weir_integration_tests::cluster::{Cluster, DEADLINE};
+use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::{job_in_state, job_until};
 use weir_integration_tests::kafka::Topics;
+use weir_integration_tests::polling::Polling;
 use weir_kafka_client::{NewRecord, Producer, TopicPartition};
 use weir_proto::pb::client::v1::{JobDetail, JobState};
 
@@ -135,9 +135,9 @@ async fn a_bounded_job_starts_unnamed_partitions_at_its_group_and_commits_its_en
     }
     assert_eq!(written(&topics).await, [9, 9, 18, 18, 19, 19]);
     let committed = async |group| topics.client.committed(group, &partitions).await.expect("offsets");
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     while committed("moved").await.into_values().ne([10, 10]) {
-        assert!(Instant::now() < deadline, "the end offsets are not committed");
+        assert!(polling.retry_async().await, "the end offsets are not committed");
     }
     assert_eq!(committed("kept").await, at_first);
 }

@@ -1,9 +1,8 @@
 //! Runs jobs over `postgres-cdc` tables that share a replication slot.
 
-use std::time::{Duration, Instant};
-
-use weir_integration_tests::cluster::{Cluster, DEADLINE};
+use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::job_until;
+use weir_integration_tests::polling::Polling;
 use weir_testkit::database::{DatabaseServer, PASSWORD, Product};
 
 use crate::support::{runs_after, submit};
@@ -38,14 +37,13 @@ async fn write_and_compare(server: &DatabaseServer, round: u32) {
          UPDATE customers SET region = (region + 1) % 3 WHERE id % 5 = {round}"
     ));
     let expected = server.sql(&format!("{QUERY} ORDER BY region"));
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     loop {
         let actual = server.sql("SELECT * FROM totals ORDER BY region");
         if actual == expected {
             return;
         }
-        assert!(Instant::now() < deadline, "round {round}: {actual:?} instead of {expected:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        assert!(polling.retry_async().await, "round {round}: {actual:?} instead of {expected:?}");
     }
 }
 
@@ -96,10 +94,9 @@ async fn a_restore_and_a_resume_follow_a_renamed_database() {
 }
 
 async fn has_rows(server: &DatabaseServer, query: &str, expected: &[&str]) {
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     while server.sql(query) != expected {
-        assert!(Instant::now() < deadline, "{:?} instead of {expected:?}", server.sql(query));
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        assert!(polling.retry_async().await, "{:?} instead of {expected:?}", server.sql(query));
     }
 }
 

@@ -1,10 +1,9 @@
 //! Tests retention policies, which take and delete savepoints automatically.
 
-use std::time::Instant;
-
 use serde_json::{Value, json};
-use weir_integration_tests::cluster::{Cluster, DEADLINE};
+use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::job_until;
+use weir_integration_tests::polling::Polling;
 use weir_proto::pb::client::v1 as pb;
 
 use crate::support::{append, has_read, readings, submit, totals_script};
@@ -31,13 +30,13 @@ async fn scheduled_savepoints_are_taken_and_only_the_newest_are_kept() {
     })
     .await;
     assert!(scheduled(&detail).count() >= 1);
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     let deleted = loop {
         let deleted = cluster.weir_json(&["snapshots", "list", "--deleted"]);
         if deleted.as_array().expect("a list").len() >= 3 {
             break deleted;
         }
-        assert!(Instant::now() < deadline, "{deleted:#}");
+        assert!(polling.retry_async().await, "{deleted:#}");
     };
     for record in deleted.as_array().expect("a list") {
         assert_eq!(record["deletion"]["by"], "policy");

@@ -1,9 +1,9 @@
 //! Helpers for jobs that capture the changes of a database.
 
 use std::fmt::Debug;
-use std::time::{Duration, Instant};
 
 use weir_integration_tests::cluster::DEADLINE;
+use weir_integration_tests::polling::Polling;
 use weir_testkit::database::{DatabaseServer, PASSWORD};
 
 /// The JobManager setting that makes it check slots and snapshots often.
@@ -31,13 +31,12 @@ pub(crate) fn sink_options(server: &DatabaseServer, table: &str) -> String {
 /// Polls until `read` returns `expected`.
 #[track_caller]
 pub(crate) fn becomes<T: PartialEq<E> + Debug, E: Debug>(expected: E, mut read: impl FnMut() -> T) {
-    let deadline = Instant::now() + 2 * DEADLINE;
+    let polling = Polling::with_timeout(2 * DEADLINE);
     loop {
         let found = read();
         if found == expected {
             return;
         }
-        assert!(Instant::now() < deadline, "expected {expected:?}, found {found:?}");
-        std::thread::sleep(Duration::from_millis(200));
+        assert!(polling.retry(), "expected {expected:?}, found {found:?}");
     }
 }

@@ -1,10 +1,9 @@
 //! Shared jobs and assertions for tests of exactly-once output.
 
-use std::time::Instant;
-
 use serde_json::Value;
-use weir_integration_tests::cluster::{Cluster, DEADLINE};
+use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::oracle::{Windows, fold, tumble};
+use weir_integration_tests::polling::Polling;
 
 use super::{drain, has_read, read, totals_script};
 
@@ -29,13 +28,13 @@ pub(crate) fn expected(rows: &[Value]) -> Windows {
 
 /// Waits until ended jobs have no undecided transactions on the stream.
 pub(crate) fn nothing_undecided(cluster: &Cluster, stream: &str) {
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     loop {
         let left = cluster.weir_json(&["stream", "transactions", "list", stream]);
         if left.as_array().expect("a list").iter().all(|info| !info["state"].is_string()) {
             return;
         }
-        assert!(Instant::now() < deadline, "{left:#}");
+        assert!(polling.retry(), "{left:#}");
     }
 }
 

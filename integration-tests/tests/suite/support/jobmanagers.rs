@@ -1,20 +1,19 @@
 //! Helpers for JobManager groups, which send requests to the current leader and wait for the followers.
 
-use std::time::Instant;
-
 use serde_json::Value;
-use weir_integration_tests::cluster::{Cluster, DEADLINE};
+use weir_integration_tests::cluster::Cluster;
+use weir_integration_tests::polling::Polling;
 
 /// Runs `weir --json` until it succeeds: on a loaded machine, a leader may be lost at any time.
 pub(crate) fn asked(cluster: &Cluster, arguments: &[&str]) -> Value {
     let arguments: Vec<&str> = std::iter::once("--json").chain(arguments.iter().copied()).collect();
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     loop {
         let ran = cluster.weir(&arguments);
         if ran.code == 0 {
             return serde_json::from_str(&ran.stdout).expect("JSON");
         }
-        assert!(Instant::now() < deadline, "weir {arguments:?}: {}", ran.stderr);
+        assert!(polling.retry(), "weir {arguments:?}: {}", ran.stderr);
     }
 }
 
@@ -24,31 +23,31 @@ pub(crate) fn members(cluster: &Cluster) -> Vec<Value> {
 
 /// Returns the process name of the leading JobManager.
 pub(crate) fn leader(cluster: &Cluster) -> String {
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     loop {
         let members = members(cluster);
         if let Some(leader) = members.iter().find(|member| member["leads"] == true) {
             return format!("jobmanager-{}", leader["id"]);
         }
-        assert!(Instant::now() < deadline, "nobody leads: {members:#?}");
+        assert!(polling.retry(), "nobody leads: {members:#?}");
     }
 }
 
 /// Waits until all three members are active and have no lag.
 pub(crate) fn is_whole(cluster: &Cluster) {
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     loop {
         let members = members(cluster);
         if members.len() == 3 && members.iter().all(|member| member["active"] == true && member["lag"] == 0) {
             return;
         }
-        assert!(Instant::now() < deadline, "{members:#?}");
+        assert!(polling.retry(), "{members:#?}");
     }
 }
 
 /// Waits until there are `count` members, all following the leader with a lag of at most `lag_max` entries.
 pub(crate) fn all_follow(cluster: &Cluster, count: usize, lag_max: u64) {
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     loop {
         let members = members(cluster);
         let follows = |lag: Option<u64>| lag.is_some_and(|lag| lag <= lag_max);
@@ -56,6 +55,6 @@ pub(crate) fn all_follow(cluster: &Cluster, count: usize, lag_max: u64) {
         if members.len() == count && all {
             return;
         }
-        assert!(Instant::now() < deadline, "{members:#?}");
+        assert!(polling.retry(), "{members:#?}");
     }
 }

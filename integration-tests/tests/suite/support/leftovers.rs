@@ -1,10 +1,10 @@
 //! Assertions that ended jobs have leaked no resources.
 
 use std::collections::BTreeSet;
-use std::time::Instant;
 
 use serde_json::Value;
-use weir_integration_tests::cluster::{Cluster, DEADLINE};
+use weir_integration_tests::cluster::Cluster;
+use weir_integration_tests::polling::Polling;
 use weir_store_client::StoreClient;
 
 use super::{ends_exactly, on_storage};
@@ -48,12 +48,12 @@ async fn left_over(cluster: &Cluster, store: &StoreClient) -> Vec<String> {
 /// Waits until all resources of ended jobs are cleaned up, which happens asynchronously.
 pub(crate) async fn leaves_nothing(cluster: &Cluster) {
     let store = StoreClient::connect(&cluster.address("store")).expect("an address");
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     loop {
         let left = left_over(cluster, &store).await;
         if left.is_empty() {
             return;
         }
-        assert!(Instant::now() < deadline, "left over: {left:#?}");
+        assert!(polling.retry_async().await, "left over: {left:#?}");
     }
 }

@@ -7,14 +7,14 @@ pub(crate) mod leftovers;
 pub(crate) mod usage;
 
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use weir_integration_tests::cluster::{Cluster, DEADLINE};
+use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::{job_in_state, job_until};
 use weir_integration_tests::oracle::{fold, tumble};
+use weir_integration_tests::polling::Polling;
 pub(crate) use weir_integration_tests::workload::{PARTITIONS, lines, readings, rows_covered, totals_script};
 use weir_proto::pb::client::v1::{JobDetail, JobState};
 
@@ -92,7 +92,7 @@ pub(crate) async fn runs_after(cluster: &Cluster, job: &str, before: u32) -> u32
 
 /// Takes checkpoints until one covers `rows` rows, and returns it. The job may restart in the meantime.
 pub(crate) async fn covering(cluster: &Cluster, job: &str, rows: usize) -> Value {
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     loop {
         job_in_state(cluster, job, JobState::Running).await;
         // The checkpoint fails if the job restarts or the leader changes.
@@ -101,13 +101,13 @@ pub(crate) async fn covering(cluster: &Cluster, job: &str, rows: usize) -> Value
         if let Some(taken) = taken.filter(|taken| rows_covered(taken) == rows as u64) {
             return taken;
         }
-        assert!(Instant::now() < deadline, "no checkpoint covers the input: {}{}", ran.stdout, ran.stderr);
+        assert!(polling.retry_async().await, "no checkpoint covers the input: {}{}", ran.stdout, ran.stderr);
     }
 }
 
 /// Drains and stops the job as soon as it is running. Any remaining input stays unread.
 pub(crate) async fn drain(cluster: &Cluster, job: &str) {
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     loop {
         let detail = job_until(cluster, job, "running", |detail| {
             let state = detail.summary.as_ref().map(|job| job.state());
@@ -123,7 +123,7 @@ pub(crate) async fn drain(cluster: &Cluster, job: &str) {
         }
         // With several JobManagers on a loaded machine, a leader change can lose the savepoint or its response at any
         // time.
-        assert!(cluster.jobmanagers().len() > 1 && Instant::now() < deadline, "{}", ran.stderr);
+        assert!(cluster.jobmanagers().len() > 1 && polling.retry_async().await, "{}", ran.stderr);
     }
     job_in_state(cluster, job, JobState::Stopped).await;
 }

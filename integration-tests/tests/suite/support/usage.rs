@@ -9,7 +9,7 @@ use weir_integration_tests::cluster::{Cluster, DEADLINE};
 use crate::support::{append, has_read, readings, submit, totals_script};
 
 /// The polling interval for changes that have no notification.
-pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Starts a job on all TaskManagers, without periodic checkpoints.
 pub(crate) async fn running_job(cluster: &Cluster, parallelism: &str) -> String {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use weir_integration_tests::polling::Polling;
+
 use super::*;
 
 const TABLES: &str = "
@@ -24,10 +26,9 @@ impl UpdatedJob {
     /// Starts a job whose state of the values 10, 20 and 30 has expired, and that keeps the values 100, 110 and 120 for a day.
     async fn after_expiry(inserts: &str) -> Self {
         let mut job = Self::start(&with_ttl("1 s", inserts), &[(1, 10), (1, 20), (1, 30)]).await;
-        let deadline = Instant::now() + DEADLINE;
+        let polling = Polling::start();
         while job.cluster.weir_json(&["checkpoint", &job.id])["rows"] != 0 {
-            assert!(Instant::now() < deadline, "the state does not expire");
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            assert!(polling.retry_async().await, "the state does not expire");
         }
         job.update(&with_ttl("1 d", inserts));
         job.append(&[(1, 100), (1, 110), (1, 120)]);

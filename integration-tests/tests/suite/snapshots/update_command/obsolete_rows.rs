@@ -1,6 +1,7 @@
 //! Tests that an at-least-once table with a key keeps no row of a version that did not take a snapshot.
 
 use weir_integration_tests::jobs::job_until;
+use weir_integration_tests::polling::Polling;
 use weir_testkit::database::{DatabaseServer, Product};
 
 use super::*;
@@ -50,10 +51,9 @@ fn table_rows(server: &DatabaseServer) -> Vec<String> {
 }
 
 async fn await_rows(rows: impl Fn() -> Vec<String>, expected: &[&str]) {
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     while rows() != expected {
-        assert!(Instant::now() < deadline, "{:?} is not {expected:?}", rows());
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        assert!(polling.retry_async().await, "{:?} is not {expected:?}", rows());
     }
 }
 

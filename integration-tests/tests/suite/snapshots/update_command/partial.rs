@@ -1,5 +1,7 @@
 //! Tests the edits that apply only to new rows, and the expiry of an update's savepoint.
 
+use weir_integration_tests::polling::Polling;
+
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -87,10 +89,9 @@ async fn a_new_ttl_keeps_the_totals_and_only_an_expired_savepoint_is_deleted() {
     let own = job.cluster.weir_json(&["savepoint", &job.id])["id"].take();
     job.append(&[(1, 4)]);
     assert_eq!(job.new_output().await, ["+1=7", "-1=3"]);
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     while !savepoint(&job).is_null() {
-        assert!(Instant::now() < deadline, "the savepoint does not expire");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        assert!(polling.retry_async().await, "the savepoint does not expire");
     }
     let history = job.cluster.weir(&["job", "history", &job.id]).stdout;
     assert!(history.contains("of the previous version has expired, so a rollback"), "{history}");
@@ -110,13 +111,12 @@ async fn an_expired_savepoint_releases_a_stream_that_the_job_no_longer_reads() {
         format!("CREATE TABLE other WITH ('stream' = 'test/other') LIKE input; {}", SUMS.replace("input", "other"));
     job.update_with(&moved, &["--keep-savepoint", "1ms"]);
     job.append(&[(1, 1)]);
-    let deadline = Instant::now() + DEADLINE;
+    let polling = Polling::start();
     loop {
         let ran = job.cluster.weir(&["stream", "truncate", "test/in", "--before", "0=1"]);
         if ran.code == 0 {
             break;
         }
-        assert!(Instant::now() < deadline, "{}", ran.stderr);
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        assert!(polling.retry_async().await, "{}", ran.stderr);
     }
 }

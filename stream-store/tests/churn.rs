@@ -1,10 +1,18 @@
 //! Tests that the store's memory levels off, by making the calls of many short jobs without running them.
+//!
+//! This test has its own program, because it counts the allocations of all threads.
 
+#![cfg(test)]
+
+use std::alloc::System;
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use weir_integration_tests::cluster::Cluster;
+use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use weir_store_client::{Reader, ReaderOptions, RecordBlockBuilder, StoreClient};
+use weir_stream_store::{Store, StoreConfig, server};
+use weir_testkit::port::Port;
+use weir_testkit::size::sized;
 use weir_types::Result;
 use weir_types::group::{CheckpointOwner, GroupActor, GroupLimits, GroupMode, GroupSpec, GroupStart};
 use weir_types::ids::{
@@ -14,10 +22,17 @@ use weir_types::store::{FamilyDecision, ProducerStamp, StreamOptions, Transactio
 use weir_types::stream::{Offset, StreamCut, StreamName};
 use weir_types::time::Millis;
 
-const PARTITIONS: u32 = 8;
+#[global_allocator]
+static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
+
+const PARTITIONS: u32 = 2;
 const SUBTASKS: u32 = 2;
 /// The store remembers this many fences, and producers per partition.
-const REMEMBERED: u32 = 1_000;
+const REMEMBERED: usize = 20;
+/// The jobs that fill the store's bounded histories.
+const FIRST_JOBS: u32 = 80;
+/// The store tracks aborted transactions as long as it retains their records.
+const BYTES_PER_JOB_MAX: usize = 400;
 
 /// Makes the calls of a job that copies a stream exactly once, takes one checkpoint, and is cancelled.
 async fn live_once(address: &str, stream: &StreamName, number: u32) -> Result<()> {
@@ -61,30 +76,25 @@ async fn live_once(address: &str, stream: &StreamName, number: u32) -> Result<()
     store.delete_group(&group, Some(&job), false).await
 }
 
-fn resident_kib(pid: u32) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("a running process");
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("a resident size");
-    line.trim_end_matches("kB").trim().parse().expect("a number")
-}
-
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn the_memory_of_the_store_levels_off_while_jobs_start_and_end() {
-    let mut cluster = Cluster::start(0, 1);
-    cluster.kill("store");
-    cluster.restart_with("store", &[("WEIR_STORE_STORAGE__MAX_PRODUCERS_PER_PARTITION", REMEMBERED.to_string())]);
-    let address = cluster.address("store");
-    let stream: StreamName = "test/totals".parse().expect("a name");
-    let store = StoreClient::connect(&address).expect("an address");
-    store.create_stream(&stream, &StreamOptions::new(PARTITIONS), false).await.expect("a stream");
+    let directory = tempfile::tempdir().unwrap();
+    let config = StoreConfig { max_producers_per_partition: REMEMBERED, ..StoreConfig::at(directory.path()) };
+    let port = Port::reserve().unwrap();
+    tokio::spawn(server::serve(port.listen().await.unwrap(), Store::open(config).unwrap(), std::future::pending()));
+    let address = port.to_string();
+    let stream: StreamName = "test/totals".parse().unwrap();
+    let client = StoreClient::connect(&address).unwrap();
+    client.create_stream(&stream, &StreamOptions::new(PARTITIONS), false).await.unwrap();
+    let measured_jobs = sized(100, 3_000);
     let mut sizes = Vec::new();
-    for number in 0..3 * REMEMBERED {
-        live_once(&address, &stream, number).await.expect("the calls of a job");
-        if (number + 1).is_multiple_of(REMEMBERED / 4) {
-            sizes.push(resident_kib(cluster.pid("store")));
-        }
+    for number in 0..FIRST_JOBS + measured_jobs {
+        live_once(&address, &stream, number).await.unwrap();
+        let totals = ALLOCATOR.stats();
+        sizes.push(totals.bytes_allocated - totals.bytes_deallocated);
     }
-    println!("the store's anonymous memory in KiB, every {} jobs: {sizes:?}", REMEMBERED / 4);
-    // The allocator keeps freed memory for a while. Keeping the producers would take 7 MiB in every 1,000 jobs.
-    let least = |sizes: &[u64]| sizes.iter().copied().min().expect("a size");
-    assert!(least(&sizes[8..]) < least(&sizes[4..8]) + 2048, "{sizes:?}");
+    // A connection keeps its buffers until the server notices that it has been closed.
+    let smallest_recent = |sizes: &[usize]| *sizes.iter().rev().take(16).min().unwrap();
+    let growth = smallest_recent(&sizes).saturating_sub(smallest_recent(&sizes[..FIRST_JOBS as usize]));
+    assert!(growth < measured_jobs as usize * BYTES_PER_JOB_MAX, "{sizes:?}");
 }
