@@ -4,13 +4,15 @@
 
 use std::sync::Arc;
 
+use arrow::datatypes::DataType;
 use datafusion::catalog::memory::{MemoryCatalogProvider, MemorySchemaProvider};
 use datafusion::catalog::{CatalogProvider, CatalogProviderList, SchemaProvider, TableProvider};
 use datafusion::common::{DataFusionError, Result, TableReference};
 use datafusion::execution::context::SessionContext;
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
-use datafusion::execution::{SendableRecordBatchStream, SessionState, SessionStateBuilder};
-use datafusion::logical_expr::LogicalPlan;
+use datafusion::execution::{FunctionRegistry, SendableRecordBatchStream, SessionState, SessionStateBuilder};
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawAggregateExpr};
+use datafusion::logical_expr::{LogicalPlan, cast};
 use datafusion::physical_plan::execute_stream;
 use datafusion::prelude::SessionConfig;
 use datafusion::sql::parser::Statement;
@@ -34,12 +36,13 @@ pub fn context(config: SessionConfig, runtime: RuntimeEnvBuilder) -> Result<Sess
     config.options_mut().sql_parser.enable_ident_normalization = false;
     // Dashboards put a LIMIT around a sorted query, and expect its first rows.
     config.options_mut().sql_parser.enable_subquery_sort_elimination = false;
-    let state = SessionStateBuilder::new()
+    let mut state = SessionStateBuilder::new()
         .with_config(config)
         .with_runtime_env(runtime.build_arc()?)
         .with_default_features()
         .with_optimizer_rules(simplify::rules())
         .build();
+    state.register_expr_planner(Arc::new(PercentilePlanner))?;
     let context = SessionContext::new_with_state(state);
     // Register Weir's implementations of the functions that this DataFusion build lacks.
     let known = context.state().scalar_functions().clone();
@@ -51,6 +54,21 @@ pub fn context(config: SessionConfig, runtime: RuntimeEnvBuilder) -> Result<Sess
         }
     }
     Ok(context)
+}
+
+/// Makes `percentile_cont` interpolate floating-point numbers. DataFusion would truncate to the scale of a decimal.
+#[derive(Debug)]
+struct PercentilePlanner;
+
+impl ExprPlanner for PercentilePlanner {
+    fn plan_aggregate(&self, mut call: RawAggregateExpr) -> Result<PlannerResult<RawAggregateExpr>> {
+        if call.func.name() == "percentile_cont"
+            && let Some(value) = call.args.first_mut()
+        {
+            *value = cast(value.clone(), DataType::Float64);
+        }
+        Ok(PlannerResult::Original(call))
+    }
 }
 
 /// Plans a statement over the tables that are registered in `state`, unless one of the [`restrictions`] applies.

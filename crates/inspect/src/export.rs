@@ -69,7 +69,7 @@ enum Encoder<W: Write + Send> {
     Csv(Box<csv::Writer<W>>),
     Jsonl(json::Writer<W, json::writer::LineDelimited>),
     Json(json::Writer<W, ArrayLines>),
-    Parquet(Box<ArrowWriter<W>>),
+    Parquet(Box<ArrowWriter<Vec<u8>>>, W),
 }
 
 /// A writer that exports rows in a given format, using bounded memory.
@@ -105,8 +105,8 @@ impl<W: Write + Send> RowWriter<W> {
                     .set_compression(Compression::SNAPPY)
                     .set_max_row_group_row_count(Some(GROUP_ROWS))
                     .build();
-                let writer = ArrowWriter::try_new(out, Arc::clone(schema), Some(properties));
-                Encoder::Parquet(Box::new(writer.map_err(parquet_failed)?))
+                let writer = ArrowWriter::try_new(Vec::new(), Arc::clone(schema), Some(properties));
+                Encoder::Parquet(Box::new(writer.map_err(parquet_failed)?), out)
             }
         };
         Ok(Self { encoder, rows: 0 })
@@ -117,7 +117,7 @@ impl<W: Write + Send> RowWriter<W> {
     /// # Errors
     /// `IO`, `RESOURCE_EXHAUSTED`, `UNSUPPORTED`.
     pub fn write(&mut self, batch: &RecordBatch) -> Result<()> {
-        if !matches!(self.encoder, Encoder::Parquet(_)) {
+        if !matches!(self.encoder, Encoder::Parquet(..)) {
             // The text formats would write an error message as the value of an invalid date or time.
             let check = |column: &ArrayRef| weir_functions::calendar::check(column.as_ref());
             batch.columns().iter().try_for_each(check).map_err(arrow_failed)?;
@@ -126,7 +126,10 @@ impl<W: Write + Send> RowWriter<W> {
             Encoder::Csv(writer) => writer.write(&converted(batch, flat)?).map_err(arrow_failed)?,
             Encoder::Jsonl(writer) => writer.write(&converted(batch, with_names)?).map_err(arrow_failed)?,
             Encoder::Json(writer) => writer.write(&converted(batch, with_names)?).map_err(arrow_failed)?,
-            Encoder::Parquet(writer) => writer.write(batch).map_err(parquet_failed)?,
+            Encoder::Parquet(writer, out) => {
+                writer.write(batch).map_err(parquet_failed)?;
+                out.write_all(&std::mem::take(writer.inner_mut())).map_err(|error| parquet_failed(error.into()))?;
+            }
         }
         self.rows += batch.num_rows() as u64;
         Ok(())
@@ -147,7 +150,11 @@ impl<W: Write + Send> RowWriter<W> {
                 writer.finish().map_err(arrow_failed)?;
                 writer.into_inner()
             }
-            Encoder::Parquet(writer) => writer.into_inner().map_err(parquet_failed)?,
+            Encoder::Parquet(writer, mut out) => {
+                let rest = weir_formats::parquet::output::finish(*writer).map_err(parquet_failed)?;
+                out.write_all(&rest).and_then(|()| out.flush()).map_err(|error| parquet_failed(error.into()))?;
+                out
+            }
         };
         Ok((out, self.rows))
     }

@@ -56,6 +56,14 @@ impl Visitor for SyntaxChecker {
             _ => Ok(()),
         })
     }
+
+    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+        self.record(match expr {
+            // DataFusion has no escape character in these patterns.
+            Expr::SimilarTo { .. } => Err(unsupported("SIMILAR TO", "Use LIKE, or ~ with a regular expression.")),
+            _ => Ok(()),
+        })
+    }
 }
 
 fn check_body(body: &SetExpr, order: &[&Expr]) -> Result<()> {
@@ -65,6 +73,7 @@ fn check_body(body: &SetExpr, order: &[&Expr]) -> Result<()> {
             Err(unsupported(&format!("{op} ALL"), "Omit ALL. To compare duplicates, group and count the rows first."))
         }
         SetExpr::SetOperation { left, right, .. } => check_body(left, &[]).and_then(|()| check_body(right, &[])),
+        SetExpr::Query(query) => check_body(&query.body, order),
         SetExpr::Select(select) => {
             let mut joins = select.from.iter().flat_map(|tables| &tables.joins);
             joins.try_for_each(|join| check_join(join, &|name| may_read_unqualified(select, order, name)))

@@ -12,7 +12,6 @@
 
 mod changelog;
 mod error;
-mod interval;
 mod leader;
 mod postgres;
 mod replica;

@@ -39,7 +39,7 @@ const MAY_LINK: [(&str, &[&str]); 42] = [
     ("weir-sql", &["weir-types", "weir-connector-kinds", "weir-functions", "weir-sql-visit"]),
     ("weir-state", &["weir-types", "weir-storage", "weir-durable", "weir-functions"]),
     ("weir-migration", &["weir-types", "weir-functions", "weir-sql", "weir-state"]),
-    ("weir-inspect", &["weir-types", "weir-functions", "weir-sql-visit", "weir-state"]),
+    ("weir-inspect", &["weir-types", "weir-formats", "weir-functions", "weir-sql-visit", "weir-state"]),
     (
         "weir-serving",
         &[

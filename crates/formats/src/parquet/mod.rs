@@ -3,6 +3,7 @@
 pub mod fields;
 pub mod footer;
 mod footer_limits;
+pub mod output;
 pub mod thrift;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -8,7 +8,7 @@ use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringBuilder};
 use arrow::compute::{CastOptions, cast, cast_with_options};
 use arrow::datatypes::{
     DataType, Date32Type, Field, Float32Type, Float64Type, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType,
-    Schema, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
+    IntervalUnit, Schema, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
 };
 use arrow::json::writer::{EncoderOptions, make_encoder};
 use bytes::{BufMut, BytesMut};
@@ -18,7 +18,6 @@ use weir_types::{Code, Error};
 
 use super::wire::field_text;
 use crate::error::{StatementError, StatementResult, state};
-use crate::interval;
 use crate::types::{PgType, Scalar, modifier};
 
 /// The days and the microseconds from the Unix epoch to PostgreSQL's, which is 2000-01-01.
@@ -231,14 +230,7 @@ impl ColumnEncoder {
             (Scalar::Time, _) => DataType::Time64(TimeUnit::Microsecond),
             (Scalar::Timestamp, _) => DataType::Timestamp(TimeUnit::Microsecond, None),
             (Scalar::TimestampTz, _) => DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())),
-            (Scalar::Interval, _) => {
-                return Ok(Self {
-                    scalar,
-                    values: Arc::new(interval::convert(column)?),
-                    elements: None,
-                    time_zone: None,
-                });
-            }
+            (Scalar::Interval, _) => DataType::Interval(IntervalUnit::MonthDayNano),
             _ => DataType::Utf8,
         };
         let options = CastOptions { safe: false, ..CastOptions::default() };

@@ -41,6 +41,7 @@ fn a_query_returns_the_result_of_postgresql_or_is_rejected() {
     let rejected = [
         "SELECT i FROM t EXCEPT ALL SELECT v FROM u",
         "SELECT id FROM t a FULL JOIN t b USING (id)",
+        "SELECT 'ab' SIMILAR TO 'a%'",
         "SELECT id FROM t TABLESAMPLE SYSTEM (1)",
         "SELECT to_char(day, 'Q') FROM t",
     ];

@@ -112,6 +112,6 @@ impl Writer {
 
     /// Finishes the file and returns its remaining bytes, including the footer.
     pub(crate) fn close(self) -> io::Result<Vec<u8>> {
-        Ok(self.0.into_inner()?)
+        Ok(weir_formats::parquet::output::finish(self.0)?)
     }
 }

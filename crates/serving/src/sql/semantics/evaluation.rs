@@ -65,7 +65,6 @@ fn converted(operand: &Expr, source: &DataType, target: DataType) -> Option<Expr
         }
         (_, DataType::Timestamp(_, None)) if is_instant(source) => to_local_time().call(vec![operand]),
         (DataType::Date32, _) if is_instant(&target) => cast(operand, LOCAL_TIMESTAMP),
-        (DataType::Duration(_), DataType::Interval(_)) => Kernel::ToInterval.call(vec![operand]),
         (DataType::Timestamp(..) | DataType::Duration(_) | DataType::Interval(_), _) if target.is_string() => {
             Kernel::ToText.call(vec![operand])
         }

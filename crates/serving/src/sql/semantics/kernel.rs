@@ -10,8 +10,7 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, Operator, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 
-use super::INTERVAL;
-use crate::interval;
+use super::{INTERVAL, interval};
 use crate::postgres::text_column;
 
 const NANOSECONDS: DataType = DataType::Decimal128(38, 0);
@@ -23,7 +22,7 @@ pub(super) enum Kernel {
     IntervalLength,
     LongestInterval,
     ShortestInterval,
-    ToInterval,
+    JustifyHours,
     /// Returns the string that a client receives for a value.
     ToText,
 }
@@ -46,7 +45,7 @@ impl Kernel {
             }
             Self::LongestInterval => first_interval(arguments, |length| -length)?,
             Self::ShortestInterval => first_interval(arguments, |length| length)?,
-            Self::ToInterval => Arc::new(interval::convert(first)?),
+            Self::JustifyHours => Arc::new(interval::justify_hours(first)?),
             Self::ToText => text_column(first).map_err(|failure| DataFusionError::External(Box::new(failure.error)))?,
         })
     }
@@ -77,7 +76,7 @@ impl ScalarUDFImpl for KernelFunction {
             Kernel::IntervalLength => "interval_length",
             Kernel::LongestInterval => "longest_interval",
             Kernel::ShortestInterval => "shortest_interval",
-            Kernel::ToInterval => "to_interval",
+            Kernel::JustifyHours => "justify_hours",
             Kernel::ToText => "to_text",
         }
     }
@@ -90,7 +89,7 @@ impl ScalarUDFImpl for KernelFunction {
         Ok(match self.kernel {
             Kernel::Checked(_) => arguments[0].clone(),
             Kernel::IntervalLength => NANOSECONDS,
-            Kernel::LongestInterval | Kernel::ShortestInterval | Kernel::ToInterval => INTERVAL,
+            Kernel::LongestInterval | Kernel::ShortestInterval | Kernel::JustifyHours => INTERVAL,
             Kernel::ToText => DataType::Utf8,
         })
     }

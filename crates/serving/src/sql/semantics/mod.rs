@@ -4,6 +4,7 @@
 //! so that they see the final types and treat an implicit cast like an explicit one.
 
 mod evaluation;
+mod interval;
 mod kernel;
 mod typing;
 

@@ -101,21 +101,32 @@ fn operation(binary: &BinaryExpr, result: &DataType, schema: &DFSchema) -> Optio
 
 fn time_function(call: &ScalarFunction, schema: &DFSchema, instant: &DataType) -> Option<Expr> {
     let (last, leading) = call.args.split_last()?;
-    let with_last = |target| call.func.call([leading, &[cast(last.clone(), target)]].concat());
     match (call.name(), last.get_type(schema).ok()?) {
-        ("date_trunc", DataType::Date32) => Some(with_last(instant.clone())),
-        ("date_part", DataType::Duration(_)) => Some(with_last(INTERVAL)),
-        // The date and the hour of an instant depend on the time zone in its type.
+        // A difference of timestamps has days, whereas a sum of durations keeps its hours.
+        ("date_part", DataType::Duration(_)) if matches!(last, Expr::BinaryExpr(binary) if binary.op == Operator::Minus) => {
+            Some(call.func.call([leading, &[Kernel::JustifyHours.call(vec![last.clone()])]].concat()))
+        }
         ("timezone", _) => {
-            let result = Expr::ScalarFunction(call.clone());
-            is_instant(&result.get_type(schema).ok()?).then(|| cast(result, instant.clone()))
+            let result = call.func.call(vec![as_iso_zone(leading.first()?), last.clone()]);
+            // The date and the hour of an instant depend on the time zone in its type.
+            Some(if is_instant(&result.get_type(schema).ok()?) { cast(result, instant.clone()) } else { result })
         }
         ("to_timestamp", seconds) if seconds.is_numeric() && leading.is_empty() => {
             let microseconds = cast(cast(last.clone(), DataType::Float64) * lit(1e6), DataType::Int64);
             let in_utc = cast(microseconds, DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())));
-            Some(cast(in_utc, instant.clone()))
+            Some(cast(in_utc, Expr::ScalarFunction(call.clone()).get_type(schema).ok()?))
         }
         _ => None,
+    }
+}
+
+/// PostgreSQL reads a time zone such as `+02` by the rules of POSIX, in which a positive offset is west of Greenwich.
+fn as_iso_zone(zone: &Expr) -> Expr {
+    let name = zone.as_literal().and_then(|literal| literal.try_as_str().flatten());
+    match name.and_then(|name| name.split_at_checked(1)) {
+        Some(("+", offset)) => lit(format!("-{offset}")),
+        Some(("-", offset)) => lit(format!("+{offset}")),
+        _ => zone.clone(),
     }
 }
 

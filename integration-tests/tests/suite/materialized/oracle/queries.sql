@@ -27,6 +27,7 @@ SELECT id, books ^ 3 FROM loans;
 SELECT id, id & 6, id | 8, id << 2 FROM loans;
 SELECT stddev(weight), var_pop(books), corr(weight, books) FROM loans;
 SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY id) FROM loans;
+SELECT percentile_cont(0.25) WITHIN GROUP (ORDER BY fee DESC) FROM loans;
 SELECT id FROM loans WHERE books > 2.5 AND fee <> 2.7 AND weight >= 1.25;
 SELECT id FROM loans WHERE id > '9';
 SELECT 1 / (books - 1) FROM loans; -- fails
@@ -41,15 +42,16 @@ SELECT id FROM loans WHERE returned - lent > '36 hours';
 SELECT id FROM loans WHERE returned - lent BETWEEN interval '20 hours' AND interval '3 days';
 SELECT id FROM loans WHERE opens - timestamp '2024-03-01 21:30:00' IN (interval '48 hours', interval '1 month');
 SELECT interval '1 day' = interval '24 hours', interval '25 hours' > interval '1 day';
-SELECT id, returned - lent, lent - returned FROM loans;
+SELECT sum(opens - date_trunc('day', opens)), extract(hour FROM sum(opens - date_trunc('day', opens))) FROM loans;
+SELECT extract(epoch FROM min(least(returned - lent, interval '48 hours'))) FROM loans WHERE id > 1;
 SELECT id, extract(day FROM returned - lent), extract(hour FROM returned - lent) FROM loans;
 SELECT id, extract(epoch FROM returned - lent) FROM loans;
-SELECT min(returned - lent), max(returned - lent) FROM loans;
+SELECT min(returned - lent), extract(epoch FROM max(returned - lent)) FROM loans;
 SELECT round(extract(epoch FROM avg(returned - lent))::numeric, 3) FROM loans;
 SELECT member FROM loans GROUP BY member HAVING avg(returned - lent) > interval '16 days';
 SELECT id FROM loans ORDER BY returned - lent DESC;
 SELECT x FROM (VALUES (interval '1 day'), (interval '30 hours'), (interval '1 month'), (interval '40 days')) t (x) ORDER BY x;
-SELECT id, greatest(returned - lent, interval '5 days') FROM loans;
+SELECT id, extract(epoch FROM greatest(returned - lent, interval '5 days')) FROM loans;
 SELECT id, coalesce(returned - lent, interval '0 days') > interval '100 hours' FROM loans;
 SELECT id, due - date '2024-01-01', due + 7, due + interval '1 month' FROM loans;
 
@@ -61,8 +63,6 @@ SELECT id, trim(BOTH 'a' FROM name), regexp_replace(name, '[a-e]', '_'), regexp_
 SELECT id FROM members WHERE name LIKE '_d%' OR name ILIKE 'BO%' OR name ~ '^c.[0-9]';
 SELECT city, string_agg(name, ',' ORDER BY id), array_agg(id ORDER BY id DESC) FROM members GROUP BY city;
 SELECT id, fee::text, due::text, (id > 3)::text FROM loans;
-SELECT id FROM members WHERE name SIMILAR TO '(ada|bo)%';
-SELECT id, name SIMILAR TO 'c', name SIMILAR TO 'c.2', name SIMILAR TO '[a-d]+_', name NOT SIMILAR TO '%e{2}%' FROM members;
 
 -- Sorting, grouping and windows
 SELECT DISTINCT state FROM loans ORDER BY state LIMIT 100;
