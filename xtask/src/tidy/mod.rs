@@ -4,6 +4,7 @@
 //! - There are no symbolic links, and no module has a path attribute.
 //! - Crates have only the permitted dependencies, and only the permitted code uses the network.
 //! - A dependency has the same features in every build.
+//! - Debug assertions are enabled in every crate that has some.
 //! - The pages that list error codes and metrics are complete.
 //! - The paths and links that pages mention exist.
 //! - A test ends a process at every fail point.
@@ -64,6 +65,8 @@ pub(crate) fn check() -> Result<()> {
     }
     crates::check(&sources, &mut problems)?;
     problems.extend(sources.iter().filter_map(network::beside));
+    let manifest = std::fs::read_to_string(run::root().join("Cargo.toml"))?;
+    problems.extend(sources.iter().filter_map(|source| disabled_assertion(source, &manifest)));
     paths::check(&files, &pages, &sources, &mut problems);
     let codes = std::fs::read_to_string(run::root().join("crates/types/src/error.rs"))?;
     listed("docs/operations/errors.md", error_codes(&codes), &mut problems)?;
@@ -78,6 +81,14 @@ pub(crate) fn check() -> Result<()> {
         println!("{problem}");
     }
     bail!("tidy found {} problems", problems.len());
+}
+
+/// Reports a file whose debug assertions no test would evaluate.
+fn disabled_assertion(source: &Source, manifest: &str) -> Option<String> {
+    let directory = source.path.trim_start_matches("crates/").split('/').next()?;
+    let setting = format!("weir-{directory}.debug-assertions = true");
+    (source.text.contains(concat!("debug_", "assert")) && !manifest.contains(&setting))
+        .then(|| format!("{}: has debug assertions: add `{setting}` to the dev profile", source.path))
 }
 
 /// Every file that is, or is about to be, committed.
