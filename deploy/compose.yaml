@@ -38,6 +38,7 @@ x-jobmanager-environment: &jobmanager-environment
   WEIR_JOBMANAGER_CLUSTER__MEMBERS: '["1=jobmanager-1:6123", "2=jobmanager-2:6123", "3=jobmanager-3:6123"]'
   WEIR_JOBMANAGER_RPC__ADDRESS: 0.0.0.0:6123
   WEIR_JOBMANAGER_HTTP__ADDRESS: 0.0.0.0:6125
+  WEIR_JOBMANAGER_POSTGRES__ADDRESS: 0.0.0.0:6132
   WEIR_JOBMANAGER_STORE_ADDRESS: store:6124
   WEIR_JOBMANAGER_DATA_DIR: /var/lib/weir/jobmanager
   WEIR_JOBMANAGER_SECURITY__CA: /security/ca.pem
@@ -106,6 +107,8 @@ services:
   jobmanager-1:
     <<: *jobmanager
     environment: {<<: *jobmanager-environment, WEIR_JOBMANAGER_CLUSTER__MEMBER: 1}
+    # The dashboard and PostgreSQL clients. Any JobManager serves them, whether or not it is the leader.
+    ports: ["127.0.0.1:${WEIR_HTTP_PORT:-6125}:6125", "127.0.0.1:${WEIR_POSTGRES_PORT:-6132}:6132"]
     volumes: ["jobmanager-1:/var/lib/weir/jobmanager", "snapshots:/var/lib/weir/snapshots", "jobmanager-1-security:/security:ro"]
   jobmanager-2:
     <<: *jobmanager

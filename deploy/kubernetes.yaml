@@ -116,9 +116,9 @@ spec:
     metadata:
       labels:
         app: weir-jobmanager
-        app.kubernetes.io/name: weir
-        app.kubernetes.io/instance: "weir"
         app.kubernetes.io/component: jobmanager
+        app.kubernetes.io/instance: weir
+        app.kubernetes.io/name: weir
     spec:
       terminationGracePeriodSeconds: 40
       serviceAccountName: "weir"
@@ -126,12 +126,13 @@ spec:
       enableServiceLinks: false
       shareProcessNamespace: true
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -146,7 +147,12 @@ spec:
           args: [weir-jobmanager]
           image: "weir:0.2.0"
           imagePullPolicy: IfNotPresent
-          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           resources: {"limits":{"memory":"2Gi"},"requests":{"cpu":"500m","memory":"256Mi"}}
           envFrom:
             - configMapRef: {name: "weir"}
@@ -167,8 +173,12 @@ spec:
               value: "0.0.0.0:6125"
             - name: WEIR_JOBMANAGER_HTTP__METRICS_TOKEN_FILE
               value: "/security/metrics.token"
+            - name: WEIR_JOBMANAGER_MATERIALIZED_TABLES__HISTORY_BYTES_MAX
+              value: "256MiB"
             - name: WEIR_JOBMANAGER_MATERIALIZED_TABLES__MEMORY_BYTES_MAX
               value: "1GiB"
+            - name: WEIR_JOBMANAGER_MATERIALIZED_TABLES__SPILL_BYTES_MAX
+              value: "256MiB"
             - name: WEIR_JOBMANAGER_POSTGRES__ADDRESS
               value: "0.0.0.0:6132"
             - name: WEIR_JOBMANAGER_RPC__ADDRESS
@@ -221,9 +231,9 @@ spec:
     metadata:
       labels:
         app: weir-store
-        app.kubernetes.io/name: weir
-        app.kubernetes.io/instance: "weir"
         app.kubernetes.io/component: store
+        app.kubernetes.io/instance: weir
+        app.kubernetes.io/name: weir
     spec:
       terminationGracePeriodSeconds: 40
       serviceAccountName: "weir"
@@ -231,18 +241,24 @@ spec:
       enableServiceLinks: false
       shareProcessNamespace: true
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
       containers:
         - name: store
           args: [weir-store]
           image: "weir:0.2.0"
           imagePullPolicy: IfNotPresent
-          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           resources: {"limits":{"memory":"2Gi"},"requests":{"cpu":"1","memory":"1Gi"}}
           env:
             - name: WEIR_STORE_HTTP__ADDRESS
@@ -295,9 +311,9 @@ spec:
     metadata:
       labels:
         app: weir-taskmanager
-        app.kubernetes.io/name: weir
-        app.kubernetes.io/instance: "weir"
         app.kubernetes.io/component: taskmanager
+        app.kubernetes.io/instance: weir
+        app.kubernetes.io/name: weir
     spec:
       terminationGracePeriodSeconds: 40
       serviceAccountName: "weir"
@@ -305,12 +321,13 @@ spec:
       enableServiceLinks: false
       shareProcessNamespace: true
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+        runAsGroup: 10001
+        runAsNonRoot: true
+        runAsUser: 10001
+        seccompProfile:
+          type: RuntimeDefault
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -325,7 +342,12 @@ spec:
           args: [weir-taskmanager]
           image: "weir:0.2.0"
           imagePullPolicy: IfNotPresent
-          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           resources: {"limits":{"memory":"4Gi"},"requests":{"cpu":"2","memory":"4Gi"}}
           env:
             - name: POD_NAME
@@ -364,7 +386,8 @@ spec:
             - {name: security, mountPath: /security, readOnly: true}
             - {name: snapshots, mountPath: /var/lib/weir/snapshots}
       volumes:
-        - {name: state, emptyDir: {}}
+        - name: state
+          emptyDir: {}
         - {name: tmp, emptyDir: {}}
         - {name: security, secret: {secretName: weir-taskmanager, defaultMode: 0440}}
         - {name: snapshots, persistentVolumeClaim: {claimName: weir-snapshots}}

@@ -8,6 +8,8 @@ snapshots:
   credentialsSecret: bucket
 serviceAccount:
   annotations: {example.org/identity: weir}
+podLabels: {example.org/cost-centre: data}
+podSecurityContext: {supplementalGroups: [2000]}
 config:
   functions: {memory_limit: 512MiB}
 envFrom:
@@ -28,6 +30,7 @@ taskManager:
   tolerations:
     - {key: streams, operator: Exists}
   podAnnotations: {example.org/team: streams}
+  spill: {size: 50Gi, storageClass: fast}
 podMonitor:
   enabled: true
   labels: {release: prometheus}

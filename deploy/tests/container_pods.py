@@ -154,7 +154,7 @@ class ContainerNode:
         if directory.exists():
             return directory
         directory.mkdir(parents=True)
-        if "emptyDir" in volume:
+        if "emptyDir" in volume or "ephemeral" in volume:
             directory.chmod(0o777)
             return directory
         if "secret" in volume:

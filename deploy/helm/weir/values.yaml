@@ -25,6 +25,14 @@ serviceAccount:
   # For example, the annotation that gives the pods a cloud identity.
   annotations: {}
 
+# These settings apply to all pods. A component's own labels and priority class take precedence.
+podLabels: {}
+priorityClassName: ""
+# Overrides the restrictive defaults by key. An empty string removes a key, as OpenShift needs for runAsUser,
+# runAsGroup and fsGroup.
+podSecurityContext: {}
+securityContext: {}
+
 # These four settings apply to JobManagers and TaskManagers, which need the same files and secrets.
 # `config` has keys of docs/operations/configuration.md, either nested or with dots.
 config: {}
@@ -37,7 +45,8 @@ jobManager:
   # Overrides `image.tag`, so that one kind of server can be upgraded at a time.
   imageTag: ""
   config: {}
-  # The volume also holds a copy of all materialized tables.
+  # The volume also holds a copy of all materialized tables. Their history and the temporary files of queries may each
+  # take a quarter of it.
   storage: {size: 1Gi, storageClass: ""}
   # The part of the memory limit that queries of materialized tables may use.
   queryMemory: 1GiB
@@ -50,6 +59,8 @@ jobManager:
   nodeSelector: {}
   tolerations: []
   podAnnotations: {}
+  podLabels: {}
+  priorityClassName: ""
 
 taskManager:
   imageTag: ""
@@ -57,6 +68,13 @@ taskManager:
   # Use one slot per core, and half of the memory.
   slots: 2
   memoryBudget: 2GiB
+  # The disk for spilled state, which is the node's own by default.
+  spill:
+    # Gives each pod an ephemeral claim of this size, and limits the state to nine tenths of it.
+    size: ""
+    storageClass: ""
+    # Any other kind of volume instead of that claim, such as {emptyDir: {sizeLimit: 50Gi}}.
+    volume: {}
   # The time that jobs have for a last checkpoint when a pod is deleted.
   drainSeconds: 10
   # The number of pods that may be evicted at once.
@@ -82,6 +100,8 @@ taskManager:
   nodeSelector: {}
   tolerations: []
   podAnnotations: {}
+  podLabels: {}
+  priorityClassName: ""
 
 store:
   imageTag: ""
@@ -93,6 +113,8 @@ store:
   nodeSelector: {}
   tolerations: []
   podAnnotations: {}
+  podLabels: {}
+  priorityClassName: ""
 
 # A PodMonitor for the Prometheus Operator.
 podMonitor:
@@ -115,6 +137,8 @@ apply:
   # A secret whose key `token` has the token to use instead of the admin's.
   tokenSecret: ""
   timeoutSeconds: 1800
+  podLabels: {}
+  priorityClassName: ""
   resources:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 512Mi}

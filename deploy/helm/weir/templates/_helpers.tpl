@@ -17,6 +17,28 @@ app.kubernetes.io/instance: {{ .root.Release.Name | quote }}
 app.kubernetes.io/component: {{ .component }}
 {{- end }}
 
+{{/* The chart's own labels take precedence, because selectors use them. */}}
+{{- define "weir.podLabels" -}}
+{{ merge (include "weir.labels" . | fromYaml) (.values.podLabels | default dict) (.root.Values.podLabels | default dict) | toYaml }}
+{{- end }}
+
+{{/* The first dictionary of a list with the entries of the second, in which an empty string removes a key. */}}
+{{- define "weir.override" -}}
+{{- $result := first . }}
+{{- range $key, $value := last . }}
+{{- $_ := set $result $key $value }}
+{{- if or (kindIs "invalid" $value) (eq (toString $value) "") }}{{ $_ = unset $result $key }}{{ end }}
+{{- end }}
+{{- toYaml $result }}
+{{- end }}
+
+{{/* A fraction of a Kubernetes quantity, as a size for Weir's configuration. It takes a list of both. */}}
+{{- define "weir.fractionOf" -}}
+{{- $units := dict "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 }}
+{{- $bytes := mulf (first .) (regexFind "^[0-9.]+" (last .)) (get $units (regexFind "[A-Za-z]+$" (last .))) }}
+{{- divf $bytes 0x1p20 | int64 }}MiB
+{{- end }}
+
 {{- define "weir.metadata" -}}
 name: {{ include "weir.name" . }}
 labels:
@@ -36,13 +58,13 @@ automountServiceAccountToken: false
 enableServiceLinks: false
 {{- /* The pod's init process then reaps the orphans of function workers, and no server runs as PID 1. */}}
 shareProcessNamespace: true
+{{- $context := dict "runAsNonRoot" true "runAsUser" 10001 "runAsGroup" 10001 "fsGroup" 10001
+  "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
 securityContext:
-  runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
+  {{- include "weir.override" (list $context .root.Values.podSecurityContext) | nindent 2 }}
+{{- with .values.priorityClassName | default .root.Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
 {{- with .root.Values.image.pullSecrets }}
 imagePullSecrets:
   {{- range . }}
@@ -75,7 +97,9 @@ affinity:
 {{- $runsFunctions := and $image.functions (has .component (list "jobmanager" "taskmanager")) -}}
 image: "{{ $image.repository }}:{{ $tag }}{{ if $runsFunctions }}-functions{{ end }}"
 imagePullPolicy: {{ $image.pullPolicy }}
-securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+{{- $context := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+securityContext:
+  {{- include "weir.override" (list $context .root.Values.securityContext) | nindent 2 }}
 resources: {{ toJson .values.resources }}
 {{- end }}
 
@@ -83,7 +107,7 @@ resources: {{ toJson .values.resources }}
 {{- define "weir.serverPod" -}}
 metadata:
   labels:
-    {{- include "weir.labels" . | nindent 4 }}
+    {{- include "weir.podLabels" . | nindent 4 }}
   {{- with .values.podAnnotations }}
   annotations: {{ toJson . }}
   {{- end }}

@@ -26,7 +26,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "weir.labels" $hook | nindent 8 }}
+        {{- include "weir.podLabels" $hook | nindent 8 }}
     spec:
       restartPolicy: Never
       {{- include "weir.podSettings" $hook | nindent 6 }}

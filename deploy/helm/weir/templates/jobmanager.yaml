@@ -5,6 +5,7 @@
 {{- $members = append $members (printf "%d=%s" (add1 $index) $address) }}
 {{- end }}
 {{- $snapshots := .Values.snapshots.url | default "/var/lib/weir/snapshots" | trimSuffix "/" }}
+{{- $quarter := include "weir.fractionOf" (list 0.25 .Values.jobManager.storage.size) }}
 {{- $config := dict
   "cluster.member" "$(POD_INDEX)"
   "cluster.members" $members
@@ -12,6 +13,8 @@
   "http.address" "0.0.0.0:6125"
   "postgres.address" "0.0.0.0:6132"
   "materialized_tables.memory_bytes_max" (.Values.jobManager.queryMemory | default "1GiB")
+  "materialized_tables.history_bytes_max" $quarter
+  "materialized_tables.spill_bytes_max" $quarter
   "store_address" (printf "%s-store:6124" .Release.Name)
   "data_dir" "/var/lib/weir/jobmanager/data"
   "snapshots.checkpoint_dir" (printf "%s/checkpoints" $snapshots)

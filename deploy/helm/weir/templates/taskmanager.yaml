@@ -10,7 +10,11 @@
   "slots" $values.slots
   "memory_budget" $values.memoryBudget
   "drain_timeout" (printf "%ds" (int $values.drainSeconds))
-  "security.certificate" (ternary "/security/$(POD_NAME).pem" "/security/taskmanagers.pem" $values.individualCertificates) -}}
+  "security.certificate" (ternary "/security/$(POD_NAME).pem" "/security/taskmanagers.pem" $values.individualCertificates) }}
+{{- $spill := $values.spill | default dict }}
+{{- with $spill.size }}
+{{- $_ := set $config "state.disk_budget" (include "weir.fractionOf" (list 0.9 .)) }}
+{{- end -}}
 {{ include "weir.service" (set $server "ports" "[{name: exchange, port: 7500}, {name: http, port: 7501}]") }}
 ---
 {{ include "weir.disruptionBudget" $server }}
@@ -55,5 +59,15 @@ spec:
             - {name: state, mountPath: /var/tmp}
             {{- include "weir.sharedVolumeMounts" . | nindent 12 }}
       volumes:
-        - {name: state, emptyDir: {}}
+        - name: state
+          {{- if $spill.volume }}
+          {{- toYaml $spill.volume | nindent 10 }}
+          {{- else if $spill.size }}
+          ephemeral:
+            volumeClaimTemplate:
+              spec:
+                {{- include "weir.claim" (dict "mode" "ReadWriteOnce" "storage" $spill) | nindent 16 }}
+          {{- else }}
+          emptyDir: {}
+          {{- end }}
         {{- include "weir.sharedVolumes" $server | nindent 8 }}
