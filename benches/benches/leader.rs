@@ -199,6 +199,7 @@ fn config(idle_interval_ms: u64) -> Config {
             recovery_wait_ms: 10_000,
             resource_wait_ms: 10_000,
             resource_stabilization_ms: 10_000,
+            rebalance_delay_ms: None,
         },
         writers_timeout_ms: 10_000,
         idleness: Idleness { after_ms: HEARTBEAT_MS, interval_ms: idle_interval_ms },

@@ -80,7 +80,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job_id: j, cause: IO }
             exp_annotations:
-              summary: "The checkpoints of job j do not complete (IO)."
+              summary: "Job j has failed, or its snapshots do not complete (IO)."
               description: "Run `weir job show j`."
   - interval: 1m
     input_series:

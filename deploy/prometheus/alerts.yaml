@@ -45,7 +45,7 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "The checkpoints of job {{ $labels.job_id }} do not complete ({{ $labels.cause }})."
+          summary: "Job {{ $labels.job_id }} has failed, or its snapshots do not complete ({{ $labels.cause }})."
           description: "Run `weir job show {{ $labels.job_id }}`."
       - alert: WeirSourceUnavailable
         expr: weir_job_finding{kind="SOURCE_UNAVAILABLE"} == 1

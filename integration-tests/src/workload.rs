@@ -50,3 +50,13 @@ pub fn rows_covered(snapshot: &Value) -> u64 {
     let sources = snapshot["sources"].as_array().expect("sources");
     sources.iter().map(|source| source["offset"].as_u64().expect("an offset")).sum()
 }
+
+/// Returns a job with one group, whose distinct strings of this length grow at `rate` per second and cannot be spilled.
+pub fn distinct_script(rate: u32, length: u32) -> String {
+    format!(
+        "CREATE TABLE g (s STRING) WITH
+           ('connector' = 'datagen', 'rows-per-second' = '{rate}', 'fields.s.length' = '{length}');
+         CREATE TABLE o (n BIGINT) WITH ('connector' = 'blackhole');
+         INSERT INTO o SELECT COUNT(DISTINCT s) FROM g"
+    )
+}

@@ -156,11 +156,13 @@ pub struct SchedulingConfig {
     pub resource_wait_ms: u64,
     /// How long additional slots must be available before such a job is restarted to use them, in milliseconds.
     pub resource_stabilization_ms: u64,
+    /// How long after the return of a TaskManager the displaced jobs spread out again. With 0, they stay where they are.
+    pub rebalance_delay_ms: u64,
 }
 
 impl Default for SchedulingConfig {
     fn default() -> Self {
-        Self { resource_wait_ms: 3_000, resource_stabilization_ms: 10_000 }
+        Self { resource_wait_ms: 3_000, resource_stabilization_ms: 10_000, rebalance_delay_ms: 60_000 }
     }
 }
 
@@ -225,6 +227,12 @@ pub struct LimitsConfig {
     pub stream_bytes: Option<ByteSize>,
     /// The maximum size of the write-ahead log that one snapshot holds back in a source database.
     pub wal_bytes: Option<ByteSize>,
+    /// The maximum size of the stream records that one snapshot pins.
+    pub pinned_bytes: Option<ByteSize>,
+    /// The maximum size of the state that running jobs hold in memory.
+    pub memory_bytes: Option<ByteSize>,
+    /// The maximum size of the state that running jobs spill to disk.
+    pub spill_bytes: Option<ByteSize>,
 }
 
 impl From<LimitsConfig> for QuotaLimits {
@@ -243,6 +251,9 @@ impl From<LimitsConfig> for QuotaLimits {
             partitions: config.partitions,
             stream_bytes: config.stream_bytes.map(|size| size.0),
             wal_bytes: config.wal_bytes.map(|size| size.0),
+            pinned_bytes: config.pinned_bytes.map(|size| size.0),
+            memory_bytes: config.memory_bytes.map(|size| size.0),
+            spill_bytes: config.spill_bytes.map(|size| size.0),
         }
     }
 }

@@ -205,17 +205,18 @@ async fn serve(
             authorizer.clone(),
             leader,
             (planner.clone(), query_server.clone()),
-            members,
+            members.clone(),
             service_slot,
             shutdown.clone(),
         ));
-        let founders = book.founders.clone();
-        tokio::spawn(founders.clone().follow(node.status()));
+        let readmission = book.readmission.clone();
+        tokio::spawn(book.founders.clone().follow(node.status()));
         let mut leadership =
             LeadershipLoop { config, node: node.clone(), book, planner, authorizer, query_server, notice, readiness };
         let ended = tokio::select! {
             ended = leadership.run(&shutdown) => ended,
-            refused = founders.refused(|| node.status().borrow().is_new()) => Err(refused),
+            refused = readmission.apply_if_rejected(|| node.status().borrow().is_new()) => Err(refused),
+            never = members.readmit_members() => match never {},
         };
         shutdown.request();
         supervisor.abort();

@@ -581,6 +581,9 @@ pub(crate) async fn plan_restore(
     let restoring = judged(node, store, restoring, (request, reach), planned.claim_mode, &graph).await?;
     let mut plan = restore::planned(store, &restoring, held, &graph, sources).await?.plan;
     plan.warnings.extend(warnings);
+    let quotas =
+        node.read(|Machine(state)| state.check_job_quotas(&request.namespace, &request.owner, &graph.name, &graph));
+    plan.refusals.extend(quotas.err());
     Ok(plan)
 }
 

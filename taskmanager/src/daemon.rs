@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
+use tokio_util::task::AbortOnDropHandle;
 use weir_connectors::Connectors;
 use weir_dataflow::ConnectorFactory;
 use weir_dataflow::channel::DeferredWakes;
@@ -62,6 +63,7 @@ pub fn start(args: &Args) -> Result<()> {
     };
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let control = weir_service::runtime::build("control", config.io_thread_count(cores))?;
+    let session = weir_service::runtime::build("session", 1)?;
     let is_reachable = config.exchange.advertised_address.is_some() || find_own_address(&mut config);
     weir_service::log::init(PROGRAM, &config.log)?;
     if !is_reachable {
@@ -83,10 +85,11 @@ pub fn start(args: &Args) -> Result<()> {
         let http = Listener::bind("http.address", &config.http.address, secured.as_ref()).await?;
         args.service.announce(&[("exchange", &exchange), ("http", &http)])?;
         let listeners = Listeners { exchange, http };
-        run(listeners, config, Arc::new(Connectors), spill.handle().clone(), shutdown).await
+        run(listeners, config, Arc::new(Connectors), spill.handle().clone(), session.handle().clone(), shutdown).await
     });
     // Do not wait for file I/O that is still running. Its results are no longer needed.
     spill.shutdown_background();
+    session.shutdown_background();
     control.shutdown_background();
     result
 }
@@ -107,7 +110,8 @@ fn find_own_address(config: &mut Config) -> bool {
 }
 
 /// Registers with the JobManager and runs the subtasks that it deploys, until `shutdown` is requested. The blocking
-/// threads of `spill` write and read spilled state.
+/// threads of `spill` write and read spilled state. The control loop and its connection run on `session`, where the
+/// work of connectors cannot delay heartbeats.
 ///
 /// # Errors
 /// If threads cannot be started, or a listener fails.
@@ -116,6 +120,7 @@ pub async fn run(
     config: Config,
     connectors: Arc<dyn ConnectorFactory>,
     spill: Handle,
+    session: Handle,
     shutdown: Shutdown,
 ) -> Result<()> {
     let id = match &config.id {
@@ -197,7 +202,11 @@ pub async fn run(
         refused: None,
     };
     let control = async {
-        agent.run(stop).await;
+        if let Err(error) = AbortOnDropHandle::new(session.spawn(agent.run(stop))).await
+            && let Ok(panic) = error.try_into_panic()
+        {
+            std::panic::resume_unwind(panic);
+        }
         // The last rows of finished subtasks may still be in flight to peers.
         let _late = tokio::time::timeout(SETTLE_TIMEOUT, sending.drained()).await;
     };

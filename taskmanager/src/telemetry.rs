@@ -19,7 +19,8 @@ use weir_types::control::{SpillProgress, SubtaskProgress};
 use weir_types::deployment::SubtaskState;
 use weir_types::ids::SubtaskId;
 
-use crate::tasks::{Task, Tasks};
+use crate::execution::task::Task;
+use crate::tasks::Tasks;
 
 /// The memory usage from which the faster access of huge pages outweighs the memory that they waste.
 const HUGE_PAGES_FROM: u64 = 64 << 20;

@@ -56,8 +56,14 @@ impl Node {
         // The fake JobManager moves no jobs.
         config.drain_timeout = TimeSpan::secs(0);
         let shutdown = Shutdown::new();
-        let ended =
-            tokio::spawn(run(listeners, config, connectors, tokio::runtime::Handle::current(), shutdown.clone()));
+        let ended = tokio::spawn(run(
+            listeners,
+            config,
+            connectors,
+            tokio::runtime::Handle::current(),
+            tokio::runtime::Handle::current(),
+            shutdown.clone(),
+        ));
         Self { name, shutdown, ended }
     }
 

@@ -32,7 +32,7 @@ pub(crate) enum QuotaCommand {
 }
 
 /// The arguments that change individual limits.
-const LIMIT_ARGS: [&str; 13] = [
+const LIMIT_ARGS: [&str; 16] = [
     "savepoints",
     "retained_checkpoints",
     "bytes",
@@ -45,6 +45,9 @@ const LIMIT_ARGS: [&str; 13] = [
     "partitions",
     "stream_bytes",
     "wal_bytes",
+    "pinned_bytes",
+    "memory_bytes",
+    "spill_bytes",
     "unset",
 ];
 
@@ -91,6 +94,15 @@ pub(crate) struct SetArgs {
     /// Maximum WAL that one snapshot holds back in a source database, for example `50GiB`, or `unlimited`
     #[arg(long, value_name = "SIZE")]
     pub wal_bytes: Option<Limit<ByteSize>>,
+    /// Maximum size of the stream records that one snapshot pins, for example `50GiB`, or `unlimited`
+    #[arg(long, value_name = "SIZE")]
+    pub pinned_bytes: Option<Limit<ByteSize>>,
+    /// Maximum size of the state in memory, for example `4GiB`, or `unlimited`
+    #[arg(long, value_name = "SIZE")]
+    pub memory_bytes: Option<Limit<ByteSize>>,
+    /// Maximum size of the spilled state, for example `100GiB`, or `unlimited`
+    #[arg(long, value_name = "SIZE")]
+    pub spill_bytes: Option<Limit<ByteSize>>,
     /// Remove this limit, so that the default applies again; may be repeated
     #[arg(long, value_name = "DIMENSION", value_parser = dimension)]
     pub unset: Vec<QuotaDimension>,
@@ -119,6 +131,9 @@ impl SetArgs {
             partitions: self.partitions.map(|limit| limit.in_units(|count| count)),
             stream_bytes: self.stream_bytes.map(|limit| limit.in_units(|size| size.0)),
             wal_bytes: self.wal_bytes.map(|limit| limit.in_units(|size| size.0)),
+            pinned_bytes: self.pinned_bytes.map(|limit| limit.in_units(|size| size.0)),
+            memory_bytes: self.memory_bytes.map(|limit| limit.in_units(|size| size.0)),
+            spill_bytes: self.spill_bytes.map(|limit| limit.in_units(|size| size.0)),
         }
     }
 }

@@ -15,8 +15,9 @@ pub(crate) fn finding_text(finding: &pb::Finding) -> String {
 
 /// Formats the findings, except those for which `weir job show` has a more detailed section.
 pub(super) fn findings_text(diagnosis: &pb::JobDiagnosis) -> String {
-    let has_section =
-        |kind: &str| matches!(kind, "WAITING" | "RESTARTING" | "CHECKPOINTS_FAILING" | "SOURCE_UNAVAILABLE");
+    let has_section = |kind: &str| {
+        matches!(kind, "WAITING" | "RESTARTING" | "CHECKPOINTS_FAILING" | "SCHEDULE_FAILING" | "SOURCE_UNAVAILABLE")
+    };
     let findings = diagnosis.findings.iter().filter(|finding| !has_section(&finding.kind));
     findings.map(|finding| "\n".to_owned() + &finding_text(finding)).collect()
 }

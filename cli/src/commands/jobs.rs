@@ -31,7 +31,7 @@ pub(crate) async fn list(global: &Global, running: bool, scheduled: bool, all: b
     }
     let jobs = &reply.jobs;
     let is_listed = |(index, job): &(usize, &pb::JobSummary)| match job.state() {
-        _ if all => true,
+        _ if all || job.awaits_repair => true,
         // The list is in the order of submission, and a successor has the name of its predecessor.
         pb::JobState::Suspended => {
             jobs[index + 1..].iter().all(|later| (&later.namespace, &later.name) != (&job.namespace, &job.name))

@@ -163,9 +163,7 @@ fn amount(dimension: QuotaDimension, amount: Option<u64>) -> String {
     match (amount, dimension) {
         (None, _) => "-".to_owned(),
         (Some(QuotaLimits::UNLIMITED), _) => "unlimited".to_owned(),
-        (Some(bytes), QuotaDimension::Bytes | QuotaDimension::StreamBytes | QuotaDimension::WalBytes) => {
-            output::bytes(bytes)
-        }
+        (Some(bytes), _) if dimension.is_size() => output::bytes(bytes),
         (Some(ms), QuotaDimension::MinimumInterval | QuotaDimension::Age) => TimeSpan::ms(ms).to_string(),
         (Some(count), _) => output::count(count),
     }

@@ -51,6 +51,9 @@ fn standing(job: &pb::JobSummary) -> String {
     if job.out_of_sync.is_some() {
         text += ", unhealthy: a CDC table needs `weir resync`";
     }
+    if let Some(cause) = &job.schedule_failure {
+        text += &format!(", unhealthy: scheduled savepoint failed ({})", cause.code);
+    }
     let Some(activity) = &job.activity else { return text };
     // These findings mean that results may be incomplete. The others are transient, or are covered by the counts.
     text += match activity.finding.as_ref().map(|finding| finding.kind.as_str()) {
@@ -222,6 +225,10 @@ pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
     text += &health_text(job);
     if let Some(cause) = job.summary.as_ref().and_then(|summary| summary.out_of_sync.as_ref()) {
         text += &format!("\nOut of sync: {}\n", one_line(&cause.message));
+        text.extend(cause.hint.iter().map(|hint| format!("Hint: {hint}\n")));
+    }
+    if let Some(cause) = job.summary.as_ref().and_then(|summary| summary.schedule_failure.as_ref()) {
+        text += &format!("\nThe scheduled savepoint has failed: {}\n", one_line(&cause.message));
         text.extend(cause.hint.iter().map(|hint| format!("Hint: {hint}\n")));
     }
     text += &failures_text(job);

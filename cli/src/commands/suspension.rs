@@ -54,6 +54,7 @@ pub(crate) async fn resume(global: &Global, args: ResumeArgs) -> Result<()> {
     }
     let once = Once::new(args.request_id);
     let request = pb::ResumeJobRequest {
+        skips_quotas: false,
         request_id: once.id.clone(),
         job: args.job,
         namespace,

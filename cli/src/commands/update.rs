@@ -44,6 +44,7 @@ pub(crate) async fn run(global: &Global, args: UpdateArgs) -> Result<()> {
     }
     let once = Once::new(args.request_id);
     let request = pb::UpdateJobRequest {
+        skips_quotas: false,
         request_id: once.id.clone(),
         job: args.job,
         namespace,

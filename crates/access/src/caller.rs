@@ -112,6 +112,7 @@ impl Caller {
             matches!(self.login, Login::Node(NodeName::TaskManager(_) | NodeName::AnyTaskManager) | Login::Local);
         let as_well = match call.also {
             Also::Nobody => false,
+            Also::TableReaders => self.rights.is_reader(),
             Also::TaskManagers => is_task_manager,
             Also::Jobs | Also::Readers | Also::Writers => matches!(self.login, Login::Job(_)),
         };

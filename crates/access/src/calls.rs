@@ -32,6 +32,8 @@ pub enum Also {
     Readers,
     /// Jobs, for the streams that they write.
     Writers,
+    /// Users with the role `reader`, for their materialized tables.
+    TableReaders,
 }
 
 /// A gRPC method and its access rule.
@@ -66,7 +68,7 @@ pub const CALLS: &[Call] = &[
     call(CLIENT, "ClusterStatus", VIEWER).also(Also::TaskManagers),
     call(CLIENT, "WhoAmI", Who::Anybody),
     call(CLIENT, "Explain", VIEWER),
-    call(CLIENT, "Execute", VIEWER),
+    call(CLIENT, "Execute", VIEWER).also(Also::TableReaders),
     call(CLIENT, "ListJobs", VIEWER),
     call(CLIENT, "DescribeJob", VIEWER),
     call(CLIENT, "ListJobVersions", VIEWER),
@@ -78,6 +80,7 @@ pub const CALLS: &[Call] = &[
     call(CLIENT, "DescribeRequest", VIEWER),
     call(CLIENT, "ListDeleted", VIEWER),
     call(CLIENT, "ListQuotas", VIEWER),
+    call(CLIENT, "ForecastQuotas", VIEWER),
     call(CLIENT, "ListPolicies", VIEWER),
     call(CLIENT, "ListReplicationSlots", VIEWER),
     call(CLIENT, "ListMembers", VIEWER),
@@ -90,7 +93,7 @@ pub const CALLS: &[Call] = &[
     call(CLIENT, "VerifySnapshot", OPERATOR).audited(),
     call(CLIENT, "AnnotateSnapshot", OPERATOR).audited(),
     call(CLIENT, "PlanRestore", DEVELOPER),
-    call(CLIENT, "OpenTables", DEVELOPER),
+    call(CLIENT, "OpenTables", DEVELOPER).also(Also::TableReaders),
     call(CLIENT, "Submit", DEVELOPER).audited(),
     call(CLIENT, "ResumeJob", DEVELOPER).audited(),
     call(CLIENT, "UpdateJob", DEVELOPER).audited(),

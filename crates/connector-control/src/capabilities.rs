@@ -165,6 +165,11 @@ pub trait RetentionInspector: Send + Sync {
     async fn deleted(&self, _sources: &[Reads<'_>], _positions: &[SourcePositions]) -> Result<Option<String>> {
         Ok(None)
     }
+
+    /// Adds the id of their log to the positions that an earlier release has stored without one.
+    async fn identify_logs(&self, _source: &Reads<'_>, _positions: Vec<&mut SplitPosition>) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// Returns the error for a restore that would skip input.
@@ -248,6 +253,9 @@ pub trait InputPinner: Send + Sync {
 
     /// Finds snapshots whose pinned records were removed by force. It is called every few seconds, so it must be cheap.
     async fn look_for_losses(&self, catalogue: &dyn Catalogue, found: &mut Vec<Loss>) -> Result<()>;
+
+    /// Returns the size of the input that each snapshot of a job retains.
+    async fn pinned_bytes(&self, sources: &JobSources<'_>) -> Result<BTreeMap<SnapshotId, u64>>;
 }
 
 /// Publishes the progress of a job in the external system, for example as the offsets of a consumer group.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use weir_types::graph::{ConnectorSpec, JobGraph};
 use weir_types::ids::{JobId, OperatorUid, SnapshotId};
 use weir_types::input::{ReplicationSlotId, SlotOwnership, SlotState, SlotStatus};
+use weir_types::quota::QuotaDimension;
 use weir_types::snapshot::{SnapshotKind, SnapshotState, SourcePositions, SplitPosition};
 
 use crate::metadata::{JobRecord, SnapshotEntry, SourceRecord, State};
@@ -257,15 +258,8 @@ pub(crate) fn over_quota<'a>(
     let SlotUser::Snapshot(snapshot) = &position.user else { return None };
     let entry = state.snapshots.get(snapshot)?;
     let held = status.log_end.saturating_sub(position.offset);
-    let (level, limit) = entry.levels().into_iter().find_map(|level| {
-        let limit = state.quotas.limits(&level).wal_bytes.filter(|limit| held > *limit)?;
-        Some((level, limit))
-    })?;
-    let is_protected =
-        entry.annotations.pinned || state.snapshot_status(entry) == "COMMITTING" || !state.holders(snapshot).is_empty();
-    if is_protected || !position.holds(status) {
-        return None;
-    }
+    let (level, limit) =
+        state.exceeded_input_limit(entry, QuotaDimension::WalBytes, held).filter(|_| position.holds(status))?;
     Some((
         entry,
         format!("it held back {held} bytes of WAL in {slot}, and the wal_bytes limit of {level} is {limit} bytes"),

@@ -3,6 +3,7 @@
 use futures::stream::{self, BoxStream, StreamExt};
 use weir_proto::pb::serving::v1 as pb;
 use weir_store_client::table_records::RowEncoder;
+use weir_types::access::Rights;
 use weir_types::materialized::TableChangelog;
 use weir_types::{Code, Error, Result};
 
@@ -20,8 +21,14 @@ pub(crate) async fn read(
 ) -> Result<BoxStream<'static, Result<pb::ChangelogRecords>>> {
     let changelog: TableChangelog = serde_json::from_slice(&request.changelog).map_err(internal)?;
     let namespace = changelog.stream.scope();
-    let scope =
-        Scope::new(namespace.to_owned(), String::new(), Login::Trusted, request.log_index, engine.statement_timeout);
+    let scope = Scope::new(
+        namespace.to_owned(),
+        String::new(),
+        Login::Trusted,
+        Rights::ADMIN,
+        request.log_index,
+        engine.statement_timeout,
+    );
     let tables =
         engine.tables(&scope, std::slice::from_ref(&changelog.table)).await.map_err(|failure| failure.error)?;
     let version = tables.tables.get(&changelog.table).and_then(|table| table.version(request.log_index));

@@ -10,7 +10,7 @@ use weir_proto::from_status;
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::client_client::ClientClient;
 use weir_proto::pb::client::v1::execute_reply::Event;
-use weir_types::access::Secret;
+use weir_types::access::{Rights, Secret};
 use weir_types::declared::Session;
 use weir_types::ids::SnapshotId;
 use weir_types::materialized::TableSnapshot;
@@ -36,6 +36,9 @@ pub(crate) struct Grant {
     /// The log entry that the session's reads must include.
     pub(crate) log_index: u64,
     pub(crate) user: String,
+    pub(crate) rights: Rights,
+    /// Whether any user of the cluster can have a token.
+    pub(crate) has_users: bool,
     call: Streaming<pb::OpenTablesReply>,
 }
 
@@ -71,8 +74,8 @@ impl LeaderClient {
         let mut call =
             self.call(login, request, |mut client, request| async move { client.open_tables(request).await }).await?;
         let reply = call.message().await.map_err(|status| from_status(&status))?;
-        let pb::OpenTablesReply { log_index, user } = reply.ok_or_else(interrupted)?;
-        Ok(Grant { log_index, user, call })
+        let pb::OpenTablesReply { log_index, user, grants, has_users } = reply.ok_or_else(interrupted)?;
+        Ok(Grant { log_index, user, rights: grants.try_into()?, has_users, call })
     }
 
     /// Waits until a session may no longer read, and returns the reason. A session outlives a change of the leader, but

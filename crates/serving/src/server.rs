@@ -175,8 +175,10 @@ impl QueryServer for Service {
 impl Service {
     /// Starts the query in `request`, unless the statement is for the planner of jobs.
     async fn start(&self, request: pb::QueryRequest) -> StatementResult<Option<Rows>> {
-        let pb::QueryRequest { statement, namespace, database, time_zone, user, log_index, shadowed_tables } = request;
-        let mut scope = Scope::new(namespace, user, Login::Trusted, log_index, self.engine.statement_timeout);
+        let pb::QueryRequest { statement, namespace, database, time_zone, user, log_index, shadowed_tables, grants } =
+            request;
+        let mut scope =
+            Scope::new(namespace, user, Login::Trusted, grants.try_into()?, log_index, self.engine.statement_timeout);
         scope.set_database(&database);
         scope.time_zone = Some(time_zone).filter(|zone| !zone.is_empty()).map(Into::into);
         let tables = self.engine.tables(&scope, &[]).await?;

@@ -13,6 +13,7 @@ mod format;
 mod snapshot;
 pub mod spill;
 mod tables;
+pub mod tenancy;
 
 pub use format::file::{self, delete_files, write_tables, write_tables_while};
 pub use format::reader::{self, FileReader};

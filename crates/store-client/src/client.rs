@@ -300,8 +300,26 @@ impl StoreClient {
     /// # Errors
     /// `OFFSET_TRUNCATED` if the cut is before the head; `INVALID_ARGUMENT` if it is past the end; `NOT_FOUND`.
     pub async fn pin(&self, name: &StreamName, holder: &PinHolder, cut: &StreamCut) -> Result<Pin> {
-        let request =
-            pb::CreatePinRequest { stream: name.to_string(), holder: holder.to_string(), cut: cut_to_pb(cut) };
+        self.pin_with_origin(name, holder, cut, "").await
+    }
+
+    /// Like [`StoreClient::pin`], with a value for [`Pin::origin`].
+    ///
+    /// # Errors
+    /// As [`StoreClient::pin`].
+    pub async fn pin_with_origin(
+        &self,
+        name: &StreamName,
+        holder: &PinHolder,
+        cut: &StreamCut,
+        origin: &str,
+    ) -> Result<Pin> {
+        let request = pb::CreatePinRequest {
+            stream: name.to_string(),
+            holder: holder.to_string(),
+            cut: cut_to_pb(cut),
+            origin: origin.to_owned(),
+        };
         call(self.streams().create_pin(request)).await?.try_into()
     }
 

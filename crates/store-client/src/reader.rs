@@ -127,6 +127,8 @@ pub struct Reader {
     retry: Option<Retry>,
     /// The id of the store that the reader first connected to. The reader accepts no other store afterwards.
     store: Option<StoreId>,
+    /// The creation time of the stream to which the offsets belong, if it is known.
+    created_at_ms: Option<u64>,
     paused: watch::Receiver<BTreeSet<PartitionId>>,
 }
 
@@ -191,8 +193,15 @@ impl Reader {
             session: None,
             retry: None,
             store: None,
+            created_at_ms: None,
             paused: watch::channel(BTreeSet::new()).1,
         }
+    }
+
+    /// Makes the reader fail with `NOT_FOUND` instead of continuing in a later stream of the same name.
+    #[must_use]
+    pub fn only_created_at(self, created_at_ms: u64) -> Self {
+        Self { created_at_ms: Some(created_at_ms), ..self }
     }
 
     /// Asks the store not to send the partitions in `paused`. Their blocks that are in flight are still delivered.
@@ -300,6 +309,7 @@ impl Reader {
             from: cut_to_pb(&StreamCut(from)),
             until: self.options.until.as_ref().map(cut_to_pb).unwrap_or_default(),
             credit: self.options.credit_bytes,
+            created_at_ms: self.created_at_ms,
             isolation: isolation_to_pb(self.options.isolation).into(),
         };
         let (requests, outgoing) = mpsc::channel(16);

@@ -87,6 +87,15 @@ impl RowEncoder {
     }
 }
 
+/// Returns the record keys of the rows that have these primary key columns.
+///
+/// # Errors
+/// As [`RowEncoder::key`].
+pub fn encode_keys(columns: &[ArrayRef]) -> Result<Vec<Vec<u8>>> {
+    let data: Vec<ArrayData> = columns.iter().map(|column| column.to_data()).collect();
+    (0..data.first().map_or(0, ArrayData::len)).map(|row| encode_row(&data, row)).collect()
+}
+
 fn encode_row(columns: &[ArrayData], row: usize) -> Result<Vec<u8>> {
     let mut out = vec![ROW];
     columns.iter().try_for_each(|column| encode(column, row, &mut out)).map(|()| out)

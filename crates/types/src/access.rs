@@ -2,7 +2,7 @@
 //!
 //! Invariant: no type in this module exposes a secret in logs or in JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
@@ -14,12 +14,16 @@ use crate::{Code, Error, Result};
 
 /// The grant of all rights.
 const ADMIN: &str = "admin";
+/// The role that can only query materialized tables and subscribe to them. It is independent of the other roles.
+const READER: &str = "reader";
 
 /// The wildcard in a grant that matches all current and future namespaces.
 const EVERY: &str = "*";
 
 /// The number of leading hash digits that form a token's id.
 const ID_DIGITS: usize = 12;
+/// The maximum length of a table's name in a grant.
+const TABLE_BYTES_MAX: usize = 512;
 
 /// A level of access to a namespace. Each role includes the permissions of the roles before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,17 +56,20 @@ impl fmt::Display for Role {
     }
 }
 
-/// A user's permissions, written as a list of grants such as `admin`, `developer:shop` and `viewer:*`.
+/// A user's permissions, written as a list of grants such as `admin`, `developer:shop`, `viewer:*` and
+/// `reader:shop/orders`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
 pub struct Rights {
     is_admin: bool,
     roles: BTreeMap<String, Role>,
+    /// The namespaces in which the user is a reader, each with a table or `*`.
+    tables: BTreeSet<(String, String)>,
 }
 
 impl Rights {
     /// Full access to the whole cluster.
-    pub const ADMIN: Self = Self { is_admin: true, roles: BTreeMap::new() };
+    pub const ADMIN: Self = Self { is_admin: true, roles: BTreeMap::new(), tables: BTreeSet::new() };
 
     /// Adds a grant. If a namespace has two grants, the more privileged one applies.
     ///
@@ -73,13 +80,25 @@ impl Rights {
             self.is_admin = true;
             return Ok(());
         }
+        let is_namespace = |name: &str| name == EVERY || check_namespace(name).is_ok();
+        if let Some((READER, target)) = grant.split_once(':') {
+            let (namespace, table) = target.split_once('/').unwrap_or((target, EVERY));
+            if is_namespace(namespace)
+                && (1..=TABLE_BYTES_MAX).contains(&table.len())
+                && !table.contains(char::is_control)
+            {
+                self.tables.insert((namespace.to_owned(), table.to_owned()));
+                return Ok(());
+            }
+        }
         let parsed = grant.split_once(':').and_then(|(role, namespace)| {
             let role = Role::ALL.into_iter().find(|known| known.as_str() == role)?;
-            (namespace == EVERY || check_namespace(namespace).is_ok()).then_some((role, namespace))
+            is_namespace(namespace).then_some((role, namespace))
         });
         let (role, namespace) = parsed.ok_or_else(|| {
             Error::invalid(format!("{grant:?} is not a role")).with_hint(
-                "Write viewer:NAMESPACE, operator:NAMESPACE, developer:NAMESPACE or admin; * is every namespace.",
+                "Write reader:NAMESPACE[/TABLE], viewer:NAMESPACE, operator:NAMESPACE, developer:NAMESPACE or admin; \
+                 * is every namespace.",
             )
         })?;
         let held = self.roles.entry(namespace.to_owned()).or_insert(role);
@@ -90,7 +109,37 @@ impl Rights {
     /// Returns the rights as a list of grants.
     pub fn grants(&self) -> Vec<String> {
         let roles = self.roles.iter().map(|(namespace, role)| format!("{role}:{namespace}"));
-        self.is_admin.then(|| ADMIN.to_owned()).into_iter().chain(roles).collect()
+        let tables = self.tables.iter().map(|(namespace, table)| match table.as_str() {
+            EVERY => format!("{READER}:{namespace}"),
+            table => format!("{READER}:{namespace}/{table}"),
+        });
+        self.is_admin.then(|| ADMIN.to_owned()).into_iter().chain(roles).chain(tables).collect()
+    }
+
+    /// Returns whether the rights include the role `reader` in some namespace.
+    pub fn is_reader(&self) -> bool {
+        !self.tables.is_empty()
+    }
+
+    /// Returns whether some materialized tables of `namespace` may be read.
+    pub fn reads_tables(&self, namespace: &str) -> bool {
+        self.reads(namespace, |_| true)
+    }
+
+    /// Returns whether all materialized tables of `namespace` may be read.
+    pub fn reads_all_tables(&self, namespace: &str) -> bool {
+        self.reads(namespace, |_| false)
+    }
+
+    /// Returns whether a materialized table may be read.
+    pub fn reads_table(&self, namespace: &str, table: &str) -> bool {
+        self.reads(namespace, |granted| granted == table)
+    }
+
+    fn reads(&self, namespace: &str, accepts: impl Fn(&str) -> bool) -> bool {
+        let applies =
+            |(of, table): &(String, String)| (of == namespace || of == EVERY) && (table == EVERY || accepts(table));
+        self.has(Role::Developer, namespace) || self.tables.iter().any(applies)
     }
 
     /// Returns whether the rights include the `admin` grant.
@@ -115,7 +164,8 @@ impl Rights {
 
     /// Returns the namespace if the rights apply to exactly one.
     pub fn only_namespace(&self) -> Option<&str> {
-        let only = self.roles.keys().next().filter(|_| !self.is_admin && self.roles.len() == 1);
+        let mut namespaces = self.roles.keys().chain(self.tables.iter().map(|(namespace, _)| namespace));
+        let only = namespaces.next().filter(|first| !self.is_admin && namespaces.all(|other| other == *first));
         only.map(String::as_str).filter(|namespace| *namespace != EVERY)
     }
 }

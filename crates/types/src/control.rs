@@ -2,7 +2,7 @@
 //!
 //! Every command that changes a job carries a term and an attempt number, so the receiver can detect stale messages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::deployment::{Deployment, SplitAssignment, SubtaskState};
 use crate::error::Error;
@@ -61,6 +61,8 @@ pub enum ToTaskManager {
     SourceUpdate(SourceUpdate),
     /// Tells a source which input is no longer needed.
     ReleaseInput(ReleaseInput),
+    /// Limits the state that jobs keep in memory.
+    MemoryShares(MemoryShares),
     /// Ends an attempt whose source subtasks are all drained.
     Finish(FinishAttempt),
     /// Reports that a snapshot has completed or failed.
@@ -184,6 +186,15 @@ pub struct SplitProgress {
     /// How long the split has held back the watermark without delivering records, or `None` if it has not been silent
     /// for long.
     pub silent_ms: Option<u64>,
+}
+
+/// The parts of the memory quotas that apply on one TaskManager. They follow each heartbeat, and lapse otherwise.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemoryShares {
+    /// The leader's term.
+    pub term: Term,
+    /// The size of the state that each limited job may keep in memory.
+    pub bytes: BTreeMap<JobId, u64>,
 }
 
 /// A command to stop an attempt.

@@ -209,6 +209,21 @@ impl TableChangelog {
         })
     }
 
+    /// Returns the changelogs that the sources of a job follow without an end, with the uids of these sources.
+    pub fn sources(graph: &JobGraph) -> impl Iterator<Item = (&OperatorUid, Self)> {
+        graph.operators.iter().filter_map(|operator| match &operator.spec {
+            OperatorSpec::Source(scan) if Self::is_followed(&scan.connector) => {
+                operator.uid.as_ref().zip(Self::of(scan))
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns whether a source follows a changelog without an end. Such a source survives the loss of its position.
+    pub fn is_followed(stream: &ConnectorSpec) -> bool {
+        Self::table_of(stream).is_some() && !stream.kind.is_bounded(stream)
+    }
+
     /// Returns the place of each column in a later definition of the table, or `None` if its rows do not fit.
     pub fn columns_in(&self, table: &MaterializedTable) -> Option<Vec<usize>> {
         let place = |field: &arrow_schema::FieldRef| {

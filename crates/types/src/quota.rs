@@ -193,11 +193,17 @@ pub enum QuotaDimension {
     StreamBytes,
     /// Bytes of write-ahead log that one snapshot holds back in a source database.
     WalBytes,
+    /// Bytes of streams that one snapshot pins.
+    PinnedBytes,
+    /// Bytes of state that running jobs hold in memory.
+    MemoryBytes,
+    /// Bytes of state that running jobs have spilled to disk.
+    SpillBytes,
 }
 
 impl QuotaDimension {
     /// All dimensions, in display order.
-    pub const ALL: [QuotaDimension; 12] = [
+    pub const ALL: [QuotaDimension; 15] = [
         QuotaDimension::Savepoints,
         QuotaDimension::RetainedCheckpoints,
         QuotaDimension::Bytes,
@@ -210,6 +216,9 @@ impl QuotaDimension {
         QuotaDimension::Partitions,
         QuotaDimension::StreamBytes,
         QuotaDimension::WalBytes,
+        QuotaDimension::PinnedBytes,
+        QuotaDimension::MemoryBytes,
+        QuotaDimension::SpillBytes,
     ];
 
     /// The name users see.
@@ -227,7 +236,20 @@ impl QuotaDimension {
             QuotaDimension::Partitions => "partitions",
             QuotaDimension::StreamBytes => "stream_bytes",
             QuotaDimension::WalBytes => "wal_bytes",
+            QuotaDimension::PinnedBytes => "pinned_bytes",
+            QuotaDimension::MemoryBytes => "memory_bytes",
+            QuotaDimension::SpillBytes => "spill_bytes",
         }
+    }
+
+    /// Returns whether the dimension is measured in bytes.
+    pub fn is_size(self) -> bool {
+        matches!(self, Self::Bytes | Self::StreamBytes | Self::WalBytes | Self::PinnedBytes) || self.is_state()
+    }
+
+    /// Returns whether the dimension measures the state of running jobs.
+    pub fn is_state(self) -> bool {
+        matches!(self, Self::MemoryBytes | Self::SpillBytes)
     }
 
     /// Returns whether the dimension can be limited for a job. Declarations and streams do not belong to a job.
@@ -276,6 +298,15 @@ pub struct QuotaLimits {
     /// The maximum size of the write-ahead log that one snapshot holds back in a source database.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wal_bytes: Option<u64>,
+    /// The maximum size of the stream records that one snapshot pins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pinned_bytes: Option<u64>,
+    /// The maximum size of the state that running jobs hold in memory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<u64>,
+    /// The maximum size of the state that running jobs spill to disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spill_bytes: Option<u64>,
 }
 
 impl QuotaLimits {
@@ -303,6 +334,9 @@ impl QuotaLimits {
             QuotaDimension::Partitions => &mut self.partitions,
             QuotaDimension::StreamBytes => &mut self.stream_bytes,
             QuotaDimension::WalBytes => &mut self.wal_bytes,
+            QuotaDimension::PinnedBytes => &mut self.pinned_bytes,
+            QuotaDimension::MemoryBytes => &mut self.memory_bytes,
+            QuotaDimension::SpillBytes => &mut self.spill_bytes,
         }
     }
 
@@ -336,6 +370,9 @@ impl QuotaLimits {
             partitions: self.partitions.or(other.partitions),
             stream_bytes: self.stream_bytes.or(other.stream_bytes),
             wal_bytes: self.wal_bytes.or(other.wal_bytes),
+            pinned_bytes: self.pinned_bytes.or(other.pinned_bytes),
+            memory_bytes: self.memory_bytes.or(other.memory_bytes),
+            spill_bytes: self.spill_bytes.or(other.spill_bytes),
         }
     }
 }

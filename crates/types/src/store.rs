@@ -212,9 +212,17 @@ pub struct Pin {
     /// is intact. A broken pin retains no records and is kept only to inform its holder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broken_at_ms: Option<u64>,
+    /// For the pin of a snapshot, its job and its owner, which errors name.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub origin: String,
 }
 
 impl Pin {
+    /// Returns the holder with its origin, if that is known.
+    pub fn describe_holder(&self) -> String {
+        if self.origin.is_empty() { self.holder.to_string() } else { format!("{} ({})", self.holder, self.origin) }
+    }
+
     /// Returns whether the pin is intact.
     pub fn holds(&self) -> bool {
         self.broken_at_ms.is_none()

@@ -32,10 +32,12 @@ views! {
         waiting_for: Vec<String> = job.waiting_for.clone(),
         /// The most recent failure.
         failure: Option<ErrorInfo> = optional(&job.failure),
-        /// Whether the job's checkpoints complete and its CDC tables are in sync. Null if the job has ended.
+        /// Whether the job's snapshots complete and its CDC tables are in sync. Null if the job has ended, unless it awaits a repair.
         healthy: Option<bool> = is_healthy(job),
         /// The reason why a CDC table needs a resync.
         out_of_sync: Option<ErrorInfo> = optional(&job.out_of_sync),
+        /// The reason why the latest scheduled savepoint has failed.
+        schedule_failure: Option<ErrorInfo> = optional(&job.schedule_failure),
         checkpoint_health: Option<CheckpointHealth> = optional(&job.checkpoints),
         activity: Option<JobActivity> = optional(&job.activity),
     }
@@ -288,7 +290,12 @@ fn watermark(watermark_ms: i64) -> Option<i64> {
     (watermark_ms != i64::MIN).then_some(watermark_ms)
 }
 
-/// Returns whether a job needs no attention, or `None` if it has ended.
+/// Returns whether a job needs no attention, or `None` if it has ended and needs no repair.
 pub(crate) fn is_healthy(job: &pb::JobSummary) -> Option<bool> {
-    job.checkpoints.as_ref().map(|health| health.cause.is_none() && job.out_of_sync.is_none())
+    if job.awaits_repair {
+        return Some(false);
+    }
+    job.checkpoints
+        .as_ref()
+        .map(|health| health.cause.is_none() && job.out_of_sync.is_none() && job.schedule_failure.is_none())
 }

@@ -89,14 +89,17 @@ impl Policy {
     }
 }
 
-/// Returns the dimensions that apply to the quota's level. `wal_bytes` is omitted unless it is used or limited.
+/// Returns the dimensions that apply to the quota's level. Those of pins and state are omitted unless they are limited, and
+/// `wal_bytes` unless it is used or limited.
 pub fn dimensions(quota: &pb::Quota) -> impl Iterator<Item = QuotaDimension> {
+    use QuotaDimension::{MemoryBytes, PinnedBytes, SpillBytes, WalBytes};
     let is_job = matches!(quota.level.parse(), Ok(QuotaLevel::Job { .. }));
-    let has_wal = quota.wal_bytes.or(limits(quota.limits).wal_bytes).is_some();
-    QuotaDimension::ALL
-        .into_iter()
-        .filter(move |dimension| !is_job || dimension.applies_to_jobs())
-        .filter(move |dimension| has_wal || *dimension != QuotaDimension::WalBytes)
+    let limits = limits(quota.limits);
+    QuotaDimension::ALL.into_iter().filter(move |dimension| match dimension {
+        WalBytes => quota.wal_bytes.or(limits.wal_bytes).is_some(),
+        PinnedBytes | MemoryBytes | SpillBytes => limits.get(*dimension).is_some(),
+        _ => !is_job || dimension.applies_to_jobs(),
+    })
 }
 
 /// Returns the usage of a dimension, or `None` if it is unknown.
@@ -114,6 +117,9 @@ pub fn used(quota: &pb::Quota, dimension: QuotaDimension) -> Option<u64> {
         QuotaDimension::Partitions => quota.partitions,
         QuotaDimension::StreamBytes => quota.stream_bytes,
         QuotaDimension::WalBytes => quota.wal_bytes,
+        QuotaDimension::PinnedBytes => quota.pinned_bytes,
+        QuotaDimension::MemoryBytes => quota.memory_bytes,
+        QuotaDimension::SpillBytes => quota.spill_bytes,
     }
 }
 

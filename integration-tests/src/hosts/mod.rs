@@ -22,6 +22,7 @@ use std::time::Instant;
 use serde_json::Value;
 use tempfile::TempDir;
 use testcontainers::bollard::Docker;
+use testcontainers::bollard::models::ContainerUpdateBody;
 use testcontainers::bollard::query_parameters::{
     InspectContainerOptions, KillContainerOptionsBuilder, StartContainerOptions,
 };
@@ -443,6 +444,13 @@ impl Hosts {
         while let Err(error) = self.container(name).pause().await {
             assert!(Instant::now() < deadline, "{name} is not frozen: {error}");
         }
+    }
+
+    /// Makes the kernel kill a host that needs more than `bytes` of memory. Returns whether it can.
+    pub async fn limit_memory(&self, name: &str, bytes: i64) -> bool {
+        let limits = ContainerUpdateBody { memory: Some(bytes), memory_swap: Some(bytes), ..Default::default() };
+        self.docker.info().await.is_ok_and(|info| info.memory_limit == Some(true))
+            && self.docker.update_container(&self.host(name), limits).await.is_ok()
     }
 
     /// Resumes a frozen host.

@@ -10,6 +10,7 @@ mod feed;
 mod full_disk;
 mod injector;
 mod kafka;
+mod memory_limit;
 mod report;
 mod work;
 mod workloads;

@@ -59,7 +59,7 @@ function summary({ jobs, jobs_unhealthy, slots, slots_free, task_managers }) {
     ["Waiting", count(total(STATE_FILTERS.Waiting))],
     ["Restarting", problems(total(STATE_FILTERS.Restarting))],
     ["Failed", problems(total(STATE_FILTERS.Failed))],
-    ["Unhealthy", problems(jobs_unhealthy), "not checkpointing, or out of sync"],
+    ["Unhealthy", problems(jobs_unhealthy), "failed, without snapshots, or out of sync"],
     ["Slots in use", `${count(slots - slots_free)} / ${count(slots)}`, `on ${plural(task_managers, "TaskManager")}`],
   ]);
 }

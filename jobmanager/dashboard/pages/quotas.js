@@ -13,7 +13,15 @@ import { bytes, count, duration, label } from "../core/format.js";
  * The formats of the dimensions that are not counts.
  * @type {Record<string, typeof count>}
  */
-const FORMATS = { bytes, stream_bytes: bytes, wal_bytes: bytes, age: duration };
+const FORMATS = {
+  bytes,
+  stream_bytes: bytes,
+  wal_bytes: bytes,
+  pinned_bytes: bytes,
+  memory_bytes: bytes,
+  spill_bytes: bytes,
+  age: duration,
+};
 const NEARLY_FULL = 0.8;
 
 export function quotasPage() {

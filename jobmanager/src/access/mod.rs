@@ -34,7 +34,7 @@ use crate::rpc::ask;
 use idempotency::Fingerprint;
 use keys::Keys;
 use requests::Parts;
-pub(crate) use requests::{Made, Request, sees_level};
+pub(crate) use requests::{Made, Request, check_drops_tables, sees_level};
 pub(crate) use scope::{AccessScope, FunctionAccess};
 use store::Telling;
 
@@ -263,6 +263,11 @@ impl Authorizer {
     /// Returns the resources that the caller's jobs and snapshots may access in `namespace`.
     pub(crate) fn reach(&self, call_context: &CallContext, namespace: &str) -> AccessScope {
         AccessScope::new(&self.0.config, call_context.caller.clone(), namespace)
+    }
+
+    /// Returns whether the cluster has issued tokens, or accepts those of an issuer.
+    pub(crate) fn has_users(&self) -> Result<bool> {
+        self.state(|state| self.0.config.oidc.issuer.is_some() || !state.access.tokens.is_empty())
     }
 
     /// Commits an access change to the replicated log.

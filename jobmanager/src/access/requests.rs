@@ -3,6 +3,7 @@
 //! Invariant: a caller without a role in a namespace gets the same response for its resources as for nonexistent ones.
 
 use tokio::sync::watch;
+use weir_access::calls::{Also, Call};
 use weir_access::{CallContext, Caller, Subject, tokens};
 use weir_coordination::metadata::{DeletedRecord, State};
 use weir_proto::pb::access::v1 as access;
@@ -149,8 +150,7 @@ impl<'a> Parts<'a> {
     ) -> Result<Option<&'a mut String>> {
         let request = self.request_id.and_then(|id| RequestId::new(id.as_str()).ok());
         let answered = request.and_then(|request| state.requests.get(&request)).map(|answered| &answered.reply);
-        let mut access_check =
-            AccessCheck { caller: &call_context.caller, role: call_context.call.role(), state, subject };
+        let mut access_check = AccessCheck { caller: &call_context.caller, call: call_context.call, state, subject };
         match self.about {
             About::Cluster(_) => {}
             About::Job(text, namespace) => access_check.job(text, namespace)?,
@@ -186,7 +186,7 @@ impl<'a> Parts<'a> {
 /// Resolves names among the resources that a caller can see, and checks the caller's role.
 struct AccessCheck<'a> {
     caller: &'a Caller,
-    role: Role,
+    call: &'a Call,
     state: &'a State,
     subject: &'a mut Subject,
 }
@@ -194,13 +194,22 @@ struct AccessCheck<'a> {
 impl AccessCheck<'_> {
     fn check(&mut self, namespace: &str) -> Result<()> {
         namespace.clone_into(&mut self.subject.namespace);
-        self.caller.check_role(self.role, namespace)
+        if self.call.also == Also::TableReaders && self.caller.rights.reads_tables(namespace) {
+            return Ok(());
+        }
+        self.caller.check_role(self.call.role(), namespace)
     }
 
     fn job(&mut self, text: &mut String, namespace: &mut Option<String>) -> Result<()> {
         let job = self.state.find_job_as(&self.caller.rights, text, namespace.as_deref())?;
         self.subject.target = format!("job {} ({})", job.id, job.name);
         self.check(&job.namespace)?;
+        if self.call.name == "CancelJob" && job.defines_tables() {
+            let what = format!("{}, whose cancellation drops its materialized tables,", self.subject.target);
+            let checked = check_drops_tables(self.caller, &what, &job.namespace, &job.owner);
+            checked
+                .map_err(|error| error.with_hint("`weir suspend` ends the job and keeps its materialized tables."))?;
+        }
         (*text, *namespace) = (job.id.to_string(), Some(job.namespace.clone()));
         Ok(())
     }
@@ -234,7 +243,7 @@ impl AccessCheck<'_> {
         let namespace = Some(namespace).filter(|namespace| !namespace.is_empty());
         match self.state.find_snapshot_as(&self.caller.rights, from, namespace) {
             Ok(entry) => {
-                self.caller.check_role(self.role, &entry.namespace)?;
+                self.caller.check_role(self.call.role(), &entry.namespace)?;
                 *from = entry.id.to_string();
                 Ok(None)
             }
@@ -251,6 +260,12 @@ impl AccessCheck<'_> {
         }
         Err(self.caller.denied(format!("{text} is not in a namespace in which {} has a role", self.caller.user)))
     }
+}
+
+/// Checks the right to delete materialized tables, which is the same for every command that has this effect.
+pub(crate) fn check_drops_tables(caller: &Caller, what: &str, namespace: &str, owner: &str) -> Result<()> {
+    caller.check_role(Role::Developer, namespace)?;
+    caller.check_own(what, Some(owner))
 }
 
 /// Returns whether the caller may see the quota or policy of `level`.
@@ -286,6 +301,7 @@ requests! {
         once as "submit" ignoring [owner];
     pb::ExecuteRequest: |r| new("statement".to_owned(), &mut r.namespace, None).id(&mut r.request_id).owner(&mut r.owner),
         once as "execute" ignoring [owner, session];
+    pb::ForecastQuotasRequest: |r| new("plan".to_owned(), &mut r.namespace, None).owner(&mut r.owner);
     pb::OpenTablesRequest: |r| new("materialized tables".to_owned(), &mut r.namespace, None);
     pb::UploadArtifactRequest: |r| new(format!("artifact {:.64}", r.hash), &mut r.namespace, None).owner(&mut r.owner);
     pb::ImportSnapshotRequest: |r| new(format!("directory {}", r.directory), &mut r.namespace, None)
@@ -295,7 +311,7 @@ requests! {
     pb::RescaleJobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id),
         once as "rescale" ignoring [];
     pb::UpdateJobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id).owner(&mut r.owner),
-        once as "update" ignoring [owner, plan_only];
+        once as "update" ignoring [owner, plan_only, skips_quotas];
     pb::StopJobRequest: |r| job(&mut r.job, &mut r.namespace)
         .id(&mut r.request_id).owner(&mut r.owner).directory(r.directory.as_mut()),
         once as "stop" ignoring [owner, timeout_ms];

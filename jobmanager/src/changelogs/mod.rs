@@ -4,15 +4,17 @@
 //! table's own job is not involved, so a reader never slows it, and the changelog follows the table through updates and
 //! restores. A changelog without readers is deleted once no snapshot pins it.
 
+mod held_keys;
 mod publisher;
 mod readers;
+mod repair;
 mod writer;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use weir_coordination::metadata::State;
@@ -25,7 +27,7 @@ use weir_types::{Code, Error, Result};
 
 use crate::cluster::metadata::Machine;
 use crate::query_server::QueryServer;
-use publisher::{Progress, Publisher};
+use publisher::{Progress, Publisher, PublisherHandle};
 pub(crate) use readers::check_lookup_joins;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -55,7 +57,7 @@ pub(crate) struct Changelogs {
 }
 
 struct Publication {
-    progress: watch::Receiver<Progress>,
+    handle: PublisherHandle,
     wanted_at: Instant,
     _publisher: AbortOnDropHandle<()>,
 }
@@ -91,7 +93,8 @@ impl Changelogs {
                 ..error
             };
             loop {
-                let mut progress = self.want(&changelog).ok_or_else(|| Error::unavailable("the leader has changed"))?;
+                let mut progress =
+                    self.want(&changelog).ok_or_else(|| Error::unavailable("the leader has changed"))?.progress;
                 let is_overdue = Instant::now() >= deadline;
                 match progress.borrow_and_update().clone() {
                     // A changelog that has rows must be current, because they may be those of a dropped table.
@@ -115,17 +118,22 @@ impl Changelogs {
     }
 
     /// Starts or keeps the publisher of a changelog.
-    fn want(&self, changelog: &TableChangelog) -> Option<watch::Receiver<Progress>> {
+    fn want(&self, changelog: &TableChangelog) -> Option<PublisherHandle> {
         let mut publications = self.lock();
         let publication = publications.as_mut()?.entry(changelog.stream.clone()).or_insert_with(|| {
             let (reports, progress) = watch::channel(Progress::default());
+            let (copies, requests) = mpsc::channel(1);
             let Self { node, store, query_server, .. } = self.clone();
             let publisher = Publisher { changelog: changelog.clone(), node, store, query_server, reports };
-            let publisher = AbortOnDropHandle::new(tokio::spawn(publisher.run()));
-            Publication { progress, wanted_at: Instant::now(), _publisher: publisher }
+            let publisher = AbortOnDropHandle::new(tokio::spawn(publisher.run(requests)));
+            Publication {
+                handle: PublisherHandle { progress, copies },
+                wanted_at: Instant::now(),
+                _publisher: publisher,
+            }
         });
         publication.wanted_at = Instant::now();
-        Some(publication.progress.clone())
+        Some(publication.handle.clone())
     }
 
     /// Follows the jobs of the cluster until the future is dropped.

@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
 use weir_replication::Node;
 use weir_store_client::StoreClient;
@@ -11,6 +11,7 @@ use weir_types::backoff::Backoff;
 use weir_types::materialized::{TableChangelog, TableJob};
 use weir_types::{Error, Result};
 
+use super::held_keys::HeldKeys;
 use super::writer::ChangelogWriter;
 use crate::cluster::metadata::Machine;
 use crate::query_server::QueryServer;
@@ -26,6 +27,27 @@ pub(super) struct Progress {
     pub(super) error: Option<(Error, u64)>,
 }
 
+impl Progress {
+    /// Returns whether the stream is known to have a version of the table.
+    pub(super) fn has_rows(&self) -> bool {
+        !self.is_empty && (self.log_index.is_some() || self.error.is_some())
+    }
+}
+
+/// A request for a version that has all rows of the table, and deletes for the other keys in `held`.
+pub(super) struct CopyRequest {
+    pub(super) held: HeldKeys,
+    /// Receives the offset of the version, and is dropped if the copy fails.
+    pub(super) reply: oneshot::Sender<u64>,
+}
+
+/// The channels from and to a running publisher.
+#[derive(Clone)]
+pub(super) struct PublisherHandle {
+    pub(super) progress: watch::Receiver<Progress>,
+    pub(super) copies: mpsc::Sender<CopyRequest>,
+}
+
 pub(super) struct Publisher {
     pub(super) changelog: TableChangelog,
     pub(super) node: Node<Machine>,
@@ -35,11 +57,11 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
-    pub(super) async fn run(self) {
+    pub(super) async fn run(self, mut copies: mpsc::Receiver<CopyRequest>) {
         let mut backoff = Backoff::default();
         loop {
             let mut log_index = *self.node.applied().borrow();
-            let Err(error) = self.follow(&mut backoff, &mut log_index).await;
+            let Err(error) = self.follow(&mut backoff, &mut log_index, &mut copies).await;
             let pause = backoff.failed();
             if backoff.should_log() {
                 tracing::warn!(stream = %self.changelog.stream, table = self.changelog.table, %error, "could not update a changelog");
@@ -49,19 +71,26 @@ impl Publisher {
         }
     }
 
-    async fn follow(&self, backoff: &mut Backoff, seen_index: &mut u64) -> Result<Infallible> {
+    async fn follow(
+        &self,
+        backoff: &mut Backoff,
+        seen_index: &mut u64,
+        copies: &mut mpsc::Receiver<CopyRequest>,
+    ) -> Result<Infallible> {
         let mut writer = ChangelogWriter::open(&self.store, &self.changelog.stream).await?;
         self.reports.send_modify(|progress| progress.is_empty = writer.status().position.is_none());
         let mut applied = self.node.applied();
         let mut published = None;
+        let mut copy = copies.try_recv().ok();
         loop {
             let log_index = *applied.borrow_and_update();
             *seen_index = log_index;
             let job = self.node.read(|Machine(state)| {
                 Some(state.table_job(state.job_of_table(self.changelog.stream.scope(), &self.changelog.table)?))
             });
-            if job.is_none() || job != published {
-                if let Err(error) = self.publish(&mut writer, job.as_ref(), log_index).await {
+            if job.is_none() || job != published || copy.is_some() {
+                let held = copy.as_ref().map(|copy| &copy.held);
+                if let Err(error) = self.publish(&mut writer, job.as_ref(), log_index, held).await {
                     // The readers show the problem, unless the stream itself has it.
                     let mut writer = ChangelogWriter::open(&self.store, &self.changelog.stream).await?;
                     let status = ChangelogStatus { problem: Some(error.message.clone()), ..writer.status().clone() };
@@ -72,21 +101,33 @@ impl Publisher {
             }
             *backoff = Backoff::default();
             self.reports.send_replace(Progress { is_empty: false, log_index: Some(log_index), error: None });
-            applied.changed().await.map_err(|_| Error::unavailable("the JobManager is stopping"))?;
+            if let Some(copy) = copy.take() {
+                let _abandoned = copy.reply.send(writer.status().copy_offset);
+            }
+            tokio::select! {
+                changed = applied.changed() => changed.map_err(|_| Error::unavailable("the JobManager is stopping"))?,
+                Some(request) = copies.recv() => copy = Some(request),
+            }
         }
     }
 
-    async fn publish(&self, writer: &mut ChangelogWriter, job: Option<&TableJob>, log_index: u64) -> Result<()> {
+    async fn publish(
+        &self,
+        writer: &mut ChangelogWriter,
+        job: Option<&TableJob>,
+        log_index: u64,
+        held: Option<&HeldKeys>,
+    ) -> Result<()> {
         let job = job.ok_or_else(|| Error::not_found("the table does not exist"))?;
-        let mut version =
-            self.query_server.read_changelog(&self.changelog, writer.position().await?, log_index).await?;
+        let position = writer.position().await?.filter(|_| held.is_none());
+        let mut version = self.query_server.read_changelog(&self.changelog, position, log_index).await?;
         while let Some(records) = version.next().await? {
             for (key, value) in records {
                 writer.write_row(&self.changelog.layout, &key, &value).await?;
             }
         }
         if version.is_copy {
-            writer.delete_unwritten_keys(&self.changelog.layout).await?;
+            writer.delete_unwritten_keys(&self.changelog.layout, held).await?;
         }
         let problem = job.ended_as.as_ref().map(|state| format!("its job {} is {state}", job.id));
         let copy_offset = if version.is_copy { writer.version_offset() } else { writer.status().copy_offset };

@@ -17,6 +17,8 @@ use weir_types::stream::{Offset, StreamCut, StreamName};
 use weir_types::{Code, Error, Result};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
+use super::held_keys::HeldKeys;
+
 const PARTITION: PartitionId = PartitionId(0);
 const LEASE_MS: u64 = 60_000;
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -176,9 +178,9 @@ impl ChangelogWriter {
         end.filter(|end| *end == self.earlier.end.plus(*records)).ok_or_else(contested)
     }
 
-    /// Deletes the rows of earlier versions whose keys the open version has not written. It must have all rows.
-    pub(super) async fn delete_unwritten_keys(&mut self, layout: &RowLayout) -> Result<()> {
-        if self.earlier.is_empty() {
+    /// Deletes the keys of earlier versions and of `held` that the open version has not written. It must have all rows.
+    pub(super) async fn delete_unwritten_keys(&mut self, layout: &RowLayout, held: Option<&HeldKeys>) -> Result<()> {
+        if self.earlier.is_empty() && held.is_none() {
             return Ok(());
         }
         let written = self.earlier.end..self.flush().await?;
@@ -209,6 +211,15 @@ impl ChangelogWriter {
                 }
                 for key in keys {
                     self.write_row(layout, &key, &[]).await?;
+                }
+            }
+            let Some(mut batches) = held.map(|held| held.read(layout)) else { continue };
+            while let Some(keys) = batches.recv().await {
+                for key in keys? {
+                    let hash = xxh3_64(&shortened_key(&key));
+                    if hash % passes == pass && hashes.binary_search(&hash).is_err() {
+                        self.write_row(layout, &key, &[]).await?;
+                    }
                 }
             }
         }

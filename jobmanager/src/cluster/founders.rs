@@ -1,7 +1,7 @@
 //! Detects JobManagers that have lost their data directories, by tracking a unique directory id for each member.
 //!
 //! A member that returns with an empty directory has lost its votes and acknowledgements, and could help to overwrite
-//! committed entries. Any member that knows its previous directory id rejects it.
+//! committed entries. Any member that knows its previous directory id rejects it until its [readmission](super::readmission).
 //!
 //! A founder that starts late, but for the first time, has never voted and is accepted. Founding a cluster therefore
 //! neither queries nor waits for other members.
@@ -99,6 +99,26 @@ impl Founders {
         self.known.subscribe()
     }
 
+    /// Returns this member's number and directory id.
+    pub(super) fn own(&self) -> Option<(u64, String)> {
+        self.me.and_then(|me| Some((me, self.known.borrow().get(&me)?.clone())))
+    }
+
+    /// Sends the ids to the other members again.
+    pub(super) fn announce(&self) {
+        self.known.send_modify(|_| {});
+    }
+
+    /// Replaces a member's id with `ID@INDEX`. Every member prefers the id with the higher log index.
+    pub(super) fn certify(&self, member: u64, id: &str, index: u64) -> Result<()> {
+        self.remember(&Directories::from([(member, format!("{}@{index}", split(id).0))]), |_| Ok(()))
+    }
+
+    /// Returns whether `certificate` is a certified form of `id`.
+    pub(super) fn is_certificate_of(certificate: &str, id: &str) -> bool {
+        matches!(split(certificate), (directory, 1..) if directory == split(id).0)
+    }
+
     /// Checks and records the directory ids that member `from` reports for itself and others. No other message from
     /// that member may be processed until this has succeeded. On failure, nothing is recorded.
     ///
@@ -110,13 +130,17 @@ impl Founders {
             self.left().remove(own);
         }
         self.remember(said, |known| {
-            let differs =
-                |member: &u64| known.get(member).zip(said.get(member)).is_some_and(|(known, said)| known != said);
-            if let Some(me) = self.me.filter(differs) {
+            // A member's own id stands if it names the same directory, or was certified later.
+            let differs = |own: Option<&String>, other: Option<&String>| {
+                own.zip(other)
+                    .map(|(own, other)| (split(own), split(other)))
+                    .is_some_and(|(own, other)| own.0 != other.0 && own.1 <= other.1)
+            };
+            if let Some(me) = self.me.filter(|me| differs(known.get(me), said.get(me))) {
                 self.refuse(me, from);
                 return Err(Error::unavailable(format!("the data directory of JobManager {me} has changed")));
             }
-            if differs(&from) { Err(lost(from, "others know")) } else { Ok(()) }
+            if differs(said.get(&from), known.get(&from)) { Err(lost(from, "others know")) } else { Ok(()) }
         })?;
         if self.me.is_some_and(|me| said.contains_key(&me)) {
             self.in_doubt.store(false, Ordering::Relaxed);
@@ -187,14 +211,18 @@ impl Founders {
         std::future::pending().await
     }
 
-    /// Durably adds the new ids in `said`, if `admits` accepts them given the known ids. Known ids are never replaced.
+    /// Durably adds the new ids in `said`, if `admits` accepts them given the known ids. Only a later certificate
+    /// replaces a known id.
     fn remember(&self, said: &Directories, admits: impl FnOnce(&Directories) -> Result<()>) -> Result<()> {
         let mut kept = Ok(());
         self.known.send_if_modified(|known| {
-            let mut next = said.clone();
-            next.retain(|_, name| !self.left().contains(name));
-            next.extend(known.clone());
-            let is_new = next.len() > known.len() && next.len() <= FOUNDERS_MAX;
+            let mut next = known.clone();
+            for (member, id) in said.iter().filter(|(_, id)| !self.left().contains(*id)) {
+                if known.get(member).is_none_or(|known| split(known).1 < split(id).1) {
+                    next.insert(*member, id.clone());
+                }
+            }
+            let is_new = next != *known && next.len() <= FOUNDERS_MAX;
             kept = admits(known);
             let changes = is_new && kept.is_ok() && !self.is_given_up();
             if changes {
@@ -211,7 +239,7 @@ impl Founders {
 
     /// Returns whether this member was rejected while in doubt. Its directory id must then stay deleted, regardless of
     /// later messages.
-    fn is_given_up(&self) -> bool {
+    pub(super) fn is_given_up(&self) -> bool {
         self.refused.borrow().is_some() && self.in_doubt.load(Ordering::Relaxed)
     }
 
@@ -223,16 +251,21 @@ impl Founders {
     }
 }
 
+/// Splits an id into its directory and the index of its certificate, which is 0 if it has none.
+fn split(id: &str) -> (&str, u64) {
+    id.split_once('@').map_or((id, 0), |(directory, index)| (directory, index.parse().unwrap_or(0)))
+}
+
 fn lost(member: u64, who: &str) -> Error {
     Error::new(Code::FailedPrecondition, format!("JobManager {member} has lost its data directory"))
         .with_detail(format!(
             "{who} it by a different directory, which holds its votes and the log entries that it acknowledged"
         ))
-        .with_hint(format!(
-            "Restore that directory; or remove the member with `weir cluster members remove {member}`, and add \
-             one with a new number. To start the cluster from scratch, empty the data directories of all its \
-             JobManagers."
-        ))
+        .with_hint(
+            "A member with an empty directory rejoins while a majority of its group is running; one that founded \
+             the group alone needs --join for that. To start the cluster from scratch, empty the data directories of \
+             all its JobManagers.",
+        )
 }
 
 #[cfg(test)]

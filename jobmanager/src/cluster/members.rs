@@ -8,6 +8,7 @@
 //! might apply the same command differently, so a deciding majority must always have a single protocol number.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -33,6 +34,7 @@ use weir_types::{Code, Error, Result};
 
 use crate::cluster::founders::{Founders, Origin};
 use crate::cluster::metadata::Machine;
+use crate::cluster::readmission::Readmission;
 use crate::handle::not_leader;
 
 /// The maximum number of queued messages per member. Further messages are dropped, which Raft tolerates.
@@ -50,6 +52,8 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay before reconnecting to an unreachable member.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+/// The interval at which the leader looks for members that have lost their data directories.
+const READMISSION_INTERVAL: Duration = Duration::from_millis(500);
 
 type Addresses = BTreeMap<u64, String>;
 
@@ -62,6 +66,7 @@ pub(crate) struct AddressBook {
     writing: Arc<Mutex<()>>,
     /// The ids of the members' data directories.
     pub(crate) founders: Founders,
+    pub(crate) readmission: Readmission,
 }
 
 impl AddressBook {
@@ -84,7 +89,13 @@ impl AddressBook {
         known.extend(configured);
         let founders = Founders::open(directory, me)?;
         let known = Arc::new(watch::Sender::new(known));
-        Ok(Self { path: Arc::new(path), known, writing: Arc::default(), founders })
+        Ok(Self {
+            path: Arc::new(path),
+            known,
+            writing: Arc::default(),
+            readmission: Readmission::open(directory, founders.clone()),
+            founders,
+        })
     }
 
     /// Returns a member's address, if it is known.
@@ -198,7 +209,8 @@ async fn deliver_some(me: u64, book: &AddressBook, to: NodeId, messages: &mut mp
                 } => match members.get(&to.get()) == Some(&address) {
                     true => {
                         let release = RELEASE.to_owned();
-                        Message::Addresses(pb::Addresses { members, from: me, founders, release })
+                        let invited = book.readmission.invited(to.get());
+                        Message::Addresses(pb::Addresses { members, from: me, founders, release, invited })
                     }
                     false => return Err(broken("its address has changed".to_owned())),
                 },
@@ -215,8 +227,12 @@ async fn deliver_some(me: u64, book: &AddressBook, to: NodeId, messages: &mut mp
     tokio::pin!(exchange);
     tokio::select! {
         ended = &mut exchange => {
-            if ended.as_ref().is_err_and(|status| from_status(status).code == Code::FailedPrecondition) {
-                book.founders.refuse(me, to.get());
+            match ended.as_ref().map_err(from_status) {
+                Err(Error { code: Code::FailedPrecondition, .. }) => book.founders.refuse(me, to.get()),
+                Err(Error { code: Code::AlreadyExists, detail: Some(id), .. }) => {
+                    book.readmission.on_application(to.get(), id);
+                }
+                _ => {}
             }
             return Err(broken(ended.map_or_else(|status| status.to_string(), |_| "it ended the stream".to_owned())));
         }
@@ -277,7 +293,40 @@ impl Service {
         self.node.barrier().await.map_err(|error| self.error(error))?;
         self.book.check_reachable()?;
         self.book.learn(BTreeMap::from([(id, address)]), true);
-        self.change(MemberChange::Add(member)).await
+        self.add_member(member).await
+    }
+
+    async fn add_member(&self, member: NodeId) -> Result<client::ListMembersReply> {
+        let invitation = (!self.has_member(member).await?).then(|| self.book.readmission.invite(member.get()));
+        self.node.change_members(MemberChange::Add(member)).await.map_err(|error| self.error(error))?;
+        let index = *self.node.applied().borrow();
+        invitation.map_or(Ok(()), |invitation| invitation.complete(index))?;
+        self.list().await
+    }
+
+    async fn has_member(&self, member: NodeId) -> Result<bool> {
+        Ok(self.list().await?.members.iter().any(|listed| listed.id == member.get()))
+    }
+
+    /// Removes the members that have lost their data directories and adds them again, while this one is the leader.
+    pub(crate) async fn readmit_members(self) -> Infallible {
+        loop {
+            tokio::time::sleep(READMISSION_INTERVAL).await;
+            for member in self.book.readmission.take_applicants().into_iter().filter_map(NodeId::new) {
+                // A member that an admin has removed stays removed.
+                if self.has_member(member).await != Ok(true) {
+                    continue;
+                }
+                tracing::warn!(%member, "a member has lost its data directory, and is added again");
+                let readmitted = async {
+                    self.change(MemberChange::Remove(member)).await?;
+                    self.add_member(member).await
+                };
+                if let Err(error) = readmitted.await {
+                    tracing::warn!(%member, %error, "could not add a member again");
+                }
+            }
+        }
     }
 
     /// Removes a member.
@@ -303,11 +352,11 @@ impl Service {
                     Code::PermissionDenied,
                     format!("JobManager {member} may not send messages as JobManager {sender}"),
                 )),
-                (heeded, _) => Ok(heeded.map(|_| message)),
+                (heeded, _) => Ok(heeded.filter(|member| self.book.readmission.hears(member.get())).map(|_| message)),
             },
-            Message::Addresses(pb::Addresses { mut members, from, founders, release }) => {
+            Message::Addresses(pb::Addresses { mut members, from, founders, release, invited }) => {
                 peer.require(&NodeName::JobManager(from).into())?;
-                self.book.founders.admit(from, &founders)?;
+                self.book.readmission.admit(from, founders, invited.as_deref())?;
                 let own = members.remove_entry(&from).into_iter().collect();
                 self.book.learn(own, true);
                 self.book.learn(members, false);

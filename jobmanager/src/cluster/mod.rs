@@ -4,3 +4,4 @@ pub(crate) mod founders;
 pub(crate) mod members;
 pub(crate) mod metadata;
 pub(crate) mod presence;
+mod readmission;

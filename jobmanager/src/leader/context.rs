@@ -23,6 +23,7 @@ use super::clock::Clock;
 use super::commits::Commits;
 use super::store_quotas::StoreQuotas;
 use crate::access::Authorizer;
+use crate::changelogs::Changelogs;
 use crate::cluster::metadata::{self, Machine};
 use crate::config::Config;
 use crate::event::Event;
@@ -43,6 +44,7 @@ pub(crate) struct Services {
     pub(super) store: StoreClient,
     pub(super) store_quotas: StoreQuotas,
     pub(super) inputs: InputMonitor,
+    pub(super) changelogs: Changelogs,
     pub(super) planner: Planner,
     pub(super) authorizer: Authorizer,
     pub(super) events: mpsc::Sender<Event>,

@@ -116,6 +116,7 @@ pub(super) fn diagnose_job(cx: &Context, state: &State, job: &JobRecord) -> Diag
         placements: &job.placements,
         waiting_for: views::waiting_for(cx, job),
         recent_failure: failure.map(|failure| failure.error.code),
+        schedule_failure: state.schedule_failure(job).map(|error| error.code),
         checkpoint_problem: problem
             .map(|(CheckpointProblem::Failing(cause) | CheckpointProblem::Stalled(cause))| cause.code),
     };

@@ -127,7 +127,7 @@ fn snapshot_io(cx: &Context) -> SnapshotIo {
 }
 
 fn table_io(cx: &Context) -> TableIo {
-    TableIo::new(cx.services().store.clone(), cx.services().node.clone(), cx.services().garbage.clone())
+    TableIo::new(cx.services())
 }
 
 /// Starts to delete the undo logs of a job, unless a restore can still need them.

@@ -5,7 +5,7 @@ use weir_coordination::update::Drift;
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::checkpoint_health::Status;
 use weir_service::metrics::{TransientGauge, set_transient_gauges};
-use weir_types::Error;
+use weir_types::{Code, Error};
 
 use super::context::Context;
 use crate::cluster::metadata;
@@ -40,7 +40,7 @@ pub(super) fn out_of_sync(cx: &Context, job: &JobRecord) -> Option<Error> {
 /// Replaces all per-job metrics, which removes those of ended jobs. `gauges` are the leader's other metrics.
 pub(super) fn publish_health(cx: &Context, mut gauges: Vec<TransientGauge>) {
     let now = metadata::now();
-    let mut unhealthy = 0_u32;
+    let mut unhealthy = Vec::new();
     cx.state(|state| {
         for job in cx.core().jobs().filter_map(|(job, _)| state.jobs.get(job)) {
             let Some(health) = state.checkpoint_health(job, now) else { continue };
@@ -50,24 +50,29 @@ pub(super) fn publish_health(cx: &Context, mut gauges: Vec<TransientGauge>) {
             gauges.push(gauge("weir_job_checkpoint_consecutive_failures", f64::from(health.consecutive_failures)));
             let problem =
                 health.problem.map(|(CheckpointProblem::Failing(cause) | CheckpointProblem::Stalled(cause))| cause);
-            if let Some(cause) = problem.or_else(|| out_of_sync(cx, job)) {
-                let mut flag = gauge("weir_job_unhealthy", 1.0);
-                flag.labels.push(("cause", cause.code.to_string()));
-                gauges.push(flag);
-                unhealthy += 1;
-            }
+            let cause = problem.or_else(|| out_of_sync(cx, job)).or_else(|| state.schedule_failure(job).cloned());
+            unhealthy.extend(cause.map(|cause| unhealthy_gauge(job, cause.code)));
+        }
+        for job in state.jobs.values().filter(|job| state.awaits_repair(job, now)) {
+            unhealthy.push(unhealthy_gauge(job, job.failures.last().map_or(Code::Internal, |failure| failure.code)));
         }
     });
     publish(gauges, unhealthy);
 }
 
+fn unhealthy_gauge(job: &JobRecord, cause: Code) -> TransientGauge {
+    let labels = vec![("job_id", job.id.to_string()), ("cause", cause.to_string())];
+    TransientGauge { name: "weir_job_unhealthy", labels, value: 1.0 }
+}
+
 /// Removes the metrics of all jobs, for a JobManager that no longer leads.
 pub(crate) fn clear_health() {
-    publish(Vec::new(), 0);
+    publish(Vec::new(), Vec::new());
 }
 
 /// Publishes the count together with the jobs' gauges, so that every scrape finds them in agreement.
-fn publish(mut gauges: Vec<TransientGauge>, unhealthy: u32) {
-    gauges.push(TransientGauge { name: "weir_jobs_unhealthy", labels: Vec::new(), value: f64::from(unhealthy) });
+fn publish(mut gauges: Vec<TransientGauge>, unhealthy: Vec<TransientGauge>) {
+    gauges.push(TransientGauge { name: "weir_jobs_unhealthy", labels: Vec::new(), value: unhealthy.len() as f64 });
+    gauges.extend(unhealthy);
     set_transient_gauges(gauges);
 }

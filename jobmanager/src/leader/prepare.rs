@@ -14,6 +14,7 @@ use weir_types::output::CommittedSink;
 use weir_types::snapshot::{OperatorSnapshot, SourcePositions};
 use weir_types::update::{SavedState, ShadowRole};
 
+use crate::changelogs::Changelogs;
 use crate::snapshots::roots::Roots;
 use crate::snapshots::{in_flight, storage};
 use crate::tables::{extents, sources};
@@ -48,13 +49,16 @@ async fn read_saved_state(roots: &Roots, saved: &SavedState) -> Result<Vec<Opera
 /// Checks that the sources still contain the restored positions, and assigns their splits to the attempt's readers.
 pub(super) async fn ready_sources(
     store: &StoreClient,
+    changelogs: &Changelogs,
     record: &JobRecord,
     attempt: Attempt,
-    Prepared { splits, restore, .. }: &Prepared,
+    prepared: &mut Prepared,
     pins_start: bool,
     retained: &BTreeSet<SubtaskKey>,
 ) -> Result<(), Unprepared> {
     let store = &own_store(store, record).await?;
+    let has_moved = Box::pin(changelogs.repair(store, &record.graph, prepared)).await?;
+    let Prepared { splits, restore, .. } = prepared;
     if restore.is_some() {
         let position =
             |of: &SplitAssignment| SourcePositions { uid: of.uid.clone(), splits: vec![of.position.clone()] };
@@ -68,7 +72,8 @@ pub(super) async fn ready_sources(
             return Err(Unprepared::CutOff(lost));
         }
     }
-    Ok(sources::assign_groups(store, record, attempt, splits, pins_start, retained).await?)
+    extents::identify_logs(store, record, splits).await?;
+    Ok(sources::assign_groups(store, record, attempt, splits, pins_start || has_moved, retained).await?)
 }
 
 /// Returns a client that is bound to the job's store. If an attempt cannot start without the store, also checks that it

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use weir_access::Caller;
+use weir_coordination::leader::StateUsage;
 use weir_coordination::metadata::{Command, Reply, SnapshotEntry, State, Usage};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::ids::{NAME_BYTES_MAX, check_length};
@@ -18,6 +19,7 @@ use crate::access::sees_level;
 use crate::cluster::metadata::now;
 use crate::event::{Answer, Event};
 use crate::inputs::InputMonitor;
+use crate::snapshots::pin_quotas;
 
 /// The maximum number of snapshots that are listed as a level's consumers.
 const CONSUMERS_MAX: usize = 10;
@@ -27,6 +29,8 @@ struct ExternalUsage {
     /// The report of the stream store, if it has responded.
     streams: Option<StoreUsage>,
     inputs: InputMonitor,
+    pins: Vec<(SnapshotEntry, u64)>,
+    state: StateUsage,
 }
 
 pub(super) fn set_quota(cx: &mut Context, request: pb::SetQuotaRequest, to: Answer<pb::SetQuotaReply>) {
@@ -36,7 +40,7 @@ pub(super) fn set_quota(cx: &mut Context, request: pb::SetQuotaRequest, to: Answ
         Err(error) => return answer(to, Err(error)),
     };
     if request.dry_run {
-        return answer_with_usage(cx, to, move |state, external| {
+        return answer_with_usage(cx, limits.pinned_bytes.is_some(), to, move |state, external| {
             Ok(quota_reply(state, external, &level, Some(limits)))
         });
     }
@@ -57,7 +61,7 @@ pub(super) fn set_quota(cx: &mut Context, request: pb::SetQuotaRequest, to: Answ
 }
 
 pub(super) fn on_quota_set(cx: &Context, level: QuotaLevel, reply: Reply, to: Answer<pb::SetQuotaReply>) {
-    answer_with_usage(cx, to, move |state, external| reply.map(|_| quota_reply(state, external, &level, None)));
+    answer_with_usage(cx, false, to, move |state, external| reply.map(|_| quota_reply(state, external, &level, None)));
 }
 
 pub(super) fn list_quotas(
@@ -66,21 +70,29 @@ pub(super) fn list_quotas(
     caller: Arc<Caller>,
     to: Answer<pb::ListQuotasReply>,
 ) {
-    answer_with_usage(cx, to, move |state, external| quotas_view(state, external, &request, &caller));
+    answer_with_usage(cx, false, to, move |state, external| quotas_view(state, external, &request, &caller));
 }
 
 /// Responds with `view` once the stream store has received the current limits and reported its usage, or has failed
-/// to do so.
+/// to do so. Pins are measured only where they are limited, unless `measures_all_pins` is set.
 fn answer_with_usage<T: Send + 'static>(
     cx: &Context,
+    measures_all_pins: bool,
     to: Answer<T>,
     view: impl FnOnce(&State, &ExternalUsage) -> Result<T> + Send + 'static,
 ) {
     let store_quotas = cx.services().store_quotas.clone();
     let inputs = cx.services().inputs.clone();
     let node = cx.services().node.clone();
+    let store = cx.services().store.clone();
+    let state = cx.state(|state| cx.core().state_usage(state));
     cx.work(async move {
-        let external = ExternalUsage { streams: store_quotas.sync().await, inputs };
+        let streams = store_quotas.sync().await;
+        let is_measured = |state: &State, entry: &SnapshotEntry| {
+            streams.is_some() && (measures_all_pins || pin_quotas::is_limited(state, entry))
+        };
+        let pins = pin_quotas::measure(&node, &store, is_measured).await;
+        let external = ExternalUsage { streams, inputs, pins, state };
         answer(to, node.read(|machine| view(&machine.0, &external)));
         None::<Event>
     });
@@ -154,7 +166,15 @@ fn usage(state: &State, external: &ExternalUsage, level: &QuotaLevel) -> Usage {
         QuotaLevel::Job { .. } => None,
         _ => external.streams.as_ref().map(|streams| streams.get(level).copied().unwrap_or_default()),
     };
-    Usage { streams, wal_bytes: external.inputs.wal_bytes(state, level), ..state.usage(level) }
+    let pins = external.pins.iter().filter(|(entry, _)| entry.levels().contains(level));
+    let reported = [
+        (QuotaDimension::Partitions, streams.map(|streams| streams.partitions)),
+        (QuotaDimension::StreamBytes, streams.map(|streams| streams.bytes)),
+        (QuotaDimension::WalBytes, external.inputs.wal_bytes(state, level)),
+        (QuotaDimension::PinnedBytes, pins.map(|(_, bytes)| *bytes).max()),
+    ];
+    let reported = reported.into_iter().filter_map(|(dimension, used)| Some((dimension, used?)));
+    Usage { reported: reported.chain(external.state.of(level)).collect(), ..state.usage(level) }
 }
 
 fn quota(usage: &Usage, consumers: &[&SnapshotEntry]) -> pb::Quota {
@@ -186,6 +206,9 @@ fn quota(usage: &Usage, consumers: &[&SnapshotEntry]) -> pb::Quota {
         partitions: usage.used(QuotaDimension::Partitions, now),
         stream_bytes: usage.used(QuotaDimension::StreamBytes, now),
         wal_bytes: usage.used(QuotaDimension::WalBytes, now),
+        pinned_bytes: usage.used(QuotaDimension::PinnedBytes, now),
+        memory_bytes: usage.used(QuotaDimension::MemoryBytes, now),
+        spill_bytes: usage.used(QuotaDimension::SpillBytes, now),
         consumers: consumers.iter().map(consumer).collect(),
     }
 }

@@ -187,7 +187,7 @@ impl SnapshotRequests {
         id: &RequestId,
         to: Answer<pb::Snapshot>,
     ) -> Option<Answer<pb::Snapshot>> {
-        if self.waiters.contains(id) {
+        if self.waiters.contains(id) || cx.state(|state| state.arrivals.contains_key(id)) {
             self.waiters.add(id.clone(), to);
             return None;
         }

@@ -104,7 +104,21 @@ impl Submissions {
             Ok((request, origin)) => {
                 let scope = AccessScope::new(&cx.services().config.access, client.caller.clone(), &request.namespace);
                 if original.plan_only {
-                    return plan_resume(cx, id, request, origin, scope, client.disconnect, to);
+                    return match restores::restoring(cx, &request) {
+                        Ok(restoring) => {
+                            let order = JobOrder {
+                                id,
+                                request,
+                                scope,
+                                restoring,
+                                ended: restores::ended_jobs(cx),
+                                origin,
+                                is_plan_only: true,
+                            };
+                            plan_resume(cx, order, original.skips_quotas, client.disconnect, to);
+                        }
+                        Err(error) => answer(to, Err(error)),
+                    };
                 }
                 let snapshot = request.restore_from.clone();
                 self.submit(cx, request, origin, scope, client.disconnect, to);
@@ -347,26 +361,17 @@ impl Submissions {
 }
 
 /// Checks a resume by the rules of a real one, and responds with its warnings.
-fn plan_resume(
-    cx: &Context,
-    id: RequestId,
-    request: pb::SubmitRequest,
-    origin: JobOrigin,
-    scope: AccessScope,
-    disconnect: Disconnect,
-    to: Answer<pb::SubmitReply>,
-) {
-    let restoring = match restores::restoring(cx, &request) {
-        Ok(restoring) => restoring,
-        Err(error) => return answer(to, Err(error)),
-    };
-    let job_id = origin.predecessor().map(ToString::to_string).unwrap_or_default();
-    let order = JobOrder { id, request, scope, restoring, ended: restores::ended_jobs(cx), origin, is_plan_only: true };
+fn plan_resume(cx: &Context, order: JobOrder, skips_quotas: bool, disconnect: Disconnect, to: Answer<pb::SubmitReply>) {
+    let job_id = order.origin.predecessor().map(ToString::to_string).unwrap_or_default();
     let planner = cx.services().planner.clone();
     cx.work(async move {
         let (calls, _) = WaitingCalls::new(disconnect);
         let reply = match calls.run(Box::pin(planning::new_job(&planner, order))).await {
-            Ok((job, warnings)) => Ok(pb::SubmitReply { job_id, name: job.name, warnings }),
+            Ok((NewJob { namespace, owner, name, graph, .. }, warnings)) => {
+                let checked =
+                    planner.node().read(|machine| machine.0.check_job_quotas(&namespace, &owner, &name, &graph));
+                if skips_quotas { Ok(()) } else { checked }.map(|()| pb::SubmitReply { job_id, name, warnings })
+            }
             Err(Unprepared::Damaged(error) | Unprepared::CutOff(error) | Unprepared::Failed(error)) => Err(error),
         };
         answer(to, reply);

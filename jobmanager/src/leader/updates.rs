@@ -1,7 +1,9 @@
 //! Handles the requests that plan, start, describe and cancel the update of a job.
 
 use weir_coordination::leader::Event as CoreEvent;
-use weir_coordination::metadata::{Command, Deleter, JobRecord, Reply, State, UpdateChange, UpdateState};
+use weir_coordination::metadata::{
+    Command, Deleter, JobRecord, QuotaForecast, Reply, State, UpdateChange, UpdateState,
+};
 use weir_coordination::update::{output_history, progress};
 use weir_metadata_proto::client as to_client;
 use weir_proto::pb::client::v1 as pb;
@@ -21,6 +23,7 @@ use crate::planning::updates::{UpdateOrder, commit_warning, cut_notices, partial
 
 pub(super) fn update(cx: &mut Context, request: pb::UpdateJobRequest, caller: UpdateCaller, to: Answer<pb::JobUpdate>) {
     let plan_only = request.plan_only;
+    let checks_quotas = plan_only && !request.skips_quotas;
     if !plan_only && let Some(reply) = request_id(&request.request_id).ok().and_then(|id| cx.answered(&id)) {
         let reused = || Error::invalid("the request id was already used for a different request");
         return answer(to, reply.and_then(|applied| update_view(cx, &applied.job.ok_or_else(reused)?)));
@@ -32,7 +35,13 @@ pub(super) fn update(cx: &mut Context, request: pb::UpdateJobRequest, caller: Up
     let planner = cx.services().planner.clone();
     cx.work(async move {
         let (calls, _) = WaitingCalls::new(caller.disconnect);
-        let view = match calls.run(Box::pin(planner.plan_update(order))).await {
+        let planned = calls.run(Box::pin(planner.plan_update(order))).await.and_then(|(update, warnings)| {
+            if checks_quotas {
+                planner.node().read(|machine| QuotaForecast::new(&machine.0, now())).apply_update(update.clone())?;
+            }
+            Ok((update, warnings))
+        });
+        let view = match planned {
             Ok((update, warnings)) if !plan_only => {
                 return Some(Event::UpdatePlanned { update: Box::new(update), warnings, to });
             }

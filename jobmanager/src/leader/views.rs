@@ -113,6 +113,8 @@ fn listed(cx: &Context, samples: &Samples, state: &State, record: &JobRecord) ->
         waiting_for: waiting_for(cx, record),
         checkpoints: health_view(state, record),
         out_of_sync: health::out_of_sync(cx, record).map(|warning| (&warning.without_record_data()).into()),
+        schedule_failure: state.schedule_failure(record).map(Into::into),
+        awaits_repair: state.awaits_repair(record, crate::cluster::metadata::now()),
         activity: samples.activity_view(cx, state, record),
         ..summary(record)
     }
@@ -141,6 +143,8 @@ fn summary(record: &JobRecord) -> pb::JobSummary {
         waiting_for: Vec::new(),
         checkpoints: None,
         out_of_sync: None,
+        schedule_failure: None,
+        awaits_repair: false,
         activity: None,
     }
 }

@@ -9,6 +9,7 @@ use prost::Message;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use weir_access::CallContext;
+use weir_coordination::metadata::slots_needed;
 use weir_proto::pb::access::v1 as logins;
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::client_server::Client;
@@ -109,7 +110,22 @@ impl Client for Service {
             json: planned.explain_json.to_string(),
             warnings: planned.warnings,
             jobs: planned.jobs as u32,
+            slots: planned.graph.as_ref().map_or(0, |graph| slots_needed(graph, graph.options.parallelism)),
         }))
+    }
+
+    async fn forecast_quotas(
+        &self,
+        request: Request<pb::ForecastQuotasRequest>,
+    ) -> Result<Response<pb::ForecastQuotasReply>, Status> {
+        let (call_context, mut request) = visited(request)?;
+        self.authorizer.admit(&call_context, &mut request).await.map_err(status)?;
+        self.leader.events().await.map_err(status)?;
+        let owner = request.owner.clone();
+        let forecast =
+            self.planner.node().read(|machine| super::forecast::prepare(&machine.0, &call_context.caller, request));
+        self.planner.run(&owner, forecast.map_err(status)?).await.map_err(status)?;
+        Ok(Response::new(pb::ForecastQuotasReply {}))
     }
 
     async fn submit(&self, request: Request<pb::SubmitRequest>) -> Result<Response<pb::SubmitReply>, Status> {
@@ -137,8 +153,12 @@ impl Client for Service {
         // Only the leader is certain to have applied every entry that any reader has seen.
         self.leader.events().await.map_err(status)?;
         let log_index = *self.planner.node().applied().borrow();
-        let reply =
-            futures::stream::iter([Ok(pb::OpenTablesReply { log_index, user: call_context.caller.user.clone() })]);
+        let reply = futures::stream::iter([Ok(pb::OpenTablesReply {
+            log_index,
+            user: call_context.caller.user.clone(),
+            grants: call_context.caller.rights.grants(),
+            has_users: self.authorizer.has_users().map_err(status)?,
+        })]);
         let replies = futures::StreamExt::chain(reply, futures::stream::pending());
         let shutdown = self.shutdown.clone();
         Ok(Response::new(Box::pin(futures::StreamExt::take_until(replies, async move { shutdown.requested().await }))))

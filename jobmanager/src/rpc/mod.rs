@@ -4,6 +4,7 @@
 mod artifacts;
 mod client;
 mod coordinator;
+mod forecast;
 mod job_statements;
 mod results;
 mod statements;

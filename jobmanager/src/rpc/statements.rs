@@ -93,6 +93,9 @@ impl Statements {
         if let Some(replies) = Box::pin(self.query_tables(&call_context, &submission)).await? {
             return Ok(replies);
         }
+        let is_viewer = call_context.caller.check_role(Role::Viewer, &or_default(submission.namespace.clone()));
+        let hint = "A reader can only query and subscribe to the materialized tables that its roles name.";
+        self.authorizer.audit_denial(&call_context, &subject, is_viewer.map_err(|error| error.with_hint(hint))).await?;
         let reach = self.authorizer.reach(&call_context, &submission.namespace);
         let planned = self.planner.plan(&submission, &reach).await.and_then(|planned| {
             self.node.read(|machine| reach.check_owners(&machine.0, &planned.session_tables))?;

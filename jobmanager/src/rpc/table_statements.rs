@@ -13,7 +13,6 @@ use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::execute_reply::Event as Said;
 use weir_proto::pb::serving::v1::QueryRequest;
 use weir_sql::{DefinitionText, TableAction, TableStatement};
-use weir_types::access::Role;
 use weir_types::declared::Declaration;
 use weir_types::graph::{OperatorSpec, Output};
 use weir_types::ids::JobId;
@@ -25,6 +24,7 @@ use weir_types::{Code, Error, Result};
 use super::job_statements::as_call;
 use super::statements::{Replies, Statements};
 use super::{ask, status};
+use crate::access::check_drops_tables;
 use crate::cluster::metadata::Machine;
 use crate::disconnect;
 use crate::event::{Event, Request, UpdateCaller};
@@ -107,7 +107,7 @@ impl Statements {
             jobs.flat_map(|job| MaterializedTable::names(&job.graph)).map(str::to_owned).collect()
         });
         // The planner rejects and audits the queries of a caller without the role.
-        let may_query = context.caller.check_role(Role::Developer, &namespace).is_ok();
+        let may_query = context.caller.rights.reads_tables(&namespace);
         if !may_query || !weir_serving::may_read_tables(&submission.sql, names.iter().map(String::as_str)) {
             return Ok(None);
         }
@@ -123,6 +123,7 @@ impl Statements {
                 .cloned()
                 .unwrap_or_default(),
             user: context.caller.user.clone(),
+            grants: context.caller.rights.grants(),
             log_index,
             shadowed_tables: session.temporary.iter().map(|declared| declared.name.clone()).collect(),
         };
@@ -222,8 +223,7 @@ impl Statements {
             }
             TableAction::Drop => {
                 let subject = Subject { namespace: namespace.clone(), target: format!("materialized table {table}") };
-                let checked = context.caller.check_role(Role::Developer, &namespace);
-                let checked = checked.and_then(|()| context.caller.check_own(&subject.target, Some(&holder.owner)));
+                let checked = check_drops_tables(&context.caller, &subject.target, &namespace, &holder.owner);
                 self.authorizer.audit_denial(context, &subject, checked).await?;
                 let reader = |Machine(state): &Machine| {
                     state.reader_of_table(&namespace, &table).map(|reader| format!("{} ({})", reader.id, reader.name))

@@ -8,6 +8,7 @@ pub(crate) mod in_flight;
 pub(crate) mod lost_jobs;
 pub(crate) mod migrations;
 pub(crate) mod moved;
+pub(crate) mod pin_quotas;
 pub(crate) mod pins;
 pub(crate) mod restore;
 pub(crate) mod roots;

@@ -55,7 +55,7 @@ impl PinWatch {
     }
 
     async fn look(&self) -> Vec<Loss> {
-        let mut found = Vec::new();
+        let mut found = super::pin_quotas::enforce(&self.node, &self.store).await;
         for connector in pinners(&self.store) {
             if let Err(error) = connector.look_for_losses(self, &mut found).await {
                 // A store outage is logged elsewhere at a higher level. Broken pins will still be found when the store

@@ -8,6 +8,7 @@ use weir_coordination::metadata::{JobRecord, SourceRecord};
 use weir_coordination::restore::Extent;
 use weir_coordination::update::Compaction;
 use weir_store_client::StoreClient;
+use weir_types::deployment::SplitAssignment;
 use weir_types::graph::JobGraph;
 use weir_types::ids::OperatorUid;
 use weir_types::snapshot::SourcePositions;
@@ -65,4 +66,15 @@ pub(crate) async fn deleted(
         gone.extend(connector.deleted(&reads, positions).await?);
     }
     Ok((!gone.is_empty()).then(|| gone.join("; ")))
+}
+
+/// Records in the positions of an attempt which logs they belong to. Call it after [`lost`] has accepted them.
+pub(crate) async fn identify_logs(store: &StoreClient, job: &JobRecord, splits: &mut [SplitAssignment]) -> Result<()> {
+    for (connector, reads) in sources(store, &job.graph, &job.sources, |connector| connector.retention) {
+        for source in &reads {
+            let own = splits.iter_mut().filter(|split| split.uid == source.source.uid && !split.position.finished);
+            connector.identify_logs(source, own.map(|split| &mut split.position).collect()).await?;
+        }
+    }
+    Ok(())
 }

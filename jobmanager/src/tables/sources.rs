@@ -1,7 +1,7 @@
 //! Manages the sources of a job: their splits, and the external resources, such as reader groups and pins, that
 //! connectors hold for them ([`weir_connector_control`]).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_connector_control::{
     Assignment, Capabilities, DiscoveredSplits, JobSources, Names, NewSource, of, pinners, sources,
@@ -199,6 +199,17 @@ pub(crate) async fn drop_pins(store: &StoreClient, job: &JobRecord, snapshot: &S
         connector.release_former_sources(job, snapshot).await?;
     }
     Ok(())
+}
+
+/// Returns the size of the input that each snapshot of a job pins.
+pub(crate) async fn pinned_bytes(store: &StoreClient, job: &JobRecord) -> Result<BTreeMap<SnapshotId, u64>> {
+    let mut sizes = BTreeMap::new();
+    for (connector, sources) in by_connector(store, job, |connector| connector.pins) {
+        for (snapshot, bytes) in connector.pinned_bytes(&sources).await? {
+            *sizes.entry(snapshot).or_default() += bytes;
+        }
+    }
+    Ok(sizes)
 }
 
 /// Tells the connectors that a job has read all of its input and committed its output.

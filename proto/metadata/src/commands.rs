@@ -95,6 +95,10 @@ pub fn encode_command(now: Millis, command: &Command) -> Vec<u8> {
             failure: Some(failure.as_ref().into()),
         }),
         Command::Reserve(reserve) => Wire::Reserve(reserve.as_ref().into()),
+        Command::RecordArrival(reserve) => Wire::RecordArrival(reserve.as_ref().into()),
+        Command::RejectArrival { request, failure } => {
+            Wire::RejectArrival(pb::RejectArrival { request: request.to_string(), failure: Some(failure.into()) })
+        }
         Command::Import(import) => Wire::Import(import.as_ref().into()),
         Command::Complete(completion) => Wire::Complete(completion.as_ref().into()),
         Command::Abort { snapshot, nonce, failure } => Wire::Abort(pb::Abort {
@@ -209,6 +213,10 @@ pub fn decode_command(bytes: &[u8]) -> Result<(Millis, Command)> {
             failure: Box::new(required("failure", failure)?.try_into()?),
         },
         Wire::Reserve(reserve) => Command::Reserve(Box::new(reserve.try_into()?)),
+        Wire::RecordArrival(reserve) => Command::RecordArrival(Box::new(reserve.try_into()?)),
+        Wire::RejectArrival(pb::RejectArrival { request, failure }) => {
+            Command::RejectArrival { request: RequestId::new(request)?, failure: required("failure", failure)?.into() }
+        }
         Wire::Import(import) => Command::Import(Box::new(import.try_into()?)),
         Wire::Complete(complete) => Command::Complete(Box::new(complete.try_into()?)),
         Wire::Abort(pb::Abort { snapshot, nonce, failure }) => Command::Abort {

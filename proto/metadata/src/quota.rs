@@ -25,6 +25,9 @@ impl From<&QuotaLimits> for pb::QuotaLimits {
             partitions,
             stream_bytes,
             wal_bytes,
+            pinned_bytes,
+            memory_bytes,
+            spill_bytes,
         } = *limits;
         Self {
             savepoints,
@@ -39,6 +42,9 @@ impl From<&QuotaLimits> for pb::QuotaLimits {
             partitions,
             stream_bytes,
             wal_bytes,
+            pinned_bytes,
+            memory_bytes,
+            spill_bytes,
         }
     }
 }
@@ -58,6 +64,9 @@ impl From<pb::QuotaLimits> for QuotaLimits {
             partitions,
             stream_bytes,
             wal_bytes,
+            pinned_bytes,
+            memory_bytes,
+            spill_bytes,
         } = limits;
         Self {
             savepoints,
@@ -72,6 +81,9 @@ impl From<pb::QuotaLimits> for QuotaLimits {
             partitions,
             stream_bytes,
             wal_bytes,
+            pinned_bytes,
+            memory_bytes,
+            spill_bytes,
         }
     }
 }

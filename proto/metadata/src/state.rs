@@ -2,7 +2,8 @@
 
 use prost::Message;
 use weir_coordination::metadata::{
-    Access, Answered, Clock, Declared, Evict, JobRecord, NewJob, Quotas, Requests, Reserve, SnapshotEntry, State,
+    Access, Answered, Arrival, Clock, Declared, Evict, JobRecord, NewJob, Quotas, Requests, Reserve, SnapshotEntry,
+    State,
 };
 use weir_types::ids::{Attempt, BarrierId, ClusterId, JobId, Parallelism, RequestId, SnapshotId};
 use weir_types::job::{JobChange, JobState};
@@ -31,6 +32,7 @@ pub fn encode_state(state: &State) -> Vec<u8> {
         retention,
         roots,
         stalled,
+        arrivals,
         owned_slots,
         clock,
         rules,
@@ -56,6 +58,10 @@ pub fn encode_state(state: &State) -> Vec<u8> {
         shared: shared_to_pb(shared),
         retention: Some(retention.into()),
         roots: roots.iter().cloned().collect(),
+        arrivals: arrivals
+            .values()
+            .map(|Arrival { at, reserve }| pb::Arrival { at_ms: at.0, reserve: Some(reserve.into()) })
+            .collect(),
         stalled: stalled.iter().map(ToString::to_string).collect(),
         owned_slots: owned_slots.iter().map(|(slot, owned)| super::input::slot_to_pb(slot, Some(owned))).collect(),
         clock: Some(pb::Clock { era: clock.era, set_at_ms: clock.set_at.0, newest_ms: clock.newest.0 }),
@@ -86,6 +92,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<State> {
         retention,
         roots,
         stalled,
+        arrivals,
         owned_slots,
         clock,
         rules,
@@ -102,6 +109,10 @@ pub fn decode_state(bytes: &[u8]) -> Result<State> {
         let reply = Answer::try_from(required("reply", reply)?)?.0;
         Ok((RequestId::new(id)?, Answered { sequence, reply }))
     };
+    let arrival = |pb::Arrival { at_ms, reserve }| -> Result<_> {
+        let arrival = Arrival { at: Millis(at_ms), reserve: required("reserve", reserve)?.try_into()? };
+        Ok((required("request", arrival.reserve.request.clone())?, arrival))
+    };
     Ok(State {
         cluster: nonempty(cluster).map(ClusterId::new).transpose()?,
         quotas: Quotas { defaults: quota_defaults(defaults, limits), set: quotas_from_pb(quotas)? },
@@ -111,6 +122,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<State> {
         requests: Requests::new(requests.into_iter().map(request).collect::<Result<Vec<_>>>()?, next_request),
         retention: retention.unwrap_or_default().try_into()?,
         roots: roots.into_iter().collect(),
+        arrivals: arrivals.into_iter().map(arrival).collect::<Result<_>>()?,
         stalled: stalled.into_iter().map(SnapshotId::new).collect::<Result<_>>()?,
         owned_slots: owned_slots.into_iter().map(super::input::slot_from_pb).collect::<Result<_>>()?,
         clock: Clock { era, set_at: Millis(set_at_ms), newest: Millis(newest_ms) },

@@ -21,6 +21,9 @@ impl From<QuotaLimits> for pb::QuotaLimits {
             partitions,
             stream_bytes,
             wal_bytes,
+            pinned_bytes,
+            memory_bytes,
+            spill_bytes,
         } = limits;
         Self {
             savepoints,
@@ -35,6 +38,9 @@ impl From<QuotaLimits> for pb::QuotaLimits {
             partitions,
             stream_bytes,
             wal_bytes,
+            pinned_bytes,
+            memory_bytes,
+            spill_bytes,
         }
     }
 }
@@ -54,6 +60,9 @@ impl From<pb::QuotaLimits> for QuotaLimits {
             partitions,
             stream_bytes,
             wal_bytes,
+            pinned_bytes,
+            memory_bytes,
+            spill_bytes,
         } = limits;
         Self {
             savepoints,
@@ -68,6 +77,9 @@ impl From<pb::QuotaLimits> for QuotaLimits {
             partitions,
             stream_bytes,
             wal_bytes,
+            pinned_bytes,
+            memory_bytes,
+            spill_bytes,
         }
     }
 }

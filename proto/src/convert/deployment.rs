@@ -1,7 +1,7 @@
 //! Converts deployments, and the envelope of all messages from the JobManager to a TaskManager.
 
 use weir_types::access::Secret;
-use weir_types::control::ToTaskManager;
+use weir_types::control::{MemoryShares, ToTaskManager};
 use weir_types::deployment::{Deployment, Placement, Restore, SplitAssignment, UndoOrigin};
 use weir_types::ids::{Attempt, BarrierId, ChainId, JobId, StoreId, SubtaskIndex, TaskManagerId, Term};
 use weir_types::store::StoreAddress;
@@ -190,6 +190,10 @@ impl From<&ToTaskManager> for pb::JobManagerMessage {
             ToTaskManager::Trigger(trigger) => Message::Trigger(trigger.into()),
             ToTaskManager::SourceUpdate(update) => Message::SourceUpdate(update.into()),
             ToTaskManager::AddSplits(added) => Message::AddSplits(added.into()),
+            ToTaskManager::MemoryShares(MemoryShares { term, bytes }) => Message::MemoryShares(pb::MemoryShares {
+                term: term.0,
+                bytes: bytes.iter().map(|(job, bytes)| (job.to_string(), *bytes)).collect(),
+            }),
             ToTaskManager::ReleaseInput(release) => Message::ReleaseInput(release.into()),
             ToTaskManager::Finish(finish) => Message::Finish(finish.into()),
             ToTaskManager::SnapshotOutcome(outcome) => Message::SnapshotOutcome(outcome.into()),
@@ -213,6 +217,10 @@ impl TryFrom<pb::JobManagerMessage> for ToTaskManager {
             Message::Trigger(trigger) => Self::Trigger(trigger.try_into()?),
             Message::SourceUpdate(update) => Self::SourceUpdate(update.try_into()?),
             Message::AddSplits(added) => Self::AddSplits(added.try_into()?),
+            Message::MemoryShares(pb::MemoryShares { term, bytes }) => {
+                let bytes = bytes.into_iter().map(|(job, bytes)| Ok((JobId::new(job)?, bytes)));
+                Self::MemoryShares(MemoryShares { term: Term(term), bytes: bytes.collect::<Result<_>>()? })
+            }
             Message::ReleaseInput(release) => Self::ReleaseInput(release.try_into()?),
             Message::Finish(finish) => Self::Finish(finish.try_into()?),
             Message::SnapshotOutcome(outcome) => Self::SnapshotOutcome(outcome.try_into()?),

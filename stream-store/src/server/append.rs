@@ -14,9 +14,11 @@ use weir_proto::pb::common::v1 as common;
 use weir_proto::pb::store::v1 as pb;
 use weir_types::ids::PartitionId;
 use weir_types::store::Appended;
-use weir_types::{Error, Result};
+use weir_types::stream::StreamName;
+use weir_types::{Code, Error, Result};
 
 use super::Context;
+use crate::store::Store;
 use weir_store_client::block::RecordBlock;
 
 pub(crate) type Replies = Pin<Box<dyn Stream<Item = Result<pb::AppendReply, Status>> + Send>>;
@@ -31,7 +33,8 @@ pub(crate) fn serve(
     call_context: CallContext,
     mut requests: Streaming<pb::AppendRequest>,
 ) -> Replies {
-    let (queue, queued) = mpsc::channel::<(u64, Answer)>(UNANSWERED_MAX);
+    let (queue, queued) = mpsc::channel::<(u64, String, Answer)>(UNANSWERED_MAX);
+    let store = context.store.clone();
     tokio::spawn(async move {
         loop {
             let message = tokio::select! {
@@ -41,13 +44,14 @@ pub(crate) fn serve(
             // The client has finished or disconnected. The blocks that it has already sent are still appended.
             let Ok(Some(request)) = message else { return };
             let number = request.request;
+            let stream = request.stream.clone();
             let answer = submit(&context, &call_context, request).await;
-            if queue.send((number, answer)).await.is_err() {
+            if queue.send((number, stream, answer)).await.is_err() {
                 return;
             }
         }
     });
-    Box::pin(ReceiverStream::new(queued).then(reply))
+    Box::pin(ReceiverStream::new(queued).then(move |queued| reply(store.clone(), queued)))
 }
 
 async fn submit(context: &Context, call_context: &CallContext, request: pb::AppendRequest) -> Answer {
@@ -69,7 +73,7 @@ async fn submit(context: &Context, call_context: &CallContext, request: pb::Appe
     context.store.submit(&name, PartitionId(partition), block, producer).await
 }
 
-async fn reply((request, answer): (u64, Answer)) -> Result<pb::AppendReply, Status> {
+async fn reply(store: Store, (request, stream, answer): (u64, String, Answer)) -> Result<pb::AppendReply, Status> {
     let closed = || Err(Error::unavailable("the store was closed before the append was durable"));
     let appended = match answer {
         Ok(receiver) => receiver.await.unwrap_or_else(|_| closed()),
@@ -77,7 +81,14 @@ async fn reply((request, answer): (u64, Answer)) -> Result<pb::AppendReply, Stat
     };
     let result = match appended {
         Ok(appended) => pb::append_reply::Result::Done(appended.into()),
-        Err(error) => pb::append_reply::Result::Error(common::Error::from(&error).encode_to_vec().into()),
+        Err(mut error) => {
+            if let (Code::QuotaExceeded | Code::ResourceExhausted, Ok(stream)) =
+                (error.code, stream.parse::<StreamName>())
+            {
+                error = store.name_largest_pin(stream.scope(), error).await;
+            }
+            pb::append_reply::Result::Error(common::Error::from(&error).encode_to_vec().into())
+        }
     };
     Ok(pb::AppendReply { request, result: Some(result) })
 }

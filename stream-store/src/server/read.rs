@@ -73,9 +73,12 @@ pub(crate) async fn serve(
         return Err(status(Error::invalid("the first message of a read must be an open request")));
     };
     context.check(&call_context, &open).await.map_err(status)?;
-    let pb::ReadOpen { stream, from, until, credit, isolation } = open;
+    let pb::ReadOpen { stream, from, until, credit, isolation, created_at_ms } = open;
     let isolation = isolation_from_pb(isolation).map_err(status)?;
     let stream = stream.parse().and_then(|name| context.store.inner.stream(&name)).map_err(status)?;
+    if created_at_ms.is_some_and(|at| at != stream.created_at.0) {
+        return Err(status(Error::not_found(format!("stream {} was deleted and created again", stream.name))));
+    }
     let from = cut_from_pb(from);
     check_start(&stream, &from)
         .inspect_err(|error| warn!(stream = %stream.name, %from, code = %error.code, %error, "read refused"))

@@ -239,10 +239,10 @@ impl Streams for StreamsService {
     }
 
     async fn create_pin(&self, request: Request<pb::CreatePinRequest>) -> Result<Response<pb::Pin>, Status> {
-        let pb::CreatePinRequest { stream, holder, cut } = self.0.admit(request).await?;
+        let pb::CreatePinRequest { stream, holder, cut, origin } = self.0.admit(request).await?;
         let name = stream_name(&stream)?;
         let holder = PinHolder::new(holder).map_err(status)?;
-        let pin = self.0.store.pin(&name, holder, cut_from_pb(cut)).await.map_err(status)?;
+        let pin = self.0.store.pin_with_origin(&name, holder, cut_from_pb(cut), origin).await.map_err(status)?;
         Ok(Response::new((&pin).into()))
     }
 

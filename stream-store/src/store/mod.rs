@@ -368,9 +368,20 @@ impl Store {
     /// # Errors
     /// `OFFSET_TRUNCATED` if the cut is before the head, or `INVALID_ARGUMENT` if it is past the end.
     pub async fn pin(&self, name: &StreamName, holder: PinHolder, cut: StreamCut) -> Result<Pin> {
+        self.pin_with_origin(name, holder, cut, String::new()).await
+    }
+
+    /// Like [`Store::pin`], with a value for [`Pin::origin`].
+    pub(crate) async fn pin_with_origin(
+        &self,
+        name: &StreamName,
+        holder: PinHolder,
+        cut: StreamCut,
+        origin: String,
+    ) -> Result<Pin> {
         let stream = self.inner.stream(name)?;
         let now = self.inner.clock.now();
-        blocking(move || stream.pin(holder, cut, now)).await
+        blocking(move || stream.pin(holder, cut, origin, now)).await
     }
 
     /// Drops the holder's pin, if it has one.
@@ -398,6 +409,24 @@ impl Store {
         let stream = self.inner.stream(name)?;
         let pins = stream.pins().into_iter();
         Ok(pins.map(|pin| (pin.clone(), stream.held_by(&pin))).collect())
+    }
+
+    /// Adds the pin that retains the most in `scope` to the hint of an error about a lack of space.
+    pub(crate) async fn name_largest_pin(&self, scope: &str, error: Error) -> Error {
+        let streams = self.inner.streams_in(Some(scope));
+        let largest = blocking(move || {
+            let held = streams.values().flatten().flat_map(|stream| {
+                stream.pins().into_iter().map(move |pin| (stream.held_by(&pin), pin, stream.name.clone()))
+            });
+            Ok(held.filter(|(hold, ..)| hold.records > 0).max_by_key(|(hold, ..)| (hold.bytes, hold.records)))
+        });
+        let Ok(Some((PinHold { bytes, .. }, pin, stream))) = largest.await else { return error };
+        let remedy = error.hint.clone().unwrap_or_default();
+        let holder = pin.describe_holder();
+        error.with_hint(
+            format!("The pin of {holder} retains {bytes} bytes of stream {stream} until it is deleted. {remedy}")
+                .trim_end(),
+        )
     }
 
     /// Returns the pins of all streams that a forced truncation has broken and that their holders have not yet dropped.

@@ -187,9 +187,10 @@ fn missing(name: &StreamName) -> Error {
 /// Rejects the deletion of a stream that has an active pin or an undecided transaction.
 fn check_free(stream: &StreamState, pins: &Pins) -> Result<()> {
     let name = &stream.name;
-    let mut holders = pins.holders();
-    if let Some(holder) = holders.next() {
-        warn!(stream = %name, %holder, "deletion refused: pinned");
+    let mut holders = pins.holding();
+    if let Some(pin) = holders.next() {
+        warn!(stream = %name, holder = %pin.holder, "deletion refused: pinned");
+        let holder = pin.describe_holder();
         let mut error = Error::new(Code::FailedPrecondition, format!("stream {name} is pinned by {holder}"));
         if holders.next().is_some() {
             error = error.with_detail(format!("it has other pins too; `weir stream pins {name}` lists them all"));

@@ -66,7 +66,7 @@ pub(crate) struct StreamState {
     pub(crate) name: StreamName,
     options: RwLock<StreamOptions>,
     segment_bytes: Arc<AtomicU64>,
-    created_at: Millis,
+    pub(crate) created_at: Millis,
     pub(crate) dir: PathBuf,
     schema: Option<SchemaRef>,
     /// The partitions by id. One that could not be opened is represented by its error.
@@ -346,7 +346,7 @@ impl StreamState {
             for holder in &overrun {
                 warn!(stream = %self.name, %cut, %holder, snapshot = about(holder), "truncation refused: pinned");
             }
-            let holders: Vec<_> = overrun.iter().map(|holder| holder.as_str()).collect();
+            let holders: Vec<_> = pins.holding().filter(|pin| overruns(pin)).map(Pin::describe_holder).collect();
             let what = format!("stream {} is pinned by {first} before this cut", self.name);
             return Err(Error::new(Code::FailedPrecondition, what)
                 .with_detail(format!("blocking pins: {}", holders.join(", ")))

@@ -44,13 +44,8 @@ pub(crate) struct Pins {
 
 impl Pins {
     /// Returns the pins that are not broken, sorted by holder.
-    pub(super) fn holding(&self) -> impl Iterator<Item = &Pin> {
+    pub(crate) fn holding(&self) -> impl Iterator<Item = &Pin> {
         self.by_holder.values().filter(|pin| pin.holds())
-    }
-
-    /// Returns the holders of the pins that are not broken.
-    pub(crate) fn holders(&self) -> impl Iterator<Item = &PinHolder> {
-        self.holding().map(|pin| &pin.holder)
     }
 
     /// Loads the pins of the stream in `dir`.
@@ -89,19 +84,21 @@ impl StreamState {
     }
 
     /// Creates a pin, or moves the holder's existing pin.
-    pub(crate) fn pin(&self, holder: PinHolder, cut: StreamCut, now: Millis) -> Result<Pin> {
+    pub(crate) fn pin(&self, holder: PinHolder, cut: StreamCut, origin: String, now: Millis) -> Result<Pin> {
         let mut pins = self.pins.lock();
         self.check_cut(&cut)?;
         if cut.0.is_empty() {
             return Err(Error::invalid("a pin needs the offset of at least one partition"));
         }
         let known = pins.by_holder.get(&holder);
-        if let Some(known) = known.filter(|known| known.cut == cut && known.holds() && pins.are_written) {
+        if let Some(known) =
+            known.filter(|known| known.cut == cut && known.origin == origin && known.holds() && pins.are_written)
+        {
             // The pin is unchanged, for example when a snapshot completes without any new records.
             return Ok(known.clone());
         }
         let created_at_ms = known.map_or(now.0, |pin| pin.created_at_ms);
-        let pin = Pin { holder: holder.clone(), cut, created_at_ms, broken_at_ms: None };
+        let pin = Pin { holder: holder.clone(), cut, created_at_ms, broken_at_ms: None, origin };
         let before = pins.by_holder.insert(holder.clone(), pin.clone());
         if let Err(error) = self.write_change(&mut pins, &Line::Pin(pin.clone())) {
             match before {

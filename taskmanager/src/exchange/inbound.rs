@@ -344,7 +344,7 @@ impl ChannelTask {
             return Err(error);
         }
         let name = format!("{} (exchange)", target.channel.operator);
-        let account = MemoryAccount::new(self.memory.clone(), name);
+        let account = MemoryAccount::new(self.memory.for_job(&self.id.job), name);
         *self.lane.account() = Some(account);
         Ok(target)
     }

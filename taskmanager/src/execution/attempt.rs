@@ -102,8 +102,8 @@ pub(crate) struct Launched {
 
 impl Host {
     /// Creates a channel with this TaskManager's bounds.
-    fn channel(&self) -> (ChannelSender, ChannelReceiver) {
-        let (sender, receiver) = debloated_channel(self.channel_bytes, self.debloat, self.memory.clone());
+    fn channel(&self, id: &ChannelId) -> (ChannelSender, ChannelReceiver) {
+        let (sender, receiver) = debloated_channel(self.channel_bytes, self.debloat, self.memory.for_job(&id.job));
         (sender.with_deferred_wakes(self.deferred_wakes.clone()), receiver)
     }
 
@@ -175,7 +175,7 @@ impl Host {
             grants: self.grants.clone(),
             copies: self.copies.clone(),
             metrics: metrics.clone(),
-            memory: self.memory.clone(),
+            memory: self.memory.for_job(&id.job),
             debloat: self.debloat,
             functions,
         };
@@ -278,7 +278,7 @@ async fn run(
         grants,
         copies,
         metrics,
-        memory,
+        memory: Arc::clone(&memory),
         debloat,
         functions,
     };
@@ -292,6 +292,7 @@ async fn run(
         biased;
         () = cancelled.cancelled() => return Ok(Outcome::Cancelled),
         ready = ready => ready?,
+        error = memory.evicted() => return Err(error),
     };
     let _closing_down = events.send(TaskEvent::Running(id)).await;
     tokio::select! {
@@ -301,6 +302,7 @@ async fn run(
             true => Ok(Outcome::Cancelled),
             false => Err(error),
         }),
+        error = memory.evicted() => Err(error),
         () = overdue(cancelled.clone(), CANCEL_TIMEOUT) => Ok(Outcome::Cancelled),
     }
 }
@@ -337,7 +339,7 @@ impl Wiring<'_> {
                     receiver.or_else(|| kept.1.take())
                 }
                 Peer::Remote { .. } => {
-                    let (sender, receiver) = self.host.channel();
+                    let (sender, receiver) = self.host.channel(id);
                     self.host.data_plane.receive(channel_of(id, &plan.graph, cancelled)?, sender)?;
                     Some(receiver)
                 }
@@ -361,7 +363,7 @@ impl Wiring<'_> {
                     sender.or_else(|| kept.0.take())
                 }
                 Peer::Remote { task_manager, data_address } => {
-                    let (sender, receiver) = self.host.channel();
+                    let (sender, receiver) = self.host.channel(id);
                     let peer = exchange::Peer { task_manager: task_manager.clone(), address: data_address.clone() };
                     self.host.data_plane.send(&peer, channel_of(id, &plan.graph, cancelled)?, receiver)?;
                     Some(sender)
@@ -379,7 +381,7 @@ impl Wiring<'_> {
         if self.ends.contains_key(id) {
             return (None, None);
         }
-        let (sender, receiver) = self.host.channel();
+        let (sender, receiver) = self.host.channel(id);
         (Some(sender), Some(receiver))
     }
 }

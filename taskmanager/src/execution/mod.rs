@@ -3,5 +3,6 @@
 pub(crate) mod attempt;
 pub(crate) mod loads;
 pub(crate) mod slots;
+pub(crate) mod task;
 pub(crate) mod tasks;
 pub(crate) mod writers;

@@ -16,7 +16,6 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use weir_dataflow::metrics::SubtaskMetrics;
 use weir_dataflow::subtask::{Control, Outcome, SubtaskEvent};
 use weir_service::failpoint;
 use weir_types::control::{
@@ -25,12 +24,12 @@ use weir_types::control::{
 };
 use weir_types::deployment::{Deployment, SubtaskState};
 use weir_types::event_time::{SourceReport, SourceUpdate};
-use weir_types::ids::{Attempt, BarrierId, ChainId, JobId, OperatorUid, SubtaskId, SubtaskIndex, Term};
+use weir_types::ids::{Attempt, BarrierId, ChainId, JobId, SubtaskId, SubtaskIndex, Term};
 use weir_types::snapshot::{Barrier, SubtaskSnapshot};
-use weir_types::transaction::SinkTransaction;
 use weir_types::{Code, Error, Result};
 
-use crate::attempt::{Host, Launched, TaskEvent};
+use super::task::Task;
+use crate::attempt::{Host, TaskEvent};
 use crate::fences::Fences;
 use crate::loads::{Load, Loads};
 
@@ -50,6 +49,8 @@ pub(crate) struct Tasks {
     retained: BTreeMap<JobId, (Attempt, BTreeSet<SubtaskKey>)>,
     /// The ended attempts, oldest first.
     over: VecDeque<(JobId, Attempt)>,
+    /// Whether the leader has sent the jobs' shares of memory since its last heartbeat.
+    has_fresh_shares: bool,
 }
 
 /// A subtask within a job.
@@ -64,41 +65,6 @@ struct Running {
     loads: Option<Loads>,
     /// The thread that writes the attempt's snapshot files.
     files: tokio::runtime::Handle,
-}
-
-/// One subtask.
-pub(crate) struct Task {
-    /// The uncommitted transactions of its sinks, once it has finished.
-    transactions: Vec<SinkTransaction>,
-    /// The last reported state.
-    pub(crate) state: SubtaskState,
-    /// The subtask's metrics.
-    pub(crate) metrics: Arc<SubtaskMetrics>,
-    /// The names of its operators.
-    pub(crate) name: String,
-    control: Option<mpsc::Sender<Control>>,
-    /// The subtask's source operator, if any.
-    source: Option<OperatorUid>,
-    cancelled: CancellationToken,
-    /// The attempt in which the subtask was started. The subtask keeps this number in its own id.
-    started_in: Attempt,
-}
-
-impl Task {
-    fn status(&self, id: &SubtaskId) -> SubtaskStatus {
-        SubtaskStatus { subtask: id.clone(), state: self.state.clone(), transactions: self.transactions.clone() }
-    }
-
-    /// Returns the control queue if it is empty. A command that is repeated must not fill the queue of a busy subtask.
-    fn empty_inbox(&self) -> Option<&mpsc::Sender<Control>> {
-        self.control.as_ref().filter(|inbox| inbox.capacity() == inbox.max_capacity())
-    }
-
-    fn cancel(&mut self) {
-        self.cancelled.cancel();
-        // A subtask treats a closed control channel as a cancellation.
-        self.control = None;
-    }
 }
 
 impl Running {
@@ -137,6 +103,7 @@ impl Tasks {
             waiting: BTreeMap::new(),
             retained: BTreeMap::new(),
             over: VecDeque::new(),
+            has_fresh_shares: false,
         }
     }
 
@@ -211,7 +178,16 @@ impl Tasks {
                 Vec::new()
             }
             ToTaskManager::Heartbeat(term) => {
-                self.commands(term, "heartbeat", &"");
+                if self.commands(term, "heartbeat", &"") && !std::mem::take(&mut self.has_fresh_shares) {
+                    self.host.memory.set_shares(&BTreeMap::new());
+                }
+                Vec::new()
+            }
+            ToTaskManager::MemoryShares(shares) => {
+                if self.commands(shares.term, "memory shares", &"") {
+                    self.has_fresh_shares = true;
+                    self.host.memory.set_shares(&shares.bytes);
+                }
                 Vec::new()
             }
             ToTaskManager::Registered(_) => {
@@ -658,23 +634,6 @@ impl Tasks {
     /// Returns whether all subtasks have ended.
     pub(crate) fn is_idle(&self) -> bool {
         self.attempts.values().all(Running::is_over)
-    }
-}
-
-impl Task {
-    fn new(launched: Launched, started_in: Attempt) -> Self {
-        let Launched { control, metrics, source, name, cancelled } = launched;
-        let control = Some(control);
-        Self {
-            state: SubtaskState::Starting,
-            metrics,
-            name,
-            control,
-            source,
-            cancelled,
-            started_in,
-            transactions: Vec::new(),
-        }
     }
 }
 

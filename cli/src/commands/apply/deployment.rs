@@ -4,6 +4,7 @@ use weir_proto::pb::client::v1 as pb;
 use weir_sql::{APPLY_DIGEST, WORKING_DIRECTORY};
 use weir_types::{Code, Error, Result};
 
+use super::forecast::{self, Change};
 use super::plan::{self, ObservedJob};
 use super::report::{Action, Outcome};
 use super::script::Script;
@@ -51,8 +52,8 @@ impl<'a> Deployment<'a> {
         }
     }
 
-    /// Checks the script of a new job, and returns the planner's warnings.
-    pub(super) async fn check_new(&self) -> Result<Vec<String>> {
+    /// Checks the script of a new job, and returns its plan.
+    pub(super) async fn check_new(&self) -> Result<pb::ExplainReply> {
         let explain = |mut jobmanager: JobManager, request| async move { jobmanager.explain(request).await };
         let plan = connect::ask(self.run.global, self.submission(String::new()), explain).await?;
         if plan.jobs == 0 {
@@ -63,16 +64,17 @@ impl<'a> Deployment<'a> {
             let orphan = plan.similar_jobs.iter().find(|name| !self.run.has_script(name));
             plan::check_not_renamed(self.name, &self.script, orphan)?;
         }
-        Ok(plan.warnings)
+        Ok(plan)
     }
 
     pub(super) async fn submit(&self, request_id: String, outcome: &mut Outcome) -> Result<()> {
         let snapshot = self.script.named_snapshot();
-        let warnings = self.check_new().await?;
+        let pb::ExplainReply { warnings, slots, .. } = self.check_new().await?;
         outcome.set(Action::Submit, snapshot.map_or("with empty state".to_owned(), |name| format!("from {name}")));
         if self.run.args.plan {
             outcome.warnings.extend(warnings);
-            return Ok(());
+            let job = pb::planned_change::NewJob { name: self.name.to_owned(), slots };
+            return forecast::add(self.run, Change::Submit(job)).await;
         }
         let request = self.submission(request_id);
         let submit = |mut jobmanager: JobManager, request| async move { jobmanager.submit(request).await };
@@ -96,13 +98,15 @@ impl<'a> Deployment<'a> {
             owner: self.run.owner.clone(),
             from_now: self.is_from_now,
             plan_only: self.run.args.plan,
+            skips_quotas: self.run.args.plan,
             ..pb::ResumeJobRequest::default()
         };
         let resume = |mut jobmanager: JobManager, request| async move { jobmanager.resume_job(request).await };
         let successor = connect::ask(self.run.global, request, resume).await?;
         outcome.job_id = Some(successor.job_id);
         outcome.warnings.extend(successor.warnings);
-        Ok(())
+        let resumed = forecast::job(&job.summary.id, self.script.edited_parallelism(&job.current));
+        forecast::add(self.run, Change::Resume(resumed)).await
     }
 
     /// Starts an update, and returns it unless it is only planned.
@@ -126,6 +130,7 @@ impl<'a> Deployment<'a> {
             owner: owner.clone(),
             from_now: self.is_from_now,
             plan_only: args.plan,
+            skips_quotas: args.plan,
             ..pb::UpdateJobRequest::default()
         };
         // The rescale comes first, because the edit of the parallelism cannot be seen once the script is stored.
@@ -136,6 +141,7 @@ impl<'a> Deployment<'a> {
         let update = connect::ask(global, request, update::start).await?;
         outcome.steps.clone_from(&update.steps);
         outcome.warnings.extend(update.warnings.clone());
+        forecast::add(self.run, Change::Update(forecast::job(&job.summary.id, rescale_to))).await?;
         Ok((!args.plan).then_some(update))
     }
 

@@ -160,9 +160,7 @@ fn limit(dimension: QuotaDimension, text: &str) -> Option<u64> {
     match dimension {
         _ if text == "unlimited" => Some(QuotaLimits::UNLIMITED),
         QuotaDimension::MinimumInterval | QuotaDimension::Age => timeout_ms(text.parse().ok()),
-        QuotaDimension::Bytes | QuotaDimension::StreamBytes | QuotaDimension::WalBytes => {
-            text.parse().ok().or_else(|| text.parse().ok().map(|ByteSize(bytes)| bytes))
-        }
+        _ if dimension.is_size() => text.parse().ok().or_else(|| text.parse().ok().map(|ByteSize(bytes)| bytes)),
         _ => text.parse().ok(),
     }
 }

@@ -12,6 +12,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::ApplyRun;
 use super::deployment::Deployment;
+use super::forecast::{self, Change};
 use super::observe::{self, LostJobs};
 use super::plan::{self, ObservedJob, Step};
 use super::report::{Action, Outcome};
@@ -90,7 +91,8 @@ async fn converge(
             Step::Suspend if run.args.plan => {
                 outcome.set(Action::Resume, "it waits for slots, and is replaced");
                 outcome.changed_lines = script.changed_lines(&job.current);
-                return Ok(());
+                let resumed = forecast::job(&job.summary.id, script.edited_parallelism(&job.current));
+                return forecast::add(run, Change::Resume(resumed)).await;
             }
             Step::Suspend => match suspend(run, &job.summary.id).await {
                 Ok(()) => continue,

@@ -5,6 +5,7 @@ use weir_types::Result;
 use weir_types::quota::{QuotaDimension, QuotaLevel, QuotaLimits};
 
 use super::ApplyRun;
+use super::forecast::{self, Change};
 use super::report::{Action, Outcome};
 use crate::connect::{self, JobManager};
 
@@ -47,7 +48,8 @@ async fn set_quota(run: &ApplyRun<'_>, level: &QuotaLevel, wanted: QuotaLimits, 
         dry_run: run.args.plan,
     };
     let set = |mut jobmanager: JobManager, request| async move { jobmanager.set_quota(request).await };
-    let exceeded = connect::ask(run.global, request, set).await?.exceeded;
+    let exceeded = connect::ask(run.global, request.clone(), set).await?.exceeded;
+    forecast::add(run, Change::SetQuota(request)).await?;
     outcome.warnings.extend(exceeded.iter().map(|it| format!("the limit of {} is already exceeded", it.dimension)));
     Ok(())
 }
@@ -63,6 +65,8 @@ async fn set_policy(run: &ApplyRun<'_>, level: String, wanted: &pb::Policy, outc
         outcome.set(Action::Unchanged, "");
     } else if *wanted == pb::Policy::default() {
         outcome.set(Action::Remove, "");
+        forecast::add(run, Change::SetPolicy(pb::SetPolicyRequest { level: level.clone(), ..Default::default() }))
+            .await?;
         if !run.args.plan {
             let remove = |mut jobmanager: JobManager, request| async move { jobmanager.remove_policy(request).await };
             connect::ask(run.global, pb::RemovePolicyRequest { request_id, level, owner }, remove).await?;
@@ -71,7 +75,8 @@ async fn set_policy(run: &ApplyRun<'_>, level: String, wanted: &pb::Policy, outc
         outcome.set(Action::Set, "");
         let request = pb::SetPolicyRequest { request_id, level, owner, dry_run: run.args.plan, ..rules(wanted) };
         let set = |mut jobmanager: JobManager, request| async move { jobmanager.set_policy(request).await };
-        let deleted = connect::ask(run.global, request, set).await?.would_delete;
+        let deleted = connect::ask(run.global, request.clone(), set).await?.would_delete;
+        forecast::add(run, Change::SetPolicy(request)).await?;
         outcome.warnings.extend(deleted.iter().map(|savepoint| format!("savepoint {} would be deleted", savepoint.id)));
     }
     Ok(())

@@ -5,6 +5,7 @@
 
 mod deployment;
 mod directory;
+mod forecast;
 mod jobs;
 mod limits;
 mod observe;
@@ -32,6 +33,7 @@ struct ApplyRun<'a> {
     namespace: String,
     owner: String,
     directory: &'a Directory,
+    forecast: forecast::Forecast,
 }
 
 impl ApplyRun<'_> {
@@ -57,7 +59,14 @@ pub(crate) async fn run(global: &Global, args: ApplyArgs) -> Result<()> {
     if args.prune {
         directory.check_prunable(&args.directory)?;
     }
-    let run = ApplyRun { global, args: &args, namespace, owner: identity.owner(&args.owner)?, directory: &directory };
+    let run = ApplyRun {
+        global,
+        args: &args,
+        namespace,
+        owner: identity.owner(&args.owner)?,
+        directory: &directory,
+        forecast: Default::default(),
+    };
     let listed = observe::jobs(&run).await?;
     let mut report = Report::new(&run);
     // Quotas and stops come first, because they can make room for the jobs that follow.

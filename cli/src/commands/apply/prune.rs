@@ -3,6 +3,7 @@
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Code, Result};
 
+use super::forecast::{self, Change};
 use super::jobs::{request_id, suspend, within_timeout};
 use super::plan::{self, PruneStep, Pruning};
 use super::report::{Action, Outcome};
@@ -24,9 +25,13 @@ async fn stop_if_pruned(run: &ApplyRun<'_>, id: &str, pruning: Pruning, outcome:
         let job = observe::job(run, id).await?;
         match plan::prune_step(&job, pruning) {
             PruneStep::Keep(reason) => outcome.set(Action::Keep, reason),
-            PruneStep::Wait | PruneStep::Stop if run.args.plan => outcome.set(Action::Stop, "with a savepoint"),
+            PruneStep::Wait | PruneStep::Stop if run.args.plan => {
+                outcome.set(Action::Stop, "with a savepoint");
+                forecast::add(run, Change::Stop(forecast::job(id, None))).await?;
+            }
             PruneStep::Suspend => {
                 outcome.set(Action::Stop, "suspended, because it is not running");
+                forecast::add(run, Change::Suspend(forecast::job(id, None))).await?;
                 if !run.args.plan {
                     suspend(run, id).await?;
                 }

@@ -5,14 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use weir_connector_kinds::stream_store::offset_context;
 use weir_coordination::metadata::SourceRecord;
 use weir_coordination::restore::Extent;
 use weir_store_client::StoreClient;
 use weir_types::error::Facts;
 use weir_types::ids::OperatorUid;
+use weir_types::materialized::TableChangelog;
 use weir_types::snapshot::SourcePositions;
 use weir_types::splits;
-use weir_types::store::PartitionInfo;
+use weir_types::store::{PartitionInfo, StreamInfo};
 use weir_types::stream::{Offset, StreamName};
 use weir_types::{Code, Error, Result};
 
@@ -35,16 +37,16 @@ pub(super) async fn extents(
     Ok(extents)
 }
 
-/// Returns the partitions of each of the sources' streams, or `None` for a stream that does not exist.
-async fn held(store: &StoreClient, reads: &[Reads<'_>]) -> Result<BTreeMap<StreamName, Option<Vec<PartitionInfo>>>> {
+/// Returns the description of each of the sources' streams, or `None` for a stream that does not exist.
+async fn held(store: &StoreClient, reads: &[Reads<'_>]) -> Result<BTreeMap<StreamName, Option<StreamInfo>>> {
     let mut held = BTreeMap::new();
     for (_, group) in with_groups(reads) {
-        let partitions = match store.describe_stream(&group.stream).await {
-            Ok(info) => Some(info.partitions),
+        let info = match store.describe_stream(&group.stream).await {
+            Ok(info) => Some(info),
             Err(error) if error.code == Code::NotFound => None,
             Err(error) => return Err(error),
         };
-        held.insert(group.stream.clone(), partitions);
+        held.insert(group.stream.clone(), info);
     }
     Ok(held)
 }
@@ -62,17 +64,20 @@ pub(super) async fn lost(
     let held = held(store, reads).await?;
     let mut lost = BTreeSet::new();
     let mut highest = Offset(0);
-    for (source, group) in with_groups(reads) {
-        let stream = &group.stream;
+    for (Reads { source, table }, stream) in irreplaceable(reads) {
         let splits = positions.iter().filter(|of| of.uid == source.uid).flat_map(|of| &of.splits);
         for position in splits.filter(|position| !position.finished) {
             let partition = splits::parse_partition(&position.split)?;
             let at = position.offset;
-            let Some(partitions) = held.get(stream).and_then(Option::as_ref) else {
+            let Some(info) = held.get(stream).and_then(Option::as_ref) else {
                 lost.insert(format!("stream {stream} does not exist any more"));
                 continue;
             };
-            let Some(extent) = partitions.iter().find(|info| info.partition == partition) else { continue };
+            if position.context.is_other_log(&offset_context(table, info)) {
+                lost.insert(format!("stream {stream} is not the one that was read: it was deleted and created again"));
+                continue;
+            }
+            let Some(extent) = info.partitions.iter().find(|info| info.partition == partition) else { continue };
             let head = extent.head.0;
             let end = extent.end.0;
             if at < head {
@@ -113,11 +118,17 @@ pub(super) async fn deleted(
         let mut splits = positions.iter().filter(|of| of.uid == source.uid).flat_map(|of| &of.splits);
         splits.any(|split| !split.finished)
     };
-    let read = with_groups(reads).filter(|(source, _)| is_read(source)).map(|(_, group)| &group.stream);
+    let read = irreplaceable(reads).filter(|(reads, _)| is_read(reads.source)).map(|(_, stream)| stream);
     let gone: BTreeSet<&StreamName> = read.filter(|stream| held.get(*stream).is_some_and(Option::is_none)).collect();
     let gone: Vec<String> = gone.into_iter().map(|stream| format!("stream {stream} does not exist any more")).collect();
     if gone.is_empty() {
         return Ok(None);
     }
     Ok(Some(gone.join("; ")))
+}
+
+/// Returns the sources whose streams cannot be rebuilt, as the changelog of a materialized table can.
+fn irreplaceable<'a>(reads: &'a [Reads<'a>]) -> impl Iterator<Item = (&'a Reads<'a>, &'a StreamName)> {
+    let reads = reads.iter().filter(|reads| !TableChangelog::is_followed(reads.table));
+    reads.filter_map(|reads| Some((reads, &reads.source.group.as_ref()?.stream)))
 }

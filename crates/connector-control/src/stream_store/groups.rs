@@ -61,7 +61,7 @@ pub(super) async fn assign(store: &StoreClient, sources: &JobSources<'_>, to: &A
             cut_to_read(assignments.iter().filter(|of| of.uid == source.uid).map(|assignment| &assignment.position))
         })? {
             if !positions.0.is_empty() {
-                store.pin(stream, &holder, &positions).await?;
+                store.pin_with_origin(stream, &holder, &positions, &pin_origin(job, &job.owner)).await?;
             }
         }
     }
@@ -87,6 +87,10 @@ pub(super) async fn assign(store: &StoreClient, sources: &JobSources<'_>, to: &A
         store.assign_partitions(&group.name, &job.id, attempt, &owners, &rewinds).await?;
     }
     Ok(())
+}
+
+fn pin_origin(job: &JobRecord, owner: &str) -> String {
+    format!("job {}, owner {owner}", job.name)
 }
 
 /// Returns the limits of a job's groups, which allow for the job's retained checkpoints in addition to those of users.
@@ -123,7 +127,7 @@ pub(super) async fn start(
         }
     }
     for (stream, positions) in pins {
-        store.pin(stream, &holder, &positions).await?;
+        store.pin_with_origin(stream, &holder, &positions, &pin_origin(job, &job.owner)).await?;
     }
     Ok(())
 }
@@ -165,7 +169,7 @@ pub(super) async fn keep_positions(store: &StoreClient, sources: &JobSources<'_>
         if to_read.0.is_empty() {
             found(store.unpin(stream, &holder).await)?;
         } else {
-            store.pin(stream, &holder, &to_read).await?;
+            store.pin_with_origin(stream, &holder, &to_read, &pin_origin(job, &entry.owner)).await?;
         }
         found(store.unpin(stream, &PinHolder::new(job.id.as_str())?).await)?;
     }

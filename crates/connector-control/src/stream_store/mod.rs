@@ -7,11 +7,11 @@ mod losses;
 mod output;
 mod splits;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use weir_connector_kinds::stream_store::{KIND, stream};
+use weir_connector_kinds::stream_store::{CHECKS_IDENTITY, KIND, offset_context, stream};
 use weir_coordination::metadata::{JobRecord, ReaderGroup, SnapshotEntry, SourceRecord};
 use weir_coordination::restore::Extent;
 use weir_coordination::update::Compaction;
@@ -20,7 +20,7 @@ use weir_types::connector::TableIdentity;
 use weir_types::graph::{ConnectorSpec, OperatorSpec};
 use weir_types::ids::{Attempt, OperatorUid, PinHolder, SnapshotId};
 use weir_types::output::{CommittedSink, Settlement};
-use weir_types::snapshot::SourcePositions;
+use weir_types::snapshot::{SourcePositions, SplitPosition};
 use weir_types::time::Millis;
 use weir_types::transaction::PreparedTransaction;
 use weir_types::{Code, Error, Result};
@@ -97,6 +97,17 @@ impl RetentionInspector for Streams {
         extents::lost(&self.store, sources, positions).await
     }
 
+    async fn identify_logs(&self, source: &Reads<'_>, mut positions: Vec<&mut SplitPosition>) -> Result<()> {
+        // A table that ignores the id drops it, so that the option is needed only once.
+        let is_checked = source.table.boolean(CHECKS_IDENTITY, true)?;
+        positions.retain(|position| position.context.log_id.is_some() != is_checked);
+        if !positions.is_empty() {
+            let context = offset_context(source.table, &self.store.describe_stream(&stream(source.table)?).await?);
+            positions.into_iter().for_each(|position| position.context = context.clone());
+        }
+        Ok(())
+    }
+
     async fn deleted(&self, sources: &[Reads<'_>], positions: &[SourcePositions]) -> Result<Option<String>> {
         extents::deleted(&self.store, sources, positions).await
     }
@@ -161,6 +172,21 @@ impl InputPinner for Streams {
 
     async fn release_job(&self, sources: &JobSources<'_>) {
         groups::delete(&self.store, sources).await;
+    }
+
+    async fn pinned_bytes(&self, sources: &JobSources<'_>) -> Result<BTreeMap<SnapshotId, u64>> {
+        let store = own(&self.store, sources.job)?;
+        let streams: BTreeSet<_> = with_groups(&sources.reads).map(|(_, group)| &group.stream).collect();
+        let mut sizes = BTreeMap::new();
+        for stream in streams {
+            for (pin, hold) in store.holds(stream).await? {
+                // A pin at the end of a stream shares the last segment, but retains nothing.
+                if let (Ok(snapshot), 1..) = (SnapshotId::new(pin.holder.as_str()), hold.records) {
+                    *sizes.entry(snapshot).or_default() += hold.bytes;
+                }
+            }
+        }
+        Ok(sizes)
     }
 
     async fn look_for_losses(&self, catalogue: &dyn Catalogue, found: &mut Vec<Loss>) -> Result<()> {

@@ -1,10 +1,11 @@
 //! Determines the positions at which a new job starts reading a stream.
 
-use weir_connector_kinds::stream_store::{check_compaction, stream};
+use weir_connector_kinds::stream_store::{check_compaction, offset_context, stream};
 use weir_coordination::checkpoint::short;
 use weir_coordination::metadata::ReaderGroup;
 use weir_store_client::StoreClient;
 use weir_types::ids::GroupName;
+use weir_types::snapshot::SplitPosition;
 use weir_types::splits;
 use weir_types::store::{Isolation, PartitionInfo};
 use weir_types::stream::StreamCut;
@@ -66,9 +67,11 @@ pub(super) async fn find(store: &StoreClient, source: &NewSource<'_>) -> Result<
         (_, None, Some(_)) => (own, StreamCut::default()),
     };
     let bounded = option("scan.bounded.mode") == Some("latest");
+    let context = offset_context(&spec.connector, &info);
     let split = |info: &PartitionInfo| {
         let from = start.get(info.partition).unwrap_or(info.head).max(info.head);
-        splits::stream_partition(info.partition, from, bounded.then_some(end(info).max(from)))
+        let position = splits::stream_partition(info.partition, from, bounded.then_some(end(info).max(from)));
+        SplitPosition { context: context.clone(), ..position }
     };
     let group = Some(ReaderGroup { name, stream });
     Ok(DiscoveredSplits { splits: info.partitions.iter().map(split).collect(), group, warnings: Vec::new() })

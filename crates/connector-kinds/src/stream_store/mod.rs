@@ -10,6 +10,7 @@ use weir_types::connector::{
 };
 use weir_types::graph::ConnectorSpec;
 use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE, OutputTarget};
+use weir_types::snapshot::OffsetContext;
 use weir_types::store::StreamInfo;
 use weir_types::stream::StreamName;
 use weir_types::{Code, Error, Result};
@@ -58,6 +59,9 @@ static STREAMS: Descriptor = Descriptor {
 /// The format of streams that hold Arrow batches, whose schema the store keeps.
 static ARROW: Format = Format::new("arrow", &[]);
 
+/// The option that allows positions to be used in another stream of the same name.
+pub const CHECKS_IDENTITY: &str = "scan.check-stream-identity";
+
 const OPTIONS: &[OptionSpec] = &[
     OptionSpec::required("stream", OptionKind::Text, "`scope/stream`").affects(Location),
     OptionSpec::optional(
@@ -96,6 +100,12 @@ const OPTIONS: &[OptionSpec] = &[
         "the isolation level: `uncommitted` does not wait for open transactions and also reads aborted records; \
          default committed",
     ),
+    OptionSpec::optional(
+        CHECKS_IDENTITY,
+        OptionKind::Boolean,
+        "`false`: use a snapshot's offsets in a stream that was created again with the same records; default true",
+    )
+    .affects(Operation),
     OptionSpec::optional("group", OptionKind::Text, "reader group; by default each job gets its own")
         .affects(Operation),
     UPSERTS,
@@ -143,6 +153,15 @@ impl Connector for Streams {
             return Ok(None);
         }
         Ok(Some(OutputTarget::local("stream", stream(table)?.to_string())))
+    }
+}
+
+/// Returns the context of a position in a table's stream, which distinguishes it from other streams of the same name.
+pub fn offset_context(table: &ConnectorSpec, stream: &StreamInfo) -> OffsetContext {
+    let is_checked = table.boolean(CHECKS_IDENTITY, true).unwrap_or(true);
+    OffsetContext {
+        log_id: is_checked.then(|| format!("{}@{}", stream.name, stream.created_at_ms)),
+        ..OffsetContext::default()
     }
 }
 

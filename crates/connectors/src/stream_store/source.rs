@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
+use weir_connector_kinds::stream_store::offset_context;
 use weir_connector_kinds::stream_store::stream;
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::dead_letters::{DeadLetter, LogRecord};
@@ -23,7 +24,9 @@ use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_store_client::Record;
 use weir_store_client::{ReadBlock, Reader, ReaderOptions, Step, StoreClient, patiently};
+use weir_types::graph::ConnectorSpec;
 use weir_types::ids::{BarrierId, PartitionId};
+use weir_types::snapshot::OffsetContext;
 use weir_types::store::{Isolation, RecordFormat, StoreAddress};
 use weir_types::stream::{Offset, StreamCut, StreamName};
 use weir_types::{Code, Error, Result, splits};
@@ -171,12 +174,19 @@ impl StreamSource {
         let theirs = stream.clone();
         let (pauses, withheld) = PartitionPauses::new();
         let scans_backlog = matches!(decoder, Decoder::Changelog(_));
-        let range = ReadRange { from: StreamCut(from), until: StreamCut(until), withheld, scans_backlog };
+        let range = ReadRange {
+            from: StreamCut(from),
+            until: StreamCut(until),
+            withheld,
+            scans_backlog,
+            table: spec.connector.clone(),
+            contexts: splits.iter().filter(|split| !split.finished).map(|split| split.context.clone()).collect(),
+        };
         let probe = EndProbe::start(&io, store_address.clone(), stream.clone());
         io.spawn(async move {
             if let Err(error) = read(&store_address, &theirs, (format, isolation), range, schedule, &sender).await {
                 // The receiver is gone if the subtask has been cancelled.
-                let _ = sender.send(Err(with_hint(error, &theirs))).await;
+                let _ = sender.send(Err(with_hint(error, &theirs, scans_backlog))).await;
             }
         });
         Ok(Self {
@@ -508,6 +518,9 @@ struct ReadRange {
     withheld: watch::Receiver<BTreeSet<PartitionId>>,
     /// Whether the [`Backlog`] of the stream's only partition must precede its records.
     scans_backlog: bool,
+    table: ConnectorSpec,
+    /// The contexts of the offsets in `from`.
+    contexts: Vec<OffsetContext>,
 }
 
 /// Reads blocks until the end offsets are reached or the receiver is dropped.
@@ -515,7 +528,7 @@ async fn read(
     address: &StoreAddress,
     stream: &StreamName,
     (format, isolation): (RecordFormat, Isolation),
-    ReadRange { from, until, withheld, scans_backlog }: ReadRange,
+    ReadRange { from, until, withheld, scans_backlog, table, contexts }: ReadRange,
     schedule: ReadSchedule,
     blocks: &mpsc::Sender<Result<Arrived>>,
 ) -> Result<()> {
@@ -527,6 +540,11 @@ async fn read(
         () = blocks.closed() => return Ok(()),
         info = patiently(stream, || client.describe_stream(stream)) => info?,
     };
+    let current = offset_context(&table, &info);
+    if contexts.iter().any(|context| context.is_other_log(&current)) {
+        return Err(Error::not_found(format!("stream {stream} was deleted and created again")));
+    }
+    let open = |options| Reader::open(&client, stream, from.clone(), options).only_created_at(info.created_at_ms);
     check_format(&info, format)?;
     if format == RecordFormat::Arrow && blocks.send(Ok(Arrived::Schema(arrow_schema(&info)?))).await.is_err() {
         return Ok(());
@@ -537,15 +555,13 @@ async fn read(
             ReaderOptions { until: Some(StreamCut([(partition.partition, end)].into())), ..ReaderOptions::default() };
         let backlog = tokio::select! {
             () = blocks.closed() => return Ok(()),
-            backlog = Backlog::scan(end.0, || Reader::open(&client, stream, from.clone(), options.clone())) => backlog?,
+            backlog = Backlog::scan(end.0, || open(options.clone())) => backlog?,
         };
         // The loop below detects a closed channel.
         let _ = blocks.send(Ok(Arrived::Backlog(backlog))).await;
     }
     let until = (!until.0.is_empty()).then_some(until);
-    let mut reader =
-        Reader::open(&client, stream, from, ReaderOptions { until, isolation, ..ReaderOptions::default() })
-            .pausing(withheld);
+    let mut reader = open(ReaderOptions { until, isolation, ..ReaderOptions::default() }).pausing(withheld);
     let mut group = StepGroup { steps: Vec::new(), bytes: 0, due: Instant::now(), schedule };
     loop {
         let mut next = pin!(reader.step());
@@ -599,13 +615,20 @@ impl StepGroup {
     }
 }
 
-fn with_hint(error: Error, stream: &StreamName) -> Error {
+fn with_hint(error: Error, stream: &StreamName, is_changelog: bool) -> Error {
     match error.code {
+        Code::NotFound | Code::OffsetTruncated if is_changelog => {
+            Error::unavailable("the changelog of a materialized table was lost")
+                .with_detail(error.message)
+                .with_hint("The job's next attempt rebuilds it.")
+        }
         Code::OffsetTruncated => error.with_hint(format!(
             "Records that the job has not read yet were truncated from {stream}. Start the job from a newer \
              snapshot, or from scratch with 'scan.startup.mode' = 'earliest'."
         )),
-        Code::NotFound => error.with_hint(format!("Create it with `weir stream create {stream}`.")),
+        Code::NotFound => error.with_hint(format!(
+            "Create it with `weir stream create {stream}` if necessary, and start the job without a snapshot."
+        )),
         _ => error,
     }
 }

@@ -63,6 +63,8 @@ pub enum FindingKind {
     SlowSource,
     /// Checkpoints fail or are overdue.
     CheckpointsFailing,
+    /// The latest scheduled savepoint has failed.
+    ScheduleFailing,
     /// An operator excludes many rows because they are late.
     LateRows,
     /// An operator holds its results until event time advances.
@@ -120,6 +122,7 @@ impl FindingKind {
             Self::Backpressure => "BACKPRESSURE",
             Self::SlowSource => "SLOW_SOURCE",
             Self::CheckpointsFailing => "CHECKPOINTS_FAILING",
+            Self::ScheduleFailing => "SCHEDULE_FAILING",
             Self::LateRows => "LATE_ROWS",
             Self::AwaitingWatermark => "AWAITING_WATERMARK",
             Self::NoOutput => "NO_OUTPUT",

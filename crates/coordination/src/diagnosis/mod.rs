@@ -50,6 +50,8 @@ pub struct JobStatus<'a> {
     pub recent_failure: Option<Code>,
     /// The reason why checkpoints do not complete.
     pub checkpoint_problem: Option<Code>,
+    /// The error of the latest scheduled savepoint, if it has failed.
+    pub schedule_failure: Option<Code>,
 }
 
 /// What a job is doing, and what prevents it from doing more.
@@ -171,6 +173,10 @@ fn status_findings(status: &JobStatus<'_>) -> Vec<Finding> {
         let message = format!("Checkpoints do not complete ({code}), so exactly-once output is not committed.");
         let advice = "Run `weir snapshots explain` on the latest checkpoint.";
         findings.push(Finding::new(FindingKind::CheckpointsFailing, message, advice));
+    }
+    if let Some(code) = status.schedule_failure {
+        let message = format!("The latest scheduled savepoint has failed ({code}).");
+        findings.push(Finding::new(FindingKind::ScheduleFailing, message, "`weir snapshots list` has the cause."));
     }
     findings
 }

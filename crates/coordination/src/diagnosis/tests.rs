@@ -94,6 +94,7 @@ impl TestJob {
             waiting_for: Vec::new(),
             recent_failure: None,
             checkpoint_problem: None,
+            schedule_failure: None,
         };
         diagnose(nodes.collect(), &status, Some((&self.counters, &self.tracker)))
     }

@@ -49,6 +49,7 @@ impl Core {
                 }
                 Action::ChangeJob(job, change, failure) => self.change_job(turn, job, change, failure),
                 Action::Grow(job, attempt) => self.grow(turn, &job, attempt),
+                Action::Rebalance(job, attempt) => self.rebalance(turn, job, attempt),
                 Action::Adopted(job, attempt) => {
                     tracing::info!(%job, %attempt, "attempt continues under this job manager");
                     turn.touch(&job);

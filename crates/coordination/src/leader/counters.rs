@@ -1,5 +1,5 @@
 //! The progress counters that subtasks report. They are kept for display, including for a while after a job has ended.
-//! The only decision that depends on them is whether a job is idle.
+//! They also show whether a job is idle, and whether its state is within the quotas.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -34,6 +34,10 @@ pub struct RestoreId(pub u64);
 /// The continuation of a commit. It is passed back with the command's reply in [`Event::Committed`].
 #[derive(Debug)]
 pub enum Then {
+    /// The log has the arrival of this snapshot request.
+    ArrivalRecorded(RequestId),
+    /// Responds to a snapshot request whose rejection is now in the catalogue.
+    ArrivalRejected(RequestId, Box<Error>),
     /// No follow-up is needed.
     Nothing,
     /// The job's state has changed.

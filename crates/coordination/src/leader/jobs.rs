@@ -191,7 +191,13 @@ impl Core {
             Some(Awaited::Rescale(rescaling)) => return self.on_rescale_snapshot(turn, rescaling, result),
             Some(Awaited::Update(job, number)) => return self.on_update_snapshot(turn, &job, number, result),
             Some(Awaited::HeldSplits(job)) => return self.on_hold_checkpoint(turn, &job, result.is_ok()),
-            None => return turn.act(Effect::Answer(request, result)),
+            Some(Awaited::Rebalance(job, attempt)) => return self.on_rebalance_checkpoint(turn, job, attempt, result),
+            None => {
+                return match result {
+                    Ok(snapshot) => turn.act(Effect::Answer(request, Ok(snapshot))),
+                    Err(error) => self.answer_failure(turn, request, error),
+                };
+            }
         };
         match result {
             Ok(snapshot) => {

@@ -7,14 +7,16 @@
 //! - [`sessions`] tracks the registered TaskManagers.
 //! - [`jobs`] and [`attempts`] track the active jobs and their attempts.
 //! - [`restores`] and [`fallback`] choose the snapshot that an attempt starts from.
+//! - [`arrivals`] records snapshot requests.
 //! - [`snapshots`] runs the steps of each snapshot, and [`grants`] limits the bytes that it may write.
 //! - [`sweeps`] and [`removals`] delete files and snapshots.
 //! - [`output`] commits the output of sinks.
 //! - [`discovery`] finds new splits.
 //! - [`policies`] and [`idleness`] decide when snapshots and deletions are due.
 //! - [`rescales`], [`updates`] and [`verifications`] handle those user requests.
-//! - [`relocations`] moves jobs off a TaskManager that is shutting down.
+//! - [`relocations`] moves jobs off a TaskManager that is shutting down, and back to one that has returned.
 //! - [`replication_slots`] advances and drops the slots of PostgreSQL sources.
+//! - [`state_quotas`] limits the memory and the spill space of jobs.
 //! - [`retry_queue`] retries operations until they succeed.
 //!
 //! Invariants:
@@ -26,6 +28,7 @@
 //!   ends it.
 //! - No decision depends on log messages or metrics.
 
+mod arrivals;
 mod attempts;
 mod counters;
 mod deployments;
@@ -50,6 +53,7 @@ mod restores;
 mod retry_queue;
 mod sessions;
 mod snapshots;
+mod state_quotas;
 mod sweeps;
 mod takeover;
 #[cfg(test)]
@@ -88,6 +92,8 @@ pub use replication_slots::{ReservationId, SlotChecks, SlotEffect, SlotEvent, Sl
 pub use rescales::{Rescale, Rescaling, checkpoint_of};
 use retry_queue::{RetryQueue, RetryTask};
 use sessions::Sessions;
+use state_quotas::StateQuotas;
+pub use state_quotas::StateUsage;
 use sweeps::Sweeps;
 pub use turn::Now;
 use turn::Turn;
@@ -133,6 +139,8 @@ enum Awaited {
     Grow(JobId, Attempt),
     /// Restarting a job on other TaskManagers.
     Relocation(JobId, Attempt),
+    /// Restarting a job on less busy TaskManagers.
+    Rebalance(JobId, Attempt),
     /// Restarting a job with the parallelism that a user requested.
     Rescale(Rescaling),
     /// Taking the next step of the update with this number.
@@ -181,6 +189,9 @@ pub struct Core {
     updates: BTreeMap<JobId, UpdateDriver>,
     /// The operations that wait for a checkpoint, by the checkpoint's request id.
     awaited: BTreeMap<RequestId, Awaited>,
+    /// The snapshot requests whose arrival is being committed.
+    arriving: BTreeSet<RequestId>,
+    state_quotas: StateQuotas,
 }
 
 impl Core {
@@ -206,6 +217,8 @@ impl Core {
             verifications: Verifications::default(),
             slots: SlotKeeper::default(),
             awaited: BTreeMap::new(),
+            arriving: BTreeSet::new(),
+            state_quotas: StateQuotas::default(),
             updates: BTreeMap::new(),
             config,
         }
@@ -294,6 +307,8 @@ impl Core {
                 self.on_attempt_committed(turn, job, attempt, placements, prepared, reply);
             }
             Then::SplitsAdded(job, attempt, splits) => self.on_splits_added(turn, &job, attempt, splits, reply),
+            Then::ArrivalRecorded(request) => drop(self.arriving.remove(&request)),
+            Then::ArrivalRejected(request, error) => self.on_arrival_rejected(turn, request, *error, reply),
             Then::Reserved(job, snapshot) => self.on_reserved(turn, &job, snapshot, reply),
             Then::Completed(job, snapshot) => self.on_completed(turn, &job, snapshot, reply),
             Then::Aborted(job, snapshot) => self.on_aborted(turn, &job, snapshot),
@@ -340,6 +355,7 @@ impl Core {
             self.send_heartbeats(turn);
             self.grants.review_stalls(turn, &self.sessions, self.config.heartbeat_timeout_ms);
             self.keep_policies(turn);
+            self.enforce_state_quotas(turn);
             metrics::gauge!("weir_task_managers").set(self.sessions.len() as f64);
             let live = self.jobs.values().filter(|job| !job.is_alone).count();
             metrics::gauge!("weir_jobs_live").set(live as f64);

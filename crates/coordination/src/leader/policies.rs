@@ -9,8 +9,9 @@ use weir_types::time::Millis;
 
 use super::Core;
 use super::event::Then;
+use super::snapshots::check_takes_snapshots;
 use super::turn::Turn;
-use crate::checkpoint::Trigger;
+use crate::checkpoint::{Coordinator, Trigger};
 use crate::metadata::{Command, Deleter, Reply};
 
 /// The delay before a scheduled savepoint is requested again if it was never reserved.
@@ -57,6 +58,12 @@ impl Core {
             let next = record.policy.schedule.as_ref().map(|schedule| (self.config.next_scheduled)(schedule, since));
             let is_due = next.is_some_and(|next| next.is_ok_and(|next| next <= now.machine));
             if !is_due || self.policies.asked.get(&job.id).is_some_and(|(asked, _)| *asked == since) {
+                continue;
+            }
+            // A savepoint that is due during a restart or an update follows it.
+            if !self.snapshots_of(&job.id).is_some_and(Coordinator::runs)
+                || check_takes_snapshots(turn, &job.id, Trigger::Scheduled).is_err()
+            {
                 continue;
             }
             // Retries reuse the request id, so a savepoint that is queued or complete is not taken twice.

@@ -20,6 +20,9 @@ use crate::scheduler;
 impl Core {
     /// Passes an event to a job's coordinator and executes the resulting actions.
     pub(super) fn coordinate(&mut self, turn: &mut Turn<'_>, job: &JobId, event: Step) {
+        if let Step::Requested(request) = &event {
+            self.record_arrival(turn, job, request);
+        }
         if let Step::Requested(request) = &event
             && let Err(error) = check_takes_snapshots(turn, job, request.trigger)
         {
@@ -302,7 +305,7 @@ impl Core {
 }
 
 /// Rejects the snapshots that would commit part of a result which must appear at once.
-fn check_takes_snapshots(turn: &Turn<'_>, job: &JobId, trigger: Trigger) -> Result<()> {
+pub(super) fn check_takes_snapshots(turn: &Turn<'_>, job: &JobId, trigger: Trigger) -> Result<()> {
     if !matches!(trigger, Trigger::Update | Trigger::UpdatePause)
         && let Some(record) = turn.job(job)
     {

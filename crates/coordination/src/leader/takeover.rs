@@ -55,6 +55,7 @@ impl Core {
                 self.enter_alone(turn, &entry.job, found_in(entry));
             }
         }
+        self.resume_arrivals(turn);
         let marked = state.snapshots.values().filter(|entry| entry.state == SnapshotState::Deleting);
         let marked: Vec<&SnapshotId> = marked.map(|entry| &entry.id).collect();
         marked.into_iter().for_each(|snapshot| self.remove_snapshot(turn, snapshot));
@@ -93,6 +94,13 @@ impl Core {
         }
         if let Some(entry) = in_flight {
             self.coordinate(turn, job, found_in(entry));
+        }
+        // The sources stay paused after such a checkpoint, so the move must be completed.
+        let is_move = |entry: &SnapshotEntry| {
+            entry.attempt == attempt && entry.trigger == Trigger::Relocation && entry.failure.is_none()
+        };
+        if turn.state.snapshots_of(job).into_iter().any(is_move) {
+            self.schedule(turn, scheduler::Event::Relocate(job.clone(), attempt));
         }
     }
 

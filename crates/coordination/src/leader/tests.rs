@@ -35,6 +35,7 @@ impl Cluster {
                 recovery_wait_ms: 7_000,
                 resource_wait_ms: 1_000,
                 resource_stabilization_ms: 1_000,
+                rebalance_delay_ms: None,
             },
             writers_timeout_ms: 10_000,
             idleness: Idleness { after_ms: 60_000, interval_ms: 600_000 },

@@ -7,6 +7,8 @@
 //! - A snapshot is charged at all of its levels or at none.
 //! - Limits are checked only on admission and on grants, so lowering a limit does not affect existing charges.
 
+use std::collections::BTreeSet;
+
 use weir_types::ids::{JobId, Nonce, SnapshotId};
 use weir_types::quota::{QuotaDimension, QuotaExceeded, QuotaLevel, QuotaLimits};
 use weir_types::snapshot::{SnapshotKind, SnapshotState};
@@ -160,8 +162,15 @@ impl State {
             return check(level, QuotaDimension::Savepoints, limits.savepoints, 0, 1)
                 .map_err(|error| self.name_deletable(error, level, &entry.namespace, Naming::Oldest));
         };
-        let replaced = self.replaced_savepoint(entry).is_some_and(|replaced| replaced.falls_under(level));
-        let counted = (sums.savepoints.len() as u64).saturating_sub(u64::from(replaced));
+        let is_limited = limits.savepoints.or(limits.age_ms).is_some();
+        let rotated = if is_limited { self.rotated_savepoints(now, entry) } else { Vec::new() };
+        let replaced = rotated
+            .iter()
+            .copied()
+            .chain(self.replaced_savepoint(entry))
+            .filter(|replaced| replaced.falls_under(level));
+        let replaced: BTreeSet<_> = replaced.map(|replaced| &replaced.id).collect();
+        let counted = sums.savepoints.len().saturating_sub(replaced.len()) as u64;
         check(level, QuotaDimension::Savepoints, limits.savepoints, counted, 1)
             .map_err(|error| self.name_deletable(error, level, &entry.namespace, Naming::Oldest))?;
         if let (Some(limit), Some(((_, last), _))) = (limits.minimum_interval_ms, sums.savepoints.last())
@@ -176,7 +185,7 @@ impl State {
             let facts = QuotaExceeded { level, dimension, limit, used, requested: 0 };
             return Err(facts.into_error().with_hint(hint));
         }
-        if let (Some(limit), Some(oldest)) = (limits.age_ms, self.oldest_savepoint(level))
+        if let (Some(limit), Some(oldest)) = (limits.age_ms, self.oldest_savepoint(level, &rotated))
             && self.clock.since(now, oldest) > limit
         {
             let at = level.clone();
@@ -197,11 +206,14 @@ impl State {
         self.snapshots.get(&saved.savepoint)
     }
 
-    /// When the oldest completed savepoint of a level was admitted.
-    pub(super) fn oldest_savepoint(&self, level: &QuotaLevel) -> Option<Millis> {
+    /// When the oldest completed savepoint of a level was admitted, apart from the `ignored` ones.
+    pub(super) fn oldest_savepoint(&self, level: &QuotaLevel, ignored: &[&SnapshotEntry]) -> Option<Millis> {
         let savepoints = &self.snapshots.at_level(level)?.savepoints;
         let complete = |id: &SnapshotId| self.snapshots.get(id).is_some_and(|e| e.state == SnapshotState::Completed);
-        savepoints.iter().find(|(_, id)| complete(id)).map(|((_, at), _)| *at)
+        savepoints
+            .iter()
+            .find(|(_, id)| complete(id) && ignored.iter().all(|entry| entry.id != *id))
+            .map(|((_, at), _)| *at)
     }
 
     /// Checks the limit on retained checkpoints, as if all checkpoints in flight had completed and retired those that

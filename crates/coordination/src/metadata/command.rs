@@ -163,6 +163,15 @@ pub enum Command {
         /// The new limits, in which unset dimensions use the defaults. `None` removes the level's overrides.
         limits: Option<QuotaLimits>,
     },
+    /// Records a snapshot request that has arrived; see [`super::Arrival`].
+    RecordArrival(Box<Reserve>),
+    /// Adds a failed catalogue entry for a request that was never reserved.
+    RejectArrival {
+        /// The request.
+        request: RequestId,
+        /// The reason for the rejection.
+        failure: Error,
+    },
     /// Admits or queues a snapshot, or records its rejection in the catalogue.
     Reserve(Box<Reserve>),
     /// Admits or queues the import of another cluster's savepoint.

@@ -1,4 +1,4 @@
-//! Reports whether the checkpoints of a job are completing.
+//! Reports whether the checkpoints and scheduled savepoints of a job are completing, and whether it has failed.
 //!
 //! Health is derived from the catalogue and never stored, so it survives restarts of the job and changes of the leader.
 
@@ -9,11 +9,14 @@ use weir_types::time::Millis;
 use weir_types::{Code, Error};
 
 use super::{JobRecord, SnapshotEntry, State};
+use crate::checkpoint::Trigger;
 
 /// A job is unhealthy once so many checkpoints in a row have failed. Fewer are normal when a process is lost.
 const FAILURES_UNHEALTHY: u32 = 3;
 /// A checkpoint is never overdue sooner than this.
 const OVERDUE_MS_MIN: u64 = 30_000;
+/// How long a failed job is reported if it has left nothing to resume.
+const FAILURE_NOTICE_MS: u64 = 60 * 60 * 1000;
 
 /// The state of the checkpoints of a job that has not ended.
 #[derive(Clone, Debug, PartialEq)]
@@ -42,7 +45,7 @@ impl State {
             return None;
         }
         let entries = self.snapshots_of(&job.id);
-        let is_checkpoint = |entry: &SnapshotEntry| entry.kind == SnapshotKind::Checkpoint;
+        let is_checkpoint = |entry: &SnapshotEntry| entry.kind == SnapshotKind::Checkpoint && !entry.is_unreserved();
         let completed =
             entries.iter().rposition(|entry| is_checkpoint(entry) && entry.state == SnapshotState::Completed);
         let later = &entries[completed.map_or(0, |index| index + 1)..];
@@ -61,6 +64,35 @@ impl State {
         let good = entries.iter().rev().find(|entry| is_checkpoint(entry) && entry.is_complete_and_whole());
         let last_completed = good.and_then(|entry| Some((entry.id.clone(), entry.ended_at?)));
         Some(CheckpointHealth { last_completed, consecutive_failures, problem })
+    }
+
+    /// Returns the error of a job's latest scheduled savepoint, until another savepoint completes or the schedule ends.
+    pub fn schedule_failure<'a>(&'a self, job: &'a JobRecord) -> Option<&'a Error> {
+        let (_, record) = self.policy_of(&job.namespace, &job.name).filter(|_| !job.state.is_terminal())?;
+        record.policy.schedule.as_ref()?;
+        let is_decisive = |entry: &&SnapshotEntry| match entry.state {
+            SnapshotState::Completed => entry.kind == SnapshotKind::Savepoint,
+            _ => entry.trigger == Trigger::Scheduled && has_failed(entry),
+        };
+        let latest = self.snapshots_of(&job.id).into_iter().rfind(is_decisive)?;
+        // A later savepoint may have completed and been deleted since.
+        let mut deleted =
+            self.retention.deleted.iter().filter(|it| it.job == job.id && it.kind == SnapshotKind::Savepoint);
+        latest.failure.as_ref().filter(|_| deleted.all(|it| it.triggered_at < latest.triggered_at))
+    }
+
+    /// Returns whether a job has failed, and has been neither replaced nor discarded since.
+    pub fn awaits_repair(&self, job: &JobRecord, now: Millis) -> bool {
+        if job.state != JobState::Failed || job.graph.is_query() || job.has_released_tables {
+            return false;
+        }
+        let replaces = |other: &JobRecord| {
+            other.predecessor.as_ref() == Some(&job.id)
+                || (other.namespace == job.namespace && other.name == job.name && other.submitted_at > job.submitted_at)
+        };
+        let has_checkpoints = self.snapshots.of_job(&job.id).is_some_and(|sums| !sums.checkpoints.is_empty());
+        let is_recent = job.ended_at.is_some_and(|at| self.clock.since(now, at) < FAILURE_NOTICE_MS);
+        (has_checkpoints || is_recent || job.defines_tables()) && !self.jobs.values().any(replaces)
     }
 }
 

@@ -6,33 +6,57 @@
 use weir_types::Result;
 use weir_types::graph::JobGraph;
 use weir_types::ids::{JobId, Parallelism};
-use weir_types::quota::{QuotaDimension, QuotaLevel};
+use weir_types::quota::{QuotaDimension, QuotaLevel, or_default};
 
 use super::{JobRecord, State};
 
+/// The demand of a job that has not been submitted yet.
+#[derive(Debug)]
+pub(super) struct PlannedJob {
+    pub(super) levels: [QuotaLevel; 4],
+    pub(super) slots: u64,
+}
+
+impl JobRecord {
+    /// Returns the quota levels at which the job is charged.
+    pub fn levels(&self) -> [QuotaLevel; 4] {
+        QuotaLevel::of(&self.namespace, &self.owner, &self.name)
+    }
+}
+
 impl State {
     /// Checks that a new job fits within the limits of its levels.
-    pub(super) fn check_job_quotas(&self, levels: &[QuotaLevel], graph: &JobGraph) -> Result<()> {
-        for level in levels {
-            let running = || self.running_jobs_at(level).count() as u64;
+    ///
+    /// # Errors
+    /// `QUOTA_EXCEEDED`.
+    pub fn check_job_quotas(&self, namespace: &str, owner: &str, name: &str, graph: &JobGraph) -> Result<()> {
+        let levels = QuotaLevel::of(&or_default(namespace.to_owned()), &or_default(owner.to_owned()), name);
+        self.check_planned_job(&PlannedJob { levels, slots: slots_needed(graph, graph.options.parallelism) }, &[])
+    }
+
+    /// Checks a new job as if the `earlier` ones were running.
+    pub(super) fn check_planned_job(&self, job: &PlannedJob, earlier: &[PlannedJob]) -> Result<()> {
+        for level in &job.levels {
+            let planned = earlier.iter().filter(|job| job.levels.contains(level));
+            let running = || (self.running_jobs_at(level).count() + planned.count()) as u64;
             self.quotas.check(level, QuotaDimension::RunningJobs, 1, running).map_err(|error| {
                 error.with_hint("Stop or cancel a job or query, or raise the limit with `weir quota set`.")
             })?;
         }
-        self.check_slots(levels, slots_needed(graph, graph.options.parallelism))
+        self.check_slots(&job.levels, job.slots, earlier)
     }
 
     /// Checks that a job may reserve the additional slots that it needs at `parallelism`.
     pub(crate) fn check_rescale_quota(&self, job: &JobId, parallelism: Parallelism) -> Result<()> {
         let job = self.job(job)?;
         let additional = slots_needed(&job.graph, parallelism).saturating_sub(slots_reserved(job));
-        self.check_slots(&QuotaLevel::of(&job.namespace, &job.owner, &job.name), additional)
+        self.check_slots(&job.levels(), additional, &[])
     }
 
     /// Checks that a job may reserve the additional slots that it needs with another graph.
     pub(super) fn check_update_quota(&self, job: &JobRecord, graph: &JobGraph) -> Result<()> {
         let additional = slots_needed(graph, job.parallelism_wanted).saturating_sub(slots_reserved(job));
-        self.check_slots(&QuotaLevel::of(&job.namespace, &job.owner, &job.name), additional)
+        self.check_slots(&job.levels(), additional, &[])
     }
 
     /// Returns the jobs of a level that have not ended.
@@ -47,18 +71,23 @@ impl State {
         self.running_jobs_at(level).map(slots_reserved).sum()
     }
 
-    fn check_slots(&self, levels: &[QuotaLevel], requested: u64) -> Result<()> {
+    pub(super) fn check_slots(&self, levels: &[QuotaLevel], requested: u64, earlier: &[PlannedJob]) -> Result<()> {
         for level in levels {
-            self.quotas.check(level, QuotaDimension::Slots, requested, || self.slots_at(level)).map_err(|error| {
-                error.with_hint("Use a lower parallelism, stop another job, or raise the limit with `weir quota set`.")
-            })?;
+            let planned: u64 = earlier.iter().filter(|job| job.levels.contains(level)).map(|job| job.slots).sum();
+            self.quotas.check(level, QuotaDimension::Slots, requested, || self.slots_at(level) + planned).map_err(
+                |error| {
+                    error.with_hint(
+                        "Use a lower parallelism, stop another job, or raise the limit with `weir quota set`.",
+                    )
+                },
+            )?;
         }
         Ok(())
     }
 }
 
 /// Returns the slots that a job is charged for. A job that scales down keeps its slots until its next attempt starts.
-fn slots_reserved(job: &JobRecord) -> u64 {
+pub(super) fn slots_reserved(job: &JobRecord) -> u64 {
     slots_needed(&job.graph, job.parallelism_wanted.max(job.graph.options.parallelism))
 }
 

@@ -26,6 +26,20 @@ impl JobRecord {
         !self.has_released_tables && self.state != JobState::Cancelled && materialized::has_tables(&self.graph)
     }
 
+    /// Moves the start of each source whose changelog was rebuilt to the position of the latest attempt, from which an
+    /// update can replay the table.
+    pub(super) fn follow_rebuilt_changelogs(&mut self) {
+        for (uid, _) in TableChangelog::sources(&self.graph) {
+            let assigned = self.splits.iter().find(|split| split.uid == *uid).map(|split| &split.position);
+            let source = self.sources.iter_mut().find(|source| source.uid == *uid);
+            if let Some((start, assigned)) = source.and_then(|source| source.splits.first_mut()).zip(assigned)
+                && start.context.is_other_log(&assigned.context)
+            {
+                start.clone_from(assigned);
+            }
+        }
+    }
+
     /// Returns whether the job has a table with this name, or will have one at either end of its update.
     fn reserves_table(&self, name: &str) -> bool {
         let plan = self.update.as_ref().and_then(|update| update.plan.as_ref());

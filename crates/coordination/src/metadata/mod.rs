@@ -12,6 +12,7 @@
 mod access;
 mod admission;
 mod annotations;
+mod arrivals;
 mod artifacts;
 mod catalogue;
 mod claims;
@@ -25,6 +26,7 @@ mod failures;
 mod finding;
 #[cfg(test)]
 pub(crate) mod fixture;
+mod forecast;
 mod health;
 mod imports;
 mod job_imports;
@@ -53,13 +55,14 @@ use weir_types::deployment::SplitAssignment;
 use weir_types::ids::{Attempt, ClusterId, JobId, Parallelism, RequestId, SnapshotId};
 use weir_types::input::{ReplicationSlotId, SlotOwnership};
 use weir_types::job::{JobChange, JobFailure, JobState};
-use weir_types::quota::{QuotaLevel, check_namespace};
+use weir_types::quota::check_namespace;
 use weir_types::restore::ClaimMode;
 use weir_types::snapshot::SnapshotState;
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
 pub use access::{Access, AccessChange, Audit};
+pub use arrivals::Arrival;
 pub use artifacts::{ArtifactChange, ArtifactKey, ArtifactRecord, Artifacts};
 pub use catalogue::Catalogue;
 pub use claims::Claim;
@@ -69,6 +72,7 @@ pub use commits::CommitStatus;
 pub use declared::{Declare, Declared, DeclaredRecord};
 pub use deletion::{DeletedRecord, Deleter, Deletion};
 pub use failures::Failures;
+pub use forecast::{PlannedChange, QuotaForecast};
 pub use health::{CheckpointHealth, CheckpointProblem};
 pub use imports::{Import, Origin};
 pub use job_imports::{ImportedJob, JobImport};
@@ -102,7 +106,9 @@ pub use weir_types::quota::Quotas;
 /// - 7: the checkpoints that a resumed job will replace do not count against its limit on retained checkpoints.
 /// - 8: a job that fails between the switch of an update and its first snapshot ends with the old version.
 /// - 9: a failed repair of a changelog is tried again without the values of the abandoned rows.
-pub const RULES: u32 = 9;
+/// - 10: the savepoints that a policy will replace do not count against quotas, and the last savepoint of an ended job
+///   expires.
+pub const RULES: u32 = 10;
 
 /// The number of ended jobs that are kept. Beyond it, the oldest jobs without snapshots are dropped.
 const ENDED_JOBS_MAX: usize = 256;
@@ -122,6 +128,8 @@ pub struct State {
     pub snapshots: Catalogue,
     /// The snapshots in flight that have stalled, and therefore do not count towards the limits on snapshots in flight.
     pub stalled: BTreeSet<SnapshotId>,
+    /// The snapshot requests that have no catalogue entry yet.
+    pub arrivals: BTreeMap<RequestId, Arrival>,
     /// Files that several checkpoints of a job share.
     pub shared: SharedFiles,
     /// The replies to recent requests.
@@ -179,6 +187,9 @@ impl State {
                 Ok(Applied::default())
             }
             Command::UseRules { rules } => {
+                if (self.rules + 1..=rules).contains(&policy::ROTATION_RULES) {
+                    self.pin_expired_last_savepoints(now);
+                }
                 self.rules = self.rules.max(rules);
                 Ok(Applied::default())
             }
@@ -231,6 +242,8 @@ impl State {
                 let request = reserve.request.clone();
                 self.once(request, |state| state.reserve(now, *reserve))
             }
+            Command::RecordArrival(reserve) => Ok(self.record_arrival(now, *reserve)),
+            Command::RejectArrival { request, failure } => Ok(self.reject_arrival(now, request, failure)),
             Command::Import(import) => {
                 let request = import.request.clone();
                 self.once(request, |state| state.import(now, *import))
@@ -299,7 +312,7 @@ impl State {
         for artifact in graph.artifacts() {
             self.check_artifact(namespace, &artifact.hash)?;
         }
-        self.check_job_quotas(&QuotaLevel::of(namespace, owner, name), graph)?;
+        self.check_job_quotas(namespace, owner, name, graph)?;
         if let Some(restore) = restore {
             self.check_restore(restore)?;
             if restore.claim == ClaimMode::Claim {
@@ -353,6 +366,7 @@ impl State {
         record.attempt = attempt;
         record.placements = placements;
         record.splits = splits;
+        record.follow_rebuilt_changelogs();
         if let Some(parallelism) = parallelism {
             record.set_parallelism(parallelism);
         }

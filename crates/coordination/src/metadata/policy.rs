@@ -1,12 +1,13 @@
 //! The replicated state of retention policies. Determines which savepoints they delete, and the time from which each
 //! job's next scheduled savepoint is computed.
 //!
-//! Invariant: a policy deletes only completed savepoints, and never one that is pinned, held, or the last good one of
-//! its job.
+//! Invariant: a policy deletes only completed savepoints, and never one that is pinned or held. The last good snapshot of
+//! a job expires only after that job has ended.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use weir_types::ids::{JobId, SnapshotId};
+use weir_types::job::JobState;
 use weir_types::quota::QuotaLevel;
 use weir_types::retention::RetentionPolicy;
 use weir_types::snapshot::{SnapshotKind, SnapshotState};
@@ -19,6 +20,9 @@ use super::{JobRecord, SnapshotEntry, State};
 
 /// The maximum number of snapshots that one command marks for deletion. Later commands handle the rest.
 const MARKED_AT_ONCE_MAX: usize = 100;
+
+/// The version of the rules from which quotas allow for rotation, and the last savepoint of an ended job expires.
+pub(super) const ROTATION_RULES: u32 = 10;
 
 /// Policies, by the level to which they apply.
 type Policies = BTreeMap<QuotaLevel, PolicyRecord>;
@@ -101,7 +105,8 @@ impl State {
             entries.sort_by_key(|entry| std::cmp::Reverse((entry.ended(), entry.barrier)));
             for (newer, entry) in entries.into_iter().enumerate() {
                 let age_ms = entry.ended_at.map_or(0, |ended_at| self.clock.since(now, ended_at));
-                let is_kept = entry.annotations.pinned || last == Some(&entry.id);
+                let has_expired = || self.rules >= ROTATION_RULES && self.has_outlived_job(now, entry, &record.policy);
+                let is_kept = entry.annotations.pinned || (last == Some(&entry.id) && !has_expired());
                 if !is_kept && !record.policy.keeps(newer, age_ms, &entry.annotations) {
                     due.push((entry, level));
                 }
@@ -109,6 +114,75 @@ impl State {
         }
         due.sort_by_key(|(entry, _)| (entry.ended(), &entry.id));
         due.into_iter().filter(|(entry, _)| self.check_unneeded(entry).is_ok())
+    }
+
+    /// Returns whether the jobs with a savepoint's name ended longer ago than the policy keeps savepoints. A job that is
+    /// suspended, or that has materialized tables or uncommitted output, still needs its last snapshot.
+    fn has_outlived_job(&self, now: Millis, entry: &SnapshotEntry, policy: &RetentionPolicy) -> bool {
+        let Some(keep_for_ms) = policy.keep_for_ms else { return false };
+        let is_abandoned = |job: &JobRecord| {
+            let is_paused = job.state == JobState::Suspended && self.successor_of(&job.id).is_none();
+            job.ended_at.is_some_and(|at| self.clock.since(now, at) >= keep_for_ms)
+                && !is_paused
+                && !job.defines_tables()
+                && job.output.pending.is_none()
+        };
+        let mut named =
+            self.jobs.values().filter(|job| job.namespace == entry.namespace && job.name == entry.charged_job_name());
+        self.jobs.contains_key(&entry.job) && named.all(is_abandoned)
+    }
+
+    /// Pins the savepoints that only the new rules would delete, so that an upgrade loses no state.
+    pub(super) fn pin_expired_last_savepoints(&mut self, now: Millis) {
+        let due = |state: &Self| {
+            BTreeSet::from_iter(state.deleted_by(&state.retention.policies, now).map(|(entry, _)| entry.id.clone()))
+        };
+        let before = due(self);
+        self.rules = ROTATION_RULES;
+        for id in due(self).difference(&before) {
+            if let Some(mut entry) = self.snapshots.get_mut(id) {
+                entry.annotations.pinned = true;
+            }
+        }
+    }
+
+    /// Returns the savepoints that policies will have deleted once `new` and the savepoints in flight are complete.
+    pub(super) fn rotated_savepoints(&self, now: Millis, new: &SnapshotEntry) -> Vec<&SnapshotEntry> {
+        let mut rotated = Vec::new();
+        if self.rules < ROTATION_RULES {
+            return rotated;
+        }
+        let savepoints = || self.snapshots.values().filter(|entry| entry.kind == SnapshotKind::Savepoint);
+        let in_flight: Vec<_> = savepoints().filter(|entry| entry.state == SnapshotState::InProgress).collect();
+        let leaving: Vec<_> = savepoints()
+            .filter(|entry| entry.deletion.as_ref().is_some_and(|deletion| matches!(deletion.by, Deleter::Policy(_))))
+            .collect();
+        for ((namespace, job_name), mut entries) in self.completed_by_name(&self.retention.policies) {
+            let Some((_, record)) = self.policy_of(namespace, job_name) else { continue };
+            let is_namesake =
+                |entry: &SnapshotEntry| entry.namespace == namespace && entry.charged_job_name() == job_name;
+            let successors: Vec<_> =
+                in_flight.iter().copied().chain([new]).filter(|entry| is_namesake(entry)).collect();
+            let last = last_good(entries.iter().copied()).filter(|last| successors.is_empty() || last.is_verified());
+            entries.retain(|entry| entry.kind == SnapshotKind::Savepoint);
+            entries.sort_by_key(|entry| std::cmp::Reverse((entry.ended(), entry.barrier)));
+            for (newer, entry) in (successors.len()..).zip(entries) {
+                let age_ms = entry.ended_at.map_or(0, |ended_at| self.clock.since(now, ended_at));
+                let is_released = || match successors.first() {
+                    Some(successor) => !self.is_needed_by_others(&entry.id, &successor.job),
+                    None => self.check_unneeded(entry).is_ok(),
+                };
+                if !record.policy.keeps(newer, age_ms, &entry.annotations)
+                    && last.is_none_or(|last| last.id != entry.id)
+                    && is_released()
+                {
+                    rotated.push(entry);
+                }
+            }
+            // Only one deletion in progress is discounted, so that failing deletions cannot accumulate.
+            rotated.extend(leaving.iter().find(|entry| is_namesake(entry)));
+        }
+        rotated
     }
 
     /// Groups the completed, unclaimed snapshots by namespace and job name. Returns an empty map if no policy deletes

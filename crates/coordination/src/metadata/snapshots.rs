@@ -30,57 +30,16 @@ impl State {
             return Err(Error::fenced(format!("attempt {} of job {} has ended", reserve.attempt, job.id)));
         }
         let evict = reserve.evict;
-        // A checkpoint always belongs to the job's owner, regardless of who requests it.
-        let asked = Some(reserve.owner).filter(|owner| !owner.is_empty() && reserve.kind == SnapshotKind::Savepoint);
-        let owner = asked.unwrap_or_else(|| job.owner.clone());
-        super::access::check_owner_under(self.rules, &owner)?;
-        job.last_barrier = job.last_barrier.max(reserve.barrier);
-        if reserve.trigger == Trigger::Scheduled {
-            self.retention.scheduled.insert(reserve.job.clone(), now);
+        let request = reserve.request.clone();
+        let entry = SnapshotEntry::queued(now, self.clock.era, job, reserve);
+        super::access::check_owner_under(self.rules, &entry.owner)?;
+        job.last_barrier = job.last_barrier.max(entry.barrier);
+        if entry.trigger == Trigger::Scheduled {
+            self.retention.scheduled.insert(entry.job.clone(), now);
         }
-        let entry = SnapshotEntry {
-            id: reserve.snapshot.clone(),
-            kind: reserve.kind,
-            job: job.id.clone(),
-            job_name: job.name.clone(),
-            owner,
-            namespace: job.namespace.clone(),
-            annotations: reserve.annotations,
-            state: SnapshotState::Queued,
-            trigger: reserve.trigger,
-            barrier: reserve.barrier,
-            attempt: reserve.attempt,
-            nonce: reserve.nonce,
-            directory: reserve.directory,
-            era: self.clock.era,
-            triggered_at: now,
-            started_at: None,
-            deadline: reserve.deadline,
-            ended_at: None,
-            evicts: evict == Evict::OnAdmission,
-            charged_bytes: 0,
-            estimate_bytes: reserve.estimate_bytes,
-            bytes: 0,
-            written_bytes: 0,
-            rows: 0,
-            parallelism: job.graph.options.parallelism,
-            failure: None,
-            restored_from: job.restore.as_ref().map(|restore| match &restore.snapshot {
-                Some(id) => id.to_string(),
-                None => restore.directory.clone(),
-            }),
-            shares: Vec::new(),
-            sources: Vec::new(),
-            subtasks: reserve.subtasks,
-            plan_hash: reserve.plan_hash,
-            verified: None,
-            unrestorable: None,
-            deletion: None,
-            claim: None,
-            origin: None,
-            failures: 0,
-            first_failed_at: None,
-        };
+        if let Some(request) = request {
+            self.arrivals.remove(&request);
+        }
         let id = entry.id.clone();
         let queued = self.full_level(&entry).is_some();
         let scope = if evict == Evict::Never { Evictable::Automatic } else { Evictable::All };
@@ -296,6 +255,56 @@ impl State {
 }
 
 impl SnapshotEntry {
+    /// Creates the entry of a snapshot that has not been admitted yet.
+    pub(super) fn queued(now: Millis, era: u32, job: &JobRecord, reserve: Reserve) -> Self {
+        // A checkpoint always belongs to the job's owner, regardless of who requests it.
+        let asked = Some(reserve.owner).filter(|owner| !owner.is_empty() && reserve.kind == SnapshotKind::Savepoint);
+        let owner = asked.unwrap_or_else(|| job.owner.clone());
+        Self {
+            id: reserve.snapshot.clone(),
+            kind: reserve.kind,
+            job: job.id.clone(),
+            job_name: job.name.clone(),
+            owner,
+            namespace: job.namespace.clone(),
+            annotations: reserve.annotations,
+            state: SnapshotState::Queued,
+            trigger: reserve.trigger,
+            barrier: reserve.barrier,
+            attempt: reserve.attempt,
+            nonce: reserve.nonce,
+            directory: reserve.directory,
+            era,
+            triggered_at: now,
+            started_at: None,
+            deadline: reserve.deadline,
+            ended_at: None,
+            evicts: reserve.evict == Evict::OnAdmission,
+            charged_bytes: 0,
+            estimate_bytes: reserve.estimate_bytes,
+            bytes: 0,
+            written_bytes: 0,
+            rows: 0,
+            parallelism: job.graph.options.parallelism,
+            failure: None,
+            restored_from: job.restore.as_ref().map(|restore| match &restore.snapshot {
+                Some(id) => id.to_string(),
+                None => restore.directory.clone(),
+            }),
+            shares: Vec::new(),
+            sources: Vec::new(),
+            subtasks: reserve.subtasks,
+            plan_hash: reserve.plan_hash,
+            verified: None,
+            unrestorable: None,
+            deletion: None,
+            claim: None,
+            origin: None,
+            failures: 0,
+            first_failed_at: None,
+        }
+    }
+
     /// Returns the command that aborts this reservation, for example after its completion was rejected. Returns `None`
     /// if it has already ended.
     pub fn abort_command(&self, failure: Error) -> Option<Command> {

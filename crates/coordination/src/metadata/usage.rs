@@ -1,9 +1,9 @@
 //! Computes the usage of each quota level, and finds the snapshots that account for it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::ids::JobId;
-use weir_types::quota::{QuotaDimension, QuotaExceeded, QuotaLevel, QuotaLimits, StreamUsage};
+use weir_types::quota::{QuotaDimension, QuotaExceeded, QuotaLevel, QuotaLimits};
 use weir_types::time::Millis;
 
 use super::{Account, Clock, JobRecord, SharedRecord, SnapshotEntry, State};
@@ -41,10 +41,8 @@ pub struct Usage {
     pub running_jobs: u64,
     /// The number of declared objects, or `None` for a job level.
     pub declarations: Option<u64>,
-    /// The usage of streams. It is not replicated, so it is `None` unless the caller adds the stream store's report.
-    pub streams: Option<StreamUsage>,
-    /// The most write-ahead log that one snapshot holds back. It is not replicated either.
-    pub wal_bytes: Option<u64>,
+    /// The usage of the dimensions that are not replicated. The caller adds it from the reports of other servers.
+    pub reported: BTreeMap<QuotaDimension, u64>,
     /// The clock state with which these timestamps are interpreted.
     pub clock: Clock,
 }
@@ -63,9 +61,12 @@ impl Usage {
             QuotaDimension::Slots => Some(self.slots),
             QuotaDimension::RunningJobs => Some(self.running_jobs),
             QuotaDimension::Declarations => self.declarations,
-            QuotaDimension::Partitions => self.streams.map(|streams| streams.partitions),
-            QuotaDimension::StreamBytes => self.streams.map(|streams| streams.bytes),
-            QuotaDimension::WalBytes => self.wal_bytes,
+            QuotaDimension::Partitions
+            | QuotaDimension::StreamBytes
+            | QuotaDimension::WalBytes
+            | QuotaDimension::PinnedBytes
+            | QuotaDimension::MemoryBytes
+            | QuotaDimension::SpillBytes => self.reported.get(&dimension).copied(),
         }
     }
 
@@ -97,12 +98,11 @@ impl State {
             in_flight: self.in_flight_at(level).count() as u64,
             queued: sums.map_or(0, |sums| sums.queued),
             last_savepoint_at: sums.and_then(|sums| sums.savepoints.last()).map(|((_, at), _)| *at),
-            oldest_savepoint_at: self.oldest_savepoint(level),
+            oldest_savepoint_at: self.oldest_savepoint(level, &[]),
             slots: self.slots_at(level),
             running_jobs: self.running_jobs_at(level).count() as u64,
             declarations: self.declared.count_at(level),
-            streams: None,
-            wal_bytes: None,
+            reported: BTreeMap::new(),
             clock: self.clock,
         }
     }
@@ -135,6 +135,24 @@ impl State {
     pub fn would_exceed(&self, now: Millis, level: &QuotaLevel, limits: Option<QuotaLimits>) -> Vec<QuotaExceeded> {
         let limits = limits.unwrap_or_default().or(self.quotas.defaults.of(level));
         Usage { limits, ..self.usage(level) }.exceeded(now)
+    }
+
+    /// Returns the level and the limit for which a snapshot must release the `held` bytes of input that it retains. A
+    /// snapshot that is pinned, or that a job needs, is exempt.
+    pub fn exceeded_input_limit(
+        &self,
+        entry: &SnapshotEntry,
+        dimension: QuotaDimension,
+        held: u64,
+    ) -> Option<(QuotaLevel, u64)> {
+        let exceeded = entry.levels().into_iter().find_map(|level| {
+            let limit = self.quotas.limits(&level).get(dimension).filter(|limit| held > *limit)?;
+            Some((level, limit))
+        })?;
+        let is_protected = entry.annotations.pinned
+            || self.snapshot_status(entry) == "COMMITTING"
+            || !self.holders(&entry.id).is_empty();
+        (!is_protected).then_some(exceeded)
     }
 
     /// Bytes that deleting a snapshot would free: its own, and those of the files that only it refers to.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use weir_types::error::Facts;
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::OperatorUid;
+use weir_types::materialized::TableChangelog;
 use weir_types::restore::{SourcePlan, SplitFate, SplitPlan};
 use weir_types::snapshot::{OperatorSnapshot, SplitPosition};
 use weir_types::stream::Offset;
@@ -44,6 +45,12 @@ pub(super) fn take_positions(
         let reads_recreated = subscribed.is_some_and(|(table, rules)| rules.reads_recreated_logs(table));
         for split in &mut source.splits {
             match positions.remove(&split.split) {
+                // The first attempt rebuilds a changelog that no longer has the position.
+                Some(position) if connector.is_some_and(TableChangelog::is_followed) => {
+                    let extents = extents.filter(|_| !position.context.is_other_log(&split.context));
+                    *split = position.until(split.end);
+                    note(split, fate(split, extents, true));
+                }
                 Some(position) if position.context.is_other_log(&split.context) => {
                     if reads_recreated {
                         join_at_head(split, extents);
@@ -125,10 +132,13 @@ pub(super) fn refusal(source: &SourcePlan) -> Option<Error> {
         return Some(
             Error::new(Code::FailedPrecondition, message)
                 .with_detail(format!("The snapshot's offset {} belongs to the deleted partition.", recreated.offset))
-                .with_hint(
+                .with_hint(if source.stream.is_some() {
+                    "Start without the snapshot. If the new stream has the same records at the same offsets, give the \
+                     table the option 'scan.check-stream-identity' = 'false'."
+                } else {
                     "Start without the snapshot, or read the new partition from its beginning with \
-                    'properties.auto.offset.reset' = 'earliest'.",
-                ),
+                    'properties.auto.offset.reset' = 'earliest'."
+                }),
         );
     }
     if let Some(missing) = of(&|fate| *fate == SplitFate::Missing) {

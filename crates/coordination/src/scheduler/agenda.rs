@@ -54,6 +54,8 @@ impl Agenda {
         let order = execution.map(Execution::order).or(before.map(|noted| noted.order)).unwrap_or_default();
         let is = |what: fn(&Execution) -> bool| execution.is_some_and(what);
         let place = (order, job.clone());
+        // A job that ends while it waits gives up its claim on free slots.
+        self.has_new_slots |= self.waiting.contains(job) && !is(Execution::waits_to_be_deployed);
         set(&mut self.waiting, job.clone(), is(Execution::waits_to_be_deployed));
         set(&mut self.lacking, place.clone(), is(|execution| !execution.is_as_wanted()));
         set(&mut self.ready, place, execution.is_some_and(|execution| execution.ready(now)));

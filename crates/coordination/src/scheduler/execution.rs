@@ -14,6 +14,7 @@ use weir_types::ids::{Attempt, ChainId, JobId, Parallelism, SubtaskId, TaskManag
 use weir_types::job::{Followed, JobChange, JobFailure, JobState};
 use weir_types::time::Millis;
 
+use super::claims::Claim;
 use super::restart::Restarts;
 use super::scaling::Scaling;
 use super::{Action, Config, Homes, JobPlan, Slots};
@@ -153,6 +154,18 @@ impl Execution {
         self.waits_to_be_deployed() && self.scaling.slots_least() <= total
     }
 
+    /// Returns the job's claim on free slots, if it has run before and waits for its next attempt.
+    pub(super) fn claim(&self, slots: &Slots) -> Option<Claim> {
+        if !self.waits_to_be_deployed() || self.homes.is_empty() {
+            return None;
+        }
+        let occupied = self.slots.iter().filter(|(on, _)| slots.usable_on(on).is_some()).count();
+        Some(Claim {
+            slots: self.homes.len().min(self.scaling.slots_wanted()).saturating_sub(occupied),
+            is_displaced: self.homes.values().any(|home| slots.usable_on(home).is_none()),
+        })
+    }
+
     /// Returns the TaskManagers on which the subtasks last ran.
     pub(super) fn homes(&self) -> &Homes {
         &self.homes
@@ -222,7 +235,7 @@ impl Execution {
         self.attempt == Attempt(0) && self.waits_to_be_deployed() && self.scaling.slots_wanted() > free
     }
 
-    pub(super) fn waiting_for(&self, now: Millis, free: usize, slots: &Slots) -> Vec<String> {
+    pub(super) fn waiting_for(&self, now: Millis, free: usize, claimed: usize, slots: &Slots) -> Vec<String> {
         if self.unregistered() > 0 {
             return vec![format!("{} subtasks of attempt {} to register again", self.unregistered(), self.attempt)];
         }
@@ -238,7 +251,9 @@ impl Execution {
             waits.push(format!("the restart delay, {} ms more", self.not_before.since(now)));
         }
         if needed > free {
-            waits.push(format!("{needed} slots: {free} of {} are free", slots.total()));
+            let claimed =
+                if claimed > 0 { format!(", and {claimed} are kept for restarting jobs") } else { String::new() };
+            waits.push(format!("{needed} slots: {free} of {} are free{claimed}", slots.total()));
             let others: Vec<&str> = slots.of_other_release().map(TaskManagerId::as_str).collect();
             if !others.is_empty() {
                 let others = others.join(", ");
@@ -472,7 +487,7 @@ impl Execution {
         } else if self.wants(attempt)
             && matches!(self.state, JobState::Starting | JobState::Running | JobState::Stopping)
         {
-            let message = format!("job {} is leaving a TaskManager that is shutting down", self.plan.job);
+            let message = format!("job {} is moving to other TaskManagers", self.plan.job);
             out.push(Action::AttemptEnded(self.id(), attempt, Error::unavailable(message)));
             self.cancel_attempt(now, config, out);
             self.change(JobChange::Restart, None, out);
@@ -541,6 +556,7 @@ impl Execution {
     pub(super) fn tick(&mut self, now: Millis, config: Config, out: &mut Vec<Action>) {
         self.adoption_due(now, config, out);
         self.suspicion_due(now, out);
+        self.scaling.tick(now);
         if self.given_up_at.is_some_and(|at| at <= now) {
             self.ending.clear();
             self.ended(out);

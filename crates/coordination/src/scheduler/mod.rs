@@ -8,7 +8,10 @@
 //! - A new leader does not stop subtasks that can continue (see [`execution::adoption`]).
 
 mod agenda;
+mod claims;
 mod execution;
+mod pacing;
+mod rebalancing;
 mod regions;
 mod restart;
 mod scaling;
@@ -30,7 +33,10 @@ use weir_types::{Code, Error};
 use crate::checkpoint::SubtaskKey;
 use crate::watched::Watched;
 use agenda::Agenda;
+use claims::Claims;
 use execution::{Cause, Execution};
+use pacing::Pacing;
+use rebalancing::Rebalancing;
 pub use regions::Link;
 pub use slots::{Homes, Occupied, Slots, SlotsOf};
 
@@ -45,6 +51,8 @@ pub struct Config {
     pub resource_wait_ms: u64,
     /// How long free slots must remain available before a job below its target parallelism is restarted to use them.
     pub resource_stabilization_ms: u64,
+    /// How long after a registration the displaced jobs spread out again, or `None` if they stay where they are.
+    pub rebalance_delay_ms: Option<u64>,
 }
 
 /// The scheduler's description of a job.
@@ -149,8 +157,10 @@ pub enum Event {
     Grow(JobId, Attempt),
     /// The checkpoint for a scale-up has failed. The scale-up is retried later.
     NotGrown(JobId, Attempt),
-    /// The attempt must leave a TaskManager that is shutting down, which does not count as a failure.
+    /// The attempt must move to other TaskManagers, which does not count as a failure.
     Relocate(JobId, Attempt),
+    /// The job of the last [`Action::Rebalance`] stays where it is.
+    NotRebalanced,
     /// A user has cancelled the job.
     Cancel(JobId),
     /// The log has recorded that the job fails or is suspended. Its attempt is cancelled, and no further change of the
@@ -185,6 +195,9 @@ pub enum Action {
     /// The job is about to be rescaled, because more slots are available or it exceeds its target parallelism. Take a
     /// checkpoint to limit reprocessing, and respond with [`Event::Grow`] or [`Event::NotGrown`].
     Grow(JobId, Attempt),
+    /// The job should move to less busy TaskManagers. Take a checkpoint that pauses its sources, and respond with
+    /// [`Event::Relocate`] or [`Event::NotRebalanced`].
+    Rebalance(JobId, Attempt),
     /// All subtasks of an attempt started by a previous JobManager have registered, so the attempt continues.
     Adopted(JobId, Attempt),
     /// All subtasks of the attempt are running.
@@ -200,6 +213,10 @@ pub struct Scheduler {
     slots: Slots,
     jobs: Watched<Execution>,
     agenda: Agenda,
+    pacing: Pacing,
+    /// Whether `pacing` has delayed a job that is ready.
+    has_delayed_jobs: bool,
+    rebalancing: Rebalancing,
     /// The next submission number. Waiting jobs are served in this order.
     next_order: u64,
 }
@@ -207,17 +224,30 @@ pub struct Scheduler {
 impl Scheduler {
     /// Creates a scheduler without jobs or TaskManagers.
     pub fn new(config: Config) -> Self {
-        Self { config, slots: Slots::default(), jobs: Watched::default(), agenda: Agenda::default(), next_order: 0 }
+        Self {
+            config,
+            slots: Slots::default(),
+            jobs: Watched::default(),
+            agenda: Agenda::default(),
+            pacing: Pacing::default(),
+            has_delayed_jobs: false,
+            rebalancing: Rebalancing::default(),
+            next_order: 0,
+        }
     }
 
     /// Handles an event and returns the actions to execute, in order.
     pub fn on_event(&mut self, now: Millis, event: Event) -> Vec<Action> {
         let mut out = Vec::new();
+        self.pacing.advance(now);
         match event {
             Event::TaskManagerJoined(slots, running) => self.joined(now, slots, running, &mut out),
             Event::TaskManagerAway(id) => self.slots.leave_out(&id),
             Event::TaskManagerLost(id, error) => {
                 self.slots.remove(&id);
+                self.pacing.on_lost(now, id.clone());
+                // The claims of its jobs now rank lower.
+                self.agenda.has_new_slots = true;
                 for (_, execution) in self.jobs.iter_mut() {
                     execution.task_manager_lost(now, self.config, &id, &error, &mut out);
                 }
@@ -274,6 +304,7 @@ impl Scheduler {
             Event::Relocate(job, attempt) => {
                 self.with(&job, |execution, config| execution.relocate(now, config, attempt, &mut out))
             }
+            Event::NotRebalanced => self.rebalancing.moving = None,
             Event::Cancel(job) => self.with(&job, |execution, config| execution.cancel(now, config, &mut out)),
             Event::Failed(job, error) => {
                 self.with(&job, |execution, config| execution.failed(now, config, error, &mut out))
@@ -297,6 +328,7 @@ impl Scheduler {
         let changed = self.note_changes(now);
         self.deploy(now, &changed, &mut out);
         self.grow(now, &mut out);
+        self.rebalance(now, &mut out);
         self.note_changes(now);
         out
     }
@@ -305,8 +337,12 @@ impl Scheduler {
     fn note_changes(&mut self, now: Millis) -> BTreeSet<JobId> {
         let changed = self.jobs.take_changed();
         for job in &changed {
+            if self.state(job) != Some(JobState::Starting) {
+                self.pacing.end_start(job);
+            }
             if self.jobs.get(job).is_some_and(Execution::is_over) {
                 self.jobs.remove(job);
+                self.rebalancing.displaced.remove(job);
                 // The job's successor may be waiting for it.
                 self.agenda.has_new_slots = true;
             }
@@ -318,7 +354,8 @@ impl Scheduler {
 
     /// Returns the earliest time at which [`Event::Tick`] can have an effect.
     pub fn next_deadline(&self) -> Option<Millis> {
-        self.agenda.deadlines.next()
+        let admission = self.pacing.next_deadline().filter(|_| self.has_delayed_jobs);
+        [self.agenda.deadlines.next(), admission, self.rebalancing.due].into_iter().flatten().min()
     }
 
     /// The state of a job that has not ended.
@@ -345,7 +382,7 @@ impl Scheduler {
     pub fn slots_within_reach(&self, job: &JobId) -> usize {
         let own = self.jobs.get(job).into_iter().flat_map(Execution::slots);
         let own: BTreeSet<_> = own.filter(|(on, _)| !self.slots.is_of_other_release(on)).collect();
-        own.len() + self.slots.count_free(&self.agenda.occupied)
+        own.len() + self.slots_available(job)
     }
 
     /// The TaskManagers that a job's attempt runs on.
@@ -370,8 +407,7 @@ impl Scheduler {
 
     /// Returns whether a job has never run because there are too few free slots.
     pub fn never_had_slots(&self, job: &JobId) -> bool {
-        let free = self.slots.count_free(&self.agenda.occupied);
-        self.jobs.get(job).is_some_and(|execution| execution.never_had_slots(free))
+        self.jobs.get(job).is_some_and(|execution| execution.never_had_slots(self.slots_available(job)))
     }
 
     /// Describes everything that a job is waiting for. Empty if it is running.
@@ -381,7 +417,22 @@ impl Scheduler {
             return vec![format!("the subtasks of job {predecessor} to end")];
         }
         let free = self.slots.count_free(&self.agenda.occupied);
-        execution.waiting_for(now, free, &self.slots)
+        let available = if execution.waits_to_be_deployed() { self.slots_available(job) } else { free };
+        let mut waits = execution.waiting_for(now, available, free - available, &self.slots);
+        if waits.is_empty() && self.has_delayed_jobs && execution.ready(now) {
+            waits.push(self.pacing.describe(now));
+        }
+        waits
+    }
+
+    /// Returns the number of free slots that are not kept for other jobs.
+    fn slots_available(&self, job: &JobId) -> usize {
+        let own = self.jobs.get(job).and_then(|execution| execution.claim(&self.slots));
+        self.claims().available(self.slots.count_free(&self.agenda.occupied), own)
+    }
+
+    fn claims(&self) -> Claims {
+        Claims::of(self.agenda.waiting.iter().filter_map(|job| self.jobs.get(job)?.claim(&self.slots)))
     }
 
     /// Returns the number of slots on which subtasks can be placed, whether or not they are free.
@@ -408,6 +459,8 @@ impl Scheduler {
     fn joined(&mut self, now: Millis, slots: SlotsOf, has: Vec<SubtaskStatus>, out: &mut Vec<Action>) {
         let task_manager = slots.id.clone();
         self.slots.insert(slots);
+        self.pacing.on_registered(now, &task_manager, !has.is_empty());
+        self.plan_rebalancing(now);
         self.agenda.has_new_slots = true;
         let mut of_jobs: BTreeMap<JobId, Vec<SubtaskStatus>> = BTreeMap::new();
         for status in has {
@@ -430,16 +483,28 @@ impl Scheduler {
     /// been freed.
     fn deploy(&mut self, now: Millis, changed: &BTreeSet<JobId>, out: &mut Vec<Action>) {
         let place = |job: &JobId| Some((self.jobs.get(job)?.order(), job.clone()));
-        let ready: BTreeSet<(u64, JobId)> = match std::mem::take(&mut self.agenda.has_new_slots) {
+        let task_managers = self.slots.usable().count();
+        if self.has_delayed_jobs && !self.pacing.admits(task_managers) {
+            return;
+        }
+        let reviews_all = std::mem::take(&mut self.agenda.has_new_slots) | std::mem::take(&mut self.has_delayed_jobs);
+        let ready: BTreeSet<(u64, JobId)> = match reviews_all {
             true => self.agenda.ready.clone(),
             false => changed.iter().filter_map(place).filter(|place| self.agenda.ready.contains(place)).collect(),
         };
+        let mut claims = if ready.is_empty() { Claims::default() } else { self.claims() };
         for (_, job) in ready {
+            if !self.pacing.admits(task_managers) {
+                self.has_delayed_jobs = true;
+                return;
+            }
             if self.ending_predecessor(&job).is_some() {
                 continue;
             }
             let free = self.slots.count_free(&self.agenda.occupied);
             let Some(execution) = self.jobs.get_mut(&job) else { continue };
+            let claim = execution.claim(&self.slots);
+            let free = claims.available(free, claim);
             // The slots of retained subtasks are also available to the job.
             let held = execution.slots_held(&self.slots);
             let Some(parallelism) = execution.fit(now, self.config, free + held) else { continue };
@@ -451,6 +516,11 @@ impl Scheduler {
             let occupied = &self.agenda.occupied;
             if let Some(placements) = self.slots.place(occupied, &chains, execution.held(), execution.homes()) {
                 execution.deploy(parallelism, placements, out);
+                if let Some(claim) = claim {
+                    claims.settle(claim);
+                    self.rebalancing.displaced.extend(claim.is_displaced.then(|| job.clone()));
+                }
+                self.pacing.begin_start(now, job);
                 self.note_changes(now);
             }
         }
@@ -464,7 +534,7 @@ impl Scheduler {
         let total = self.slots.total();
         let waits = |job: &JobId| self.jobs.get(job).is_some_and(|execution| execution.waits_for_slots(total));
         let wanting = self.agenda.waiting.iter().any(waits);
-        let mut free = self.slots.count_free(&self.agenda.occupied);
+        let mut free = self.claims().available(self.slots.count_free(&self.agenda.occupied), None);
         for (_, job) in self.agenda.lacking.clone() {
             let Some(execution) = self.jobs.get_mut(&job) else { continue };
             // A restart would lose the job's slots on TaskManagers of another release, so wait until those are
@@ -496,8 +566,10 @@ pub fn assign_splits(
 
 /// Returns whether an error would recur after a restart.
 fn is_fatal(error: &Error) -> bool {
-    if error.facts.as_deref() == Some(&Facts::RestartableException) {
-        return false;
+    match error.facts.as_deref() {
+        Some(Facts::RestartableException) => return false,
+        Some(Facts::QuotaExceeded(exceeded)) => return exceeded.dimension.is_state(),
+        _ => {}
     }
     matches!(
         error.code,

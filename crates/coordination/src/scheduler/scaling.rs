@@ -95,6 +95,13 @@ impl Scaling {
         most.filter(|most| *most >= least)
     }
 
+    /// Ends the wait for slots when it is due, even if the job cannot be deployed now.
+    pub(super) fn tick(&mut self, now: Millis) {
+        if matches!(self.shortage, Shortage::Until(at) if at <= now) {
+            self.shortage = Shortage::Over;
+        }
+    }
+
     /// Records that an attempt starts with this parallelism.
     pub(super) fn started(&mut self, parallelism: Parallelism) {
         self.current = parallelism;

@@ -94,11 +94,11 @@ impl Slots {
     }
 
     /// Returns the TaskManagers on which subtasks may be placed.
-    fn usable(&self) -> impl Iterator<Item = &SlotsOf> {
+    pub(super) fn usable(&self) -> impl Iterator<Item = &SlotsOf> {
         self.of.values().filter(|of| !of.of_other_release && !self.away.contains(&of.id))
     }
 
-    fn usable_on(&self, id: &TaskManagerId) -> Option<&SlotsOf> {
+    pub(super) fn usable_on(&self, id: &TaskManagerId) -> Option<&SlotsOf> {
         self.of.get(id).filter(|of| !of.of_other_release && !self.away.contains(id))
     }
 
@@ -183,6 +183,16 @@ impl Slots {
             }));
         }
         Some(placements)
+    }
+
+    /// Returns whether placing the job in the slots `own` again would distribute the free slots more evenly.
+    pub(super) fn gains_by_moving(&self, occupied: &Occupied, own: &BTreeSet<(TaskManagerId, u32)>) -> bool {
+        let imbalance = |occupied: &Occupied| self.usable().map(|of| free_slots(of, occupied).pow(2)).sum::<usize>();
+        let mut moved = occupied.clone();
+        own.iter().for_each(|(on, slot)| moved.release(on, *slot));
+        let Some(slots) = self.spread(&moved, &[], own.len()) else { return false };
+        slots.iter().for_each(|(on, slot)| moved.take(on, *slot));
+        imbalance(&moved) < imbalance(occupied)
     }
 
     /// Picks `count` free slots, preferring the TaskManagers on which the job has the fewest slots.

@@ -202,6 +202,7 @@ fn events(name: &str, words: &[&str]) -> Vec<Event> {
 
 fn show(action: &Action) -> String {
     match action {
+        Action::Rebalance(job, attempt) => format!("rebalance {job}#{attempt}"),
         Action::StartAttempt(job, attempt, placements) => {
             let at = |p: &weir_types::deployment::Placement| {
                 let started = p.started_in.map(|attempt| format!("#{attempt}")).unwrap_or_default();
@@ -236,6 +237,7 @@ fn scenarios_of_the_scheduler_replay() {
             recovery_wait_ms: 500,
             resource_wait_ms: 3_000,
             resource_stabilization_ms: 10_000,
+            rebalance_delay_ms: Some(60_000),
         });
         move |words, out| {
             let now = Millis(words[0].parse().unwrap());

@@ -1,20 +1,23 @@
 //! The memory budget of a TaskManager, which accounts for the memory of channels, state and snapshots.
 //!
-//! Invariant: the bytes in an account stay charged until the account is updated or dropped. Exceeding the budget is an
-//! error that names the operator, so that the failure is not left to the operating system's out-of-memory killer.
+//! Invariant: the bytes in an account stay charged until the account is updated or dropped. Exceeding the budget fails
+//! the job that holds the most, so that the choice is not left to the operating system's out-of-memory killer.
 //!
 //! State that can be [spilled](crate::spill) does not cause this error, because it is about to leave memory.
 //!
 //! Snapshots have the lowest priority. The memory that they hold in addition to the state is counted separately. If the
-//! total exceeds the budget, the snapshots in progress are declined, and state and channels may use the whole budget. A
+//! total exceeds the budget, the largest snapshot is declined, and state and channels may use the whole budget. A
 //! snapshot therefore never makes the job run out of memory.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::Notify;
 use weir_state::memory::SnapshotMemory;
 use weir_state::spill::key_too_large;
+use weir_state::tenancy::{Resource, Tenant, Tenants};
+use weir_types::ids::JobId;
 use weir_types::{Code, Error, Result};
 
 use crate::operator::Spillable;
@@ -24,15 +27,27 @@ use crate::runtime::spill::SpillSpace;
 /// Snapshots may hold this much even if state fills the budget. Without it, a small budget would allow no snapshot at all.
 const SNAPSHOT_RESERVE: u64 = 64 << 20;
 
-/// A limit that all subtasks and channels of one TaskManager share.
+/// A limit that all subtasks and channels of one TaskManager share, or [one job's view](Self::for_job) of it.
 #[derive(Debug)]
 pub struct MemoryBudget {
     limit: u64,
+    pool: Arc<Pool>,
+    /// The disk space for spilled state.
+    spill: Option<Arc<SpillSpace>>,
+    /// The job to which usage is attributed.
+    tenant: Option<Arc<Tenant>>,
+    /// Notified when that job is evicted.
+    eviction: Arc<Notify>,
+}
+
+/// The usage of all jobs.
+#[derive(Debug, Default)]
+struct Pool {
+    tenants: Tenants,
+    jobs: Mutex<BTreeMap<JobId, Weak<MemoryBudget>>>,
     used: AtomicU64,
     /// The part of `used` that can be spilled.
     spillable: AtomicU64,
-    /// The disk space for spilled state.
-    spill: Option<Arc<SpillSpace>>,
     /// The bytes that snapshots hold in addition to `used`.
     snapshots: AtomicU64,
     /// Notified when `used` and `snapshots` together exceed the limit.
@@ -51,8 +66,54 @@ impl MemoryBudget {
     }
 
     fn with(limit: u64, spill: Option<Arc<SpillSpace>>) -> Arc<Self> {
-        let (used, spillable, snapshots, crowded) = Default::default();
-        Arc::new(Self { limit, used, spillable, spill, snapshots, crowded })
+        Arc::new(Self { limit, pool: Arc::default(), spill, tenant: None, eviction: Arc::default() })
+    }
+
+    /// Returns the view that the subtasks of a job share. The attempt after an eviction gets a new one.
+    pub fn for_job(&self, job: &JobId) -> Arc<Self> {
+        let mut jobs = self.pool.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(view) = jobs.get(job).and_then(Weak::upgrade).filter(|view| view.eviction_error().is_none()) {
+            return view;
+        }
+        let eviction = Arc::<Notify>::default();
+        let notifier = Arc::clone(&eviction);
+        let tenant = self.pool.tenants.add(Box::new(move || notifier.notify_waiters()));
+        let spill = self.spill.as_ref().map(|spill| Arc::new(spill.for_tenant(Arc::clone(&tenant))));
+        let view =
+            Arc::new(Self { limit: self.limit, pool: Arc::clone(&self.pool), spill, tenant: Some(tenant), eviction });
+        jobs.retain(|_, view| view.strong_count() > 0);
+        jobs.insert(job.clone(), Arc::downgrade(&view));
+        view
+    }
+
+    /// Limits the state that these jobs keep in memory, and lifts the limits of all others.
+    pub fn set_shares(&self, shares: &BTreeMap<JobId, u64>) {
+        for (job, view) in self.pool.jobs.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            if let Some(spill) = view.upgrade().and_then(|view| view.spill.clone()) {
+                spill.set_own_memory(shares.get(job).copied());
+            }
+        }
+    }
+
+    /// Waits until the job must release its memory and its disk space, and returns the reason. Cancel safe.
+    pub async fn evicted(&self) -> Error {
+        loop {
+            let notified = self.eviction.notified();
+            if let Some(error) = self.eviction_error() {
+                return error.clone();
+            }
+            notified.await;
+        }
+    }
+
+    fn eviction_error(&self) -> Option<&Error> {
+        self.tenant.as_ref()?.eviction()
+    }
+
+    fn attribute(&self, resource: Resource, from: u64, to: u64) {
+        if let Some(tenant) = &self.tenant {
+            tenant.change(resource, from, to);
+        }
     }
 
     /// Returns the disk space for spilled state, if spilling is enabled.
@@ -72,12 +133,12 @@ impl MemoryBudget {
 
     /// Returns the bytes in use by channels and state.
     pub fn used(&self) -> u64 {
-        self.used.load(Ordering::Relaxed)
+        self.pool.used.load(Ordering::Relaxed)
     }
 
     /// Returns the bytes that snapshots hold in addition to channels and state.
     pub fn used_by_snapshots(&self) -> u64 {
-        self.snapshots.load(Ordering::Relaxed)
+        self.pool.snapshots.load(Ordering::Relaxed)
     }
 
     /// Returns whether channels, state and snapshots together exceed the limit.
@@ -95,20 +156,22 @@ impl MemoryBudget {
     /// Wakes the snapshots in progress if the limit is exceeded, so that they can be declined.
     fn make_room(&self) {
         if self.used_by_snapshots() > 0 && self.is_crowded() {
-            self.crowded.notify_waiters();
+            self.pool.crowded.notify_waiters();
         }
     }
 
     /// Charges bytes without enforcing the limit. This is for memory that is bounded elsewhere, such as that of
     /// channels.
     pub(crate) fn add(&self, bytes: u64) {
-        self.used.fetch_add(bytes, Ordering::Relaxed);
+        self.attribute(Resource::Memory, 0, bytes);
+        self.pool.used.fetch_add(bytes, Ordering::Relaxed);
         self.make_room();
     }
 
     /// Releases bytes that [`MemoryBudget::add`] charged.
     pub(crate) fn sub(&self, bytes: u64) {
-        self.used.fetch_sub(bytes, Ordering::Relaxed);
+        self.attribute(Resource::Memory, bytes, 0);
+        self.pool.used.fetch_sub(bytes, Ordering::Relaxed);
     }
 }
 
@@ -138,40 +201,48 @@ impl MemoryAccount {
     /// Sets the operator's memory usage and the part of it that can be spilled.
     ///
     /// # Errors
-    /// `RESOURCE_EXHAUSTED` if the unspillable part has grown and the total unspillable memory exceeds the budget.
+    /// `RESOURCE_EXHAUSTED` if the unspillable part has grown, the total unspillable memory exceeds the budget, and no
+    /// other job holds more.
     pub fn set_spillable(&mut self, bytes: u64, spillable: Spillable) -> Result<()> {
         if (bytes, spillable.bytes) == (self.held, self.spillable) {
             return Ok(());
         }
-        let grown = bytes.saturating_sub(spillable.bytes) > self.held.saturating_sub(self.spillable);
+        let before = self.held.saturating_sub(self.spillable);
+        let after = bytes.saturating_sub(spillable.bytes);
+        self.budget.attribute(Resource::Memory, before, after);
         // Apply only the differences, so that other threads never see bytes counted twice. This order also ensures that
         // they never overestimate the unspillable memory.
-        self.budget.spillable.fetch_add(spillable.bytes.saturating_sub(self.spillable), Ordering::Relaxed);
-        if bytes > self.held {
-            self.budget.add(bytes - self.held)
-        } else {
-            self.budget.sub(self.held - bytes)
-        }
-        self.budget.spillable.fetch_sub(self.spillable.saturating_sub(spillable.bytes), Ordering::Relaxed);
+        self.budget.pool.spillable.fetch_add(spillable.bytes.saturating_sub(self.spillable), Ordering::Relaxed);
+        self.budget.pool.used.fetch_add(bytes.wrapping_sub(self.held), Ordering::Relaxed);
+        self.budget.make_room();
+        self.budget.pool.spillable.fetch_sub(self.spillable.saturating_sub(spillable.bytes), Ordering::Relaxed);
         (self.held, self.spillable) = (bytes, spillable.bytes);
         let used = self.budget.used();
         let limit = self.budget.limit;
-        if !grown || used.saturating_sub(self.budget.spillable.load(Ordering::Relaxed)) <= limit {
+        if after <= before || used.saturating_sub(self.budget.pool.spillable.load(Ordering::Relaxed)) <= limit {
             return Ok(());
         }
-        let error = match spillable.large_key {
-            Some(hash) => named(&self.operator, key_too_large(hash, limit)),
-            None => Error::new(
-                Code::ResourceExhausted,
-                format!("operator {} exceeds the TaskManager's memory budget", self.operator),
-            )
-            .with_hint(
-                "Increase the TaskManager's memory budget, or raise the job's parallelism to use more \
-                 TaskManagers.",
-            ),
+        let describe = |job_bytes: u64, is_own: bool| {
+            // The operator that has noticed the shortage is blamed only if it holds a good part of its job's memory.
+            let is_cause = is_own && after >= job_bytes / 8;
+            let error = match spillable.large_key {
+                Some(hash) if is_cause => named(&self.operator, key_too_large(hash, limit)),
+                _ if is_cause => over_budget(&format!("operator {}", self.operator)),
+                _ => over_budget("the job"),
+            };
+            let held = if is_cause { bytes } else { job_bytes };
+            error.with_detail(format!("it holds {held} bytes; {used} of {limit} bytes are in use"))
         };
-        Err(error.with_detail(format!("it holds {bytes} bytes; {used} of {limit} bytes are in use")))
+        match &self.budget.tenant {
+            Some(tenant) => tenant.resolve_shortage(Resource::Memory, limit, describe),
+            None => Err(describe(after, true)),
+        }
     }
+}
+
+fn over_budget(holder: &str) -> Error {
+    Error::new(Code::ResourceExhausted, format!("{holder} exceeds the TaskManager's memory budget"))
+        .with_hint("Increase the TaskManager's memory budget, or raise the job's parallelism to use more TaskManagers.")
 }
 
 /// The memory that one operator's snapshots hold in addition to its state.
@@ -191,7 +262,7 @@ impl SnapshotAccount {
     /// Waits until snapshots exceed their limit while this account holds memory, and returns the error. Cancel safe.
     pub async fn crowded(&self) -> Error {
         loop {
-            let mut told = std::pin::pin!(self.budget.crowded.notified());
+            let mut told = std::pin::pin!(self.budget.pool.crowded.notified());
             // Register before checking, so that no notification is missed.
             told.as_mut().enable();
             if self.held.load(Ordering::Relaxed) > 0
@@ -207,13 +278,15 @@ impl SnapshotAccount {
 impl SnapshotMemory for SnapshotAccount {
     fn add(&self, bytes: u64) {
         self.held.fetch_add(bytes, Ordering::Relaxed);
-        self.budget.snapshots.fetch_add(bytes, Ordering::Relaxed);
+        self.budget.attribute(Resource::SnapshotMemory, 0, bytes);
+        self.budget.pool.snapshots.fetch_add(bytes, Ordering::Relaxed);
         self.budget.make_room();
     }
 
     fn sub(&self, bytes: u64) {
         self.held.fetch_sub(bytes, Ordering::Relaxed);
-        self.budget.snapshots.fetch_sub(bytes, Ordering::Relaxed);
+        self.budget.attribute(Resource::SnapshotMemory, bytes, 0);
+        self.budget.pool.snapshots.fetch_sub(bytes, Ordering::Relaxed);
     }
 
     fn available(&self) -> u64 {
@@ -221,7 +294,9 @@ impl SnapshotMemory for SnapshotAccount {
     }
 
     fn check(&self) -> Result<()> {
-        if self.budget.used_by_snapshots() <= self.budget.snapshot_limit() {
+        if self.budget.used_by_snapshots() <= self.budget.snapshot_limit()
+            || self.budget.tenant.as_ref().is_some_and(|tenant| !tenant.is_largest(Resource::SnapshotMemory))
+        {
             return Ok(());
         }
         let held = self.held.load(Ordering::Relaxed);
@@ -244,8 +319,9 @@ impl SnapshotMemory for SnapshotAccount {
 
 impl Drop for MemoryAccount {
     fn drop(&mut self) {
-        self.budget.sub(self.held);
-        self.budget.spillable.fetch_sub(self.spillable, Ordering::Relaxed);
+        self.budget.attribute(Resource::Memory, self.held.saturating_sub(self.spillable), 0);
+        self.budget.pool.used.fetch_sub(self.held, Ordering::Relaxed);
+        self.budget.pool.spillable.fetch_sub(self.spillable, Ordering::Relaxed);
     }
 }
 

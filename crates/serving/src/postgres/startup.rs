@@ -26,6 +26,8 @@ use crate::sql::{Engine, Scope};
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the last error of a connection waits for a client that has stopped reading.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The user name with which a local admin is never asked for a password.
+const LOCAL_ADMIN: &str = "weir";
 /// The prefix of the startup parameters that ask for extensions of the protocol.
 const EXTENSION_PREFIX: &str = "_pq_.";
 
@@ -56,11 +58,23 @@ async fn run(
     let mut parameters = negotiate(wire, startup);
     let name = parameters.remove("user").unwrap_or_default();
     let namespace = or_default(parameters.remove("database").unwrap_or_default());
-    let login = log_in(wire, peer).await?;
+    // A client sends its password only when asked, and libpq gives up if it has none. A local admin therefore chooses by
+    // the user name, once there are tokens that a password could be.
+    let needs_no_token = !peer.secured
+        || (peer.is_local_admin()
+            && (name == LOCAL_ADMIN || !engine.leader.open_tables(&Login::Trusted, &namespace).await?.has_users));
+    let login = if needs_no_token { Login::Trusted } else { log_in(wire, peer).await? };
     let grant = engine.leader.open_tables(&login, &namespace).await?;
     let registration = sessions.register()?;
     let user = if matches!(login, Login::Trusted) { name } else { grant.user.clone() };
-    let scope = Scope::new(namespace.clone(), user, login.clone(), grant.log_index, engine.statement_timeout);
+    let scope = Scope::new(
+        namespace.clone(),
+        user,
+        login.clone(),
+        grant.rights.clone(),
+        grant.log_index,
+        engine.statement_timeout,
+    );
     wire.send(&Authentication::Ok);
     wire.end_login();
     let (process, secret) = registration.key;
@@ -91,9 +105,6 @@ fn negotiate(wire: &mut Wire, startup: Startup) -> BTreeMap<String, String> {
 }
 
 async fn log_in(wire: &mut Wire, peer: &Peer) -> StatementResult<Login> {
-    if !peer.secured || peer.is_local_admin() {
-        return Ok(Login::Trusted);
-    }
     if !peer.tls && !peer.is_loopback() {
         let error = Error::new(Code::Unauthenticated, "a connection from another machine must use TLS");
         return Err(error.with_hint("Connect with sslmode=verify-ca, and the cluster's CA as sslrootcert.").into());
@@ -104,6 +115,9 @@ async fn log_in(wire: &mut Wire, peer: &Peer) -> StatementResult<Login> {
     };
     let password = message.into_password().map_err(|_| unexpected_message())?.password;
     if password.trim().is_empty() {
+        if peer.is_local_admin() {
+            return Ok(Login::Trusted);
+        }
         let error = Error::new(Code::Unauthenticated, "authentication required");
         return Err(error.with_hint("Ask an admin for a token, and use it as the password.").into());
     }

@@ -40,11 +40,27 @@ pub(crate) struct Namespace {
     pub(crate) cased_names: CasedNames,
 }
 
+impl Namespace {
+    pub(crate) fn of(tables: impl Iterator<Item = Table>) -> Self {
+        let mut namespace = Self::default();
+        for table in tables {
+            let MaterializedTable { name, schema, .. } = table.definition();
+            let names = name.split('.').chain(schema.fields().iter().map(|field| field.name().as_str()));
+            for cased in names.filter(|name| name.chars().any(char::is_uppercase)) {
+                let tables = namespace.cased_names.entry(cased.to_owned()).or_default();
+                tables.extend(name.rsplit('.').next().map(str::to_owned));
+            }
+            namespace.tables.insert(name.clone(), table);
+        }
+        namespace
+    }
+}
+
 /// The names of tables and columns that have upper-case letters, each with the unqualified names of its tables.
 pub(crate) type CasedNames = HashMap<String, Vec<String>>;
 
 /// A table with its newest local version.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Table {
     pub(crate) job: Arc<TableJob>,
     /// The table's index among those of the job.
@@ -266,18 +282,9 @@ impl Replica {
 }
 
 fn publish(published: &mut Published, jobs: &BTreeMap<JobId, FollowedJob>, name: &str) {
-    let mut namespace = Namespace::default();
-    for followed in jobs.values().filter(|followed| followed.job.namespace == name) {
-        for table in (0..followed.job.tables.len()).map(|index| followed.table(index)) {
-            let MaterializedTable { name, schema, .. } = table.definition();
-            let names = name.split('.').chain(schema.fields().iter().map(|field| field.name().as_str()));
-            for cased in names.filter(|name| name.chars().any(char::is_uppercase)) {
-                let tables = namespace.cased_names.entry(cased.to_owned()).or_default();
-                tables.extend(name.rsplit('.').next().map(str::to_owned));
-            }
-            namespace.tables.insert(name.clone(), table);
-        }
-    }
+    let jobs = jobs.values().filter(|followed| followed.job.namespace == name);
+    let namespace =
+        Namespace::of(jobs.flat_map(|followed| (0..followed.job.tables.len()).map(|index| followed.table(index))));
     if namespace.tables.is_empty() {
         published.namespaces.remove(name);
     } else {

@@ -52,6 +52,14 @@ struct Files {
     versions: HashMap<Digest, VersionFile>,
 }
 
+impl Files {
+    /// Returns the size of the runs that only replaced versions need.
+    fn history_bytes(&self) -> u64 {
+        let closed = self.runs.values().filter(|file| file.unused_since.is_none() && file.open.strong_count() == 0);
+        closed.map(|file| file.bytes).sum()
+    }
+}
+
 #[derive(Debug)]
 struct RunFile {
     bytes: u64,
@@ -106,7 +114,10 @@ impl RunStore {
         for (position, path) in list("versions")? {
             // A damaged list yields another position, so it is never mistaken for the version.
             let text = std::fs::read_to_string(path).unwrap_or_default();
-            let runs = text.lines().filter_map(|name| name.parse().ok()).collect();
+            let runs: Vec<Digest> = text.lines().filter_map(|name| name.parse().ok()).collect();
+            for name in &runs {
+                files.runs.entry(*name).and_modify(|file| file.unused_since = None);
+            }
             files.versions.insert(position, VersionFile { runs, used_at: now });
         }
         Ok(Self { directory: directory.to_owned(), _lock: lock, files: Mutex::new(files) })
@@ -183,7 +194,7 @@ impl RunStore {
             tempfile::NamedTempFile::new_in(self.temporary_directory()).map_err(|error| write_error(&error))?;
         let mut writer = RunWriter::new(temporary.as_file(), kind, file.rows);
         for block in 0..reader.blocks().len() {
-            self.check_free_space().map_err(|error| write_error(&error))?;
+            self.ensure_free_space().map_err(|error| write_error(&error))?;
             codec.copy(&reader.read(block)?, kind, &mut writer)?;
         }
         writer.finish().map_err(|error| write_error(&error))?;
@@ -198,12 +209,25 @@ impl RunStore {
         publish().map_err(|error| write_error(&error))
     }
 
-    fn check_free_space(&self) -> io::Result<()> {
-        let space = rustix::fs::statvfs(&self.directory)?;
-        if space.f_bavail.saturating_mul(space.f_frsize) < FREE_BYTES_MIN {
-            return Err(io::ErrorKind::StorageFull.into());
+    /// Checks that a copy may continue, after deleting as much of the oldest history as that requires.
+    fn ensure_free_space(&self) -> io::Result<()> {
+        while self.free_bytes()? < FREE_BYTES_MIN {
+            let mut files = self.files.lock();
+            let history_bytes = files.history_bytes();
+            if history_bytes == 0 {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            let is_open = |name| files.runs.get(name).is_some_and(|file| file.open.strong_count() > 0);
+            let in_use = files.versions.iter().filter(|(_, version)| version.runs.iter().all(is_open));
+            let in_use = in_use.map(|(position, _)| *position).collect();
+            self.prune(&mut files, &in_use, Duration::MAX, history_bytes / 2);
         }
         Ok(())
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        let space = rustix::fs::statvfs(&self.directory)?;
+        Ok(space.f_bavail.saturating_mul(space.f_frsize))
     }
 
     fn record(&self, version: &TableVersion) -> io::Result<()> {
@@ -230,10 +254,17 @@ impl RunStore {
     }
 
     /// Deletes the versions that were replaced more than `lifetime` ago or exceed `bytes_max`, and then unused runs.
+    /// The history also takes at most half of the space that it could use.
     pub(crate) fn collect_garbage(&self, current: &BTreeSet<Digest>, lifetime: Duration, bytes_max: u64) {
-        let now = Instant::now();
         let mut files = self.files.lock();
-        let Files { runs, versions } = &mut *files;
+        let usable =
+            self.free_bytes().unwrap_or(u64::MAX).saturating_add(files.history_bytes()).saturating_sub(FREE_BYTES_MIN);
+        self.prune(&mut files, current, lifetime, bytes_max.min(usable / 2));
+    }
+
+    fn prune(&self, files: &mut Files, current: &BTreeSet<Digest>, lifetime: Duration, bytes_max: u64) {
+        let now = Instant::now();
+        let Files { runs, versions } = files;
         let mut newest_first: Vec<_> = versions.iter_mut().collect();
         newest_first
             .iter_mut()

@@ -34,6 +34,7 @@ use futures::TryStreamExt;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 use weir_inspect::{engine, restrictions};
+use weir_types::access::Role;
 use weir_types::{Code, Error, Result};
 
 use lookup::BoundLookup;
@@ -112,7 +113,7 @@ impl Engine {
             return Ok(Arc::clone(pinned));
         }
         let ready = |published: &Published| {
-            let tables = published.namespace(&scope.namespace);
+            let tables = scope.readable(published.namespace(&scope.namespace));
             let named = names.iter().filter_map(|name| tables.tables.get(name));
             // A transaction cannot wait later, so it waits now for every table that is being brought up to date.
             let others = scope.pinned.iter().flat_map(|_| tables.tables.values()).filter(|table| table.has_version());
@@ -197,7 +198,7 @@ impl Engine {
         if let Read::Query(ParsedQuery { statement, lookup, .. }) = &**read
             && types.contains(&None)
         {
-            let tables = self.replica.namespace(&scope.namespace);
+            let tables = scope.readable(self.replica.namespace(&scope.namespace));
             let of_lookup = |index| {
                 let lookup = lookup.as_ref()?;
                 lookup.parameter_type(index, &tables.tables.get(&scope.table_name(&lookup.table))?.definition().schema)
@@ -286,6 +287,9 @@ impl Engine {
     }
 
     async fn version_at(&self, scope: &Scope, savepoint: &str, table: String) -> StatementResult<Arc<TableVersion>> {
+        if !scope.rights.has(Role::Developer, &scope.namespace) {
+            return Err(Error::new(Code::PermissionDenied, "reading a savepoint requires the role developer").into());
+        }
         let snapshot = self.leader.snapshot(&scope.login, &scope.namespace, savepoint).await?;
         let mut versions = self.replica.load(&scope.namespace, snapshot, Some(table.clone())).await?;
         versions.remove(&table).ok_or_else(|| {

@@ -7,6 +7,8 @@ use std::time::Duration;
 use crate::leader::Login;
 use crate::replica::Namespace;
 
+use weir_types::access::Rights;
+
 /// The name under which PostgreSQL clients see Weir's default database.
 pub(crate) const DEFAULT_SCHEMA: &str = "public";
 const DEFAULT_DATABASE: &str = "default_database";
@@ -19,6 +21,7 @@ pub(crate) struct Scope {
     pub(crate) namespace: Arc<str>,
     pub(crate) user: Arc<str>,
     pub(crate) login: Login,
+    pub(crate) rights: Arc<Rights>,
     /// Weir's current database, which is the current schema to a PostgreSQL client.
     schema: Arc<str>,
     pub(crate) time_zone: Option<Arc<str>>,
@@ -32,11 +35,19 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
-    pub(crate) fn new(namespace: String, user: String, login: Login, log_index: u64, timeout: Duration) -> Self {
+    pub(crate) fn new(
+        namespace: String,
+        user: String,
+        login: Login,
+        rights: Rights,
+        log_index: u64,
+        timeout: Duration,
+    ) -> Self {
         Self {
             namespace: namespace.into(),
             user: user.into(),
             login,
+            rights: Arc::new(rights),
             schema: DEFAULT_SCHEMA.into(),
             time_zone: None,
             log_index,
@@ -49,6 +60,15 @@ impl Scope {
     /// Returns the scope of a read that neither uses nor chooses the versions of a transaction.
     pub(crate) fn unpinned(&self) -> Self {
         Self { pinned: None, ..self.clone() }
+    }
+
+    /// Returns the tables that the user may read. The others do not exist for the session.
+    pub(super) fn readable(&self, tables: Arc<Namespace>) -> Arc<Namespace> {
+        if self.rights.reads_all_tables(&self.namespace) {
+            return tables;
+        }
+        let granted = tables.tables.iter().filter(|(name, _)| self.rights.reads_table(&self.namespace, name));
+        Arc::new(Namespace::of(granted.map(|(_, table)| table.clone())))
     }
 
     pub(crate) fn schema(&self) -> &str {

@@ -394,6 +394,12 @@ impl World {
             })
             .map(|entry| &entry.id)
             .collect();
+        if !state.arrivals.is_empty() {
+            return Err(format!("requests have no outcome: {:?}", state.arrivals.keys()));
+        }
+        if let Some((request, entries)) = self.history.lock().outcomes.iter().find(|(_, entries)| entries.len() != 1) {
+            return Err(format!("request {request} needs exactly one catalogue entry, and has {entries:?}"));
+        }
         if !open.is_empty() {
             return Err(format!("snapshots are not over: {open:?}"));
         }

@@ -15,7 +15,7 @@ use weir_metadata_proto::commands::{decode_command, encode_reply};
 use weir_metadata_proto::state::{decode_state, encode_state};
 use weir_replication::stepwise::{Member, Request, Shared};
 use weir_replication::{Config, NodeId, StateMachine, Status};
-use weir_types::ids::{BarrierId, JobId, SnapshotId};
+use weir_types::ids::{BarrierId, JobId, RequestId, SnapshotId};
 use weir_types::job::JobState;
 use weir_types::quota::QuotaLevel;
 use weir_types::snapshot::{SnapshotKind, SourcePositions};
@@ -37,6 +37,8 @@ pub(super) struct History {
     answers: BTreeMap<u64, u64>,
     /// Whether each reservation, by snapshot and nonce, ended as complete.
     ended: BTreeMap<(SnapshotId, String), bool>,
+    /// The catalogue entries that each snapshot request of a user or a schedule has become.
+    pub(super) outcomes: BTreeMap<RequestId, BTreeSet<SnapshotId>>,
     pub(super) completed: BTreeSet<SnapshotId>,
     pub(super) aborted: BTreeSet<SnapshotId>,
     /// Snapshots whose files the log records as deleted. Any file written there later is an orphan.
@@ -107,6 +109,18 @@ pub(super) struct Machine {
     history: Arc<Mutex<History>>,
 }
 
+impl Machine {
+    /// Returns the request that `command` can turn into a catalogue entry, and the id of that entry.
+    fn outcome_of(&self, command: &Command) -> Option<(RequestId, SnapshotId)> {
+        let reserve = match command {
+            Command::Reserve(reserve) => reserve,
+            Command::RejectArrival { request, .. } => &self.state.arrivals.get(request)?.reserve,
+            _ => return None,
+        };
+        Some((reserve.request.clone()?, reserve.snapshot.clone()))
+    }
+}
+
 impl StateMachine for Machine {
     fn apply(&mut self, command: weir_replication::Command<'_>) -> Bytes {
         let (now, decoded) = timed(|| decode_command(command.data)).unwrap();
@@ -126,6 +140,11 @@ impl StateMachine for Machine {
             Command::BeginOutput { job } => Some(job.clone()),
             _ => None,
         };
+        let arrives = match &decoded {
+            Command::RecordArrival(reserve) => reserve.request.clone(),
+            _ => None,
+        };
+        let outcome = self.outcome_of(&decoded);
         let reply = timed(|| self.state.apply(now, decoded));
         let bytes = encode_reply(&reply);
         let mut hasher = DefaultHasher::new();
@@ -143,6 +162,12 @@ impl StateMachine for Machine {
             }
             if reply.is_ok() {
                 history.resumed_jobs.extend(begins);
+            }
+            if let Some(request) = arrives {
+                history.outcomes.entry(request).or_default();
+            }
+            if let Some((request, snapshot)) = outcome.filter(|(_, id)| self.state.snapshots.get(id).is_some()) {
+                history.outcomes.entry(request).and_modify(|entries| entries.extend([snapshot]));
             }
             history.cleaned.extend(cleans);
             history.charged = self.state.usage(&QuotaLevel::Cluster).bytes;

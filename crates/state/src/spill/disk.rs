@@ -14,19 +14,56 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use rustix::fs::{Advice, fadvise};
 use weir_types::{Code, Error, Result};
 
+use crate::tenancy::{Resource, Tenant};
+
 /// The spill directory and its size limit, which all operators of a TaskManager share.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct SpillDisk {
     directory: PathBuf,
     limit: u64,
-    used: AtomicU64,
-    written: AtomicU64,
+    used: Arc<AtomicU64>,
+    written: Arc<AtomicU64>,
+    /// The job to which new files are attributed.
+    tenant: Option<Arc<Tenant>>,
 }
 
 impl SpillDisk {
     /// Creates a spill disk that stores at most `limit` bytes in `directory`. The directory is created on first use.
     pub fn new(directory: impl Into<PathBuf>, limit: u64) -> Arc<Self> {
-        Arc::new(Self { directory: directory.into(), limit, used: AtomicU64::new(0), written: AtomicU64::new(0) })
+        Arc::new(Self {
+            directory: directory.into(),
+            limit,
+            used: Arc::default(),
+            written: Arc::default(),
+            tenant: None,
+        })
+    }
+
+    /// Returns the same disk for the files of one job.
+    pub fn for_tenant(&self, tenant: Arc<Tenant>) -> Arc<Self> {
+        Arc::new(Self { tenant: Some(tenant), ..self.clone() })
+    }
+
+    fn charge(&self, bytes: u64) -> Result<()> {
+        let used = self.used.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        self.tenant.iter().for_each(|tenant| tenant.change(Resource::Disk, 0, bytes));
+        let exceeded = || {
+            Error::new(Code::ResourceExhausted, "state exceeds the TaskManager's disk budget")
+                .with_detail(format!(
+                    "{used} bytes are needed, but the budget is {} bytes in {}",
+                    self.limit,
+                    self.directory.display()
+                ))
+                .with_hint(
+                    "Raise state.disk_budget, raise the job's parallelism to spread it over more TaskManagers, \
+                     or set a state TTL.",
+                )
+        };
+        match &self.tenant {
+            _ if used <= self.limit => Ok(()),
+            Some(tenant) => tenant.resolve_shortage(Resource::Disk, self.limit, |_, _| exceeded()),
+            None => Err(exceeded()),
+        }
     }
 
     /// Returns a disk in the same directory whose files count only towards `limit`.
@@ -104,19 +141,7 @@ impl SpillFile {
         let more = bytes.len() as u64;
         let disk = &self.disk;
         self.bytes += more;
-        let used = disk.used.fetch_add(more, Ordering::Relaxed) + more;
-        if used > disk.limit {
-            return Err(Error::new(Code::ResourceExhausted, "state exceeds the TaskManager's disk budget")
-                .with_detail(format!(
-                    "{used} bytes are needed, but the budget is {} bytes in {}",
-                    disk.limit,
-                    disk.directory.display()
-                ))
-                .with_hint(
-                    "Raise state.disk_budget, raise the job's parallelism to spread it over more TaskManagers, \
-                     or set a state TTL.",
-                ));
-        }
+        disk.charge(more)?;
         disk.written.fetch_add(more, Ordering::Relaxed);
         self.file.write_all(bytes).map_err(|error| disk.failed("write", &error))
     }
@@ -155,5 +180,6 @@ impl SpillFile {
 impl Drop for SpillFile {
     fn drop(&mut self) {
         self.disk.used.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.disk.tenant.iter().for_each(|tenant| tenant.change(Resource::Disk, self.bytes, 0));
     }
 }

@@ -51,6 +51,7 @@ fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
         "ListDeleted" | "ListQuotas" | "ListPolicies" | "ListReplicationSlots" => (Viewer, Vec::new()),
         "ListStreams" | "ListStreamsInParts" | "ListGroups" | "ListGroupsInParts" => (Viewer, Vec::new()),
         "Explain" => (Viewer, message!(client::SubmitRequest, namespace: "shop", sql: IDLE)),
+        "ForecastQuotas" => (Viewer, message!(client::ForecastQuotasRequest, namespace: "shop")),
         "Execute" => (Viewer, message!(client::ExecuteRequest, namespace: "shop", statement: "SHOW TABLES")),
         "DescribeJob" | "ListJobVersions" | "WatchJob" => (Viewer, message!(client::JobRequest, job: job)),
         "DescribeSnapshot" | "ExplainSnapshot" => (Viewer, message!(client::SnapshotRequest, snapshot: snapshot)),

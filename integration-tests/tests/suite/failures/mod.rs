@@ -7,6 +7,7 @@ mod fallback;
 mod kills;
 mod local_copies;
 mod lost_metadata;
+mod neighbours;
 mod reconnecting;
 mod regions;
 mod repairs;

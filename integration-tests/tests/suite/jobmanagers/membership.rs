@@ -9,6 +9,7 @@ use weir_integration_tests::jobs::{job_in_state, job_until};
 use weir_proto::pb::client::v1::JobState;
 
 use super::group_clients::set_quotas;
+use crate::support::capture::becomes;
 use crate::support::jobmanagers::{all_follow, asked, leader};
 use crate::support::leftovers::ends_exactly_and_leaves_nothing;
 use crate::support::{append, has_read, readings, submit, totals_script};
@@ -77,7 +78,32 @@ async fn a_jobmanager_that_has_lost_its_disk_catches_up_under_a_new_number() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn voter_that_lost_its_disk_exits_whether_it_joined_or_founded_the_cluster() {
+async fn members_with_empty_disks_rejoin_one_after_the_other_and_lose_nothing() {
+    let mut cluster = Cluster::start_group(3, 0, 1);
+    for number in [1, 2, 3, 1] {
+        let level = format!("namespace:n{number}");
+        asked(&cluster, &["quota", "set", &level, "--savepoints", &number.to_string()]);
+        replace_disk(&mut cluster, &format!("jobmanager-{number}"), &[]);
+    }
+    assert_eq!([1, 2, 3].map(|number| limit(&cluster, &format!("namespace:n{number}"))), [1, 2, 3].map(Some));
+}
+
+/// Restarts a member of a group of three with an empty directory, and waits until it has rejoined.
+fn replace_disk(cluster: &mut Cluster, name: &str, environment: &[(&str, String)]) {
+    cluster.kill(name);
+    std::fs::remove_dir_all(cluster.path(name)).expect("its directory");
+    cluster.restart_with(name, environment);
+    let number = name.strip_prefix("jobmanager-").unwrap_or("1");
+    // The list of members does not tell the old directory from the new one, but a certified id does.
+    becomes(true, || {
+        let ids = std::fs::read(cluster.path(&format!("{name}/metadata/founders.json"))).unwrap_or_default();
+        serde_json::from_slice::<serde_json::Value>(&ids).is_ok_and(|ids| ids[number].to_string().contains('@'))
+    });
+    all_follow(cluster, 3, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sole_founder_that_lost_its_disk_exits_unless_it_joins() {
     let mut cluster = Cluster::start(0, 1);
     for number in [2, 3] {
         cluster.join_jobmanager(number);
@@ -85,15 +111,16 @@ async fn voter_that_lost_its_disk_exits_whether_it_joined_or_founded_the_cluster
         asked(&cluster, &["cluster", "members", "add", &member]);
     }
     all_follow(&cluster, 3, 0);
-    for lost in ["jobmanager-3", "jobmanager"] {
-        cluster.kill(lost);
-        std::fs::remove_dir_all(cluster.path(lost)).expect("its directory");
-        // Every restart is rejected.
-        for _again in 0..2 {
-            cluster.restart(lost);
-            cluster.ended(lost);
-        }
+    replace_disk(&mut cluster, "jobmanager-3", &[]);
+    cluster.kill("jobmanager");
+    std::fs::remove_dir_all(cluster.path("jobmanager")).expect("its directory");
+    // Every restart is rejected.
+    for _again in 0..2 {
+        cluster.restart("jobmanager");
+        cluster.ended("jobmanager");
     }
+    cluster.restart("jobmanager");
+    replace_disk(&mut cluster, "jobmanager", &[("WEIR_JOBMANAGER_CLUSTER__JOIN", "true".to_owned())]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

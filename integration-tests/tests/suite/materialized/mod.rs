@@ -4,6 +4,7 @@ mod dialect;
 mod drivers;
 mod failures;
 mod lifecycle;
+mod lost_store;
 mod oracle;
 mod readers;
 mod security;

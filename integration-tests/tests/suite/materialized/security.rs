@@ -53,3 +53,54 @@ fn a_token_is_the_password_and_its_revocation_ends_the_session() {
     output.read_to_string(&mut text).unwrap();
     assert!(!subscriber.wait().unwrap().success() && text.contains("revoked"), "{text}");
 }
+
+#[test]
+fn a_reader_sees_only_its_tables_and_only_an_owner_deletes_one() {
+    let mut cluster = Cluster::start_secured_with(1, 1, 2, &[]);
+    cluster.kill("jobmanager");
+    cluster.restart_with("jobmanager", &[("WEIR_JOBMANAGER_POSTGRES__ADDRESS", "127.0.0.1:0".to_owned())]);
+    let Some(admin) = Psql::of(&cluster, "jobmanager") else { return };
+    order(&cluster, [(1, 10)]);
+    admin.run(&[ORDERS, TOTALS, &TOTALS.replace("totals", "salaries")]).unwrap();
+    let [reader, operator, developer] =
+        ["reader:default/totals", "operator:default", "developer:default"].map(|role| {
+            cluster.weir_json(&["token", "create", "bi", "--role", role])["token"].as_str().unwrap().to_owned()
+        });
+
+    // The test runs as the server's own user, whose password is checked nevertheless.
+    let login =
+        |token: &str| Psql { url: admin.url.replace("weir@", &format!("bi:{token}@")), program: admin.program.clone() };
+    login("sesame").fails("SELECT 1", "FATAL");
+    let psql = login(&reader);
+    becomes(["1|10"], || psql.rows("SELECT * FROM totals"));
+    assert_eq!(psql.rows("SELECT table_name FROM information_schema.tables WHERE table_schema = 'public'"), ["totals"]);
+    for statement in [
+        "SELECT * FROM salaries",
+        "SELECT total FROM salaries WHERE customer = 1",
+        "COPY (SUBSCRIBE salaries) TO STDOUT",
+    ] {
+        psql.fails(statement, "does not exist");
+    }
+    for statement in ["DROP MATERIALIZED TABLE totals", "SHOW CREATE TABLE orders"] {
+        psql.fails(statement, "42501");
+    }
+
+    let weir = |token: &str, arguments: &[&str]| {
+        let output = cluster.weir_command(arguments).env("WEIR_TOKEN", token).output().unwrap();
+        String::from_utf8(if output.status.success() { output.stdout } else { output.stderr }).unwrap()
+    };
+    assert_eq!(weir(&reader, &["sql", "--format", "csv", "-e", "SELECT total FROM totals"]), "total\n10\n");
+    let denied: [(&str, &[&str]); 6] = [
+        (&reader, &["sql", "-e", "SELECT * FROM salaries"]),
+        (&reader, &["list"]),
+        (&reader, &["stream", "read", "test/orders"]),
+        (&reader, &["cancel", "totals"]),
+        (&operator, &["cancel", "totals"]),
+        (&developer, &["cancel", "totals"]),
+    ];
+    for (token, arguments) in denied {
+        let error = weir(token, arguments);
+        assert!(error.contains("PERMISSION_DENIED"), "{arguments:?}: {error}");
+    }
+    assert_eq!(admin.rows("SELECT * FROM totals"), ["1|10"]);
+}

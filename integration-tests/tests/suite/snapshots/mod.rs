@@ -6,6 +6,7 @@ mod catalogue;
 mod claims;
 mod deleted_streams;
 mod explain;
+mod governance;
 mod health;
 mod imports;
 mod incremental;

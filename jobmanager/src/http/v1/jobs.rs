@@ -245,6 +245,7 @@ async fn resume_job(call: ApiCall, scope: NameScope, body: ResumeRequest) -> Res
     let ResumeRequest { sql, options, allow_non_restored_state, from_now, resync_tables, plan_only } = body;
     let request = pb::ResumeJobRequest {
         plan_only,
+        skips_quotas: false,
         request_id: call.request_id(),
         job: call.path("job"),
         namespace: scope.namespace,

@@ -16,7 +16,9 @@ use weir_types::output::Settlement;
 use weir_types::transaction::SinkTransaction;
 use weir_types::{Code, Error, Result};
 
+use crate::changelogs::Changelogs;
 use crate::cluster::metadata::Machine;
+use crate::leader::context::Services;
 use crate::leader::prepare;
 use crate::tables::renewal::{NewerTables, renew_ended};
 use crate::tables::{output, sources};
@@ -40,14 +42,16 @@ impl FormerWriter {
 /// Executes one effect on a job's tables, and returns the event that reports its result, if it has one.
 pub(super) struct TableIo {
     store: StoreClient,
+    changelogs: Changelogs,
     node: Node<Machine>,
     /// Wakes the garbage collector.
     garbage: Arc<Notify>,
 }
 
 impl TableIo {
-    pub(super) fn new(store: StoreClient, node: Node<Machine>, garbage: Arc<Notify>) -> Self {
-        Self { store, node, garbage }
+    pub(super) fn new(services: &Services) -> Self {
+        let Services { store, changelogs, node, garbage, .. } = services;
+        Self { store: store.clone(), changelogs: changelogs.clone(), node: node.clone(), garbage: garbage.clone() }
     }
 
     pub(super) async fn prepare(
@@ -55,11 +59,20 @@ impl TableIo {
         record: Box<JobRecord>,
         attempt: Attempt,
         placements: Vec<Placement>,
-        prepared: Box<Prepared>,
+        mut prepared: Box<Prepared>,
         pins_start: bool,
         retained: BTreeSet<SubtaskKey>,
     ) -> Event {
-        let ready = prepare::ready_sources(&self.store, &record, attempt, &prepared, pins_start, &retained).await;
+        let ready = prepare::ready_sources(
+            &self.store,
+            &self.changelogs,
+            &record,
+            attempt,
+            &mut prepared,
+            pins_start,
+            &retained,
+        )
+        .await;
         Event::Prepared { job: record.id, attempt, placements, prepared: ready.map(|()| prepared) }
     }
 

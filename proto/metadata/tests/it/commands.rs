@@ -188,6 +188,12 @@ fn command() -> impl Strategy<Value = Command> {
             is_stalled
         }),
         Just(Command::EnforcePolicies),
+        (kind(), 8u64..12, "r[0-3]", any::<bool>()).prop_map(|(kind, number, request, arrives)| {
+            match reserve(kind, number, Trigger::User, Some(&request)) {
+                Command::Reserve(reserve) if arrives => Command::RecordArrival(reserve),
+                _ => Command::RejectArrival { request: request.parse().unwrap(), failure: Error::unavailable("late") },
+            }
+        }),
         Just(Command::ClocksSetBack),
         Just(Command::UseRules { rules: 1 }),
         Just(Command::MoveRoot { from: "/d".to_owned(), to: "/e".to_owned() }),

@@ -15,6 +15,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 use weir_state::spill::{Limits, SpillDisk};
+use weir_state::tenancy::Tenant;
 use weir_types::{Error, Result};
 
 use crate::runtime::memory::MemoryBudget;
@@ -41,10 +42,22 @@ pub struct SpillSpace {
     merges: Arc<Semaphore>,
     /// See [`LargeKeyTurn`].
     large_keys: Arc<Semaphore>,
-    /// The memory that all operators hold. `holders` counts the operators, and `spilled` counts those with state on
-    /// disk.
+    /// The operators of all jobs.
+    all: Arc<Holdings>,
+    /// The operators of the job that uses this view of the space.
+    own: Holdings,
+    /// That job's share of its memory quotas.
+    own_memory: AtomicU64,
+}
+
+/// The totals of some keyed operators.
+#[derive(Debug, Default)]
+struct Holdings {
+    /// Their memory.
     held: AtomicU64,
+    /// Their number.
     holders: AtomicU64,
+    /// The number of those with state on disk.
     spilled: AtomicU64,
 }
 
@@ -52,10 +65,41 @@ impl SpillSpace {
     /// Creates a space in which keyed state may use up to `memory` bytes, subject to the memory budget. Disk I/O runs
     /// on the blocking threads of `threads`.
     pub fn new(memory: u64, disk: Arc<SpillDisk>, threads: Handle) -> Self {
-        let (held, holders, spilled) = Default::default();
         let merges = Arc::new(Semaphore::new(MERGES_MAX));
         let large_keys = Arc::new(Semaphore::new(1));
-        Self { memory, disk, threads, merges, large_keys, held, holders, spilled }
+        Self {
+            memory,
+            disk,
+            threads,
+            merges,
+            large_keys,
+            all: Arc::default(),
+            own: Holdings::default(),
+            own_memory: u64::MAX.into(),
+        }
+    }
+
+    /// Returns a view of the space for the operators of one job.
+    pub(crate) fn for_tenant(&self, tenant: Arc<Tenant>) -> Self {
+        Self {
+            memory: self.memory,
+            disk: self.disk.for_tenant(tenant),
+            threads: self.threads.clone(),
+            merges: Arc::clone(&self.merges),
+            large_keys: Arc::clone(&self.large_keys),
+            all: Arc::clone(&self.all),
+            own: Holdings::default(),
+            own_memory: u64::MAX.into(),
+        }
+    }
+
+    /// Makes the job spill to stay within `bytes`. A quarter is left for the state that arrives meanwhile.
+    pub(crate) fn set_own_memory(&self, bytes: Option<u64>) {
+        self.own_memory.store(bytes.map_or(u64::MAX, |bytes| bytes / 4 * 3), Relaxed);
+    }
+
+    fn holdings(&self) -> [&Holdings; 2] {
+        [&self.all, &self.own]
     }
 
     /// Returns the configured limit for the memory of keyed state.
@@ -152,47 +196,65 @@ pub(super) struct Share {
 impl Share {
     /// Returns this operator's part of the memory for keyed state, if all operators that have spilled get equal parts.
     pub(super) fn memory_per_spilled_operator(&self) -> u64 {
-        self.memory() / self.space.spilled.load(Relaxed).max(1)
+        self.memory_divided_by(|spilled| spilled.max(1))
+    }
+
+    /// Divides both the TaskManager's memory and the job's by a function of their spilled operators, and returns the least.
+    fn memory_divided_by(&self, parts: impl Fn(u64) -> u64) -> u64 {
+        let [all, own] = self.space.holdings().map(|holdings| parts(holdings.spilled.load(Relaxed)));
+        (self.shared_memory() / all).min(self.memory() / own)
     }
 
     pub(super) fn new(space: &Arc<SpillSpace>, budget: &Arc<MemoryBudget>) -> Self {
-        space.holders.fetch_add(1, Relaxed);
+        for holdings in space.holdings() {
+            holdings.holders.fetch_add(1, Relaxed);
+        }
         Self { space: Arc::clone(space), budget: Arc::clone(budget), held: 0, is_spilled: false }
     }
 
     /// Records the operator's memory usage and whether it has spilled state.
     pub(super) fn set(&mut self, held: u64, is_spilled: bool) {
-        if held != self.held {
-            self.space.held.fetch_add(held.wrapping_sub(self.held), Relaxed);
-        }
-        if is_spilled != self.is_spilled {
-            self.space.spilled.fetch_add(u64::from(is_spilled).wrapping_sub(self.is_spilled.into()), Relaxed);
+        for holdings in self.space.holdings() {
+            if held != self.held {
+                holdings.held.fetch_add(held.wrapping_sub(self.held), Relaxed);
+            }
+            if is_spilled != self.is_spilled {
+                holdings.spilled.fetch_add(u64::from(is_spilled).wrapping_sub(self.is_spilled.into()), Relaxed);
+            }
         }
         (self.held, self.is_spilled) = (held, is_spilled);
     }
 
     /// Returns the limit for all keyed state if nothing else needs memory. An eighth of the budget is reserved for
     /// snapshots.
-    fn memory(&self) -> u64 {
+    fn shared_memory(&self) -> u64 {
         self.space.memory.min(self.budget.limit() / 8 * 7)
     }
 
-    /// Returns the current memory usage of all operators, and their current limit.
-    fn held_and_room(&self) -> (u64, u64) {
-        let held = self.space.held.load(Relaxed);
+    /// Returns the same limit for this operator's job.
+    fn memory(&self) -> u64 {
+        self.shared_memory().min(self.space.own_memory.load(Relaxed))
+    }
+
+    /// Returns the operators of the TaskManager and those of the job, each with their current limit.
+    fn scopes(&self) -> [(&Holdings, u64); 2] {
+        let held = self.space.all.held.load(Relaxed);
         let left = (self.budget.limit() / 8 * 7).saturating_sub(self.budget.used().saturating_sub(held));
-        (held, self.memory().min(left).max(self.memory() / 16))
+        let shared = self.shared_memory().min(left).max(self.shared_memory() / 16);
+        [(&self.space.all, shared), (&self.space.own, self.space.own_memory.load(Relaxed))]
     }
 
     /// Returns whether an operator that could release `bytes` must spill, if `reserve` bytes are to stay free. A large
     /// operator spills early, while there is still enough memory to sort its state.
     pub(super) fn must_spill(&self, bytes: u64, reserve: u64) -> bool {
-        let (held, room) = self.held_and_room();
-        let mean = || held / self.space.holders.load(Relaxed).max(1);
-        // Also spill if snapshots do not fit, or they would be declined repeatedly. Snapshots of spilled state need
-        // almost no memory.
-        let is_tight = held.saturating_add(reserve) > room / 8 * 7 || self.budget.is_crowded();
-        is_tight && (bytes >= room / 4 || (held > room && bytes >= mean() / 2))
+        self.scopes().into_iter().any(|(holdings, room)| {
+            let held = holdings.held.load(Relaxed);
+            let mean = || held / holdings.holders.load(Relaxed).max(1);
+            // Also spill if snapshots do not fit, or they would be declined repeatedly. Snapshots of spilled state need
+            // almost no memory.
+            let is_tight = held.saturating_add(reserve) > room / 8 * 7 || self.budget.is_crowded();
+            is_tight && (bytes >= room / 4 || (held > room && bytes >= mean() / 2))
+        })
     }
 
     /// Returns whether `bytes` is enough memory to be worth reclaiming even from an idle operator.
@@ -202,8 +264,7 @@ impl Share {
 
     /// Returns whether `bytes` more would use less than half of the free memory.
     pub(super) fn has_room_for(&self, bytes: u64) -> bool {
-        let (held, room) = self.held_and_room();
-        bytes < room.saturating_sub(held) / 2
+        self.scopes().into_iter().all(|(holdings, limit)| bytes < limit.saturating_sub(holdings.held.load(Relaxed)) / 2)
     }
 
     /// Returns whether a key of this size needs a [`LargeKeyTurn`].
@@ -222,8 +283,7 @@ impl Share {
 
     /// Returns the memory limits for each of an operator's `tables` spilled tables.
     pub(super) fn limits(&self, tables: usize) -> Limits {
-        let others = self.space.spilled.load(Relaxed).saturating_sub(self.is_spilled.into());
-        let each = self.memory() / (others + 1);
+        let each = self.memory_divided_by(|spilled| spilled.saturating_sub(self.is_spilled.into()) + 1);
         let bytes = |bytes: u64| usize::try_from(bytes.max(BYTES_MIN)).unwrap_or(usize::MAX);
         Limits {
             index: bytes(each / 3 / tables as u64),
@@ -241,6 +301,8 @@ impl Share {
 impl Drop for Share {
     fn drop(&mut self) {
         self.set(0, false);
-        self.space.holders.fetch_sub(1, Relaxed);
+        for holdings in self.space.holdings() {
+            holdings.holders.fetch_sub(1, Relaxed);
+        }
     }
 }

@@ -119,6 +119,7 @@ impl Leader {
                 recovery_wait_ms: SILENCE_MS + 6 * HEARTBEAT_MS,
                 resource_wait_ms: 300,
                 resource_stabilization_ms: 200,
+                rebalance_delay_ms: Some(300),
             },
             writers_timeout_ms: WRITERS_TIMEOUT_MS,
             // The idle interval is long so that a periodic checkpoint cannot mask a missing one.
@@ -345,7 +346,8 @@ impl Leader {
             kind,
             trigger,
             directory: None,
-            timeout_ms: None,
+            // A short timeout expires while the request waits for the snapshot in flight.
+            timeout_ms: (trigger == Trigger::User && world.troubled && world.random.chance(150)).then_some(60),
             owner: String::new(),
             annotations: Annotations::default(),
             evict: false,
