@@ -289,6 +289,7 @@ impl Planner {
             let tables = jobs.flat_map(|job| MaterializedTable::all(&job.graph)).collect();
             (state.declared.of(&namespace), tables, self.functions.as_ref().map(|access| access.resolver(state)))
         });
+        let job_name = request.options.get("pipeline.name").or(request.name.as_ref());
         let context = PlanContext {
             overrides,
             defaults: BTreeMap::new(),
@@ -296,7 +297,7 @@ impl Planner {
             job_name: request.name.clone().filter(|n| !n.is_empty()),
             catalogue,
             materialized_tables,
-            changelog_prefix: self.node.read(|Machine(state)| changelogs::prefix(state, &namespace)),
+            changelog_prefix: self.node.read(|Machine(state)| changelogs::prefix(state, &namespace, job_name)),
             functions,
             session: request.session.clone().map(TryInto::try_into).transpose()?,
             client: Some(request.client.clone()).filter(|client| !client.is_empty()),

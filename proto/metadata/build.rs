@@ -10,6 +10,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .bytes(".")
         .btree_map(".")
         .boxed(".weir.metadata.v1.BeginUpdate.plan")
+        .boxed(".weir.metadata.v1.Found.defaults")
         .boxed(".weir.metadata.v1.ImportJob.job");
     for package in ["access", "client", "common", "control", "graph"] {
         builder = builder.extern_path(format!(".weir.{package}.v1"), format!("::weir_proto::pb::{package}::v1"));

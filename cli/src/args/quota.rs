@@ -12,7 +12,7 @@ use crate::identity::{NamespaceArgs, ScopeArgs};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
-    /// Set quota limits for the cluster, a namespace, an owner or a job; nothing that exists is stopped or deleted
+    /// Set quota limits for the cluster, a namespace, an owner or a job
     #[command(after_help = examples(&[
         "weir quota set namespace:shop --savepoints 20 --bytes 10GiB",
         "weir quota set namespace:shop --slots 16 --stream-bytes 500GiB",

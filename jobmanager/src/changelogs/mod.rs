@@ -10,7 +10,7 @@ mod readers;
 mod repair;
 mod writer;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -36,9 +36,17 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a submission waits for a changelog.
 const COPY_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Returns the beginning of the names of a namespace's changelogs.
-pub(crate) fn prefix(state: &State, namespace: &str) -> String {
-    format!("{namespace}/{}", unscoped_prefix(state))
+/// Returns the beginning of the names of a job's changelogs. The uids of its operators depend on these names, so a job that
+/// was imported from a lost cluster keeps that cluster's prefix, and later jobs of its namespace share it.
+pub(crate) fn prefix(state: &State, namespace: &str, job_name: Option<&String>) -> String {
+    let jobs = state.jobs.values().filter(|job| job.namespace == namespace);
+    let used = jobs.filter_map(|job| Some((Some(&job.name) == job_name, job.submitted_at, used_prefix(&job.graph)?)));
+    format!("{namespace}/{}", used.max().map_or_else(|| unscoped_prefix(state), |(_, _, prefix)| prefix))
+}
+
+fn used_prefix(graph: &JobGraph) -> Option<String> {
+    let (changelog, _) = TableChangelog::all(graph).next()?;
+    Some(format!("{}-", changelog.stream.stream().rsplit_once('-')?.0))
 }
 
 /// It names the cluster, because clusters can share a store.
@@ -124,7 +132,8 @@ impl Changelogs {
             let (reports, progress) = watch::channel(Progress::default());
             let (copies, requests) = mpsc::channel(1);
             let Self { node, store, query_server, .. } = self.clone();
-            let publisher = Publisher { changelog: changelog.clone(), node, store, query_server, reports };
+            let publisher =
+                Publisher { changelog: changelog.clone(), node, store, query_server, reports, known_end: 0 };
             let publisher = AbortOnDropHandle::new(tokio::spawn(publisher.run(requests)));
             Publication {
                 handle: PublisherHandle { progress, copies },
@@ -153,16 +162,21 @@ impl Changelogs {
 
     async fn delete_unread(&self) {
         let mut may_have_streams = false;
+        let mut prefixes = BTreeSet::new();
         loop {
             sleep(IDLE_TIMEOUT).await;
-            let (prefix, has_tables) =
-                self.node.read(|Machine(state)| (unscoped_prefix(state), state.table_jobs().next().is_some()));
+            let has_tables = self.node.read(|Machine(state)| {
+                prefixes.extend(
+                    state.jobs.values().filter_map(|job| used_prefix(&job.graph)).chain([unscoped_prefix(state)]),
+                );
+                state.table_jobs().next().is_some()
+            });
             may_have_streams |= has_tables || self.lock().as_ref().is_some_and(|all| !all.is_empty());
             if !may_have_streams {
                 continue;
             }
             let Ok(mut streams) = self.store.list_streams(None).await else { continue };
-            streams.retain(|name, _| name.stream().starts_with(&prefix));
+            streams.retain(|name, _| prefixes.iter().any(|prefix| name.stream().starts_with(prefix)));
             may_have_streams = !streams.is_empty();
             for name in streams.keys() {
                 // The store rejects the deletion while the snapshots of a suspended reader pin the stream.

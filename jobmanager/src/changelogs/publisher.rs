@@ -4,14 +4,17 @@ use std::convert::Infallible;
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
+use weir_connector_kinds::stream_store::log_id;
 use weir_replication::Node;
 use weir_store_client::StoreClient;
 use weir_store_client::table_records::ChangelogStatus;
 use weir_types::backoff::Backoff;
 use weir_types::materialized::{TableChangelog, TableJob};
+use weir_types::store::StreamInfo;
 use weir_types::{Error, Result};
 
 use super::held_keys::HeldKeys;
+use super::repair::describe;
 use super::writer::ChangelogWriter;
 use crate::cluster::metadata::Machine;
 use crate::query_server::QueryServer;
@@ -54,10 +57,12 @@ pub(super) struct Publisher {
     pub(super) store: StoreClient,
     pub(super) query_server: QueryServer,
     pub(super) reports: watch::Sender<Progress>,
+    /// The offset after the last version that this publisher has seen.
+    pub(super) known_end: u64,
 }
 
 impl Publisher {
-    pub(super) async fn run(self, mut copies: mpsc::Receiver<CopyRequest>) {
+    pub(super) async fn run(mut self, mut copies: mpsc::Receiver<CopyRequest>) {
         let mut backoff = Backoff::default();
         loop {
             let mut log_index = *self.node.applied().borrow();
@@ -72,12 +77,12 @@ impl Publisher {
     }
 
     async fn follow(
-        &self,
+        &mut self,
         backoff: &mut Backoff,
         seen_index: &mut u64,
         copies: &mut mpsc::Receiver<CopyRequest>,
     ) -> Result<Infallible> {
-        let mut writer = ChangelogWriter::open(&self.store, &self.changelog.stream).await?;
+        let mut writer = self.open_writer().await?;
         self.reports.send_modify(|progress| progress.is_empty = writer.status().position.is_none());
         let mut applied = self.node.applied();
         let mut published = None;
@@ -92,12 +97,13 @@ impl Publisher {
                 let held = copy.as_ref().map(|copy| &copy.held);
                 if let Err(error) = self.publish(&mut writer, job.as_ref(), log_index, held).await {
                     // The readers show the problem, unless the stream itself has it.
-                    let mut writer = ChangelogWriter::open(&self.store, &self.changelog.stream).await?;
+                    let mut writer = self.open_writer().await?;
                     let status = ChangelogStatus { problem: Some(error.message.clone()), ..writer.status().clone() };
                     writer.end_version(status).await?;
                     return Err(error);
                 }
                 published = job;
+                self.known_end = writer.version_offset();
             }
             *backoff = Backoff::default();
             self.reports.send_replace(Progress { is_empty: false, log_index: Some(log_index), error: None });
@@ -109,6 +115,28 @@ impl Publisher {
                 Some(request) = copies.recv() => copy = Some(request),
             }
         }
+    }
+
+    /// Opens the changelog. If it has lost its newest records, as in a store that was restored from a backup, a new stream
+    /// replaces it. Otherwise new versions would get offsets that the readers have already passed.
+    async fn open_writer(&mut self) -> Result<ChangelogWriter> {
+        let name = &self.changelog.stream;
+        if describe(&self.store, &self.changelog).await?.is_some_and(|stream| self.has_lost_records(&stream)) {
+            tracing::warn!(stream = %name, table = self.changelog.table, "replacing a changelog that has lost records");
+            self.store.delete_stream(name, true).await?;
+        }
+        let writer = ChangelogWriter::open(&self.store, name).await?;
+        self.known_end = writer.version_offset();
+        Ok(writer)
+    }
+
+    fn has_lost_records(&self, stream: &StreamInfo) -> bool {
+        let id = Some(log_id(stream));
+        let read_end = self.node.read(|Machine(state)| {
+            let splits = state.snapshots.values().flat_map(|entry| &entry.sources).flat_map(|source| &source.splits);
+            splits.filter(|split| split.context.log_id == id).map(|split| split.offset).fold(self.known_end, u64::max)
+        });
+        stream.partitions.iter().any(|partition| partition.stable_end.0 < read_end)
     }
 
     async fn publish(

@@ -75,7 +75,7 @@ impl Changelogs {
     }
 }
 
-async fn describe(store: &StoreClient, changelog: &TableChangelog) -> Result<Option<StreamInfo>> {
+pub(super) async fn describe(store: &StoreClient, changelog: &TableChangelog) -> Result<Option<StreamInfo>> {
     match store.describe_stream(&changelog.stream).await {
         Err(error) if error.code == Code::NotFound => Ok(None),
         described => described.map(Some),

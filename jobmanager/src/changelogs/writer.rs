@@ -83,7 +83,8 @@ impl ChangelogWriter {
     /// Returns the position that the next version can build on. A changelog that a user has truncated has none.
     pub(super) async fn position(&mut self) -> Result<Option<String>> {
         let partitions = self.store.describe_stream(&self.stream).await?.partitions;
-        self.earlier.start = partitions.first().ok_or_else(contested)?.head;
+        let partition = partitions.first().filter(|partition| partition.stable_end >= self.earlier.end);
+        self.earlier.start = partition.ok_or_else(|| Error::unavailable("the changelog has lost records"))?.head;
         let is_whole = self.earlier.start.0 <= self.status.copy_offset;
         Ok(self.status.position.clone().filter(|_| is_whole))
     }

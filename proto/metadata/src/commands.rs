@@ -31,7 +31,7 @@ pub fn encode_command(now: Millis, command: &Command) -> Vec<u8> {
         Command::Found { cluster, defaults } => Wire::Found(pb::Found {
             cluster: cluster.to_string(),
             limits: None,
-            defaults: Some(defaults.as_ref().into()),
+            defaults: Some(Box::new(defaults.as_ref().into())),
         }),
         Command::UseRoot { root } => Wire::UseRoot(pb::UseRoot { root: root.clone() }),
         Command::SetSlotOwnership { slot, ownership } => {
@@ -149,7 +149,8 @@ pub fn decode_command(bytes: &[u8]) -> Result<(Millis, Command)> {
     check_version(version)?;
     let command = match required("command", command)? {
         Wire::Found(pb::Found { cluster, limits, defaults }) => {
-            Command::Found { cluster: ClusterId::new(cluster)?, defaults: Box::new(quota_defaults(defaults, limits)) }
+            let defaults = Box::new(quota_defaults(defaults.map(|boxed| *boxed), limits));
+            Command::Found { cluster: ClusterId::new(cluster)?, defaults }
         }
         Wire::UseRoot(pb::UseRoot { root }) => Command::UseRoot { root },
         Wire::SetSlotOwnership(pb::OwnedSlot { database, name, ownership }) => Command::SetSlotOwnership {

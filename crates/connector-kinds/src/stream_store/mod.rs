@@ -159,10 +159,12 @@ impl Connector for Streams {
 /// Returns the context of a position in a table's stream, which distinguishes it from other streams of the same name.
 pub fn offset_context(table: &ConnectorSpec, stream: &StreamInfo) -> OffsetContext {
     let is_checked = table.boolean(CHECKS_IDENTITY, true).unwrap_or(true);
-    OffsetContext {
-        log_id: is_checked.then(|| format!("{}@{}", stream.name, stream.created_at_ms)),
-        ..OffsetContext::default()
-    }
+    OffsetContext { log_id: is_checked.then(|| log_id(stream)), ..OffsetContext::default() }
+}
+
+/// Returns the identity of a stream, which a later stream of the same name does not have.
+pub fn log_id(stream: &StreamInfo) -> String {
+    format!("{}@{}", stream.name, stream.created_at_ms)
 }
 
 /// Returns the name of a table's stream.

@@ -617,7 +617,8 @@ impl StepGroup {
 
 fn with_hint(error: Error, stream: &StreamName, is_changelog: bool) -> Error {
     match error.code {
-        Code::NotFound | Code::OffsetTruncated if is_changelog => {
+        // A position beyond the end is an invalid argument.
+        Code::NotFound | Code::OffsetTruncated | Code::InvalidArgument if is_changelog => {
             Error::unavailable("the changelog of a materialized table was lost")
                 .with_detail(error.message)
                 .with_hint("The job's next attempt rebuilds it.")

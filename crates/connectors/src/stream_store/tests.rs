@@ -229,7 +229,10 @@ async fn truncated_and_missing_streams_fail_with_a_hint() {
     let error = missing.unwrap_err();
     assert_eq!(
         (error.code, error.hint.as_deref()),
-        (Code::NotFound, Some("Create it with `weir stream create test/events`."))
+        (
+            Code::NotFound,
+            Some("Create it with `weir stream create test/events` if necessary, and start the job without a snapshot.")
+        )
     );
     store.fill(&stream(), 1, &[(0, None, "{\"id\":1}", None), (0, None, "{\"id\":2}", None)]).await;
     let cut = StreamCut([(PartitionId(0), Offset(1))].into());

@@ -1,8 +1,9 @@
 //! Applies retention policies: deletes the savepoints that are no longer retained, and triggers scheduled savepoints.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
-use weir_types::ids::{JobId, RequestId};
+use weir_types::ids::{JobId, RequestId, SnapshotId};
 use weir_types::job::JobState;
 use weir_types::snapshot::SnapshotKind;
 use weir_types::time::Millis;
@@ -25,6 +26,8 @@ pub(super) struct Policies {
     /// The jobs whose scheduled savepoint has been requested. Each value holds the start of the schedule period, which
     /// identifies the savepoint, and the time at which to repeat the request.
     asked: BTreeMap<JobId, (Millis, Millis)>,
+    /// The savepoints whose verification has been requested, with the time at which to repeat the request.
+    verifying: BTreeMap<SnapshotId, Millis>,
 }
 
 impl Core {
@@ -48,6 +51,13 @@ impl Core {
             let command =
                 Command::MarkDeleted { snapshot: entry.id.clone(), request: None, force: false, by: Deleter::System };
             turn.commit(command, Then::Enforced);
+        }
+        self.policies.verifying.retain(|_, again_at| *again_at > now.clock);
+        for snapshot in state.savepoints_to_verify(now.machine) {
+            if let Entry::Vacant(entry) = self.policies.verifying.entry(snapshot.clone()) {
+                entry.insert(now.clock.plus(ASK_AGAIN_MS));
+                self.verify(turn, snapshot);
+            }
         }
         self.policies.asked.retain(|_, (_, again_at)| *again_at > now.clock);
         if state.retention.policies.is_empty() {

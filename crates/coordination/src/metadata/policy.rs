@@ -172,8 +172,11 @@ impl State {
                     Some(successor) => !self.is_needed_by_others(&entry.id, &successor.job),
                     None => self.check_unneeded(entry).is_ok(),
                 };
+                // A verified savepoint is released when its successor is verified. If that fails, it counts again.
+                let is_first_successor =
+                    !successors.is_empty() && record.policy.keeps(newer - successors.len(), age_ms, &entry.annotations);
                 if !record.policy.keeps(newer, age_ms, &entry.annotations)
-                    && last.is_none_or(|last| last.id != entry.id)
+                    && (last.is_none_or(|last| last.id != entry.id) || is_first_successor)
                     && is_released()
                 {
                     rotated.push(entry);
@@ -183,6 +186,23 @@ impl State {
             rotated.extend(leaving.iter().find(|entry| is_namesake(entry)));
         }
         rotated
+    }
+
+    /// Returns the newest savepoints of the jobs that keep an older one, against their policy, only because it is their last
+    /// verified snapshot. Verifying these lets the policy delete it.
+    pub fn savepoints_to_verify(&self, now: Millis) -> Vec<SnapshotId> {
+        let successor = |((namespace, job_name), mut entries): ((&str, &str), Vec<&SnapshotEntry>)| {
+            let last = last_good(entries.iter().copied()).filter(|last| last.is_verified())?;
+            let (_, record) = self.policy_of(namespace, job_name)?;
+            entries.retain(|entry| entry.kind == SnapshotKind::Savepoint);
+            entries.sort_by_key(|entry| std::cmp::Reverse((entry.ended(), entry.barrier)));
+            let newer = entries.iter().position(|entry| entry.id == last.id)?;
+            let age_ms = last.ended_at.map_or(0, |ended_at| self.clock.since(now, ended_at));
+            let newest = entries[..newer].iter().find(|entry| entry.fault().is_none())?;
+            (!last.annotations.pinned && !record.policy.keeps(newer, age_ms, &last.annotations))
+                .then(|| newest.id.clone())
+        };
+        self.completed_by_name(&self.retention.policies).into_iter().filter_map(successor).collect()
     }
 
     /// Groups the completed, unclaimed snapshots by namespace and job name. Returns an empty map if no policy deletes

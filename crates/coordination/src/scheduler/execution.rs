@@ -154,16 +154,17 @@ impl Execution {
         self.waits_to_be_deployed() && self.scaling.slots_least() <= total
     }
 
-    /// Returns the job's claim on free slots, if it has run before and waits for its next attempt.
-    pub(super) fn claim(&self, slots: &Slots) -> Option<Claim> {
+    /// Returns the job's claim on free slots, if it has run before and waits for its next attempt. If the `free` slots
+    /// do not suffice, it claims only those that it had.
+    pub(super) fn claim(&self, slots: &Slots, free: usize) -> Option<Claim> {
         if !self.waits_to_be_deployed() || self.homes.is_empty() {
             return None;
         }
         let occupied = self.slots.iter().filter(|(on, _)| slots.usable_on(on).is_some()).count();
-        Some(Claim {
-            slots: self.homes.len().min(self.scaling.slots_wanted()).saturating_sub(occupied),
-            is_displaced: self.homes.values().any(|home| slots.usable_on(home).is_none()),
-        })
+        let remaining = self.homes.values().filter(|home| slots.usable_on(home).is_some()).count();
+        let wanted = self.homes.len().min(self.scaling.slots_wanted());
+        let claimed = if self.scaling.slots_least() <= free + occupied { wanted } else { wanted.min(remaining) };
+        Some(Claim { slots: claimed.saturating_sub(occupied), is_displaced: remaining < self.homes.len() })
     }
 
     /// Returns the TaskManagers on which the subtasks last ran.

@@ -427,12 +427,14 @@ impl Scheduler {
 
     /// Returns the number of free slots that are not kept for other jobs.
     fn slots_available(&self, job: &JobId) -> usize {
-        let own = self.jobs.get(job).and_then(|execution| execution.claim(&self.slots));
-        self.claims().available(self.slots.count_free(&self.agenda.occupied), own)
+        let free = self.slots.count_free(&self.agenda.occupied);
+        let own = self.jobs.get(job).and_then(|execution| execution.claim(&self.slots, free));
+        self.claims().available(free, own)
     }
 
     fn claims(&self) -> Claims {
-        Claims::of(self.agenda.waiting.iter().filter_map(|job| self.jobs.get(job)?.claim(&self.slots)))
+        let free = self.slots.count_free(&self.agenda.occupied);
+        Claims::of(self.agenda.waiting.iter().filter_map(|job| self.jobs.get(job)?.claim(&self.slots, free)))
     }
 
     /// Returns the number of slots on which subtasks can be placed, whether or not they are free.
@@ -503,7 +505,7 @@ impl Scheduler {
             }
             let free = self.slots.count_free(&self.agenda.occupied);
             let Some(execution) = self.jobs.get_mut(&job) else { continue };
-            let claim = execution.claim(&self.slots);
+            let claim = execution.claim(&self.slots, free);
             let free = claims.available(free, claim);
             // The slots of retained subtasks are also available to the job.
             let held = execution.slots_held(&self.slots);

@@ -351,7 +351,7 @@ fn relations(
 fn version<'a>(scope: &Scope, tables: &'a Namespace, name: &str) -> StatementResult<&'a Arc<TableVersion>> {
     let Some(table) = tables.tables.get(name) else {
         let hint = format!(
-            "Only materialized tables can be read without a job. SHOW MATERIALIZED TABLES lists those of namespace {}.",
+            "Only materialized tables can be read without a job. information_schema.tables lists those of namespace {}.",
             scope.namespace
         );
         let error = Error::not_found(format!("relation \"{name}\" does not exist")).with_hint(hint);

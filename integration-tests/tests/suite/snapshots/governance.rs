@@ -32,6 +32,20 @@ fn assert_rejected(cluster: &Cluster, arguments: &[&str], expected: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_verified_savepoint_rotates_once_its_successor_is_verified() {
+    let cluster = Cluster::start(1, 1);
+    start_jobs(&cluster, &["a"]).await;
+    cluster.weir_json(&["quota", "set", "job:a", "--savepoints", "1"]);
+    cluster.weir_json(&["policy", "set", "job:a", "--keep-last", "1"]);
+    cluster.weir_json(&["savepoint", "a", "--name", "first"]);
+    cluster.weir_json(&["snapshots", "verify", "first"]);
+    for name in ["second", "third"] {
+        cluster.weir_json(&["savepoint", "a", "--name", name]);
+        becomes([name], || Vec::from_iter(savepoints(&cluster, "COMPLETED").iter().map(|entry| entry["name"].clone())));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn savepoints_rotate_at_their_quota_and_a_failing_schedule_is_reported() {
     let cluster = Cluster::start(1, 2);
     start_jobs(&cluster, &["a", "b"]).await;
