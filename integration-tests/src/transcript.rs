@@ -56,6 +56,7 @@ impl Transcripts {
             rule(r#"("(?:stream_)?bytes": [{][^}]*"used": )[1-9][0-9]*"#, "${1}SIZE"),
             rule("( bytes +[-0-9]+ +[0-9]+ +)[1-9][0-9]*( +)[1-9][0-9]*", "${1}SIZE${2}SIZE"),
             rule(r#"((?:plan_hash|graph_hash)": "|plan )[0-9a-f]{16}"#, "${1}HASH"),
+            rule(r#"("log_id": "[^"]*@)[0-9]+"#, "${1}TIME"),
             rule(" ms=[0-9]+", " ms=TIME"),
             rule("([^ \n]) {2,}", "$1  "),
         ];

@@ -92,6 +92,8 @@ pub struct Terms {
     pub claim: ClaimMode,
     /// Whether state that matches no operator is dropped instead of failing the restore.
     pub allow_non_restored_state: bool,
+    /// Whether the user has brought the snapshot from elsewhere, so that this cluster can have only copies of its streams.
+    pub is_foreign: bool,
     /// The reasons known to the catalogue why the snapshot cannot be restored or claimed.
     pub refused: Vec<Error>,
     /// The number of free slots.
@@ -114,7 +116,7 @@ pub struct Planned {
 /// Plans a restore.
 pub fn plan(held: &SnapshotContents, wanted: Wanted<'_>, terms: Terms) -> Planned {
     let Wanted { graph, tables, sources, extents } = wanted;
-    let Terms { claim, allow_non_restored_state, refused: mut refusals, slots_free, quota } = terms;
+    let Terms { claim, allow_non_restored_state, is_foreign, refused: mut refusals, slots_free, quota } = terms;
     let chains = graph.chain_of_each();
     let subtasks = |operator: &Operator| chains.get(&operator.id).map_or(0, |(_, parallelism)| parallelism.get());
     let plan = |operator| operator_plan(held, subtasks(operator), &tables, &graph.options.state_migrations, operator);
@@ -124,12 +126,15 @@ pub fn plan(held: &SnapshotContents, wanted: Wanted<'_>, terms: Terms) -> Planne
         refusals.push(not_restored(held, &dropped, &operators));
     }
     refusals.extend(operators.iter().filter_map(|operator| tables::refusal(held, operator)));
+    let copy_warning =
+        |source: &SourceRecord| sources::copy_warning(source, &held.operators, connector(graph, &source.uid));
+    let copy_warnings: Vec<String> = sources.iter().filter(|_| is_foreign).filter_map(copy_warning).collect();
     let (begun, source_plans): (Vec<_>, Vec<_>) = sources
         .into_iter()
         .map(|source| {
             let extents = extents.get(&source.uid);
             let connector = connector(graph, &source.uid);
-            sources::take_positions(source, &held.operators, connector, extents)
+            sources::take_positions(source, &held.operators, connector, extents, is_foreign)
         })
         .unzip();
     refusals.extend(source_plans.iter().filter_map(sources::refusal));
@@ -138,6 +143,7 @@ pub fn plan(held: &SnapshotContents, wanted: Wanted<'_>, terms: Terms) -> Planne
     }
     refusals.extend(quota.iter().filter_map(over_quota));
     let files = || held.operators.iter().flat_map(|operator| &operator.files);
+    let differences = warnings::of_job(held, graph, &operators);
     let plan = RestorePlan {
         snapshot: Lineage {
             entry: held.entry.clone(),
@@ -158,14 +164,14 @@ pub fn plan(held: &SnapshotContents, wanted: Wanted<'_>, terms: Terms) -> Planne
             needed: graph.chains().iter().map(|chain| chain.parallelism.get()).max().unwrap_or(0),
             free: slots_free,
         },
-        warnings: warnings::of_job(held, graph, &operators),
+        warnings: [differences.as_slice(), &copy_warnings].concat(),
         operators,
         dropped,
         sources: source_plans,
         quota,
         refusals,
     };
-    Planned { differences: plan.warnings.clone(), plan, sources: begun }
+    Planned { differences, plan, sources: begun }
 }
 
 /// Rejects a captured table that continues in its log with the changelog mode `upsert`, if no state has its earlier rows.

@@ -22,6 +22,7 @@ pub(super) fn take_positions(
     held: &[OperatorSnapshot],
     connector: Option<&ConnectorSpec>,
     extents: Option<&BTreeMap<String, Extent>>,
+    is_foreign: bool,
 ) -> (SourceRecord, SourcePlan) {
     let mut positions = positions(held, &source.uid);
     let skips_gaps = connector.is_some_and(|table| table.kind.skips_deleted_records(table));
@@ -50,6 +51,10 @@ pub(super) fn take_positions(
                     let extents = extents.filter(|_| !position.context.is_other_log(&split.context));
                     *split = position.until(split.end);
                     note(split, fate(split, extents, true));
+                }
+                Some(position) if is_foreign && source.group.is_some() => {
+                    *split = SplitPosition { context: split.context.clone(), ..position.until(split.end) };
+                    note(split, fate(split, extents, skips_gaps));
                 }
                 Some(position) if position.context.is_other_log(&split.context) => {
                     if reads_recreated {
@@ -86,6 +91,21 @@ pub(super) fn take_positions(
     let stream = source.group.as_ref().map(|group| group.stream.to_string());
     let plan = SourcePlan { uid: source.uid.clone(), table: source.table.clone(), stream, splits };
     (source, plan)
+}
+
+/// Returns a warning if a source continues at the positions that a foreign snapshot has in another stream of the same name.
+pub(super) fn copy_warning(
+    source: &SourceRecord,
+    held: &[OperatorSnapshot],
+    connector: Option<&ConnectorSpec>,
+) -> Option<String> {
+    let stream = &source.group.as_ref().filter(|_| !connector.is_some_and(TableChangelog::is_followed))?.stream;
+    let positions = positions(held, &source.uid);
+    let is_copy =
+        |split: &SplitPosition| positions.get(&split.split).is_some_and(|old| old.context.is_other_log(&split.context));
+    source.splits.iter().any(is_copy).then(|| {
+        format!("stream {stream} is not the one that the snapshot has read; it must have the same records at the same offsets")
+    })
 }
 
 /// Starts a split at its oldest record, regardless of 'scan.startup.mode', because the job has already begun to read

@@ -80,8 +80,9 @@ impl Restoring {
         let job = entry.and_then(|entry| state.jobs.get(&entry.job));
         let operators = job.into_iter().flat_map(|job| &job.graph.operators);
         let names = operators.filter_map(|operator| Some((operator.uid.clone()?, operator.name.clone())));
+        let is_foreign = job.is_none() && entry.is_none_or(|entry| entry.origin.is_some());
         Ok(Self {
-            terms: Terms { allow_non_restored_state, slots_free, ..Terms::default() },
+            terms: Terms { allow_non_restored_state, is_foreign, slots_free, ..Terms::default() },
             restored_from: entry.and_then(|entry| entry.restored_from.clone()),
             names: names.collect(),
             read: entry.zip(job).map(|(entry, job)| (Box::new(job.clone()), entry.sources.clone())),

@@ -43,7 +43,7 @@ async fn a_snapshot_of_a_deleted_stream_is_refused_with_that_reason_and_marked()
     job_in_state(&cluster, &job, JobState::Stopped).await;
     let id = text(&savepoint, "id");
     let held = cluster.weir(&["stream", "delete", "test/in"]);
-    let line = format!("error[FAILED_PRECONDITION]: stream test/in is pinned by {id}");
+    let line = format!("error[FAILED_PRECONDITION]: stream test/in is pinned by {id} (job job, owner default)");
     assert_eq!((held.code, held.stderr.lines().next()), (8, Some(&*line)));
     assert_eq!(cluster.weir(&["stream", "delete", "test/in", "--force"]).code, 0);
 

@@ -159,7 +159,7 @@ async fn every_plan_meets_the_quotas_of_its_command() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_position_is_not_used_in_another_stream_of_the_same_name() {
+async fn a_position_is_not_used_silently_in_another_stream_of_the_same_name() {
     let cluster = Cluster::start(1, 1);
     start_jobs(&cluster, &["a"]).await;
     let copy = cluster.path("copy");
@@ -167,7 +167,14 @@ async fn a_position_is_not_used_in_another_stream_of_the_same_name() {
 
     let other = Cluster::start(1, 1);
     append(&other, "test/in", &readings(0, 150));
-    assert_rejected(&other, &["run", "-d", "-s", &copy, &cluster.path("job.sql")], "deleted and created again");
+    let restored = other.weir_json(&["run", "-d", "--name", "b", "-s", &copy, &cluster.path("job.sql")]);
+    assert!(restored["warnings"].to_string().contains("stream test/in is not the one"), "{restored}");
+    has_read(&other, restored["id"].as_str().unwrap(), 50).await;
+    other.weir_json(&["cancel", "b"]);
+
+    other.weir_json(&["job", "import", &cluster.path("savepoints")]);
+    assert_rejected(&other, &["resume", "a"], "deleted and created again");
     let script = totals_script("1 h").replace("'test/in'", "'test/in', 'scan.check-stream-identity' = 'false'");
-    has_read(&other, &submit(&other, &script, &["-s", &copy]), 50).await;
+    let resumed = other.weir_json(&["resume", "a", &other.write("job.sql", &script)]);
+    has_read(&other, resumed["id"].as_str().unwrap(), 50).await;
 }
