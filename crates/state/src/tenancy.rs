@@ -68,7 +68,7 @@ impl Tenant {
     /// it is this job.
     ///
     /// # Errors
-    /// The reason for the eviction of this job.
+    /// If this job is the largest, or has been evicted.
     pub fn resolve_shortage(
         &self,
         resource: Resource,
@@ -81,7 +81,11 @@ impl Tenant {
         if remaining().map(|tenant| tenant.held(resource)).sum::<u64>() > limit
             && let Some(largest) = remaining().max_by_key(|tenant| tenant.held(resource))
         {
-            largest.eviction.get_or_init(|| describe(largest.held(resource), std::ptr::eq(&*largest, self)));
+            // The caller then fails by itself, with an error that names its operator.
+            if std::ptr::eq(&*largest, self) {
+                return Err(describe(self.held(resource), true));
+            }
+            largest.eviction.get_or_init(|| describe(largest.held(resource), false));
             (largest.on_eviction)();
         }
         self.eviction().cloned().map_or(Ok(()), Err)
