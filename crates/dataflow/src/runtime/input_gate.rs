@@ -32,6 +32,7 @@ use weir_types::snapshot::Barrier;
 
 use crate::element::{Batch, Element, Watermark};
 use crate::runtime::channel::ChannelReceiver;
+use crate::runtime::plausibility::limited_by_idle;
 use coalescer::Coalescer;
 pub(crate) use coalescer::have_same_types;
 use readiness::Readiness;
@@ -268,12 +269,16 @@ impl GateState {
         })
     }
 
+    fn limited_by_idle(&self, watermark: Watermark) -> Watermark {
+        Watermark(limited_by_idle(watermark.0, self.group_watermarks(true).map(|idle| idle.0)))
+    }
+
     fn update_event_time(&mut self) {
-        let minimum = self.group_watermarks(false).min();
+        let minimum = self.group_watermarks(false).min().map(|minimum| self.limited_by_idle(minimum));
         let all_at_maximum = || self.channels.iter().all(|channel| channel.watermark == Watermark::MAX);
         let Some(minimum) = minimum.or_else(|| all_at_maximum().then_some(Watermark::MAX)) else {
             if !std::mem::replace(&mut self.idle, true) {
-                let greatest = self.group_watermarks(true).max();
+                let greatest = self.group_watermarks(true).max().map(|greatest| self.limited_by_idle(greatest));
                 if let Some(greatest) = greatest.filter(|greatest| *greatest > self.watermark) {
                     self.watermark = greatest;
                     self.events.push_back(GateEvent::Watermark(greatest));

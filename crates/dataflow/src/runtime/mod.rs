@@ -17,6 +17,7 @@ pub mod metrics;
 mod migration;
 mod overtaking;
 pub mod plan;
+mod plausibility;
 pub mod source_reader;
 pub mod spill;
 mod split_metrics;

@@ -43,6 +43,7 @@ use crate::operators::calc::Rest;
 use crate::operators::watermark::RowTimes;
 use crate::runtime::late::Borders;
 use crate::runtime::metrics::SubtaskMetrics;
+use crate::runtime::plausibility::plausible_until_ms;
 use crate::runtime::subtask::Work;
 use crate::source::{Source, SourceEvent};
 use alignment::Aligner;
@@ -57,7 +58,7 @@ pub use following::SourceMarks;
 use idle_guard::{Activations, IdleGuard};
 use rules::Lateness;
 pub use rules::ReaderRules;
-use split::{Split, Supply, plausible_until_ms};
+use split::{Split, Supply};
 
 /// Reads a source.
 pub struct SourceReader {

@@ -153,6 +153,18 @@ fn an_idle_input_does_not_hold_event_time_back() {
 }
 
 #[test]
+fn an_idle_input_holds_back_an_implausible_watermark() {
+    let year_2286 = Watermark(10_000_000_000_000);
+    let mut gate = Scenario::new(2);
+    assert_eq!(gate.watermark(0, year_2286), NOTHING);
+    assert_eq!(gate.watermark(1, Watermark(10)), ["watermark 10"]);
+    assert_eq!(gate.feed(1, Element::Idle), NOTHING);
+    assert_eq!(gate.feed(0, Element::Idle), ["idle"]);
+    assert_eq!(gate.watermark(1, Watermark(20)), ["watermark 20"]);
+    assert_eq!(gate.watermark(1, year_2286), ["watermark 10000000000000"]);
+}
+
+#[test]
 fn an_input_that_wakes_before_its_first_watermark_holds_event_time_back_again() {
     for woken_by in [Element::Watermark(Watermark::MIN), Element::Batch(batch(&[(7, 0)]))] {
         let mut above = Scenario::new(1);

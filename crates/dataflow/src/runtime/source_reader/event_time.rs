@@ -21,8 +21,9 @@ use super::files::Files;
 use super::idle_guard::WRITE_SKEW;
 use super::idleness::CHECK_INTERVAL;
 use super::peers::PeerLink;
-use super::split::{Split, plausible_until_ms};
+use super::split::Split;
 use crate::element::Watermark;
+use crate::runtime::plausibility::{limited_by_idle, plausible_until_ms};
 use crate::runtime::subtask::Work;
 
 /// The event time of a subtask's splits, taken together.
@@ -94,6 +95,10 @@ impl SourceReader {
                 split.is_in_write_order = self.source.is_in_write_order(index);
             }
             self.summary.add(index, split);
+        }
+        let is_idle = |split: &&Split| !split.position.finished && !split.is_awaited() && !split.is_absent();
+        for watermark_ms in self.summary.awaited_ms.iter_mut().chain(&mut self.summary.idle_ms) {
+            *watermark_ms = limited_by_idle(*watermark_ms, self.splits.iter().filter(is_idle).map(Split::watermark_ms));
         }
         let TimeSummary { awaited_ms, idle_ms, finished_ms, .. } = self.summary;
         let (watermark_ms, is_idle) = match (awaited_ms, idle_ms, &self.rules.peers) {

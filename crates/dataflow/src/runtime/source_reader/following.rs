@@ -19,13 +19,14 @@ use weir_types::update::ShadowRole;
 use weir_types::{Error, Result};
 
 use super::files::{Files, FilesMark};
-use super::split::{Supply, plausible_until_ms};
+use super::split::Supply;
 use super::{ReaderEvent, SourceReader};
 use crate::ConnectorFactory;
 use crate::element::Watermark;
 use crate::runtime::admission::Obstacle;
 use crate::runtime::input_gate::AlignedBarrier;
 use crate::runtime::plan::SubtaskPlan;
+use crate::runtime::plausibility::plausible_until_ms;
 use crate::runtime::subtask::Work;
 use crate::source::{REPLAY_OPTION, SourceContext, SourceEvent};
 

@@ -12,7 +12,6 @@ use weir_types::update::ShadowRole;
 
 use super::calls::SourceCalls;
 use super::peers::PeerLink;
-use super::split::plausible_until_ms;
 use crate::batch_size::BatchSizer;
 use crate::dead_letters::{ErrorHandler, RepetitionCheck};
 use crate::operators::calc::{Calc, FormerCalc};
@@ -20,6 +19,7 @@ use crate::operators::watermark::WatermarkGenerator;
 use crate::runtime::exchange::BatchLimits;
 use crate::runtime::late::Borders;
 use crate::runtime::plan::SubtaskPlan;
+use crate::runtime::plausibility::plausible_until_ms;
 
 /// The settings for turning a source's rows into the rows of its table.
 pub struct ReaderRules {

@@ -4,24 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use weir_types::event_time::IMPLAUSIBLE_LEAD_MS;
 use weir_types::snapshot::SplitPosition;
 
 use super::catch_up::CatchUp;
 use super::idleness::IdleTimer;
-use crate::clock::Clock;
 use crate::operators::watermark::RowTimes;
+use crate::runtime::plausibility::plausible_until_ms;
 use crate::runtime::split_metrics::SplitMetrics;
 
 /// An implausible timestamp advances the watermark if no plausible one follows it within this time.
 const JUMP_DELAY: Duration = Duration::from_secs(5);
 /// This many implausible timestamps in sequence advance the watermark without that delay.
 const JUMP_ROWS: usize = 100;
-
-/// Returns the time after which a timestamp must be wrong.
-pub(super) fn plausible_until_ms() -> i64 {
-    Clock::Machine.now_ms().saturating_add(IMPLAUSIBLE_LEAD_MS)
-}
 
 /// A source's latest report of a split's unread records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

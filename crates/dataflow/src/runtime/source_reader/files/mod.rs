@@ -31,10 +31,11 @@ use weir_types::{Error, Result};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::SourceReader;
-use super::split::{Split, Supply, plausible_until_ms};
+use super::split::{Split, Supply};
 use crate::clock::Clock;
 use crate::listing::{FileChange, FileLister, ListedFile, Listing, path_hash};
 use crate::runtime::plan::SubtaskPlan;
+use crate::runtime::plausibility::plausible_until_ms;
 use crate::runtime::subtask::Work;
 use crate::source::SourceEvent;
 use inventory::{Inventory, Journal};
