@@ -74,7 +74,13 @@ pub(crate) async fn compute(graph: &JobGraph, input: &[String], late: &[String])
                 aggregate(spec, &operator.schema, &on_time).await?
             }
             (OperatorSpec::LocalAggregate(_), Some(_)) => return Err(unsupported("aggregates are split")),
-            (OperatorSpec::GroupAggregate(_) | OperatorSpec::Rank(_) | OperatorSpec::Over(_), Some(_)) => {
+            (
+                OperatorSpec::GroupAggregate(_)
+                | OperatorSpec::Rank(_)
+                | OperatorSpec::Over(_)
+                | OperatorSpec::TemporalFilter(_),
+                Some(_),
+            ) => {
                 return Err(unsupported("the script has updating results"));
             }
             (OperatorSpec::Pattern(_), Some(_)) => return Err(unsupported("the script uses MATCH_RECOGNIZE")),

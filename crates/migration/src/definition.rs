@@ -9,8 +9,8 @@ use weir_functions::reads_watermark;
 use weir_types::Result;
 use weir_types::graph::{
     AggregateFunction, AggregateSpec, GroupAggregateSpec, JobGraph, JoinKind, JoinSpec, Operator, OperatorSpec,
-    OverMode, OverSpec, PatternSpec, PatternValue, PatternVariable, RankSpec, RowChanges, SortColumn, TimeBounds,
-    ValueOf, WindowAggregateSpec, WindowColumn,
+    OverMode, OverSpec, PatternSpec, PatternValue, PatternVariable, RankSpec, RowChanges, SortColumn,
+    TemporalFilterSpec, TimeBounds, ValueOf, WindowAggregateSpec, WindowColumn,
 };
 
 use crate::conditions::Condition;
@@ -120,6 +120,7 @@ impl<'a> Definition<'a> {
             OperatorSpec::Rank(spec) => definition.rank(terms, spec),
             OperatorSpec::Over(spec) => definition.over(terms, spec),
             OperatorSpec::Pattern(spec) => definition.pattern(terms, spec)?,
+            OperatorSpec::TemporalFilter(spec) => definition.temporal_filter(terms, spec)?,
             OperatorSpec::Join(spec) => definition.join(terms, spec)?,
             _ => return Err(internal("the operator has no state")),
         }
@@ -374,6 +375,27 @@ impl<'a> Definition<'a> {
         for (value, field) in values.iter().zip(self.operator.schema.fields().iter().skip(keys.len())) {
             self.outputs.push(self.measure(terms, value, field.data_type()));
         }
+        Ok(())
+    }
+
+    fn temporal_filter(&mut self, terms: &mut Terms, spec: &TemporalFilterSpec) -> Result<()> {
+        let TemporalFilterSpec { keys, conditions } = spec;
+        let input = self.graph.input_schema(self.operator.id, 0).ok_or_else(|| internal("an operator has no input"))?;
+        let schema = TemporalFilterSpec::with_clock(input);
+        let clock = schema.field(input.fields().len());
+        self.keys(terms, "the list of columns", keys);
+        // The state lacks the rows whose conditions are final.
+        self.inputs[0].filtering = StateFiltering::Impossible;
+        self.outputs = self.inputs[0].columns.clone();
+        let mut operands = self.outputs.clone();
+        operands.push(Value::new(terms.named("clock", []), clock.data_type(), clock.name()));
+        let mut values = Vec::new();
+        for condition in conditions {
+            let id = term_of(terms, condition, &schema, &operands)?;
+            self.result(id, Some(&condition.text));
+            values.push(Value::new(id, &DataType::Boolean, &condition.text));
+        }
+        self.clause(terms, "the condition on the clock", (), &values);
         Ok(())
     }
 

@@ -65,6 +65,7 @@ pub(crate) fn rows_of(
         | OperatorSpec::Rank(_)
         | OperatorSpec::Over(_)
         | OperatorSpec::Pattern(_)
+        | OperatorSpec::TemporalFilter(_)
         | OperatorSpec::Join(_) => return Ok(None),
     }
     Ok(Some(rows))

@@ -172,7 +172,9 @@ fn line(operator: &Operator, input: Option<&SchemaRef>) -> String {
         OperatorSpec::Pattern(pattern) => {
             format!("MatchRecognize({}){}", pattern::text(pattern), by(&pattern.keys, input))
         }
-        OperatorSpec::Call(_) | OperatorSpec::Join(_) => format!("{} [{}]", operator.name, columns(&operator.schema)),
+        OperatorSpec::Call(_) | OperatorSpec::Join(_) | OperatorSpec::TemporalFilter(_) => {
+            format!("{} [{}]", operator.name, columns(&operator.schema))
+        }
         OperatorSpec::LookupJoin(join) => {
             let keys = join.keys.iter().map(|(column, found)| {
                 format!("{} = {}", column_name(input, *column), join.schema.field(*found).name())
@@ -250,6 +252,10 @@ fn details(operator: &Operator, input: Option<&SchemaRef>) -> Vec<String> {
         OperatorSpec::Rank(rank) => rank_details(rank, input),
         OperatorSpec::Over(over) => over_details(over, input),
         OperatorSpec::Pattern(pattern) => pattern::details(pattern, input),
+        OperatorSpec::TemporalFilter(filter) => {
+            let conditions = filter.conditions.iter().map(|condition| format!("condition: {}", condition.text));
+            conditions.chain(["state: each row until its conditions are true".to_owned()]).collect()
+        }
         OperatorSpec::Join(join) => join_details(join),
         OperatorSpec::LookupJoin(join) => {
             let mut details = source_details(&join.table, &join.scanned);

@@ -59,7 +59,7 @@ pub use relations::text::text as expression_text;
 pub use settings::names as setting_names;
 pub use settings::{
     AGGREGATE_STATE, APPLY_DIGEST, Fixtures, KEYLESS_TABLES, LEGACY_TYPES, PERCENTILE_PUSHDOWN, RESTORE_PATHS,
-    RestoreOptions, UPSERT_TABLES, WINDOW_ASSIGNER, WORKING_DIRECTORY,
+    RestoreOptions, TEMPORAL_FILTERS, UPSERT_TABLES, WINDOW_ASSIGNER, WORKING_DIRECTORY,
 };
 pub use syntax::assignments::{assigned_settings, check_tokens};
 pub use syntax::jobs::JobStatement;

@@ -45,6 +45,7 @@ pub(crate) struct Settings {
     pub(crate) drops_nulls: bool,
     /// Whether upsert materialization is disabled, so that changes reach PRIMARY KEY sinks in arrival order.
     pub(crate) as_they_come: bool,
+    pub(crate) temporal_filters: TemporalFilters,
     /// See [`LEGACY_TYPES`].
     pub(crate) has_legacy_types: bool,
     /// Whether [`PERCENTILE_PUSHDOWN`] is disabled.
@@ -115,6 +116,19 @@ pub const PERCENTILE_PUSHDOWN: &str = "table.optimizer.percentile-pushdown-enabl
 /// The option that gives an aggregation with a group per window an operator that assigns the windows, so that an update can
 /// change them. Earlier releases computed their bounds with expressions.
 pub const WINDOW_ASSIGNER: &str = "table.optimizer.window-assigner-enabled";
+
+/// The option that selects where comparisons with the clock are kept up to date.
+pub const TEMPORAL_FILTERS: &str = "table.exec.temporal-filters";
+
+/// The values of [`TEMPORAL_FILTERS`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum TemporalFilters {
+    /// In materialized tables, and over updating input.
+    #[default]
+    Auto,
+    Always,
+    Never,
+}
 
 /// The option for the directory against which `FROM 'file'` resolves a relative path.
 pub const WORKING_DIRECTORY: &str = "sql-client.working-directory";
@@ -188,6 +202,15 @@ const TEXTS: &[TextKey] = &[
     }),
     (WINDOW_ASSIGNER, "'true' or 'false'", |settings, value| {
         settings.computes_window_keys = !value.to_lowercase().parse::<bool>().ok()?;
+        Some(())
+    }),
+    (TEMPORAL_FILTERS, "'AUTO', 'ALWAYS' or 'NEVER'", |settings, value| {
+        settings.temporal_filters = match value.to_uppercase().as_str() {
+            "AUTO" => TemporalFilters::Auto,
+            "ALWAYS" => TemporalFilters::Always,
+            "NEVER" => TemporalFilters::Never,
+            _ => return None,
+        };
         Some(())
     }),
     (PERCENTILE_PUSHDOWN, "'true' or 'false'", |settings, value| {

@@ -179,6 +179,7 @@ impl OperatorSpec {
             Self::Source(_)
             | Self::Calc(_)
             | Self::LocalAggregate(_)
+            | Self::TemporalFilter(_)
             | Self::LookupJoin(_)
             | Self::Unnest(_)
             | Self::Call(_)

@@ -7,7 +7,10 @@
 use std::collections::BTreeMap;
 
 use weir_functions::types;
-use weir_sql::{AGGREGATE_STATE, Joins, KEYLESS_TABLES, LEGACY_TYPES, PERCENTILE_PUSHDOWN, Planned, WINDOW_ASSIGNER};
+use weir_sql::{
+    AGGREGATE_STATE, Joins, KEYLESS_TABLES, LEGACY_TYPES, PERCENTILE_PUSHDOWN, Planned, TEMPORAL_FILTERS,
+    WINDOW_ASSIGNER,
+};
 use weir_state::schema::kept_tables;
 use weir_types::Result;
 use weir_types::function::FunctionKind;
@@ -32,6 +35,9 @@ pub(crate) struct EarlierRule {
 }
 
 const NARROW_DECIMALS: EarlierRule = EarlierRule { key: LEGACY_TYPES, value: "true", kept: "the narrower decimals" };
+
+const FILTERS_ON_ARRIVAL: EarlierRule =
+    EarlierRule { key: TEMPORAL_FILTERS, value: "NEVER", kept: "the single evaluation of conditions on the clock" };
 
 const DEFERRABLE_KEYS: EarlierRule = EarlierRule { key: KEYLESS_TABLES, value: "", kept: "the primary keys" };
 
@@ -69,6 +75,7 @@ impl EarlierRule {
         !is_chosen(self.key)
             && match self.key {
                 AGGREGATE_STATE => kinds.any(|kind| matches!(kind, FunctionKind::Aggregate { .. })),
+                TEMPORAL_FILTERS => graph.operators.iter().any(|it| matches!(it.spec, OperatorSpec::TemporalFilter(_))),
                 PERCENTILE_PUSHDOWN => graph.operators.iter().any(keeps_lists),
                 _ => true,
             }
@@ -104,7 +111,7 @@ pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
     let joins = [Joins::Anew, Joins::Like(uids.clone()), Joins::AsWritten];
     let joins = &joins[..if fresh.0.keeps_joins { joins.len() } else { 1 }];
     let mut rule_sets: Vec<Vec<EarlierRule>> = vec![Vec::new()];
-    let rules = std::iter::once(NARROW_DECIMALS).chain(AGGREGATE_RULES);
+    let rules = [NARROW_DECIMALS, FILTERS_ON_ARRIVAL].into_iter().chain(AGGREGATE_RULES);
     // Unlike the other options, this one is set by the JobManager.
     let keys = is_chosen(KEYLESS_TABLES).then_some(DEFERRABLE_KEYS);
     for rule in rules.filter(|rule| rule.is_candidate(&fresh.1, &is_chosen)).chain(keys) {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use arrow_schema::{Schema, SchemaRef};
 use prost::Message;
 use weir_stored::pb::schema::v1 as stored;
-use weir_types::graph::{CalcSpec, Edge, Exchange, JobGraph, Operator, OperatorSpec, Output, ScalarExpr};
+use weir_types::graph::{
+    CalcSpec, Edge, Exchange, JobGraph, Operator, OperatorSpec, Output, ScalarExpr, TemporalFilterSpec,
+};
 use weir_types::ids::{OperatorId, Parallelism};
 use weir_types::{Code, Error, Result};
 
@@ -124,6 +126,7 @@ impl From<&Operator> for pb::Operator {
             OperatorSpec::Rank(rank) => pb::operator::Spec::Rank(rank.into()),
             OperatorSpec::Over(over) => pb::operator::Spec::Over(over.into()),
             OperatorSpec::Pattern(pattern) => pb::operator::Spec::Pattern(pattern.as_ref().into()),
+            OperatorSpec::TemporalFilter(filter) => pb::operator::Spec::TemporalFilter(filter.into()),
             OperatorSpec::Join(join) => pb::operator::Spec::Join(join.into()),
             OperatorSpec::LookupJoin(join) => pb::operator::Spec::LookupJoin(join.as_ref().into()),
             OperatorSpec::Unnest(unnest) => pb::operator::Spec::Unnest(unnest.into()),
@@ -155,6 +158,7 @@ impl TryFrom<pb::Operator> for Operator {
             pb::operator::Spec::Rank(rank) => OperatorSpec::Rank(rank.try_into()?),
             pb::operator::Spec::Over(over) => OperatorSpec::Over(over.try_into()?),
             pb::operator::Spec::Pattern(pattern) => OperatorSpec::Pattern(Box::new(pattern.try_into()?)),
+            pb::operator::Spec::TemporalFilter(filter) => OperatorSpec::TemporalFilter(filter.into()),
             pb::operator::Spec::Join(join) => OperatorSpec::Join(join.try_into()?),
             pb::operator::Spec::LookupJoin(join) => OperatorSpec::LookupJoin(Box::new(join.try_into()?)),
             pb::operator::Spec::Unnest(unnest) => OperatorSpec::Unnest(unnest.try_into()?),
@@ -197,6 +201,18 @@ impl From<pb::Calc> for CalcSpec {
     fn from(calc: pb::Calc) -> Self {
         let pb::Calc { predicate, projection } = calc;
         Self { predicate: predicate.map(Into::into), projection: projection.into_iter().map(Into::into).collect() }
+    }
+}
+
+impl From<&TemporalFilterSpec> for pb::TemporalFilter {
+    fn from(TemporalFilterSpec { keys, conditions }: &TemporalFilterSpec) -> Self {
+        Self { keys: columns(keys), conditions: conditions.iter().map(Into::into).collect() }
+    }
+}
+
+impl From<pb::TemporalFilter> for TemporalFilterSpec {
+    fn from(pb::TemporalFilter { keys, conditions }: pb::TemporalFilter) -> Self {
+        Self { keys: indices(keys), conditions: conditions.into_iter().map(Into::into).collect() }
     }
 }
 

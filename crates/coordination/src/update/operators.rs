@@ -16,8 +16,11 @@ pub(super) fn find<'g>(graph: &'g JobGraph, wanted: &str) -> Option<&'g Operator
 }
 
 pub(super) fn is_stateful(operator: &Operator) -> bool {
-    use OperatorSpec::{GroupAggregate, Join, Over, Pattern, Rank, WindowAggregate};
-    matches!(operator.spec, WindowAggregate(_) | GroupAggregate(_) | Rank(_) | Over(_) | Pattern(_) | Join(_))
+    use OperatorSpec::{GroupAggregate, Join, Over, Pattern, Rank, TemporalFilter, WindowAggregate};
+    matches!(
+        operator.spec,
+        WindowAggregate(_) | GroupAggregate(_) | Rank(_) | Over(_) | Pattern(_) | TemporalFilter(_) | Join(_)
+    )
 }
 
 /// Returns whether the operator's state depends on the order of its input, so that current results cannot fill it.

@@ -52,6 +52,10 @@ pub(super) fn intact_inputs(input: &UpdateInput<'_>) -> KeptInputs {
     input.graph.operators.iter().filter_map(intact).collect()
 }
 
+fn is_temporal_filter(operator: &Operator) -> bool {
+    matches!(operator.spec, OperatorSpec::TemporalFilter(_))
+}
+
 /// One version of the query, of which a part runs in the combined graph.
 #[derive(Debug)]
 pub(super) struct Branch {
@@ -128,6 +132,10 @@ impl Branch {
                 if !self.rebuilt.contains(&operator.id) {
                     continue;
                 }
+                // A copy would read the clock at other times than its original, and so disagree with it at the switch.
+                let filters =
+                    upstream(&self.graph, operator.id, |_| false).into_iter().filter(|it| is_temporal_filter(it));
+                self.rebuilt.extend(filters.map(|filter| filter.id));
                 // A collector of upserts receives one row per key, whereas one of inserts must find the last.
                 let has_inserts =
                     matches!(&operator.spec, OperatorSpec::Rank(rank) if rank.input == RowChanges::Inserts);
@@ -293,7 +301,8 @@ impl Branch {
     /// Rejects an operator whose results depend on when it runs.
     fn check_repeatable(&self, operator: &Operator, demand: Demand, input: &UpdateInput<'_>) -> Result<()> {
         let name = &operator.name;
-        if operator.spec.uses_clock() {
+        let replaces_original = self.role != ShadowRole::Past && self.rebuilt.contains(&operator.id);
+        if operator.spec.uses_clock() || (is_temporal_filter(operator) && !replaces_original) {
             return Err(obstacle(format!("{name} depends on processing time")));
         }
         let [old, new] = [&input.job.graph, &self.graph].map(|graph| graph.options.other.get(JOB_PARAMETERS));

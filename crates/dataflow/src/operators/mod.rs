@@ -15,6 +15,7 @@ pub mod pattern;
 pub mod portion;
 pub mod rank;
 mod sorted;
+pub(crate) mod temporal_filter;
 pub mod ttl;
 pub(crate) mod unnest;
 pub(crate) mod user_function;

@@ -9,7 +9,9 @@ use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, UIn
 use arrow::compute::{cast, filter_record_batch};
 use arrow::datatypes::UInt64Type;
 use arrow_schema::{ArrowError, Field, Schema};
-use weir_state::schema::{NUMBER, deleted_field, is_optional, operator_tables, partners_field};
+use weir_state::schema::{
+    NUMBER, deleted_field, is_optional, operator_tables, partners_field, remainder_call, remainder_field,
+};
 use weir_state::{ExpiredRows, RestoredRows, columns};
 use weir_types::graph::{JobGraph, Operator, ScalarExpr};
 use weir_types::migration::{StateMigration, TableMigration};
@@ -169,14 +171,30 @@ fn projected(rows: &RecordBatch, table: &TableMigration, target: &Schema) -> Res
     // A join expects its match counts and deletion marks in the last column.
     let last = [partners_field(), deleted_field()].iter().find_map(|field| position(target, columns::id(field)));
     let end = last.unwrap_or(output.len());
-    let optional = (0..rows.num_columns()).filter(|index| is_optional(stored.field(*index)));
-    output.splice(end..end, optional.map(unchanged));
+    let is_kept = |field: &Field| is_optional(field) && remainder_call(field).is_none();
+    let optional = (0..rows.num_columns()).filter(|index| is_kept(stored.field(*index)));
+    output.splice(end..end, moved_remainders(rows, table, target).chain(optional.map(unchanged)));
     let (fields, arrays): (Vec<Field>, Vec<ArrayRef>) = output.into_iter().unzip();
     let rows = RecordBatch::try_new(Arc::new(Schema::new(fields)), arrays)?;
     match is_used {
         Some(is_used) => filter_record_batch(&rows, &is_used),
         None => Ok(rows),
     }
+}
+
+/// Returns the remainders of floating-point totals, which follow the counts of their calls.
+fn moved_remainders(
+    rows: &RecordBatch,
+    table: &TableMigration,
+    target: &Schema,
+) -> impl Iterator<Item = (Field, ArrayRef)> {
+    let counted_call = |id: &str| id.strip_prefix("agg")?.strip_suffix(".count")?.parse::<usize>().ok();
+    target.fields().iter().filter_map(move |field| {
+        let id = columns::id(field);
+        let old_call = counted_call(table.columns.get(id).map_or(id, String::as_str))?;
+        let index = rows.schema_ref().fields().iter().position(|old| remainder_call(old) == Some(old_call))?;
+        Some((remainder_field(counted_call(id)?), Arc::clone(rows.column(index))))
+    })
 }
 
 fn moved_bits(mask: u64, former_positions: &[u32]) -> u64 {

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use weir_functions::EXPRESSION_VERSION;
-use weir_types::graph::{Edge, Exchange, JobGraph, JobOptions, Operator, OperatorSpec, Output};
+use weir_types::graph::{Edge, Exchange, JobGraph, JobOptions, Operator, OperatorSpec, Output, TemporalFilterSpec};
 use weir_types::ids::{OperatorId, OperatorUid, Parallelism};
 use weir_types::{Error, Result};
 
@@ -108,6 +108,14 @@ pub(crate) fn build(
             NodeKind::Pattern(pattern) => {
                 let input = input_schema(&nodes, &schemas, node, 0)?;
                 (pattern::spec(pattern)?, keyed_name("MatchRecognize", &pattern.keys, &input))
+            }
+            NodeKind::TemporalFilter { keys, conditions, .. } => {
+                let input = TemporalFilterSpec::with_clock(input_schema(&nodes, &schemas, node, 0)?.as_ref());
+                let conditions = conditions.iter().map(|it| spec::encode(it, &input)).collect::<Result<_>>()?;
+                (
+                    OperatorSpec::TemporalFilter(TemporalFilterSpec { keys: keys.clone(), conditions }),
+                    "TemporalFilter".to_owned(),
+                )
             }
             NodeKind::Join(join) => {
                 let inputs = [input_schema(&nodes, &schemas, node, 0)?, input_schema(&nodes, &schemas, node, 1)?];
@@ -327,6 +335,7 @@ fn follows_keyed_node(nodes: &[Node], index: usize) -> bool {
 /// Returns whether a node runs as one subtask regardless of the job's parallelism.
 fn is_single(node: &NodeKind) -> bool {
     match node {
+        NodeKind::TemporalFilter { is_serial: true, .. } => true,
         NodeKind::Source(table) => table.is_read_in_order(),
         node => node.keys(0).is_some_and(<[usize]>::is_empty),
     }

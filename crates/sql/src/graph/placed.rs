@@ -15,6 +15,7 @@ pub(super) fn placed_by(nodes: &[Node], index: usize) -> Option<Vec<usize>> {
         NodeKind::Pattern(pattern) => Some((0..pattern.keys.len()).collect()),
         NodeKind::Rank(rank) => Some(rank.keys.clone()),
         NodeKind::Over(over) => Some(over.keys.clone()),
+        NodeKind::TemporalFilter { keys, .. } => Some(keys.clone()),
         NodeKind::Calc { exprs, .. } => {
             let [Input { from, output: Output::Main, .. }] = nodes[index].inputs.as_slice() else { return None };
             let place = |column: &usize| exprs.iter().position(|expr| column_index(expr) == Some(*column));

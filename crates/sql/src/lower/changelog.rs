@@ -143,31 +143,12 @@ pub(crate) fn infer(nodes: &mut [Node], options: &JobOptions) -> Result<Vec<Stri
             | NodeKind::Calc { .. }
             | NodeKind::Window(_)
             | NodeKind::Pattern(_)
+            | NodeKind::TemporalFilter { .. }
             | NodeKind::Call(_)
             | NodeKind::Correlate(_) => {}
         }
     }
     Ok(warnings)
-}
-
-/// Adjusts nodes to the state TTL settings in the job's options.
-pub(crate) fn assign_state_ttls(nodes: &mut [Node], options: &JobOptions) {
-    for node in nodes {
-        let Some(uid) = &node.uid else { continue };
-        match &mut node.kind {
-            // With a TTL, store distinct values individually, as a retracting aggregate does, so that they can expire
-            // together with their group.
-            NodeKind::Group(group) if options.state_ttl_ms(uid).is_some() => {
-                group.retracting |= group.calls.iter().any(|call| call.distinct);
-            }
-            // Drop `Until` bounds: a regular join must not treat rows from a formerly idle source as late, and its rows
-            // can expire by TTL or by watermark, but not both.
-            NodeKind::Join(join) if options.source_idle_timeout_ms > 0 || options.join_ttls_ms(uid) != [None; 2] => {
-                join.bounds = join.bounds.filter(|bounds| !matches!(bounds, TimeBounds::Until { .. }));
-            }
-            _ => {}
-        }
-    }
 }
 
 /// Returns the upsert key of each node, or `None` for a node that is append-only or has no key.
@@ -351,6 +332,17 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
             let origin = (updates || deletes).then_some(index);
             Produced { updates, deletes, upsert_key, in_order: true, origin }
         }
+        NodeKind::TemporalFilter { keys, .. } => {
+            // The rows of an append-only table may repeat its key, which is not enforced.
+            let upsert_key = input.upsert_key.clone().filter(|_| !input.is_inserts());
+            Produced {
+                updates: false,
+                deletes: true,
+                upsert_key,
+                in_order: input.stays_in_order(keys),
+                origin: Some(index),
+            }
+        }
         NodeKind::Rank(rank) if rank.at_end => Produced::default(),
         NodeKind::Rank(rank) => {
             let input_changes = if input.is_inserts() { RowChanges::Inserts } else { RowChanges::Retracts };
@@ -444,7 +436,7 @@ fn over_changes(nodes: &[Node], input: &Produced, what: &str, hint: &str) -> Err
 }
 
 /// Returns the name of a node for use in messages.
-fn name(nodes: &[Node], index: usize) -> String {
+pub(super) fn name(nodes: &[Node], index: usize) -> String {
     let columns = |list: &[usize]| {
         let names = list.iter().map(|column| nodes[index].columns[*column].name.as_str());
         names.collect::<Vec<_>>().join(", ")
@@ -459,6 +451,7 @@ fn name(nodes: &[Node], index: usize) -> String {
         NodeKind::Calc { .. } => "Calc".to_owned(),
         NodeKind::Window(_) => "WindowAggregate".to_owned(),
         NodeKind::Pattern(_) => "Match".to_owned(),
+        NodeKind::TemporalFilter { .. } => "TemporalFilter".to_owned(),
         NodeKind::Join(join) => format!("Join(joinType=[{:?}Join])", join.kind),
         NodeKind::Correlate(each) => each.name(),
         NodeKind::Call(_) => "Call".to_owned(),
@@ -522,6 +515,7 @@ fn needed_before(nodes: &[Node], produced: &[Produced]) -> Vec<bool> {
                 NodeKind::Group(_)
                 | NodeKind::Window(_)
                 | NodeKind::Pattern(_)
+                | NodeKind::TemporalFilter { .. }
                 | NodeKind::Source(_)
                 | NodeKind::Correlate(_) => true,
             };

@@ -20,6 +20,8 @@ mod prune;
 mod rank;
 mod sessions;
 mod shared;
+mod state_ttls;
+mod temporal_filters;
 mod uid;
 mod uid_text;
 mod window;
@@ -37,7 +39,7 @@ use weir_types::{Code, Error, Result};
 
 use crate::relations::deduplicated::as_append_only;
 use crate::relations::{Column, Kind, Rel, Table, column};
-use crate::settings::FunctionSettings;
+use crate::settings::Settings;
 use lowering::Piece;
 
 pub(crate) use calls::{Round, source_column, source_rounds, watermark_columns};
@@ -46,6 +48,7 @@ pub(crate) use lowering::Lowering;
 pub(crate) use materialized::materialized_state_uids;
 pub(crate) use node::{EachKind, EachNode, GroupNode, Input, JoinNode, Node, NodeKind, SinkNode, WindowNode};
 pub(crate) use pattern::{ConditionNode, PatternNode, VariableNode};
+pub(crate) use state_ttls::assign_state_ttls;
 pub(crate) use uid::uid_prefix;
 
 /// The nodes of a job, with the properties that lowering has found for some of its operators.
@@ -87,7 +90,8 @@ impl<'a> Lowering<'a> {
     ///
     /// # Errors
     /// `UNSUPPORTED` if a sink's rows would have to be stored in state but cannot be.
-    pub(crate) fn finish(mut self, as_they_come: bool, functions: &FunctionSettings) -> Result<LoweredJob> {
+    pub(crate) fn finish(mut self, settings: &Settings) -> Result<LoweredJob> {
+        let as_they_come = settings.as_they_come;
         let mut nodes = self.nodes;
         if self.emits_early && nodes.iter().any(|node| matches!(node.kind, NodeKind::Window(_))) {
             return Err(Error::new(Code::Unsupported, "a window of the job cannot emit early results").with_hint(
@@ -98,8 +102,12 @@ impl<'a> Lowering<'a> {
         prune::prune(&mut nodes);
         if self.uids.is_batch {
             nodes = changelog::with_final_rows(nodes, &mut self.uids)?;
+        } else {
+            let warnings =
+                temporal_filters::add_temporal_filters(&mut nodes, &mut self.uids, settings.temporal_filters)?;
+            warnings.into_iter().for_each(|warning| self.catalog.remark(warning));
         }
-        nodes = calls::with_call_nodes(nodes, &mut self.uids, functions)?;
+        nodes = calls::with_call_nodes(nodes, &mut self.uids, &settings.functions)?;
         if !as_they_come {
             newest::put_in_order(&mut nodes, &mut self.uids, self.catalog.as_written)?;
         }

@@ -56,6 +56,13 @@ pub(crate) enum NodeKind {
     /// An OVER aggregate. Its changelog modes are also inferred once the graph is complete.
     Over(OverSpec),
     Pattern(Box<PatternNode>),
+    /// See [`weir_types::graph::TemporalFilterSpec`].
+    TemporalFilter {
+        keys: Vec<usize>,
+        conditions: Vec<Expr>,
+        /// Whether it runs in one subtask, which preserves the order of different rows.
+        is_serial: bool,
+    },
     Join(JoinNode),
     Correlate(EachNode),
     Call(CallSpec),
@@ -185,6 +192,7 @@ impl NodeKind {
             NodeKind::Rank(rank) => Some(&rank.keys),
             NodeKind::Over(over) => Some(&over.keys),
             NodeKind::Pattern(pattern) => Some(&pattern.keys),
+            NodeKind::TemporalFilter { keys, .. } => Some(keys),
             NodeKind::Join(join) => join.keys.get(input).map(Vec::as_slice),
             NodeKind::Source(_)
             | NodeKind::Calc { .. }

@@ -101,6 +101,12 @@ impl Uids {
         self.numbered(format!("final rows|{owner}"))
     }
 
+    /// Assigns the uid of a temporal filter over the rows of the operator `owner`.
+    pub(crate) fn of_temporal_filter(&mut self, owner: &str, conditions: &[Expr]) -> OperatorUid {
+        let forms: Vec<String> = conditions.iter().map(|it| text(it, &|index| format!("#{index}"))).collect();
+        self.numbered(format!("temporal filter|{owner}|{}", forms.join(",")))
+    }
+
     /// Assigns the uid of the sort that puts the windows of the operator `owner` in order.
     pub(crate) fn of_window_sort(&mut self, owner: &str) -> OperatorUid {
         self.numbered(format!("window order|{owner}"))

@@ -12,7 +12,7 @@ use weir_types::ids::{NAME_BYTES_MAX, check_length, truncated};
 use weir_types::{Error, Result};
 
 use super::{Planner, TableUse, Write, batch, functions, warnings};
-use crate::lower::{LoweredJob, Lowering, Node, NodeKind, changelog};
+use crate::lower::{LoweredJob, Lowering, Node, NodeKind, assign_state_ttls, changelog};
 use crate::optimize::Optimizer;
 use crate::query::with_rows_for_empty_inputs;
 use crate::relations::Rel;
@@ -154,7 +154,7 @@ impl Planner<'_> {
         options.other.extend(aliases.map(|(uid, alias)| (format!("{UID_ALIAS}{uid}"), alias.clone())));
         self.replication.iter().for_each(|replication| replication.store_in(&mut options));
         options.set_table_rows(&self.context.sizes);
-        let LoweredJob { mut nodes, by_order, serial } = lowering.finish(settings.as_they_come, &settings.functions)?;
+        let LoweredJob { mut nodes, by_order, serial } = lowering.finish(settings)?;
         self.adjust_for_materialized(&mut options, settings, writes, &nodes);
         options.functions = self.catalog.functions.of_job(nodes.iter().flat_map(functions::called_by));
         functions::configure_workers(&mut options, settings);
@@ -175,7 +175,7 @@ impl Planner<'_> {
             _ => None,
         };
         let (volatile_columns, identity_columns) = nodes.iter().find_map(of_client).unwrap_or_default();
-        changelog::assign_state_ttls(&mut nodes, &options);
+        assign_state_ttls(&mut nodes, &mut options);
         let targets = dead_letter_sinks.iter().map(|sink| TableUse::of(&sink.table));
         let tables = nodes.iter().filter_map(TableUse::of_node).chain(targets).collect();
         let mut graph = graph::build(nodes, &serial, name, options)?;

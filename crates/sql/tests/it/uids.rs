@@ -23,6 +23,7 @@ fn graph(script: &str) -> JobGraph {
 fn uids(script: &str) -> BTreeMap<String, String> {
     let kind = |spec: &OperatorSpec| match spec {
         OperatorSpec::Source(source) => format!("source {}", source.table),
+        OperatorSpec::TemporalFilter(_) => "temporal filter".to_owned(),
         OperatorSpec::Calc(_) => "calc".to_owned(),
         OperatorSpec::LocalAggregate(_) => "local".to_owned(),
         OperatorSpec::WindowAggregate(_) => "window".to_owned(),

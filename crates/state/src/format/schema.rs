@@ -10,7 +10,7 @@ use weir_types::Result;
 use weir_types::function::aggregate_state_fields;
 use weir_types::graph::{
     AggregateFunction, AggregateSpec, GroupAggregateSpec, JobGraph, JoinSpec, Operator, OperatorSpec, OverMode,
-    OverSpec, RankSpec, WindowAggregateSpec, WindowSpec,
+    OverSpec, RankSpec, TemporalFilterSpec, WindowAggregateSpec, WindowSpec,
 };
 use weir_types::ids::OperatorUid;
 use weir_types::listing::FILES_TABLE;
@@ -103,6 +103,7 @@ pub fn operator_tables(graph: &JobGraph, operator: &Operator) -> Option<Vec<(Str
         OperatorSpec::Rank(spec) => rank_tables(spec, input),
         OperatorSpec::Over(spec) => over_tables(spec, input, &operator.schema),
         OperatorSpec::Pattern(spec) => vec![("rows".to_owned(), RowFields::new(&spec.keys, input, true).schema())],
+        OperatorSpec::TemporalFilter(spec) => temporal_filter_tables(spec, input),
         OperatorSpec::Join(spec) => join_tables(spec, [input, graph.input_schema(operator.id, 1)?]),
         OperatorSpec::Source(_)
         | OperatorSpec::Calc(_)
@@ -260,6 +261,16 @@ pub fn result_row_field() -> Field {
     state_field("row", Role::MapKey, "row_number", DataType::Int64, false)
 }
 
+/// Returns the state table of a temporal filter. It has each distinct row with a condition that will still change, its
+/// number of copies, and the time from which each condition is true.
+pub fn temporal_filter_tables(spec: &TemporalFilterSpec, input: &Schema) -> Vec<(String, Schema)> {
+    let field = |id: &str, nullable| Arc::new(state_field(id, Role::Value, id, DataType::Int64, nullable));
+    let mut fields = RowFields::new(&spec.keys, input, false).schema().fields().to_vec();
+    fields.push(field("row_copies", false));
+    fields.extend((0..spec.conditions.len()).map(|index| field(&format!("condition{index}_from_ms"), true)));
+    vec![("rows".to_owned(), Schema::new(fields))]
+}
+
 /// Returns the state tables of a join: one per input, whose rows are identified by join key and sequence number, and its
 /// [`COUNT_SHIFTS`] if it can have any.
 pub fn join_tables(spec: &JoinSpec, inputs: [&Schema; 2]) -> Vec<(String, Schema)> {
@@ -312,9 +323,20 @@ pub fn passed_field() -> Field {
     state_field(PASSED, Role::Value, "came_after", DataType::Timestamp(TimeUnit::Millisecond, None), true)
 }
 
+/// Returns the column with the part of a floating-point total that the accumulator of a call has lost by rounding.
+pub fn remainder_field(call: usize) -> Field {
+    state_field(&format!("agg{call}.remainder"), Role::Value, &format!("agg{call}_remainder"), DataType::Binary, true)
+}
+
+/// Returns the call to which a column belongs, if it is a [`remainder_field`].
+pub fn remainder_call(field: &Field) -> Option<usize> {
+    columns::id(field).strip_prefix("agg")?.strip_suffix(".remainder")?.parse().ok()
+}
+
 /// Returns whether a column is optional, so that state is compatible with or without it.
 pub fn is_optional(field: &Field) -> bool {
-    [WRITTEN, PASSED, COPIES_COLUMN, WAITS_COLUMN].contains(&columns::id(field))
+    let id = columns::id(field);
+    [WRITTEN, PASSED, COPIES_COLUMN, WAITS_COLUMN].contains(&id) || remainder_call(field).is_some()
 }
 
 /// Returns the column that counts a row's matches in the other join input.

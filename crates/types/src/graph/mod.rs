@@ -24,6 +24,7 @@ mod phases;
 mod rank;
 mod sink;
 mod source;
+mod temporal_filter;
 mod undo_logging;
 mod validate;
 mod window;
@@ -51,6 +52,7 @@ pub use phases::Phases;
 pub use rank::{RankFunction, RankSpec, RowChanges, SortColumn};
 pub use sink::SinkSpec;
 pub use source::{ConnectorSpec, PushedFilter, SourceSpec, WatermarkSpec};
+pub use temporal_filter::TemporalFilterSpec;
 pub use undo_logging::UndoLogging;
 pub use window::{AggregateWindows, AssignedWindows, FormerWindow, WindowAggregateSpec, WindowColumn, WindowSpec};
 
@@ -105,6 +107,8 @@ pub enum OperatorSpec {
     Over(OverSpec),
     /// Finds rows that match a pattern.
     Pattern(Box<PatternSpec>),
+    /// Keeps comparisons with the clock up to date.
+    TemporalFilter(TemporalFilterSpec),
     /// Joins two inputs.
     Join(JoinSpec),
     /// Joins each row with the current contents of a lookup table.
@@ -141,6 +145,7 @@ impl OperatorSpec {
             | OperatorSpec::Rank(_)
             | OperatorSpec::Over(_)
             | OperatorSpec::Pattern(_)
+            | OperatorSpec::TemporalFilter(_)
             | OperatorSpec::LookupJoin(_)
             | OperatorSpec::Unnest(_)
             | OperatorSpec::Call(_)
@@ -310,6 +315,7 @@ impl JobGraph {
             Some(OperatorSpec::GroupAggregate(group)) => group.changelog(),
             Some(OperatorSpec::Rank(rank)) => rank.changelog(),
             Some(OperatorSpec::Over(over)) => over.changelog(),
+            Some(OperatorSpec::TemporalFilter(_)) => Changelog { delete: true, ..Changelog::INSERTS },
             Some(OperatorSpec::Join(join)) => join.changelog(),
         }
     }

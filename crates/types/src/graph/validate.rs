@@ -102,6 +102,7 @@ impl JobGraph {
                 OperatorSpec::Rank(rank) => rank.validate(&columns)?,
                 OperatorSpec::Over(over) => over.validate(&columns)?,
                 OperatorSpec::Pattern(pattern) => pattern.validate(&columns)?,
+                OperatorSpec::TemporalFilter(filter) => filter.validate(&columns)?,
                 OperatorSpec::Join(join) => join.validate(&columns)?,
                 OperatorSpec::LookupJoin(join) => join.validate(&columns)?,
                 OperatorSpec::Unnest(unnest) => unnest.validate(&columns)?,

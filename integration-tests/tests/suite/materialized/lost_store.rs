@@ -1,9 +1,11 @@
 //! Tests that the readers of materialized tables recover from the loss of the stream store.
 
 use std::fs;
+use std::process::Command;
 
 use weir_integration_tests::cluster::Cluster;
 
+use super::shell_rows;
 use crate::support::capture::becomes;
 use crate::support::submit;
 
@@ -18,29 +20,29 @@ const TABLES: &str = "
 const READER: &str = "CREATE MATERIALIZED TABLE overall AS SELECT COUNT(*) AS n, SUM(total) AS total FROM
     (SELECT total FROM keyed UNION ALL SELECT total FROM counted UNION ALL SELECT total FROM single)";
 
-fn rows(cluster: &Cluster, table: &str) -> Vec<String> {
-    let ran = cluster.weir(&["sql", "--format", "csv", "-e", &format!("SELECT * FROM {table}")]);
-    ran.stdout.lines().skip(1).chain(ran.stderr.lines().filter(|_| ran.code != 0)).map(str::to_owned).collect()
-}
-
 fn add_file(cluster: &Cluster, name: &str, text: &str) {
     fs::rename(cluster.write(name, text), cluster.path(&format!("in/{name}"))).expect("a directory");
 }
 
-/// Loses the store, after which one row of the tables is deleted, one changes, one stays and two are new.
-fn lose_store() -> (Cluster, String) {
-    let mut cluster = Cluster::start(1, 3);
+fn start() -> Cluster {
+    let cluster = Cluster::start(1, 4);
     fs::create_dir(cluster.path("in")).expect("a directory");
     add_file(&cluster, "1.csv", "1,n,10\n2,s,10\n3,n,10\n");
     submit(&cluster, &TABLES.replace("{path}", &cluster.path("in")), &["--name", "tables"]);
     submit(&cluster, READER, &["-p", "2", "--name", "overall"]);
-    becomes(["7,90"], || rows(&cluster, "overall"));
+    becomes(["7,90"], || shell_rows(&cluster, "overall"));
+    cluster
+}
+
+/// Loses the store, after which one row of the tables is deleted, one changes, one stays and two are new.
+fn lose_store() -> (Cluster, String) {
+    let mut cluster = start();
     let id = fs::read_to_string(cluster.path("store/id")).expect("an id");
     cluster.kill("store");
     fs::remove_dir_all(cluster.path("store")).expect("a directory");
     add_file(&cluster, "2.csv", "1,n,-10\n2,s,5\n4,n,1\n5,s,4\n");
     add_file(&cluster, "3.csv", "5,s,70\n");
-    becomes(["100"], || rows(&cluster, "single"));
+    becomes(["100"], || shell_rows(&cluster, "single"));
     (cluster, id)
 }
 
@@ -50,10 +52,10 @@ fn a_reader_catches_up_in_a_replaced_store_and_can_be_altered() {
     fs::create_dir(cluster.path("store")).unwrap();
     cluster.write("store/id", &id);
     cluster.restart("store");
-    becomes(["9,300"], || rows(&cluster, "overall"));
+    becomes(["9,300"], || shell_rows(&cluster, "overall"));
     let altered = cluster.weir(&["sql", "-e", &(READER.replace("CREATE", "ALTER") + " WHERE total > 1")]);
     assert_eq!(altered.code, 0, "{}", altered.stderr);
-    becomes(["7,298"], || rows(&cluster, "overall"));
+    becomes(["7,298"], || shell_rows(&cluster, "overall"));
 }
 
 #[test]
@@ -67,11 +69,35 @@ fn an_imported_reader_catches_up_in_a_new_store() {
     }
     cluster.weir_json(&["job", "import"]);
     cluster.weir_json(&["resume", "overall"]);
-    becomes(["9,300"], || rows(&cluster, "overall"));
+    becomes(["9,300"], || shell_rows(&cluster, "overall"));
     cluster.weir_json(&["resume", "tables"]);
     add_file(&cluster, "4.csv", "4,n,-1\n");
-    becomes(["7,297"], || rows(&cluster, "overall"));
+    becomes(["7,297"], || shell_rows(&cluster, "overall"));
     let altered = cluster.weir(&["sql", "-e", &(READER.replace("CREATE", "ALTER") + " WHERE total > 10")]);
     assert_eq!(altered.code, 0, "{}", altered.stderr);
-    becomes(["5,277"], || rows(&cluster, "overall"));
+    becomes(["5,277"], || shell_rows(&cluster, "overall"));
+}
+
+#[test]
+fn readers_catch_up_in_a_store_that_was_restored_from_a_backup() {
+    let mut cluster = start();
+    submit(&cluster, &READER.replace("overall", "paused"), &["--name", "paused"]);
+    cluster.kill("store");
+    assert!(
+        Command::new("cp").args(["-a", &cluster.path("store"), &cluster.path("backup")]).status().unwrap().success()
+    );
+    cluster.restart("store");
+    add_file(&cluster, "2.csv", "4,n,1\n5,s,4\n");
+    becomes(["11,105"], || shell_rows(&cluster, "paused"));
+    cluster.weir_json(&["suspend", "paused"]);
+    cluster.kill("store");
+    fs::remove_dir_all(cluster.path("store")).unwrap();
+    fs::rename(cluster.path("backup"), cluster.path("store")).unwrap();
+    // These changes take more records than the store has lost.
+    add_file(&cluster, "3.csv", "1,n,1\n2,s,2\n3,n,3\n4,n,-1\n6,n,20\n7,n,40\n");
+    becomes(["100"], || shell_rows(&cluster, "single"));
+    cluster.restart("store");
+    becomes(["13,300"], || shell_rows(&cluster, "overall"));
+    cluster.weir_json(&["resume", "paused"]);
+    becomes(["13,300"], || shell_rows(&cluster, "paused"));
 }

@@ -8,6 +8,7 @@ mod lost_store;
 mod oracle;
 mod readers;
 mod security;
+mod temporal_filters;
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -72,4 +73,10 @@ fn order(cluster: &Cluster, orders: impl IntoIterator<Item = (i64, i64)>) {
         "test/orders",
         orders.into_iter().map(|(customer, amount)| serde_json::json!({"customer": customer, "amount": amount})),
     );
+}
+
+/// Returns the rows of a table as the shell prints them, or its error.
+fn shell_rows(cluster: &Cluster, table: &str) -> Vec<String> {
+    let ran = cluster.weir(&["sql", "--format", "csv", "-e", &format!("SELECT * FROM {table}")]);
+    ran.stdout.lines().skip(1).chain(ran.stderr.lines().filter(|_| ran.code != 0)).map(str::to_owned).collect()
 }

@@ -1,137 +1,10 @@
 //! Tests of the state TTL across operators.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
-
-use arrow::array::{ArrayRef, BooleanArray, Int64Array, RecordBatch};
-use arrow::compute::{cast, filter_record_batch};
-use weir_dataflow::calc::Calc;
-use weir_dataflow::element::{Batch, RowOp};
-use weir_dataflow::local_aggregate::LocalAggregate;
-use weir_dataflow::operator::{Collector, Operator, Progress};
-use weir_dataflow::spill::Spilling;
-use weir_dataflow::subtask::keyed_maker;
-use weir_sql_tests::rows::texts;
-use weir_types::Result;
-use weir_types::graph::{OperatorSpec, Output};
-use weir_types::ids::OperatorId;
-use weir_types::key_range::KeyRange;
-
-use crate::state::harness::{Machine, Row, START_MS, Stage, Subject, TTL, finish, take};
+use crate::state::harness::{Row, START_MS, Subject, TTL, take};
+use crate::state::pipeline::Pipeline;
 
 const DISTINCT_A: &str = "(SELECT DISTINCT k, v FROM a)";
 const DISTINCT_C: &str = "(SELECT DISTINCT k, v FROM c)";
-
-/// All operators of a query, whose state may spill.
-struct Pipeline {
-    subject: Subject,
-    /// Each operator has its own memory, because no task loop would make an idle one give up its share.
-    keyed: BTreeMap<OperatorId, (Spilling, Machine)>,
-    /// The number of copies of each row in the sink.
-    results: BTreeMap<String, i64>,
-}
-
-/// The output of an operator, with its refreshes in batches of their own.
-#[derive(Default)]
-struct Batches(Vec<Batch>);
-
-impl Collector for Batches {
-    fn emit(&mut self, _: Output, batch: Batch) -> Result<()> {
-        let ops = batch.ops.clone().unwrap_or_else(|| vec![RowOp::Insert as u8; batch.len()].into());
-        for is_refresh in [false, true] {
-            let is_chosen = |op: &u8| (*op == RowOp::Refresh as u8) == is_refresh;
-            let mask: BooleanArray = ops.iter().map(|op| Some(is_chosen(op))).collect();
-            let rows = filter_record_batch(&batch.rows, &mask).expect("rows");
-            let ops = Some(ops.iter().copied().filter(is_chosen).collect());
-            self.0.extend((rows.num_rows() > 0).then_some(Batch { rows, ops }));
-        }
-        Ok(())
-    }
-}
-
-impl Pipeline {
-    fn new(settings: &str, query: &str, state_memory: u64) -> Self {
-        let subject = Subject::new(settings, query);
-        let keyed = subject.graph.operators.iter().filter_map(|operator| {
-            let make =
-                keyed_maker(&subject.graph, operator, KeyRange::FULL, &subject.clock(), None).expect("a plan")?;
-            let first = make().expect("an operator");
-            // An operator without a key never spills.
-            let machine = Machine::new(1 << 30, if first.key_columns(0).is_empty() { u64::MAX } else { state_memory });
-            let space = machine.budget.spill().expect("a disk");
-            let stage = Spilling::new(first, make, KeyRange::FULL, space, &machine.budget);
-            Some((operator.id, (stage.with_clock(subject.clock()), machine)))
-        });
-        Self { keyed: keyed.collect(), subject, results: BTreeMap::new() }
-    }
-
-    /// Inserts rows with the given `k` and `v` into all tables.
-    async fn insert(&mut self, rows: &[(i64, i64)]) {
-        let graph = self.subject.graph.clone();
-        let mut emitted = VecDeque::new();
-        for source in &graph.operators {
-            let OperatorSpec::Source(scan) = &source.spec else { continue };
-            let columns = scan.scan_schema.fields().iter().map(|field| {
-                let values: Int64Array = rows.iter().map(|(k, v)| if field.name() == "k" { *k } else { *v }).collect();
-                cast(&(Arc::new(values) as ArrayRef), field.data_type()).expect("a type that numbers can be")
-            });
-            let rows =
-                Batch::inserts(RecordBatch::try_new(Arc::clone(&scan.scan_schema), columns.collect()).expect("rows"));
-            let calc = scan
-                .calc
-                .as_ref()
-                .map(|calc| Calc::from_spec(calc, &scan.scan_schema, &source.schema).expect("a plan"));
-            let rows = calc.map_or(Some(rows.clone()), |calc| calc.apply(rows).expect("no failure"));
-            emitted.extend(rows.map(|rows| (source.id, rows)));
-        }
-        while let Some((producer, batch)) = emitted.pop_front() {
-            for edge in graph.outputs(producer) {
-                let output = self.process(edge.to, edge.input, batch.clone()).await;
-                emitted.extend(output.0.into_iter().map(|batch| (edge.to, batch)));
-            }
-        }
-    }
-
-    async fn process(&mut self, id: OperatorId, input: usize, mut batch: Batch) -> Batches {
-        let mut out = Batches::default();
-        let operator = self.subject.graph.operator(id).expect("an operator");
-        let schema = self.subject.graph.input_schema(id, input).expect("an input");
-        match &operator.spec {
-            OperatorSpec::Calc(spec) => {
-                let mut calc = Calc::from_spec(spec, schema, &operator.schema).expect("a plan");
-                calc.process(batch, &mut out).expect("no failure");
-            }
-            OperatorSpec::LocalAggregate(spec) => {
-                let mut local = LocalAggregate::new(spec, schema, Arc::clone(&operator.schema)).expect("a plan");
-                local.process(batch, &mut out).expect("no failure");
-            }
-            OperatorSpec::Sink(_) => {
-                for (row, op) in texts(&batch.rows).expect("rows").into_iter().zip(batch.ops.iter().flatten()) {
-                    *self.results.entry(row).or_default() += [1, -1, 1, -1, 0][usize::from(*op)];
-                }
-                self.results.retain(|_, copies| *copies != 0);
-            }
-            _ => {
-                let (stage, _) = self.keyed.get_mut(&id).expect("a keyed operator");
-                while !batch.is_empty() {
-                    let mut ready = 0;
-                    finish(stage, |stage| {
-                        ready = Stage::fetch(stage, input, &batch, &mut out)?;
-                        Ok(if ready == 0 { Progress::More } else { Progress::Done })
-                    })
-                    .await;
-                    if stage.process_input(input, batch.slice(0, ready), &mut out).expect("no failure")
-                        == Progress::More
-                    {
-                        finish(stage, |stage| stage.resume(&mut out)).await;
-                    }
-                    batch = batch.slice(ready, batch.len() - ready);
-                }
-            }
-        }
-        out
-    }
-}
 
 /// Returns queries whose later operators receive no changes while the same input rows are repeated.
 fn queries_that_absorb_repeated_rows() -> Vec<String> {
@@ -247,5 +120,19 @@ async fn an_unchanged_group_is_emitted_only_to_refresh_the_ttl_of_a_later_operat
         let mut emitted = take(operator.as_mut(), &step).await;
         emitted.sort_by(|one, other| other.cmp(one));
         assert_eq!(emitted, expected, "{settings} {query}");
+    }
+}
+
+#[tokio::test]
+async fn the_latest_row_of_a_key_is_replaced_in_a_join_with_a_longer_ttl() {
+    let query = "SELECT /*+ STATE_TTL('prices' = '1 d') */ c.v, prices.v AS price FROM c JOIN
+        (SELECT k, v FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY p DESC) AS n FROM a) WHERE n = 1) prices
+        ON c.k = prices.k";
+    for state_memory in [1 << 28, 1] {
+        let mut pipeline = Pipeline::new(TTL, query, state_memory);
+        pipeline.insert(&[(1, 10)]).await;
+        pipeline.subject.set_clock(START_MS + 5_000);
+        pipeline.insert(&[(1, 12)]).await;
+        assert_eq!(pipeline.results.into_keys().collect::<Vec<_>>(), ["10|10|", "12|12|"]);
     }
 }

@@ -8,6 +8,8 @@ mod expiry;
 mod functions;
 mod harness;
 mod large_keys;
+mod pipeline;
 mod restores;
 mod spilled;
 mod steady_state;
+mod temporal_filters;

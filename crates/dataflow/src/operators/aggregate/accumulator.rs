@@ -12,6 +12,7 @@ use weir_types::graph::AggregateFunction;
 use weir_types::{Error, Result};
 
 use super::list::List;
+use super::remainders::{FloatChange, Remainder, Remainders};
 use super::rows::Rows;
 use super::variance::{Moments, Sums};
 
@@ -66,6 +67,8 @@ pub(crate) enum Accumulator {
     WideMean(Pages<Mean<i128>>),
     Sums(Pages<Sums>),
     Moments(Pages<Moments>),
+    ExactMean(Pages<Mean<f64>>, Remainders),
+    ExactMoments(Pages<Moments>, Remainders),
     List { form: Form, lists: Pages<List>, heap: usize },
     Rows(Box<Rows>),
 }
@@ -146,8 +149,28 @@ impl Accumulator {
         }
     }
 
+    /// Prepares an empty accumulator for [`Accumulator::change`].
+    pub(crate) fn with_retractions(self) -> Self {
+        match self {
+            Self::FloatMean(pages) => Self::ExactMean(pages, Remainders::new()),
+            Self::Moments(pages) => Self::ExactMoments(pages, Remainders::new()),
+            other => other,
+        }
+    }
+
+    /// Returns the remainders of a floating-point accumulator that supports retractions.
+    pub(crate) fn remainders(&mut self) -> Option<&mut Remainders> {
+        match self {
+            Self::ExactMean(_, remainders) | Self::ExactMoments(_, remainders) => Some(remainders),
+            _ => None,
+        }
+    }
+
     /// Grows the accumulator to at least `slots` slots.
     pub(crate) fn grow(&mut self, slots: usize) {
+        if let Some(remainders) = self.remainders() {
+            remainders.cells.grow(slots, &Remainder::NONE);
+        }
         match self {
             Self::Count(pages) => pages.grow(slots, &0),
             Self::Word(pages) => pages.grow(slots, &None),
@@ -155,10 +178,10 @@ impl Accumulator {
             Self::Wide(pages) => pages.grow(slots, &None),
             Self::Bytes { values, .. } => values.grow(slots, &None),
             Self::WordMean(pages) => pages.grow(slots, &Mean::default()),
-            Self::FloatMean(pages) => pages.grow(slots, &Mean::default()),
+            Self::FloatMean(pages) | Self::ExactMean(pages, _) => pages.grow(slots, &Mean::default()),
             Self::WideMean(pages) => pages.grow(slots, &Mean::default()),
             Self::Sums(pages) => pages.grow(slots, &Sums::default()),
-            Self::Moments(pages) => pages.grow(slots, &Moments::default()),
+            Self::Moments(pages) | Self::ExactMoments(pages, _) => pages.grow(slots, &Moments::default()),
             Self::List { lists, .. } => lists.grow(slots, &List::default()),
             // These lists grow when values are added.
             Self::Rows(_) => {}
@@ -199,9 +222,6 @@ impl Accumulator {
             (Self::WordMean(pages), Data::Words(words), Sum | Avg) => {
                 mean(pages, words, rows, slots, i64::wrapping_add)
             }
-            (Self::FloatMean(pages), Data::Floats(floats), Sum) if fold.single_precision => {
-                mean(pages, floats, rows, slots, add_single);
-            }
             (Self::FloatMean(pages), Data::Floats(floats), Sum | Avg) => mean(pages, floats, rows, slots, |a, b| a + b),
             (Self::WideMean(pages), Data::Wides(wides), Sum | Avg) => mean(pages, wides, rows, slots, add_wide),
             (Self::Sums(pages), Data::Words(words), _) => {
@@ -212,6 +232,12 @@ impl Accumulator {
             }
             (Self::Moments(pages), Data::Floats(floats), _) => {
                 for_each(rows, slots, |row, slot| pages.get_mut(slot).add(floats[row]));
+            }
+            (Self::ExactMean(pages, remainders), Data::Floats(floats), _) => {
+                remainders.change_sums(pages, float_changes(floats, rows, slots, None))?;
+            }
+            (Self::ExactMoments(pages, remainders), Data::Floats(floats), _) => {
+                remainders.change_moments(pages, float_changes(floats, rows, slots, None))?;
             }
             (Self::List { lists, heap, .. }, _, _) => for_each(rows, slots, |row, slot| {
                 let list = lists.get_mut(slot);
@@ -273,16 +299,11 @@ impl Accumulator {
                 let count = sign(row);
                 pages.get_mut(slot).add(Mean { sum, count }, i64::wrapping_add);
             }),
-            (Self::FloatMean(pages), Data::Floats(floats)) => {
-                let mean = |row: usize| Mean {
-                    sum: if retracted[row] { -floats[row] } else { floats[row] },
-                    count: sign(row),
-                };
-                if fold.single_precision && fold.function == AggregateFunction::Sum {
-                    for_each(rows, slots, |row, slot| pages.get_mut(slot).add(mean(row), add_single));
-                } else {
-                    for_each(rows, slots, |row, slot| pages.get_mut(slot).add(mean(row), |a, b| a + b));
-                }
+            (Self::ExactMean(pages, remainders), Data::Floats(floats)) => {
+                remainders.change_sums(pages, float_changes(floats, rows, slots, Some(retracted)))?;
+            }
+            (Self::ExactMoments(pages, remainders), Data::Floats(floats)) => {
+                remainders.change_moments(pages, float_changes(floats, rows, slots, Some(retracted)))?;
             }
             (Self::WideMean(pages), Data::Wides(wides)) => for_each(rows, slots, |row, slot| {
                 let sum = wides[row] * i128::from(sign(row));
@@ -295,10 +316,6 @@ impl Accumulator {
             (Self::Sums(pages), Data::Wides(wides)) => {
                 for_each(rows, slots, |row, slot| pages.get_mut(slot).change(Sums::of(wides[row]), retracted[row]));
             }
-            (Self::Moments(pages), Data::Floats(floats)) => for_each(rows, slots, |row, slot| {
-                let moments = pages.get_mut(slot);
-                if retracted[row] { moments.sub(floats[row]) } else { moments.add(floats[row]) }
-            }),
             (Self::Rows(lists), _) => {
                 for (&row, &slot) in rows.iter().zip(slots) {
                     if retracted[row as usize] {
@@ -315,6 +332,9 @@ impl Accumulator {
 
     /// Resets a slot to its empty state.
     pub(crate) fn reset(&mut self, slot: u32) {
+        if let Some(remainders) = self.remainders() {
+            remainders.set(slot, Remainder::NONE);
+        }
         match self {
             Self::Count(pages) => *pages.get_mut(slot) = 0,
             Self::Word(pages) => *pages.get_mut(slot) = None,
@@ -325,10 +345,10 @@ impl Accumulator {
                 *heap -= before.map_or(0, |value| value.len());
             }
             Self::WordMean(pages) => *pages.get_mut(slot) = Mean::default(),
-            Self::FloatMean(pages) => *pages.get_mut(slot) = Mean::default(),
+            Self::FloatMean(pages) | Self::ExactMean(pages, _) => *pages.get_mut(slot) = Mean::default(),
             Self::WideMean(pages) => *pages.get_mut(slot) = Mean::default(),
             Self::Sums(pages) => *pages.get_mut(slot) = Sums::default(),
-            Self::Moments(pages) => *pages.get_mut(slot) = Moments::default(),
+            Self::Moments(pages) | Self::ExactMoments(pages, _) => *pages.get_mut(slot) = Moments::default(),
             Self::List { lists, heap, .. } => *heap -= std::mem::take(lists.get_mut(slot)).len(),
             Self::Rows(lists) => lists.reset(slot),
         }
@@ -416,7 +436,7 @@ impl Accumulator {
                 *heap += list.len();
                 *lists.get_mut(into) = list;
             }
-            Self::Rows(_) => return Err(mismatch()),
+            Self::Rows(_) | Self::ExactMean(..) | Self::ExactMoments(..) => return Err(mismatch()),
         }
         self.reset(from);
         Ok(())
@@ -454,6 +474,8 @@ impl Accumulator {
             Self::WideMean(pages) => pages.bytes(),
             Self::Sums(pages) => pages.bytes(),
             Self::Moments(pages) => pages.bytes(),
+            Self::ExactMean(pages, remainders) => pages.bytes() + remainders.bytes(),
+            Self::ExactMoments(pages, remainders) => pages.bytes() + remainders.bytes(),
             Self::List { lists, heap, .. } => lists.bytes() + heap,
             Self::Rows(lists) => lists.bytes(),
         }
@@ -467,6 +489,18 @@ fn mismatch() -> Error {
 #[inline]
 fn for_each(rows: &[u32], slots: &[u32], mut fold: impl FnMut(usize, u32)) {
     rows.iter().zip(slots).for_each(|(&row, &slot)| fold(row as usize, slot));
+}
+
+fn float_changes(
+    floats: &[f64],
+    rows: &[u32],
+    slots: &[u32],
+    retracted: Option<&[bool]>,
+) -> impl Iterator<Item = FloatChange> {
+    rows.iter().zip(slots).map(move |(&row, &slot)| {
+        let is_added = retracted.is_none_or(|retracted| !retracted[row as usize]);
+        FloatChange { slot, value: floats[row as usize], is_added }
+    })
 }
 
 fn each<T: Copy>(pages: &mut Pages<Option<T>>, values: &[T], rows: &[u32], slots: &[u32], fold: impl Fn(T, T) -> T)

@@ -152,7 +152,7 @@ pub(crate) fn aggregate_column(parts: &[TableSlice<'_>], index: usize, call: &Ca
             let (words, nulls) = gather(parts, index, word_means, |mean| (mean.count != 0).then_some(mean.sum));
             Values::words_to_array(output, words, nulls)
         }
-        Some(Accumulator::FloatMean(_)) if is_sum => {
+        Some(Accumulator::FloatMean(_) | Accumulator::ExactMean(..)) if is_sum => {
             let (floats, nulls) = gather(parts, index, float_means, |mean| (mean.count != 0).then_some(mean.sum));
             Values::floats_to_array(output, floats, nulls)
         }
@@ -165,7 +165,7 @@ pub(crate) fn aggregate_column(parts: &[TableSlice<'_>], index: usize, call: &Ca
             let (words, nulls) = gather(parts, index, word_means, |mean| mean.sum.checked_div(mean.count));
             Values::words_to_array(output, words, nulls)
         }
-        Some(Accumulator::FloatMean(_)) => {
+        Some(Accumulator::FloatMean(_) | Accumulator::ExactMean(..)) => {
             let (floats, nulls) =
                 gather(parts, index, float_means, |mean| (mean.count != 0).then(|| mean.sum / mean.count as f64));
             Values::floats_to_array(output, floats, nulls)
@@ -186,7 +186,7 @@ pub(crate) fn aggregate_column(parts: &[TableSlice<'_>], index: usize, call: &Ca
             let (words, nulls) = gather(parts, index, sums, |sums| sums.whole(call.fold.function));
             Values::words_to_array(output, words, nulls)
         }
-        Some(Accumulator::Moments(_)) => {
+        Some(Accumulator::Moments(_) | Accumulator::ExactMoments(..)) => {
             let (floats, nulls) = gather(parts, index, moments, |moments| moments.result(call.fold.function));
             Values::floats_to_array(output, floats, nulls)
         }
@@ -318,9 +318,9 @@ picks! {
     wides(Accumulator::Wide(pages) => pages): Option<i128>;
     bytes(Accumulator::Bytes { values: pages, .. } => pages): Option<Arc<[u8]>>;
     word_means(Accumulator::WordMean(pages) => pages): Mean<i64>;
-    float_means(Accumulator::FloatMean(pages) => pages): Mean<f64>;
+    float_means(Accumulator::FloatMean(pages) | Accumulator::ExactMean(pages, _) => pages): Mean<f64>;
     wide_means(Accumulator::WideMean(pages) => pages): Mean<i128>;
     sums(Accumulator::Sums(pages) => pages): Sums;
-    moments(Accumulator::Moments(pages) => pages): Moments;
+    moments(Accumulator::Moments(pages) | Accumulator::ExactMoments(pages, _) => pages): Moments;
     lists(Accumulator::List { lists: pages, .. } => pages): List;
 }

@@ -372,7 +372,7 @@ pub(crate) fn freeze_call(
             vec![bytes_cells(data_type, pages, |value| value.as_deref())]
         }
         Kind::Mean(Form::Float) => {
-            let pages = pages_of!(tables, index, memory, Accumulator::FloatMean(pages) => pages)?;
+            let pages = pages_of!(tables, index, memory, Accumulator::FloatMean(pages) | Accumulator::ExactMean(pages, _) => pages)?;
             let counts = Arc::clone(&pages);
             let sum = float_cells(data_type, pages, |mean| Some(mean.sum));
             vec![sum, word_cells(count, counts, |mean| Some(mean.count))]
@@ -390,7 +390,7 @@ pub(crate) fn freeze_call(
             vec![sum, word_cells(count, counts, |mean| Some(mean.count))]
         }
         Kind::Variance(Form::Float) => {
-            let pages = pages_of!(tables, index, memory, Accumulator::Moments(pages) => pages)?;
+            let pages = pages_of!(tables, index, memory, Accumulator::Moments(pages) | Accumulator::ExactMoments(pages, _) => pages)?;
             let mean = float_cells(DataType::Float64, Arc::clone(&pages), |moments| Some(moments.mean));
             let distances = float_cells(DataType::Float64, Arc::clone(&pages), |moments| Some(moments.distances));
             vec![word_cells(count, pages, |moments| Some(moments.count)), mean, distances]
@@ -452,7 +452,7 @@ impl Accumulator {
                     *pages.get_mut(slot) = Mean { sum: sums[row as usize], count: counts[row as usize] };
                 }
             }
-            (Self::FloatMean(pages), Data::Floats(sums), Some(Data::Words(counts))) => {
+            (Self::FloatMean(pages) | Self::ExactMean(pages, _), Data::Floats(sums), Some(Data::Words(counts))) => {
                 for (row, slot) in pairs() {
                     *pages.get_mut(slot) = Mean { sum: sums[row as usize], count: counts[row as usize] };
                 }
@@ -473,7 +473,7 @@ impl Accumulator {
                     *pages.get_mut(slot) = Sums { count, sum, squares };
                 }
             }
-            (Self::Moments(pages), Data::Words(counts), Some(Data::Floats(means))) => {
+            (Self::Moments(pages) | Self::ExactMoments(pages, _), Data::Words(counts), Some(Data::Floats(means))) => {
                 let Some(Values { data: Data::Floats(distances), .. }) = columns.get(2) else { return Err(changed()) };
                 for (row, slot) in pairs() {
                     let count = counts[row as usize];

@@ -134,9 +134,12 @@ pub(crate) struct GroupTable {
 impl GroupTable {
     pub(crate) fn new(plan: &Plan, capacity: usize) -> Result<Self> {
         let sets = if plan.retracting { &[] } else { plan.sets.as_slice() };
+        let accumulators = plan.calls.iter().map(|call| Accumulator::new(call.kind, &plan.key_forms));
         Ok(Self {
             keys: KeyTable::new(&plan.key_forms, capacity),
-            accumulators: plan.calls.iter().map(|call| Accumulator::new(call.kind, &plan.key_forms)).collect(),
+            accumulators: accumulators
+                .map(|empty| if plan.retracting { empty.with_retractions() } else { empty })
+                .collect(),
             distincts: sets.iter().map(|set| Distinct::new(set, false)).collect::<Result<_>>()?,
         })
     }

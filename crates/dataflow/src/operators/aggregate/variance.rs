@@ -102,24 +102,9 @@ impl Cell for Moments {}
 impl Moments {
     pub(crate) fn add(&mut self, value: f64) {
         self.count += 1;
-        // This value only cancels the retraction of a value that was never added.
-        if self.count <= 0 {
-            return;
-        }
         let distance = value - self.mean;
         self.mean += distance / self.count as f64;
         self.distances += distance * (value - self.mean);
-    }
-
-    pub(super) fn sub(&mut self, value: f64) {
-        if self.count <= 1 {
-            *self = Self { count: self.count - 1, ..Self::default() };
-            return;
-        }
-        let distance = value - self.mean;
-        self.count -= 1;
-        self.mean -= distance / self.count as f64;
-        self.distances = (self.distances - distance * (value - self.mean)).max(0.0);
     }
 
     pub(crate) fn merge(&mut self, other: Self) {
@@ -186,24 +171,15 @@ mod tests {
         assert_eq!(sums(&[50, 100]).decimal(StddevSamp, 2, 6), Some(353_553));
     }
 
-    #[test]
-    fn retraction_before_insert_does_not_corrupt_moments() {
-        let mut moments = Moments::default();
-        moments.sub(7.0);
-        [7.0, 2.0, 4.0].into_iter().for_each(|value| moments.add(value));
-        assert_eq!(moments.result(VarPop), Some(1.0));
-    }
-
     proptest! {
         #[test]
-        fn moments_are_those_of_the_values_that_are_left(
-            kept in prop::collection::vec(-1e3..1e3, 0..20), gone in prop::collection::vec(-1e3..1e3, 0..20),
+        fn merged_moments_are_those_of_all_values(
+            kept in prop::collection::vec(-1e3..1e3, 0..20),
             more in prop::collection::vec(-1e3..1e3, 0..20),
         ) {
             let mut moments = Moments::default();
             let mut others = Moments::default();
-            kept.iter().chain(&gone).for_each(|value| moments.add(*value));
-            gone.iter().for_each(|value| moments.sub(*value));
+            kept.iter().for_each(|value| moments.add(*value));
             more.iter().for_each(|value| others.add(*value));
             moments.merge(others);
             let all: Vec<f64> = kept.into_iter().chain(more).collect();

@@ -4,7 +4,7 @@
 //! The tables have these columns, listed by id:
 //!
 //! - `groups` has `key_hash`, `key<i>` for each key, `rows` if the input has retractions, and then the aggregate
-//!   columns, as in window aggregates.
+//!   columns, as in window aggregates. With retractions, floating-point totals also have the optional `agg<i>.remainder`.
 //! - `distinct<i>` is used without retractions. It has `key_hash`, the keys, `value`, and `seen`, which has one bit per
 //!   filter.
 //! - `values<i>` is used with retractions. It has a `count<f>` column for each filter instead of `seen`.
@@ -19,11 +19,11 @@ use arrow::datatypes::{DataType, Field, Int64Type, Schema};
 use weir_state::columns::{self, Role, state_field};
 use weir_state::expiry::written_field;
 use weir_state::file::HASH_COLUMN;
-use weir_state::frozen::{RowRef, Show, key_column, list, removed, word_cells, word_column};
+use weir_state::frozen::{RowRef, Show, bytes_cells, key_column, list, removed, word_cells, word_column};
 use weir_state::keys::FrozenKeys;
 use weir_state::memory::Memory;
 use weir_state::pages::FrozenPages;
-use weir_state::schema::{GROUPS, view_fields};
+use weir_state::schema::{GROUPS, remainder_call, remainder_field, view_fields};
 use weir_state::values::{Data, Values};
 use weir_state::{FrozenTable, RestoredRows, Since};
 use weir_types::graph::AggregateFunction;
@@ -34,6 +34,7 @@ use super::GroupAggregate;
 use crate::operator::Frozen;
 use crate::operators::aggregate::accumulator::{Accumulator, Kind};
 use crate::operators::aggregate::plan::Plan;
+use crate::operators::aggregate::remainders::Remainder;
 use crate::operators::aggregate::state::{
     Columns, RestoredValues, call_fields, check_rows, distinct_fields, freeze_calls, freeze_distinct, key_columns,
     key_fields, list_copies_field, list_fields, restored_keys, with_columns,
@@ -51,6 +52,13 @@ impl GroupAggregate {
                 .with_column(rows_field(), word_cells(DataType::Int64, Arc::new(vec![rows]), |count| Some(*count)));
         }
         groups = with_columns(groups, freeze_calls(&self.plan, &mut [&mut self.table], memory)?);
+        for (call, accumulator) in self.table.accumulators.iter_mut().enumerate() {
+            if let Some(remainders) = accumulator.remainders() {
+                let cells = Arc::new(vec![remainders.cells.freeze(memory)]);
+                groups =
+                    groups.with_column(remainder_field(call), bytes_cells(DataType::Binary, cells, Remainder::stored));
+            }
+        }
         if let Some(aging) = &mut self.aging {
             let field = written_field();
             let written = aging.expiry.freeze(memory);
@@ -201,11 +209,22 @@ impl GroupAggregate {
             pages.grow(self.table.keys.slots(), &0);
             slots.iter().zip(counts.iter()).for_each(|(&slot, &count)| *pages.get_mut(slot) = count);
         }
+        self.restore_remainders(batch, &slots);
         self.note_restored(&slots, written_ms(batch)?.as_deref());
         if self.closing.is_some() || self.table.wide_bytes() > 0 || self.table.keeps_rows() {
             self.restored.extend(slots);
         }
         Ok(())
+    }
+
+    fn restore_remainders(&mut self, batch: &RecordBatch, slots: &[u32]) {
+        for (field, column) in batch.schema_ref().fields().iter().zip(batch.columns()) {
+            let remainders = remainder_call(field).and_then(|call| self.table.accumulators.get_mut(call)?.remainders());
+            let Some((remainders, stored)) = remainders.zip(column.as_binary_opt::<i32>()) else { continue };
+            for (slot, bytes) in slots.iter().zip(stored) {
+                bytes.into_iter().for_each(|bytes| remainders.set(*slot, Remainder::of_stored(bytes)));
+            }
+        }
     }
 
     fn restore_set(&mut self, set: usize, batch: &RecordBatch) -> Result<()> {

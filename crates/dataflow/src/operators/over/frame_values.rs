@@ -1,8 +1,9 @@
 //! The state of a call that needs the values of its frame, because partial results cannot be combined.
 
 use super::distinct::DistinctValues;
-use super::float_sums::{ExactSum, GrowingSum};
+use super::float_sums::GrowingSum;
 use super::queue::FrameState;
+use crate::operators::aggregate::exact_sum::ExactSum;
 use crate::operators::aggregate::ranked::RankedSamples;
 use crate::operators::aggregate::summary::Sample;
 use crate::operators::encoding::Encoded;

@@ -284,6 +284,7 @@ impl<'a> Builder<'a> {
             | OperatorSpec::Rank(_)
             | OperatorSpec::Over(_)
             | OperatorSpec::Pattern(_)
+            | OperatorSpec::TemporalFilter(_)
             | OperatorSpec::Join(_) => return Err(Error::internal("the operator unexpectedly has keyed state")),
             OperatorSpec::LookupJoin(spec) => {
                 let context = LookupContext {

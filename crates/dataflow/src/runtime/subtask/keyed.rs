@@ -17,6 +17,7 @@ use crate::operators::aggregate::user::UserAggregate;
 use crate::operators::group::GroupAggregate;
 use crate::operators::join::Join;
 use crate::operators::pattern::Matches;
+use crate::operators::temporal_filter::TemporalFilter;
 use crate::operators::ttl::StateTtl;
 use crate::operators::user_function::UserFunctions;
 use crate::operators::window::WindowAggregate;
@@ -114,6 +115,12 @@ pub(super) fn maker_with_functions(
             let spec = spec.clone();
             let input = input(0)?;
             boxed(move || Matches::new(&spec, &input, output(), range))
+        }
+        OperatorSpec::TemporalFilter(spec) => {
+            let spec = spec.clone();
+            let input = input(0)?;
+            let clock = clock.clone();
+            boxed(move || TemporalFilter::new(&spec, &input, output(), range, clock.clone()))
         }
         OperatorSpec::Join(spec) => {
             let spec = spec.clone();

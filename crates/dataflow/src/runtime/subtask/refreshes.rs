@@ -16,7 +16,9 @@ use crate::operators::calc::Expr;
 
 /// Returns whether refreshes are of use to an operator, or to one that it can pass them to.
 pub(super) fn accepts_refreshes(graph: &JobGraph, operator: &Operator) -> bool {
-    let waits = operator.spec.is_timed() || matches!(&operator.spec, OperatorSpec::Rank(rank) if rank.at_end);
+    let waits = operator.spec.is_timed()
+        || matches!(&operator.spec, OperatorSpec::Rank(rank) if rank.at_end)
+        || matches!(operator.spec, OperatorSpec::TemporalFilter(_));
     !waits && (graph.has_ttl(operator) || has_expiring_consumer(graph, operator))
 }
 

@@ -114,6 +114,7 @@ impl VolatileColumns {
                 let operands = self.of_input(&node.inputs, number, join.output[column] - first)?;
                 Some(operands.moved(|read| position(&join.output, first + read)))
             }
+            NodeKind::TemporalFilter { .. } => self.of_input(&node.inputs, 0, column),
             // These retract the rows that they have in state.
             NodeKind::Window(_)
             | NodeKind::Group(_)
