@@ -40,7 +40,10 @@ fn rows_leave_without_input_across_a_failure_and_updates() {
     cluster.restart("tm-1");
     // The sum becomes the first call, and must keep what its rounding has lost.
     let sum = TOTALS.replace("COUNT(*) AS n, ", "");
-    becomes("RUNNING", || cluster.weir_json(&["list"])[0]["state"].take());
+    becomes(true, || {
+        let job = &cluster.weir_json(&["list"])[0];
+        job["state"] == "RUNNING" && job["attempt"] != 1
+    });
     execute(&cluster, &format!("ALTER {sum} WHERE due > UNIX_TIMESTAMP()"));
     append(&cluster, "d", &[(1e17, now + 9000)]);
     becomes(["3.5"], || shell_rows(&cluster, "totals"));
