@@ -1,18 +1,18 @@
 //! Builds the container image for test hosts. It is the image that users build, made from the binaries next to the
 //! running program.
 
+use std::fs::File;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use testcontainers::runners::AsyncBuilder;
 use testcontainers::{GenericBuildableImage, GenericImage};
-use tokio::sync::OnceCell;
 
 use crate::cluster::binary_path;
 
-/// The image name and tag, which every build reuses.
 const NAME: &str = "weir-test";
-const TAG: &str = "latest";
+const PROGRAMS: [&str; 4] = ["weir", "weir-store", "weir-jobmanager", "weir-taskmanager"];
 
 /// Returns why hosts cannot be started here, or `None` if they can. A reason is also reported as a skip.
 pub async fn unavailable() -> Option<String> {
@@ -39,28 +39,43 @@ async fn why_unavailable() -> Option<String> {
     None
 }
 
-/// Builds the image once per process. Docker's cache makes rebuilds cheap while the binaries are unchanged.
+/// Builds the image once for each set of binaries. Even a cached build would leave two copies of them in Docker's cache.
 pub(super) async fn build() -> GenericImage {
-    static BUILT: OnceCell<GenericImage> = OnceCell::const_new();
-    BUILT
-        .get_or_init(|| async {
-            // The directory of the binaries may not be writable.
-            let directory = tempfile::tempdir().expect("a temporary directory");
-            let context = directory.path().join("image");
-            gather(&context);
-            let image = GenericBuildableImage::new(NAME, TAG)
-                .with_dockerfile(context.join("Dockerfile"))
-                .with_file(context.join("system"), "system")
-                .with_file(context.join("data"), "data");
-            image.build_image().await.expect("an image")
-        })
-        .await
-        .clone()
+    let tag = fingerprint();
+    // Each test runs in its own process.
+    let lock = File::open(deploy_file("Dockerfile")).expect("the source tree");
+    let _lock = tokio::task::spawn_blocking(|| lock.lock().map(|()| lock)).await.expect("a thread").expect("a lock");
+    let docker = testcontainers::core::client::docker_client_instance().await.expect("Docker");
+    if docker.inspect_image(&format!("{NAME}:{tag}")).await.is_ok() {
+        return GenericImage::new(NAME, &tag);
+    }
+    // The directory of the binaries may not be writable.
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let context = directory.path().join("image");
+    gather(&context);
+    let image = GenericBuildableImage::new(NAME, tag)
+        .with_dockerfile(context.join("Dockerfile"))
+        .with_file(context.join("system"), "system")
+        .with_file(context.join("data"), "data");
+    image.build_image().await.expect("an image")
+}
+
+/// Returns a tag that changes with the image's contents.
+fn fingerprint() -> String {
+    let mut hasher = DefaultHasher::new();
+    for file in PROGRAMS.map(binary_path).into_iter().chain(["Dockerfile", "rootfs"].map(deploy_file)) {
+        file.metadata().and_then(|metadata| metadata.modified()).expect("a file").hash(&mut hasher);
+    }
+    format!("{:016x}", hasher.finish())
+}
+
+fn deploy_file(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(name)
 }
 
 /// Assembles the image's build context.
 fn gather(context: &Path) {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/rootfs");
+    let script = deploy_file("rootfs");
     let binaries: PathBuf = binary_path("weir").parent().expect("target/<profile>").to_owned();
     let ran = Command::new(&script).arg(&binaries).arg(context).output().expect("a shell");
     assert!(ran.status.success(), "{}: {}", script.display(), String::from_utf8_lossy(&ran.stderr));
