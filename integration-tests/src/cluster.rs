@@ -19,6 +19,8 @@ use crate::snapshot_storage::SnapshotStorage;
 /// The timeout after which a test fails, long enough for a loaded machine.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
+/// The file with the milliseconds that [`Cluster::advance_ttl_clock`] has added.
+const TTL_OFFSET: &str = "ttl-offset";
 /// A long default heartbeat timeout, because processes stall for seconds on a loaded machine. A process that exits is
 /// still detected immediately.
 const PATIENCE: &str = "heartbeat.timeout_ms=30000";
@@ -259,6 +261,11 @@ impl Cluster {
             .args(["--exit-with-parent", &std::process::id().to_string()])
             .arg("--address-file")
             .arg(&file)
+            .envs(
+                Some(self.path(TTL_OFFSET))
+                    .filter(|file| Path::new(file).exists())
+                    .map(|file| ("WEIR_TTL_OFFSET_FILE", file)),
+            )
             .envs(self.storage.environment())
             .envs(weir_testkit::programs::find_installed("flink").map(|home| ("FLINK_HOME", home)))
             .envs(environment.iter().map(|(name, value)| (*name, value.as_str())))
@@ -325,6 +332,13 @@ impl Cluster {
     fn signal(&self, name: &str, signal: rustix::process::Signal) {
         let pid = rustix::process::Pid::from_child(&self.processes[name].child);
         rustix::process::kill_process(pid, signal).expect("a process that runs");
+    }
+
+    /// Advances the time by which state expires. It affects only the TaskManagers that have started after the first call.
+    pub fn advance_ttl_clock(&self, by: Duration) {
+        let file = self.path(TTL_OFFSET);
+        let offset_ms: u128 = std::fs::read_to_string(&file).map_or(0, |text| text.parse().expect("a number"));
+        std::fs::rename(self.write("next-offset", &(offset_ms + by.as_millis()).to_string()), file).expect("a file");
     }
 
     /// Restarts an exited process with the same data and address.

@@ -47,6 +47,11 @@ impl Batch {
         Self { rows, ops: None }
     }
 
+    /// Creates a batch in which every row is a delete.
+    pub(crate) fn deletes(rows: RecordBatch) -> Self {
+        Self { ops: Some(vec![RowOp::Delete as u8; rows.num_rows()].into()), rows }
+    }
+
     /// Creates a batch in which all rows are [refreshes](RowOp::Refresh).
     pub fn refreshes(rows: RecordBatch) -> Self {
         let ops = Some(vec![RowOp::Refresh as u8; rows.num_rows()].into());

@@ -4,13 +4,16 @@
 //! and the task loop handles backpressure by waiting between calls. An operator that has a large amount of output, such
 //! as a window that fires, emits it in steps.
 
+use std::collections::BTreeMap;
 use std::task::{Context, Poll};
 
+use weir_state::keys::KeyTable;
 use weir_state::memory::Memory;
 use weir_state::spill::{EntryStores, FrozenSpill, UnrestoredKeys};
 use weir_state::{FrozenTable, Horizon, RestoredRows, Since};
 use weir_types::Result;
 use weir_types::graph::Output;
+use weir_types::load::ExpiryCounts;
 
 use crate::element::{Batch, Watermark};
 use crate::operators::asynchronous::AsyncOperator;
@@ -265,10 +268,15 @@ pub trait Operator {
         None
     }
 
-    /// Returns the time before which all written rows have expired, if the operator gives their places to other rows. A snapshot of
-    /// spilled state can still have them, and a restore must not revive them with a longer TTL.
-    fn expired_before_ms(&self) -> Option<i64> {
-        None
+    /// Returns, for each table whose rows expire independently of other tables, the time before which written rows have expired. A
+    /// snapshot of spilled state can still have them, and a restore must not revive them with a longer TTL.
+    fn expired_before_ms(&self) -> BTreeMap<String, i64> {
+        BTreeMap::new()
+    }
+
+    /// Returns the effects that a TTL has had so far.
+    fn expiry_counts(&self) -> ExpiryCounts {
+        ExpiryCounts::default()
     }
 
     /// Returns the maximum number of milliseconds by which the time of an emitted row can precede the watermark. The
@@ -411,6 +419,27 @@ pub trait Keyed: Operator {
     /// Returns the operator if it can work on large keys without having all of their rows.
     fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
         None
+    }
+
+    /// Prepares an operator without state for [`Keyed::remove_keys`].
+    ///
+    /// # Errors
+    /// Returns the same errors as the operator's constructor.
+    fn prepare_removals(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Returns the keys that [`Keyed::remove_keys`] can remove, if the operator supports that.
+    fn removable_keys(&self) -> Option<&KeyTable> {
+        None
+    }
+
+    /// Removes all state of the keys in these slots, without any output.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`Operator::expire_state`].
+    fn remove_keys(&mut self, _slots: &[u32]) -> Result<()> {
+        Ok(())
     }
 
     /// Moves the tables that are spilled entry by entry into `stores`. From then on, the operator reads and changes them

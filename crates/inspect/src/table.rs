@@ -114,7 +114,7 @@ impl Table {
     /// obsolete.
     pub fn rows(&self) -> Option<u64> {
         let told = self.parts.iter().all(|part| part.files.len() == 1 && part.files[0].live_from.is_none());
-        (told && ExpiredRows::of(&self.parts).is_none())
+        (told && ExpiredRows::of(&self.parts, &self.name).is_none())
             .then(|| self.files().fold(0_u64, |rows, file| rows.saturating_add(file.rows)))
     }
 
@@ -154,7 +154,7 @@ impl Table {
             Origin::End(stored, span_ms) => Origin::End(place(stored), span_ms),
         });
         let origins = origins.collect();
-        let expired = ExpiredRows::of(&self.parts);
+        let expired = ExpiredRows::of(&self.parts, &self.name);
         read.extend(expired.and(ExpiredRows::column(&columns.stored)).filter(|written| !read.contains(written)));
         Ok(Scan { rows: Some(rows.project(&read)?), schema: Arc::new(schema), origins, expired })
     }

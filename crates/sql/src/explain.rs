@@ -2,6 +2,7 @@
 
 mod pattern;
 mod ranks;
+mod state_bounds;
 mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,8 +17,8 @@ use weir_functions::budget;
 use weir_functions::types;
 use weir_types::changelog::Changelog;
 use weir_types::graph::{
-    AggregateSpec, CalcSpec, CallSpec, Edge, Exchange, Frame, JobGraph, JoinSpec, Operator, OperatorSpec, Output,
-    OverMode, SourceSpec, TimeBounds, WindowAggregateSpec, WindowColumn, WindowSpec,
+    AggregateSpec, CalcSpec, CallSpec, Edge, Exchange, JobGraph, JoinSpec, Operator, OperatorSpec, Output, SourceSpec,
+    TimeBounds, WindowAggregateSpec, WindowColumn, WindowSpec,
 };
 use weir_types::ids::{ChainId, OperatorId, OperatorUid, Parallelism};
 
@@ -33,6 +34,7 @@ struct Wiring<'g> {
     chains: BTreeMap<OperatorId, (ChainId, Parallelism)>,
     inputs: BTreeMap<OperatorId, Vec<&'g Edge>>,
     changelogs: BTreeMap<OperatorId, Changelog>,
+    state_bounds: BTreeMap<OperatorId, String>,
 }
 
 impl<'g> Wiring<'g> {
@@ -42,6 +44,7 @@ impl<'g> Wiring<'g> {
             chains: graph.chain_of_each(),
             inputs: graph.inputs_of_each(),
             changelogs: graph.changelog_of_each(),
+            state_bounds: state_bounds::describe(graph),
         }
     }
 
@@ -124,8 +127,10 @@ fn tree(
         return;
     }
     let _ = writeln!(out, " parallelism={parallelism}{via}");
-    for detail in
-        details(operator, input).into_iter().chain(functions(graph, operator)).chain(lifetime(graph, operator))
+    for detail in details(operator, input)
+        .into_iter()
+        .chain(functions(graph, operator))
+        .chain(wiring.state_bounds.get(&operator.id).map(|bound| format!("state: {bound}")))
     {
         let _ = writeln!(out, "{indent}      {detail}");
     }
@@ -194,32 +199,6 @@ fn line(operator: &Operator, input: Option<&SchemaRef>) -> String {
             format!("Sink({}) {} [{}]", sink.table, sink.connector.kind, columns(&operator.schema))
         }
     }
-}
-
-fn after(time: String) -> String {
-    format!("state: forgotten {time} after it was written")
-}
-
-/// Describes the state TTL of an operator, or returns `None` if no TTL applies.
-fn lifetime(graph: &JobGraph, operator: &Operator) -> Option<String> {
-    let uid = operator.uid.as_deref()?;
-    let text = |ttl_ms: u64| duration(i64::try_from(ttl_ms).unwrap_or(i64::MAX));
-    let forgets = match &operator.spec {
-        OperatorSpec::GroupAggregate(group) => group.window_end.is_none(),
-        OperatorSpec::Rank(rank) => rank.window_end.is_none(),
-        OperatorSpec::Over(over) => {
-            matches!(over.mode, OverMode::Updates { .. }) || !matches!(over.frame, Frame::Range { preceding: Some(_) })
-        }
-        OperatorSpec::Join(join) if join.bounds.is_none() => {
-            let [left, right] = graph.options.join_ttls_ms(uid);
-            let side = |name, ttl_ms: Option<u64>| Some(format!("{name} rows {}", text(ttl_ms?)));
-            let sides: Vec<String> = [side("left", left), side("right", right)].into_iter().flatten().collect();
-            let forgotten = || format!("state: forgotten: {} after they were written", sides.join(", "));
-            return if left == right { left.map(text).map(after) } else { Some(forgotten()) };
-        }
-        _ => false,
-    };
-    graph.options.state_ttl_ms(uid).filter(|_| forgets).map(text).map(after)
 }
 
 /// Formats the changelog mode of an operator's output or a sink's input. Insert-only is shown only for sinks.
@@ -402,6 +381,7 @@ pub(crate) fn json(graph: &JobGraph, reasons: &Reasons) -> Value {
                     .map(|field| json!({ "name": field.name(), "type": types::column(field) })).collect::<Vec<_>>(),
                 "inputs": inputs,
             });
+if let Some(bound) = wiring.state_bounds.get(&operator.id) { shown["state"] = json!(bound); }
             if let Some(why) = reason(reasons, operator) {
                 shown["join_order"] = json!(why);
             }

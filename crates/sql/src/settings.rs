@@ -46,6 +46,10 @@ pub(crate) struct Settings {
     /// Whether upsert materialization is disabled, so that changes reach PRIMARY KEY sinks in arrival order.
     pub(crate) as_they_come: bool,
     pub(crate) temporal_filters: TemporalFilters,
+    /// The opposite of [`PRESERVE_KEYS`].
+    pub(crate) expires_keyed_rows: bool,
+    /// `table.exec.state.watermark-cleanup`.
+    pub(crate) frees_passed_keys: bool,
     /// See [`LEGACY_TYPES`].
     pub(crate) has_legacy_types: bool,
     /// Whether [`PERCENTILE_PUSHDOWN`] is disabled.
@@ -119,6 +123,8 @@ pub const WINDOW_ASSIGNER: &str = "table.optimizer.window-assigner-enabled";
 
 /// The option that selects where comparisons with the clock are kept up to date.
 pub const TEMPORAL_FILTERS: &str = "table.exec.temporal-filters";
+/// Whether state is exempt from the TTL where its expiry could break the key of a table.
+pub(crate) const PRESERVE_KEYS: &str = "table.exec.state.preserve-keys";
 
 /// The values of [`TEMPORAL_FILTERS`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -211,6 +217,14 @@ const TEXTS: &[TextKey] = &[
             "NEVER" => TemporalFilters::Never,
             _ => return None,
         };
+        Some(())
+    }),
+    (PRESERVE_KEYS, "'true' or 'false'", |settings, value| {
+        settings.expires_keyed_rows = !value.to_lowercase().parse::<bool>().ok()?;
+        Some(())
+    }),
+    ("table.exec.state.watermark-cleanup", "'true' or 'false'", |settings, value| {
+        settings.frees_passed_keys = value.to_lowercase().parse().ok()?;
         Some(())
     }),
     (PERCENTILE_PUSHDOWN, "'true' or 'false'", |settings, value| {

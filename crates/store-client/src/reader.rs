@@ -17,13 +17,14 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tracing::{debug, info};
 use weir_net::outbound::jittered;
-use weir_proto::convert::store::{cut_to_pb, isolation_to_pb};
+use weir_proto::convert::store::{cut_to_pb, epochs_from_pb, isolation_to_pb};
 use weir_proto::from_status;
 use weir_proto::pb::store::v1 as pb;
 use weir_proto::pb::store::v1::read_request::Kind;
 use weir_types::backoff::Backoff;
 use weir_types::ids::{PartitionId, StoreId};
-use weir_types::store::Isolation;
+use weir_types::log_epochs::{LogEpochs, diverged};
+use weir_types::store::{Isolation, StreamInfo};
 use weir_types::stream::{Offset, StreamCut, StreamName};
 use weir_types::{Code, Error, Result};
 
@@ -68,6 +69,8 @@ pub struct ReadBlock {
     pub end: Offset,
     /// The offset up to which the partition could be read without waiting for a transaction.
     pub readable_end: Offset,
+    /// The partition's epochs.
+    pub epochs: LogEpochs,
 }
 
 impl ReadBlock {
@@ -129,6 +132,8 @@ pub struct Reader {
     store: Option<StoreId>,
     /// The creation time of the stream to which the offsets belong, if it is known.
     created_at_ms: Option<u64>,
+    /// The epochs of the logs to which the offsets belong, as far as they are known.
+    epochs: BTreeMap<PartitionId, LogEpochs>,
     paused: watch::Receiver<BTreeSet<PartitionId>>,
 }
 
@@ -194,14 +199,16 @@ impl Reader {
             retry: None,
             store: None,
             created_at_ms: None,
+            epochs: BTreeMap::new(),
             paused: watch::channel(BTreeSet::new()).1,
         }
     }
 
-    /// Makes the reader fail with `NOT_FOUND` instead of continuing in a later stream of the same name.
+    /// Makes the reader fail instead of starting or continuing in other logs than the described ones.
     #[must_use]
-    pub fn only_created_at(self, created_at_ms: u64) -> Self {
-        Self { created_at_ms: Some(created_at_ms), ..self }
+    pub fn only_in(self, stream: &StreamInfo) -> Self {
+        let epochs = stream.partitions.iter().map(|info| (info.partition, info.epochs.clone())).collect();
+        Self { created_at_ms: Some(stream.created_at_ms), epochs, ..self }
     }
 
     /// Asks the store not to send the partitions in `paused`. Their blocks that are in flight are still delivered.
@@ -218,7 +225,8 @@ impl Reader {
     /// Waits for the next block of any partition. Returns `None` once all partitions have reached `until`.
     ///
     /// # Errors
-    /// `OFFSET_TRUNCATED` if a position is before the head; `NOT_FOUND`; `CORRUPT`; `UNAVAILABLE` only after
+    /// `OFFSET_TRUNCATED` if a position is before the head; `FAILED_PRECONDITION` if the log has lost records that were read;
+    /// `NOT_FOUND`; `CORRUPT`; `UNAVAILABLE` only after
     /// `give_up_after`. The reader remains usable after an error.
     pub async fn next(&mut self) -> Result<Option<ReadBlock>> {
         loop {
@@ -294,10 +302,23 @@ impl Reader {
             }
         };
         let message = session.reply(&mut self.paused, credit_step).await?;
-        let Some(pb::ReadReply { partition, end, unreadable, frames, skipped }) = message else {
+        let Some(pb::ReadReply { partition, end, unreadable, frames, skipped, epochs }) = message else {
             return Err(Error::unavailable("the store ended the read"));
         };
+        if !epochs.is_empty() {
+            self.follow_epochs(PartitionId(partition), epochs_from_pb(&epochs))?;
+        }
         self.accept(PartitionId(partition), Offset(end), Offset(end.saturating_sub(unreadable)), frames, skipped)
+    }
+
+    fn follow_epochs(&mut self, partition: PartitionId, epochs: LogEpochs) -> Result<()> {
+        if let Some((known, &next)) = self.epochs.get(&partition).zip(self.fetched.get(&partition))
+            && epochs.has_diverged(known.before(next), next)
+        {
+            return Err(diverged(&self.stream, partition, next));
+        }
+        self.epochs.insert(partition, epochs);
+        Ok(())
     }
 
     async fn connect(&self) -> Result<Session> {
@@ -361,7 +382,9 @@ impl Reader {
             let last = until.map_or(header.end_offset(), |until| header.end_offset().min(until));
             if last > next {
                 let rows = (next.0 - header.base_offset.0) as u32..(last.0 - header.base_offset.0) as u32;
-                let block = ReadBlock { partition, first: next, block: header.block(&frames), rows, end, readable_end };
+                let epochs = self.epochs.entry(partition).or_default().clone();
+                let block =
+                    ReadBlock { partition, first: next, block: header.block(&frames), rows, end, readable_end, epochs };
                 self.ready.push_back(Ready::Block(block, credit));
                 next = last;
                 // If a later frame is damaged, the next read must not fetch this block again.

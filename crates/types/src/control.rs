@@ -63,6 +63,8 @@ pub enum ToTaskManager {
     ReleaseInput(ReleaseInput),
     /// Limits the state that jobs keep in memory.
     MemoryShares(MemoryShares),
+    /// Keeps the state of a stalled attempt from ageing.
+    PauseTtl(PauseTtl),
     /// Ends an attempt whose source subtasks are all drained.
     Finish(FinishAttempt),
     /// Reports that a snapshot has completed or failed.
@@ -71,6 +73,19 @@ pub enum ToTaskManager {
     Grant(Grant),
     /// A heartbeat, with the leader's term.
     Heartbeat(Term),
+}
+
+/// Stops the clocks by which the state of an attempt expires.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PauseTtl {
+    /// The leader's term.
+    pub term: Term,
+    /// The job.
+    pub job: JobId,
+    /// The attempt.
+    pub attempt: Attempt,
+    /// The length of the pause.
+    pub duration_ms: u64,
 }
 
 /// A TaskManager's registration request.

@@ -48,6 +48,9 @@ pub struct WatermarkLimits {
     /// `scan.watermark.idle-timeout` in ms, if it differs from the job's timeout. Zero means never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle_timeout_ms: Option<u64>,
+    /// `scan.watermark.max-lag` in ms. After a silence of this length, the watermark follows the clock at this distance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_lag_ms: Option<u64>,
 }
 
 impl WatermarkLimits {
@@ -60,7 +63,12 @@ impl WatermarkLimits {
 impl WatermarkSpec {
     /// Returns the time in ms after which the source's silent splits become idle, or zero for never.
     pub fn idle_timeout_ms(&self, options: &JobOptions) -> u64 {
-        self.limits.idle_timeout_ms.unwrap_or(options.source_idle_timeout_ms)
+        // An idle split would emit no further watermarks.
+        if self.limits.max_lag_ms.is_some() {
+            0
+        } else {
+            self.limits.idle_timeout_ms.unwrap_or(options.source_idle_timeout_ms)
+        }
     }
 }
 
@@ -127,7 +135,8 @@ impl SourcePeers {
         }
         let mut upstream = BTreeSet::new();
         for operator in graph.operators.iter().rev() {
-            let is_consumer = operator.spec.uses_event_time() && downstream.contains(&operator.id);
+            let is_consumer = (operator.spec.uses_event_time() || graph.key_bound(operator).is_some())
+                && downstream.contains(&operator.id);
             if is_consumer || upstream.contains(&operator.id) {
                 upstream.extend(inputs(operator.id));
             }

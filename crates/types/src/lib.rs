@@ -29,6 +29,7 @@ pub mod key_range;
 pub mod listing;
 pub mod load;
 pub mod location;
+pub mod log_epochs;
 pub mod materialized;
 pub mod migration;
 pub mod options;

@@ -23,6 +23,10 @@ pub struct SubtaskLoad {
     pub operators: Vec<OperatorProgress>,
     /// The key that a large share of the recent input has, as JSON. It is record data.
     pub frequent_key: Option<String>,
+    /// Whether the subtask is a source for which records are waiting, or which cannot find out.
+    pub may_have_backlog: bool,
+    /// Whether the time of the next barrier will change a result.
+    pub awaits_barrier: bool,
 }
 
 impl SubtaskLoad {
@@ -45,6 +49,8 @@ pub struct OperatorProgress {
     pub late_rows: u64,
     /// The number of rows that were not processed as they are.
     pub bad_rows: BadRows,
+    /// The effects of a TTL.
+    pub expiry: ExpiryCounts,
     /// The time spent computing, excluding downstream operators. The head of a chain also accounts for reading input.
     pub busy_us: u64,
     /// The size of the in-memory state.
@@ -88,6 +94,36 @@ impl BadRows {
     }
 }
 
+/// The effects of a state TTL.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ExpiryCounts {
+    /// The number of rows or keys that have expired in memory.
+    pub expired_rows: u64,
+    /// The number of updates and deletes whose old row or group was not in state.
+    pub unmatched_changes: u64,
+}
+
+impl ExpiryCounts {
+    /// Returns the sums of both counts.
+    #[must_use]
+    pub fn plus(self, more: Self) -> Self {
+        self.combined(more, u64::saturating_add)
+    }
+
+    /// Returns the increase since an earlier reading.
+    #[must_use]
+    pub fn since(self, earlier: Self) -> Self {
+        self.combined(earlier, u64::saturating_sub)
+    }
+
+    fn combined(self, other: Self, combine: fn(u64, u64) -> u64) -> Self {
+        Self {
+            expired_rows: combine(self.expired_rows, other.expired_rows),
+            unmatched_changes: combine(self.unmatched_changes, other.unmatched_changes),
+        }
+    }
+}
+
 impl OperatorProgress {
     /// Returns the counters of an operator that has not done anything yet.
     pub fn new(id: OperatorId) -> Self {
@@ -97,6 +133,7 @@ impl OperatorProgress {
             rows_out: 0,
             late_rows: 0,
             bad_rows: BadRows::default(),
+            expiry: ExpiryCounts::default(),
             busy_us: 0,
             state_bytes: 0,
             disk_bytes: 0,

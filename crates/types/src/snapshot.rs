@@ -429,6 +429,15 @@ pub struct Released {
     pub until_ms: i64,
 }
 
+/// How far the expiry of an operator's state had progressed at a snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TtlProgress {
+    /// The time of the clock by which rows are stamped and expire. It stands still during outages.
+    pub time_ms: i64,
+    /// For each table, the time before which written rows have expired, even if the files still have them.
+    pub expired_before_ms: BTreeMap<String, i64>,
+}
+
 /// One subtask's part of an operator's snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperatorSnapshot {
@@ -444,9 +453,12 @@ pub struct OperatorSnapshot {
     /// For an aggregation with a group per window: the latest window end among all rows that it has received.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub latest_window_end_ms: Option<i64>,
-    /// For a Top-N with a TTL: the rows that were written before this time have expired, even if the files still have them.
+    /// The form in which earlier releases have stored `ttl.expired_before_ms` for the only table of a Top-N.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expired_before_ms: Option<i64>,
+    /// Set if the operator's state has a TTL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<TtlProgress>,
     /// Keyed state.
     pub files: Vec<StateFile>,
     /// For a source: the positions of the splits that this subtask owns.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::Secret;
 use crate::error::{Error, Result};
 use crate::ids::{Epoch, PartitionId, PinHolder, ProducerId, StoreId, TransactionId, TransactionNumber};
+use crate::log_epochs::LogEpochs;
 use crate::stream::{Offset, StreamCut, StreamName};
 
 /// The connection details of the store that holds a job's streams.
@@ -163,6 +164,9 @@ pub struct PartitionInfo {
     pub max_event_time_ms: Option<i64>,
     /// The reason why the partition rejects appends, if it does: corruption or a failed fsync.
     pub fault: Option<String>,
+    /// The epochs of the positions from `head` to `end`.
+    #[serde(skip)]
+    pub epochs: LogEpochs,
 }
 
 /// The current state of a stream.

@@ -59,6 +59,10 @@ views! {
         nulled_rows: u64 = totals.nulled_rows,
         /// Malformed records and failed rows that were written to another table.
         dead_letters: u64 = totals.dead_letters,
+        /// Rows or keys that a TTL has removed from memory.
+        expired_rows: u64 = totals.expired_rows,
+        /// Updates and deletes that found no state in an operator with a TTL.
+        unmatched_changes: u64 = totals.unmatched_changes,
     }
 
     /// A reason why a job is slow or has no output.

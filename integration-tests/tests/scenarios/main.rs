@@ -189,6 +189,24 @@ fn spilled_percentiles_follow_changes_through_a_kill_and_an_update() {
 }
 
 #[test]
+fn spilled_groups_outlast_an_outage_and_start_again_after_their_ttl() {
+    let Some(servers) = Servers::new() else { return };
+    let script = r#"{"seed": 1, "backlog": "Medium", "clauses": {"items": [0, 6]},
+        "setup": {"operation": "Group", "sink_mode": "Upsert", "settings": "Custom", "memory": "Spilling", "ttl": "Week"},
+        "steps": ["Check", "OutlastTtl", "ExpireState", {"Restore": "Two"}]}"#;
+    run_script(&servers, script);
+}
+
+#[test]
+fn tables_stay_right_under_quotas_and_in_a_replaced_store() {
+    let Some(servers) = Servers::new() else { return };
+    let script = r#"{"seed": 1, "backlog": "Small", "clauses": {"items": [0, 9]},
+        "setup": {"source": "Directory", "operation": "Group", "sink_mode": "Upsert", "sink": "Postgres", "materialized": "Yes"},
+        "steps": ["RotateSavepoints", "LimitMemory", "ReplaceStore"]}"#;
+    run_script(&servers, script);
+}
+
+#[test]
 #[ignore = "`cargo xtask scenarios` runs it"]
 fn long_run() {
     let servers = Servers::new().expect("DuckDB, which .ci/servers fetches");

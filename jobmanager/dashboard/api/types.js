@@ -23,7 +23,7 @@
  * @typedef {Load & {watermark_ms: number?, disk_bytes: number}} Measurements
  * @typedef {Load & {at_ms: number}} Sample
  * @typedef {{rows_in: number, rows_out: number, late_rows: number, skipped_rows: number, nulled_rows: number,
- *   dead_letters: number}} Totals
+ *   dead_letters: number, expired_rows: number}} Totals
  * @typedef {{kind: string, severity: string, message: string, advice: string, operator: number?}} Finding
  * @typedef {{id: number, chain: number, name: string, parallelism: number, measurements: Measurements?,
  *   totals: Totals?, history: Sample[]}} Operator

@@ -118,7 +118,7 @@ impl Publisher {
     }
 
     /// Opens the changelog. If it has lost its newest records, as in a store that was restored from a backup, a new stream
-    /// replaces it. Otherwise new versions would get offsets that the readers have already passed.
+    /// replaces it. Log epochs would not reveal a version that the readers have seen, and whose commit the backup lacks.
     async fn open_writer(&mut self) -> Result<ChangelogWriter> {
         let name = &self.changelog.stream;
         if describe(&self.store, &self.changelog).await?.is_some_and(|stream| self.has_lost_records(&stream)) {

@@ -4,7 +4,7 @@
 //! The reader starts at that version, so it keeps its state and emits only the difference.
 
 use tokio::sync::oneshot;
-use weir_connector_kinds::stream_store::offset_context;
+use weir_connector_kinds::stream_store::{check_history, offset_context};
 use weir_coordination::leader::Prepared;
 use weir_store_client::StoreClient;
 use weir_types::graph::{JobGraph, OperatorSpec};
@@ -31,7 +31,7 @@ impl Changelogs {
                     let Some((changelog, split)) = TableChangelog::of(scan).zip(split) else { continue };
                     let position = &mut split.position;
                     let has_position = |stream: StreamInfo| {
-                        !position.context.is_other_log(&offset_context(&scan.connector, &stream))
+                        check_history(&scan.connector, &stream, position).is_ok()
                             && stream.partitions.iter().all(|it| (it.head.0..=it.end.0).contains(&position.offset))
                     };
                     if !describe(store, &changelog).await?.is_some_and(has_position) {

@@ -21,13 +21,15 @@ const LABEL_CHARACTERS_MAX: usize = 80;
 type MetricFamily = (&'static str, fn(&Measurements, &RowTotals) -> Option<f64>);
 
 /// The metrics that exist for both jobs and operators.
-const FAMILIES: [MetricFamily; 13] = [
+const FAMILIES: [MetricFamily; 15] = [
     ("rows_in_total", |_, totals| Some(totals.rows_in as f64)),
     ("rows_out_total", |_, totals| Some(totals.rows_out as f64)),
     ("late_rows_total", |_, totals| Some(totals.late_rows as f64)),
     ("skipped_rows_total", |_, totals| Some(totals.bad_rows.skipped as f64)),
     ("nulled_rows_total", |_, totals| Some(totals.bad_rows.nulled as f64)),
     ("dead_letters_total", |_, totals| Some(totals.bad_rows.dead_letters as f64)),
+    ("expired_rows_total", |_, totals| Some(totals.expiry.expired_rows as f64)),
+    ("unmatched_changes_total", |_, totals| Some(totals.expiry.unmatched_changes as f64)),
     ("busy_ratio", |current, _| Some(current.busy)),
     ("backpressured_ratio", |current, _| Some(current.backpressured)),
     ("lag_records", |current, _| current.lag.map(|lag| lag as f64)),

@@ -206,9 +206,18 @@ pub fn measurements(measurements: Measurements) -> client::Measurements {
 }
 
 /// Converts a [`RowTotals`] to its client form.
-pub fn row_totals(RowTotals { rows_in, rows_out, late_rows, bad_rows }: RowTotals) -> client::RowTotals {
+pub fn row_totals(RowTotals { rows_in, rows_out, late_rows, bad_rows, expiry }: RowTotals) -> client::RowTotals {
     let BadRows { skipped: skipped_rows, nulled: nulled_rows, dead_letters } = bad_rows;
-    client::RowTotals { rows_in, rows_out, late_rows, skipped_rows, nulled_rows, dead_letters }
+    client::RowTotals {
+        rows_in,
+        rows_out,
+        late_rows,
+        skipped_rows,
+        nulled_rows,
+        dead_letters,
+        expired_rows: expiry.expired_rows,
+        unmatched_changes: expiry.unmatched_changes,
+    }
 }
 
 /// Converts a [`Finding`] to its client form.

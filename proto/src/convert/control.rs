@@ -16,7 +16,7 @@ use weir_types::ids::{
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::{
     Barrier, OffsetContext, OperatorSnapshot, Released, Segments, SnapshotKind, SnapshotTimings, SplitPosition,
-    StateBlock, StateFile, StopMode, SubtaskSnapshot,
+    StateBlock, StateFile, StopMode, SubtaskSnapshot, TtlProgress,
 };
 use weir_types::split_state::SplitState;
 use weir_types::transaction::{PreparedTransaction, SinkTransaction};
@@ -258,6 +258,7 @@ impl From<&OperatorSnapshot> for pb::OperatorSnapshot {
             released,
             latest_window_end_ms,
             expired_before_ms,
+            ttl,
             files,
             splits,
             prepared,
@@ -273,6 +274,10 @@ impl From<&OperatorSnapshot> for pb::OperatorSnapshot {
             released: released.iter().map(Into::into).collect(),
             latest_window_end_ms: *latest_window_end_ms,
             expired_before_ms: *expired_before_ms,
+            ttl: ttl.clone().map(|ttl| pb::TtlProgress {
+                time_ms: ttl.time_ms,
+                expired_before_ms: ttl.expired_before_ms.into_iter().collect(),
+            }),
         }
     }
 }
@@ -291,6 +296,7 @@ impl TryFrom<pb::OperatorSnapshot> for OperatorSnapshot {
             written_keys,
             latest_window_end_ms,
             expired_before_ms,
+            ttl,
         } = snapshot;
         Ok(Self {
             uid,
@@ -298,6 +304,10 @@ impl TryFrom<pb::OperatorSnapshot> for OperatorSnapshot {
             released: all(released)?,
             latest_window_end_ms,
             expired_before_ms,
+            ttl: ttl.map(|ttl| TtlProgress {
+                time_ms: ttl.time_ms,
+                expired_before_ms: ttl.expired_before_ms.into_iter().collect(),
+            }),
             files: all(files)?,
             splits: splits.into_iter().map(Into::into).collect(),
             prepared: prepared.map(Into::into),

@@ -1,7 +1,7 @@
 //! Converts deployments, and the envelope of all messages from the JobManager to a TaskManager.
 
 use weir_types::access::Secret;
-use weir_types::control::{MemoryShares, ToTaskManager};
+use weir_types::control::{MemoryShares, PauseTtl, ToTaskManager};
 use weir_types::deployment::{Deployment, Placement, Restore, SplitAssignment, UndoOrigin};
 use weir_types::ids::{Attempt, BarrierId, ChainId, JobId, StoreId, SubtaskIndex, TaskManagerId, Term};
 use weir_types::store::StoreAddress;
@@ -195,6 +195,12 @@ impl From<&ToTaskManager> for pb::JobManagerMessage {
                 bytes: bytes.iter().map(|(job, bytes)| (job.to_string(), *bytes)).collect(),
             }),
             ToTaskManager::ReleaseInput(release) => Message::ReleaseInput(release.into()),
+            ToTaskManager::PauseTtl(PauseTtl { term, job, attempt, duration_ms }) => Message::PauseTtl(pb::PauseTtl {
+                term: term.0,
+                job: job.to_string(),
+                attempt: attempt.0,
+                duration_ms: *duration_ms,
+            }),
             ToTaskManager::Finish(finish) => Message::Finish(finish.into()),
             ToTaskManager::SnapshotOutcome(outcome) => Message::SnapshotOutcome(outcome.into()),
             ToTaskManager::Grant(grant) => Message::Grant(grant.into()),
@@ -217,6 +223,12 @@ impl TryFrom<pb::JobManagerMessage> for ToTaskManager {
             Message::Trigger(trigger) => Self::Trigger(trigger.try_into()?),
             Message::SourceUpdate(update) => Self::SourceUpdate(update.try_into()?),
             Message::AddSplits(added) => Self::AddSplits(added.try_into()?),
+            Message::PauseTtl(pb::PauseTtl { term, job, attempt, duration_ms }) => Self::PauseTtl(PauseTtl {
+                term: Term(term),
+                job: JobId::new(job)?,
+                attempt: Attempt(attempt),
+                duration_ms,
+            }),
             Message::MemoryShares(pb::MemoryShares { term, bytes }) => {
                 let bytes = bytes.into_iter().map(|(job, bytes)| Ok((JobId::new(job)?, bytes)));
                 Self::MemoryShares(MemoryShares { term: Term(term), bytes: bytes.collect::<Result<_>>()? })

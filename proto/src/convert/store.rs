@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use weir_types::ids::{Epoch, PartitionId, PinHolder, ProducerId, StoreId, TransactionNumber};
+use weir_types::log_epochs::{LogEpoch, LogEpochs};
 use weir_types::store::{
     Appended, Durability, Isolation, PartitionInfo, Pin, PinHold, ProducerStamp, RecordFormat, Retention, StreamInfo,
     StreamOptions, TruncateReport,
@@ -172,6 +173,16 @@ pub fn list_from_pb(reply: pb::ListStreamsReply) -> Result<BTreeMap<StreamName, 
     Ok(listed)
 }
 
+/// Encodes the epochs of a partition.
+pub fn epochs_to_pb(epochs: &LogEpochs) -> Vec<pb::LogEpoch> {
+    epochs.iter().map(|epoch| pb::LogEpoch { id: epoch.id, start: epoch.start.0 }).collect()
+}
+
+/// Decodes the epochs of a partition. An older store sends none, so its log has only the first epoch.
+pub fn epochs_from_pb(epochs: &[pb::LogEpoch]) -> LogEpochs {
+    Vec::from_iter(epochs.iter().map(|epoch| LogEpoch { id: epoch.id, start: Offset(epoch.start) })).into()
+}
+
 impl From<&PartitionInfo> for pb::PartitionInfo {
     fn from(info: &PartitionInfo) -> Self {
         let PartitionInfo {
@@ -184,6 +195,7 @@ impl From<&PartitionInfo> for pb::PartitionInfo {
             segments,
             max_event_time_ms,
             fault,
+            epochs,
         } = info;
         Self {
             partition: partition.0,
@@ -191,6 +203,7 @@ impl From<&PartitionInfo> for pb::PartitionInfo {
             end: end.0,
             stable_end: stable_end.0,
             compacted_before: compacted_before.0,
+            epochs: epochs_to_pb(epochs),
             bytes: *bytes,
             segments: *segments,
             max_event_time_ms: *max_event_time_ms,
@@ -211,6 +224,7 @@ impl From<pb::PartitionInfo> for PartitionInfo {
             fault,
             stable_end,
             compacted_before,
+            epochs,
         } = info;
         Self {
             partition: PartitionId(partition),
@@ -218,6 +232,7 @@ impl From<pb::PartitionInfo> for PartitionInfo {
             end: Offset(end),
             stable_end: Offset(stable_end),
             compacted_before: Offset(compacted_before),
+            epochs: epochs_from_pb(&epochs),
             bytes,
             segments,
             max_event_time_ms,
@@ -328,6 +343,7 @@ mod tests {
         };
         let partition = PartitionInfo {
             compacted_before: Offset(2),
+            epochs: vec![LogEpoch { id: 7, start: Offset(1) }].into(),
             partition: PartitionId(1),
             head: Offset(2),
             end: Offset(9),

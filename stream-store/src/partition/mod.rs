@@ -25,6 +25,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tracing::{info, warn};
 use weir_types::ids::{PartitionId, TransactionNumber};
+use weir_types::log_epochs::LogEpochs;
 use weir_types::store::{Durability, Isolation, PartitionInfo};
 use weir_types::stream::{Offset, StreamName};
 use weir_types::time::Millis;
@@ -192,6 +193,7 @@ impl Partition {
             end: view.active.end,
             stable_end: view.decisions.stable_end(view.active.end),
             compacted_before: view.compaction.begun_before,
+            epochs: LogEpochs::default(),
             bytes: segments.clone().map(|segment| segment.len).sum(),
             segments: view.sealed.len() as u32 + 1,
             max_event_time_ms: segments.filter_map(|segment| segment.max_event_time_ms).max(),

@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 use tracing::warn;
 use weir_access::CallContext;
-use weir_proto::convert::store::{cut_from_pb, isolation_from_pb};
+use weir_proto::convert::store::{cut_from_pb, epochs_to_pb, isolation_from_pb};
 use weir_proto::pb::store::v1 as pb;
 use weir_proto::pb::store::v1::read_request::Kind;
 use weir_types::ids::PartitionId;
@@ -42,6 +42,8 @@ struct Source {
     told_end: Offset,
     /// Whether the client has asked for no records of the partition for now.
     is_paused: bool,
+    /// The partition's epochs, until the first reply has carried them.
+    unsent_epochs: Vec<pb::LogEpoch>,
 }
 
 impl Source {
@@ -92,6 +94,7 @@ pub(crate) async fn serve(
         cursor: None,
         told_end: next,
         is_paused: paused.contains(&id.0),
+        unsent_epochs: epochs_to_pb(&stream.epochs_of(id)),
     };
     let (replies, outgoing) = mpsc::channel(UNSENT_MAX);
     let session = Session {
@@ -232,7 +235,9 @@ impl Session {
         let partition = self.stream.partition(source.id)?;
         source.told_end = partition.end();
         let unreadable = source.told_end.0.saturating_sub(partition.readable_end(self.isolation).0);
-        let reply = pb::ReadReply { partition: source.id.0, end: source.told_end.0, unreadable, frames, skipped };
+        let epochs = std::mem::take(&mut source.unsent_epochs);
+        let reply =
+            pb::ReadReply { partition: source.id.0, end: source.told_end.0, unreadable, frames, skipped, epochs };
         Ok(tokio::select! {
             sent = self.replies.send(Ok(reply)) => sent.is_ok(),
             () = self.context.stopping.cancelled() => {

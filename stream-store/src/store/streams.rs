@@ -218,7 +218,7 @@ pub(crate) fn open_streams(config: &Arc<StoreConfig>, disk: &Arc<dyn Disk>) -> R
         for dir in dirs {
             match sync_names(&dir).and_then(|()| StreamState::open(&dir, config, disk)) {
                 Ok(stream) => {
-                    streams.insert(stream.name.clone(), Ok(Arc::new(stream)));
+                    streams.insert(stream.name.clone(), Ok(Arc::new(stream.with_new_epoch())));
                 }
                 // Fail the whole open on a transient error. It can be retried, whereas a skipped stream would remain
                 // unavailable.

@@ -4,12 +4,14 @@
 //! replaced as a whole, although most pin changes go to a journal instead. A stream exists exactly while its directory
 //! has its final name, which the directory gets only after all of its contents are durable.
 
+mod epochs;
 mod pin_journal;
 mod pins;
 mod producer_fences;
 mod retention;
 mod transactions;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -22,6 +24,7 @@ use tracing::{error, warn};
 use weir_service::log_throttle::LogThrottle;
 use weir_types::error::Facts;
 use weir_types::ids::{Epoch, PartitionId, PinHolder, ProducerId};
+use weir_types::log_epochs::LogEpochs;
 use weir_types::quota::{QuotaLevel, StreamUsage};
 use weir_types::store::{PartitionInfo, Pin, RecordFormat, StreamInfo, StreamOptions, TruncateReport};
 use weir_types::stream::{Offset, StreamCut, StreamName};
@@ -71,6 +74,7 @@ pub(crate) struct StreamState {
     schema: Option<SchemaRef>,
     /// The partitions by id. One that could not be opened is represented by its error.
     partitions: Vec<Result<Arc<Partition>>>,
+    epochs: BTreeMap<PartitionId, LogEpochs>,
     /// Bumped whenever a partition grows, and when the stream is deleted.
     pub(crate) tail: watch::Sender<u64>,
     deleted: AtomicBool,
@@ -179,6 +183,7 @@ impl StreamState {
         }
         Ok(Self {
             partitions,
+            epochs: epochs::read(dir)?,
             name,
             options: RwLock::new(options),
             segment_bytes,
@@ -260,13 +265,17 @@ impl StreamState {
 
     pub(crate) fn info(&self) -> StreamInfo {
         let describe = |(index, partition): (usize, &Result<Arc<Partition>>)| match partition {
-            Ok(partition) => partition.info(),
+            Ok(partition) => {
+                let info = partition.info();
+                PartitionInfo { epochs: self.epochs_of(info.partition).between(info.head, info.end), ..info }
+            }
             Err(error) => PartitionInfo {
                 partition: PartitionId(index as u32),
                 head: Offset(0),
                 end: Offset(0),
                 stable_end: Offset(0),
                 compacted_before: Offset(0),
+                epochs: self.epochs_of(PartitionId(index as u32)),
                 bytes: 0,
                 segments: 0,
                 max_event_time_ms: None,

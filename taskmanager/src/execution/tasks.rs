@@ -19,8 +19,8 @@ use tokio_util::sync::CancellationToken;
 use weir_dataflow::subtask::{Control, Outcome, SubtaskEvent};
 use weir_service::failpoint;
 use weir_types::control::{
-    AddSplits, CancelAttempt, FinishAttempt, FromTaskManager, Grant, GrantRequest, ReleaseInput, RetainSubtasks,
-    SnapshotDeclined, SnapshotOutcome, SubtaskProgress, SubtaskStatus, ToTaskManager, TriggerBarrier,
+    AddSplits, CancelAttempt, FinishAttempt, FromTaskManager, Grant, GrantRequest, PauseTtl, ReleaseInput,
+    RetainSubtasks, SnapshotDeclined, SnapshotOutcome, SubtaskProgress, SubtaskStatus, ToTaskManager, TriggerBarrier,
 };
 use weir_types::deployment::{Deployment, SubtaskState};
 use weir_types::event_time::{SourceReport, SourceUpdate};
@@ -164,6 +164,12 @@ impl Tasks {
                     self.tell(&job, attempt, &Control::ReleaseInput(offset), |task| {
                         task.source.as_ref() == Some(&source) && task.empty_inbox().is_some()
                     });
+                }
+                Vec::new()
+            }
+            ToTaskManager::PauseTtl(PauseTtl { term, job, attempt, duration_ms }) => {
+                if self.commands(term, "pause TTL", &job) {
+                    self.tell(&job, attempt, &Control::PauseTtl(duration_ms), |task| task.empty_inbox().is_some());
                 }
                 Vec::new()
             }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use weir_connector_kinds::stream_store::offset_context;
+use weir_connector_kinds::stream_store::check_history;
 use weir_coordination::metadata::SourceRecord;
 use weir_coordination::restore::Extent;
 use weir_store_client::StoreClient;
@@ -73,8 +73,8 @@ pub(super) async fn lost(
                 lost.insert(format!("stream {stream} does not exist any more"));
                 continue;
             };
-            if position.context.is_other_log(&offset_context(table, info)) {
-                lost.insert(format!("stream {stream} is not the one that was read: it was deleted and created again"));
+            if let Err(error) = check_history(table, info, position) {
+                lost.insert(error.message);
                 continue;
             }
             let Some(extent) = info.partitions.iter().find(|info| info.partition == partition) else { continue };

@@ -9,10 +9,12 @@ use weir_types::connector::{
     TableIdentity,
 };
 use weir_types::graph::ConnectorSpec;
+use weir_types::log_epochs::diverged;
 use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE, OutputTarget};
-use weir_types::snapshot::OffsetContext;
+use weir_types::snapshot::{OffsetContext, SplitPosition};
+use weir_types::splits::parse_partition;
 use weir_types::store::StreamInfo;
-use weir_types::stream::StreamName;
+use weir_types::stream::{Offset, StreamName};
 use weir_types::{Code, Error, Result};
 
 use crate::formats::{
@@ -160,6 +162,30 @@ impl Connector for Streams {
 pub fn offset_context(table: &ConnectorSpec, stream: &StreamInfo) -> OffsetContext {
     let is_checked = table.boolean(CHECKS_IDENTITY, true).unwrap_or(true);
     OffsetContext { log_id: is_checked.then(|| log_id(stream)), ..OffsetContext::default() }
+}
+
+/// Checks that the records before a position are those that were read. Whether the stream retains the position is not checked.
+///
+/// # Errors
+/// `NOT_FOUND` if the stream was created again, or `FAILED_PRECONDITION` if it has replaced some of the records.
+pub fn check_history(table: &ConnectorSpec, stream: &StreamInfo, position: &SplitPosition) -> Result<()> {
+    let current = offset_context(table, stream);
+    let name = &stream.name;
+    if position.context.is_other_log(&current) {
+        return Err(Error::not_found(format!(
+            "stream {name} is not the one that was read: it was deleted and created again"
+        )));
+    }
+    let partition = parse_partition(&position.split)?;
+    let offset = Offset(position.offset);
+    let info =
+        stream.partitions.get(partition.0 as usize).filter(|info| current.log_id.is_some() && info.head <= offset);
+    match info {
+        Some(info) if info.epochs.has_diverged(position.context.epoch, offset) => {
+            Err(diverged(name, partition, offset))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Returns the identity of a stream, which a later stream of the same name does not have.

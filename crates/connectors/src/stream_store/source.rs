@@ -15,8 +15,7 @@ use async_trait::async_trait;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
-use weir_connector_kinds::stream_store::offset_context;
-use weir_connector_kinds::stream_store::stream;
+use weir_connector_kinds::stream_store::{check_history, stream};
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::dead_letters::{DeadLetter, LogRecord};
 use weir_dataflow::read_schedule::ReadSchedule;
@@ -26,8 +25,9 @@ use weir_store_client::Record;
 use weir_store_client::{ReadBlock, Reader, ReaderOptions, Step, StoreClient, patiently};
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::{BarrierId, PartitionId};
-use weir_types::snapshot::OffsetContext;
-use weir_types::store::{Isolation, RecordFormat, StoreAddress};
+use weir_types::log_epochs::LogEpochs;
+use weir_types::snapshot::{OffsetContext, SplitPosition};
+use weir_types::store::{Isolation, PartitionInfo, RecordFormat, StoreAddress};
 use weir_types::stream::{Offset, StreamCut, StreamName};
 use weir_types::{Code, Error, Result, splits};
 
@@ -77,6 +77,9 @@ enum Decoder {
 struct Partition {
     id: PartitionId,
     position: u64,
+    log_id: Option<String>,
+    /// `None` before the first response.
+    epochs: Option<LogEpochs>,
     end: Option<u64>,
     /// The partition's end as the store last reported it, or `None` before the first response.
     store_end: Option<u64>,
@@ -127,6 +130,7 @@ impl Queued {
 }
 
 enum Arrived {
+    Partitions(Vec<PartitionInfo>),
     Schema(SchemaRef),
     Backlog(Backlog),
     Steps(Vec<Step>),
@@ -150,10 +154,12 @@ impl StreamSource {
             }
             (None, RecordFormat::Arrow) => Decoder::Arrow(None),
         };
-        let partition = |split: &weir_types::snapshot::SplitPosition| {
+        let partition = |split: &SplitPosition| {
             Ok(Partition {
                 id: splits::parse_partition(&split.split)?,
                 position: split.offset,
+                log_id: split.context.log_id.clone(),
+                epochs: None,
                 end: split.end,
                 store_end: None,
                 readable_end: 0,
@@ -180,7 +186,7 @@ impl StreamSource {
             withheld,
             scans_backlog,
             table: spec.connector.clone(),
-            contexts: splits.iter().filter(|split| !split.finished).map(|split| split.context.clone()).collect(),
+            positions: splits.iter().filter(|split| !split.finished).cloned().collect(),
         };
         let probe = EndProbe::start(&io, store_address.clone(), stream.clone());
         io.spawn(async move {
@@ -212,6 +218,11 @@ impl StreamSource {
 
     fn accept(&mut self, arrived: Arrived) -> Result<()> {
         match arrived {
+            Arrived::Partitions(described) => {
+                for partition in self.partitions.iter_mut().filter(|partition| !partition.finished) {
+                    partition.epochs = described.get(partition.id.0 as usize).map(|info| info.epochs.clone());
+                }
+            }
             Arrived::Schema(schema) => {
                 let places = places(&self.stream, &schema, &self.layout.physical)?;
                 self.decoder = Decoder::Arrow(Some((schema, places)));
@@ -242,6 +253,7 @@ impl StreamSource {
                 partition.caught_up = block.next_offset() >= block.end;
                 partition.store_end = Some(block.end.0);
                 partition.readable_end = block.readable_end.0;
+                partition.epochs = Some(block.epochs.clone());
                 partition.queue.push_back(Queued { block, taken: 0, rows: None });
                 self.pauses.on_queue_changed(split, &partition.id, false);
             }
@@ -361,6 +373,12 @@ impl Source for StreamSource {
 
     fn take_dead_letters(&mut self) -> Vec<DeadLetter> {
         std::mem::take(&mut self.dead_letters)
+    }
+
+    fn resume_point(&self, split: usize) -> Option<(u64, OffsetContext)> {
+        let Partition { position, log_id, epochs, .. } = self.partitions.get(split)?;
+        let epoch = epochs.as_ref()?.before(Offset(*position));
+        Some((*position, OffsetContext { log_id: log_id.clone(), epoch, ..OffsetContext::default() }))
     }
 
     fn lag(&self, split: usize) -> Option<u64> {
@@ -519,8 +537,8 @@ struct ReadRange {
     /// Whether the [`Backlog`] of the stream's only partition must precede its records.
     scans_backlog: bool,
     table: ConnectorSpec,
-    /// The contexts of the offsets in `from`.
-    contexts: Vec<OffsetContext>,
+    /// The offsets in `from` with their contexts.
+    positions: Vec<SplitPosition>,
 }
 
 /// Reads blocks until the end offsets are reached or the receiver is dropped.
@@ -528,7 +546,7 @@ async fn read(
     address: &StoreAddress,
     stream: &StreamName,
     (format, isolation): (RecordFormat, Isolation),
-    ReadRange { from, until, withheld, scans_backlog, table, contexts }: ReadRange,
+    ReadRange { from, until, withheld, scans_backlog, table, positions }: ReadRange,
     schedule: ReadSchedule,
     blocks: &mpsc::Sender<Result<Arrived>>,
 ) -> Result<()> {
@@ -540,11 +558,11 @@ async fn read(
         () = blocks.closed() => return Ok(()),
         info = patiently(stream, || client.describe_stream(stream)) => info?,
     };
-    let current = offset_context(&table, &info);
-    if contexts.iter().any(|context| context.is_other_log(&current)) {
-        return Err(Error::not_found(format!("stream {stream} was deleted and created again")));
+    positions.iter().try_for_each(|position| check_history(&table, &info, position))?;
+    if blocks.send(Ok(Arrived::Partitions(info.partitions.clone()))).await.is_err() {
+        return Ok(());
     }
-    let open = |options| Reader::open(&client, stream, from.clone(), options).only_created_at(info.created_at_ms);
+    let open = |options| Reader::open(&client, stream, from.clone(), options).only_in(&info);
     check_format(&info, format)?;
     if format == RecordFormat::Arrow && blocks.send(Ok(Arrived::Schema(arrow_schema(&info)?))).await.is_err() {
         return Ok(());
@@ -618,7 +636,7 @@ impl StepGroup {
 fn with_hint(error: Error, stream: &StreamName, is_changelog: bool) -> Error {
     match error.code {
         // A position beyond the end is an invalid argument.
-        Code::NotFound | Code::OffsetTruncated | Code::InvalidArgument if is_changelog => {
+        Code::NotFound | Code::OffsetTruncated | Code::InvalidArgument | Code::FailedPrecondition if is_changelog => {
             Error::unavailable("the changelog of a materialized table was lost")
                 .with_detail(error.message)
                 .with_hint("The job's next attempt rebuilds it.")

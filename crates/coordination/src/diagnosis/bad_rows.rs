@@ -1,11 +1,11 @@
-//! Reports the rows that a job has skipped, changed or diverted, and the warnings of its connectors.
+//! Reports the rows that a job has skipped, changed, diverted or forgotten, and the warnings of its connectors.
 //!
 //! These findings come from totals and warnings instead of rates, so they need no period of measurement and outlive the
 //! job. They quote only the messages of warnings, which never contain record data.
 
 use std::collections::BTreeSet;
 
-use weir_types::load::BadRows;
+use weir_types::load::{BadRows, ExpiryCounts};
 use weir_types::{Code, Error};
 
 use super::finding::plural;
@@ -18,6 +18,7 @@ pub(super) fn findings(evidence: &Evidence<'_>) -> Vec<Finding> {
             malformed_records(evidence, operator),
             dead_letters(operator),
             skipped_rows(operator),
+            expired_state(operator),
             connector_warning(evidence, operator),
         ];
         findings.extend(of_operator.into_iter().flatten().map(|finding| finding.at(operator.node.id, None)));
@@ -68,6 +69,25 @@ fn skipped_rows(OperatorDiagnosis { node, totals, .. }: &OperatorDiagnosis) -> O
         message = format!("{message}, and has read values of {} as NULL", plural(nulled, "record"));
     }
     Some(Finding::new(FindingKind::SkippedRows, message + ".", "The subtask's warning has the cause."))
+}
+
+fn expired_state(OperatorDiagnosis { node, totals, .. }: &OperatorDiagnosis) -> Option<Finding> {
+    let ExpiryCounts { expired_rows, unmatched_changes } = totals.expiry;
+    // Without any expiry, an unmatched change stems from a changelog that was not read from its beginning.
+    if expired_rows == 0 {
+        return None;
+    }
+    let expired =
+        format!("The TTL has removed {} from {} (operator {}).", plural(expired_rows, "row"), node.name, node.id);
+    let advice = "If such rows can still change or match, raise 'table.exec.state.ttl'.";
+    Some(match unmatched_changes {
+        0 => Finding::new(FindingKind::ExpiredState, expired, advice),
+        count => Finding::new(
+            FindingKind::UnmatchedChanges,
+            format!("{expired} {} found no state.", plural(count, "change")),
+            advice,
+        ),
+    })
 }
 
 /// Warnings belong to a subtask, so they are reported for the head of its chain.

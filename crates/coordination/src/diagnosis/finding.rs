@@ -47,6 +47,8 @@ pub enum FindingKind {
     DeadLetters,
     /// An operator has dropped rows that it could not evaluate or write.
     SkippedRows,
+    /// Rows have changed after their state had expired.
+    UnmatchedChanges,
     /// A connector has a warning that no other finding covers, such as changes that a database may not have logged.
     ConnectorWarning,
     /// A sink does not accept rows fast enough.
@@ -75,13 +77,19 @@ pub enum FindingKind {
     NoInput,
     /// An operator has excluded a small share of its rows because they were late.
     FewLateRows,
+    /// A TTL has removed state.
+    ExpiredState,
 }
 
 impl Finding {
     pub(super) fn new(kind: FindingKind, message: String, advice: &'static str) -> Self {
         let is_normal = matches!(
             kind,
-            FindingKind::AwaitingWatermark | FindingKind::NoOutput | FindingKind::NoInput | FindingKind::FewLateRows
+            FindingKind::AwaitingWatermark
+                | FindingKind::NoOutput
+                | FindingKind::NoInput
+                | FindingKind::FewLateRows
+                | FindingKind::ExpiredState
         );
         let severity = if is_normal { Severity::Info } else { Severity::Warning };
         Self { kind, severity, message, advice, operator: None, subtask: None }
@@ -114,6 +122,7 @@ impl FindingKind {
             Self::MalformedRecords => "MALFORMED_RECORDS",
             Self::DeadLetters => "DEAD_LETTERS",
             Self::SkippedRows => "SKIPPED_ROWS",
+            Self::UnmatchedChanges => "UNMATCHED_CHANGES",
             Self::ConnectorWarning => "CONNECTOR_WARNING",
             Self::SlowSink => "SLOW_SINK",
             Self::SlowState => "SLOW_STATE",
@@ -128,6 +137,7 @@ impl FindingKind {
             Self::NoOutput => "NO_OUTPUT",
             Self::NoInput => "NO_INPUT",
             Self::FewLateRows => "FEW_LATE_ROWS",
+            Self::ExpiredState => "EXPIRED_STATE",
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Combines the rates of subtasks into the measurements of operators and jobs.
 
-use weir_types::load::BadRows;
+use weir_types::load::{BadRows, ExpiryCounts};
 use weir_types::time::Millis;
 
 use super::{OperatorDiagnosis, OperatorKind, OperatorNode, SubtaskReport};
@@ -44,6 +44,8 @@ pub struct RowTotals {
     pub late_rows: u64,
     /// The number of malformed records and failed rows.
     pub bad_rows: BadRows,
+    /// The effects of a TTL since the current leader was elected.
+    pub expiry: ExpiryCounts,
 }
 
 impl Measurements {
@@ -135,6 +137,7 @@ impl RowTotals {
                 rows_out: if node.kind == OperatorKind::Sink { totals.rows_out } else { 0 },
                 late_rows: totals.late_rows,
                 bad_rows: totals.bad_rows,
+                expiry: totals.expiry,
             });
         }
         all
@@ -145,5 +148,6 @@ impl RowTotals {
         self.rows_out = self.rows_out.saturating_add(more.rows_out);
         self.late_rows = self.late_rows.saturating_add(more.late_rows);
         self.bad_rows = self.bad_rows.plus(more.bad_rows);
+        self.expiry = self.expiry.plus(more.expiry);
     }
 }

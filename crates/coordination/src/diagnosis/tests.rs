@@ -36,6 +36,8 @@ fn reports(seconds: u64, rows: u64) -> [SubtaskProgress; 4] {
             splits: Vec::new(),
             warnings: Vec::new(),
             load: Some(SubtaskLoad {
+                may_have_backlog: false,
+                awaits_barrier: false,
                 started_in: Attempt(1),
                 elapsed_us: seconds * SECOND_US,
                 busy_us: 0,

@@ -79,6 +79,8 @@ impl RateWindow {
             sink_wait_us: 0,
             operators: Vec::new(),
             frequent_key: None,
+            may_have_backlog: false,
+            awaits_barrier: false,
         };
         let zero = CounterReading { load, rows_out: 0, lag: None };
         Self { start: zero.clone(), next_start: zero.clone(), end: zero }
@@ -138,8 +140,10 @@ impl JobTracker {
         if window.end.load.started_in != load.started_in {
             *window = RateWindow::new(load);
         }
-        for OperatorProgress { id, rows_in, rows_out, late_rows, bad_rows, .. } in increases(&window.end.load, load) {
-            self.totals.entry(id).or_default().add(RowTotals { rows_in, rows_out, late_rows, bad_rows });
+        for OperatorProgress { id, rows_in, rows_out, late_rows, bad_rows, expiry, .. } in
+            increases(&window.end.load, load)
+        {
+            self.totals.entry(id).or_default().add(RowTotals { rows_in, rows_out, late_rows, bad_rows, expiry });
             if let Some((attempt, repeated)) = self.repeated.get_mut(&id)
                 && let Some(earlier) = self.earlier.get_mut(&id)
                 && load.started_in <= *attempt
@@ -240,6 +244,7 @@ fn increases(earlier: &SubtaskLoad, later: &SubtaskLoad) -> impl Iterator<Item =
             rows_out: now.rows_out.saturating_sub(before.rows_out),
             late_rows: now.late_rows.saturating_sub(before.late_rows),
             bad_rows: now.bad_rows.since(before.bad_rows),
+            expiry: now.expiry.since(before.expiry),
             busy_us: now.busy_us.saturating_sub(before.busy_us),
             ..*now
         }

@@ -34,7 +34,7 @@ pub(super) struct Counters {
 
 impl Counters {
     /// Records progress reports, ignoring those that are not from the latest attempt of a live job. Returns each job
-    /// that reported, with whether its counters or watermarks changed.
+    /// that reported, with whether its counters or watermarks changed or a result waits for a barrier.
     pub(super) fn take(
         &mut self,
         progress: Vec<SubtaskProgress>,
@@ -49,8 +49,9 @@ impl Counters {
                 self.trackers.entry(job.clone()).or_default().record(&progress);
                 let counters = self.live.entry(job.clone()).or_default();
                 inherit_losses(counters, &mut progress);
+                let awaits_barrier = progress.load.as_ref().is_some_and(|load| load.awaits_barrier);
                 let before = counters.insert((chain, index), progress);
-                *heard.entry(job).or_default() |= before.as_ref().map(reached) != Some(now);
+                *heard.entry(job).or_default() |= awaits_barrier || before.as_ref().map(reached) != Some(now);
             }
         }
         heard

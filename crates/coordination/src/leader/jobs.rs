@@ -16,6 +16,7 @@ use super::event_time::SourceTimes;
 use super::fallback::Start;
 use super::idleness::Activity;
 use super::output::FinalTransactions;
+use super::stalls::Stalls;
 use super::turn::Turn;
 use super::{Awaited, Core};
 use crate::checkpoint::{self, Config, Coordinator, Trigger};
@@ -39,6 +40,7 @@ pub(super) struct LiveJob {
     pub(super) source_times: SourceTimes,
     /// The job's last reported activity.
     pub(super) activity: Activity,
+    pub(super) stalls: Stalls,
     /// The transactions that finished subtasks have reported.
     pub(super) final_transactions: FinalTransactions,
     /// The past source positions from which an update can rebuild windows.
@@ -58,6 +60,7 @@ impl LiveJob {
             discovery: Discovery::default(),
             source_times: SourceTimes::default(),
             activity: Activity::default(),
+            stalls: Stalls::default(),
             final_transactions: FinalTransactions::default(),
             is_alone: false,
         }

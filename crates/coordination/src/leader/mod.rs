@@ -53,6 +53,7 @@ mod restores;
 mod retry_queue;
 mod sessions;
 mod snapshots;
+mod stalls;
 mod state_quotas;
 mod sweeps;
 mod takeover;

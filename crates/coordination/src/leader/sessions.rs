@@ -176,12 +176,14 @@ impl Core {
                 self.close_session(turn, from, Some(session), "it has registered twice in one session");
             }
             FromTaskManager::Heartbeat(progress) => {
+                self.detect_stalls(&progress, turn.now.clock);
                 // Ignore the remaining subtasks of a failed job, so that its counters keep their values from the time
                 // of the failure.
                 let newest = |job: &JobId| self.scheduler.attempt(job).filter(|_| self.jobs.contains_key(job));
                 for (job, has_moved) in self.counters.take(progress, newest) {
                     turn.touch(&job);
                     self.on_progress(turn, &job, has_moved);
+                    self.pause_ttl_if_stalled(turn, from, &job);
                 }
             }
             FromTaskManager::SourceReport(report) => self.on_source_report(turn, from, report),

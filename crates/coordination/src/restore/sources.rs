@@ -52,7 +52,9 @@ pub(super) fn take_positions(
                     *split = position.until(split.end);
                     note(split, fate(split, extents, true));
                 }
-                Some(position) if is_foreign && source.group.is_some() => {
+                Some(position)
+                    if is_foreign && source.group.is_some() && position.context.log_id != split.context.log_id =>
+                {
                     *split = SplitPosition { context: split.context.clone(), ..position.until(split.end) };
                     note(split, fate(split, extents, skips_gaps));
                 }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::Result;
 use weir_types::function::FunctionId;
-use weir_types::graph::{Edge, JobGraph, Operator, OperatorSpec, RowChanges, join_side};
+use weir_types::graph::{Edge, ExpiryRules, JobGraph, Operator, OperatorSpec, RowChanges, join_side};
 use weir_types::ids::OperatorId;
 use weir_types::migration::{JOB_PARAMETERS, StateMigration};
 use weir_types::update::{ResultPath, SHADOW_SUFFIX, ShadowRole, UpdateRecipe};
@@ -290,6 +290,11 @@ impl Branch {
     /// different speeds, and a row could expire before its match arrives.
     fn copy_ttls(&self, original: &Operator, shadow: &str, demand: Demand, combined: &mut JobGraph) {
         let kept_input = self.kept_inputs.get(&original.id).map(|(input, _)| *input);
+        if let Some(rules) = self.graph.expiry_rules(original).filter(|_| demand == Demand::Changes) {
+            // The results of a shadow are compared as whole rows.
+            let rules = ExpiryRules { inputs: Default::default(), ..rules.clone() };
+            combined.options.expiry_rules.insert(shadow.to_owned(), rules);
+        }
         for input in [None, Some(0), Some(1)] {
             let key = |uid: &str| input.map_or_else(|| uid.to_owned(), |input| join_side(uid, input));
             let is_continued = demand == Demand::Changes || (input.is_some() && input == kept_input);

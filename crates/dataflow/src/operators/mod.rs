@@ -3,6 +3,7 @@
 
 pub(crate) mod aggregate;
 pub mod asynchronous;
+pub(crate) mod bounded_keys;
 pub mod calc;
 pub(crate) mod call;
 mod encoding;

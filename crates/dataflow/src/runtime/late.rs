@@ -42,6 +42,7 @@ impl Borders {
         let mut all: Option<Self> = None;
         for operator in &graph.operators {
             let window = match &operator.spec {
+                _ if graph.key_bound(operator).is_some() => return Self::ALL,
                 OperatorSpec::WindowAggregate(spec) if spec.time_column.is_none() => continue,
                 OperatorSpec::WindowAggregate(spec) => spec.window,
                 OperatorSpec::GroupAggregate(spec) if spec.window_end.is_none() => continue,

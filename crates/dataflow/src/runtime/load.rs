@@ -5,7 +5,7 @@
 //! that is blocked indefinitely is reported correctly although it never runs.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use weir_types::ids::{Attempt, OperatorId};
 use weir_types::load::{OperatorProgress, SubtaskLoad};
 
+use crate::clock::BarrierClock;
 use crate::sink::PendingRows;
 
 /// What a subtask is doing.
@@ -43,6 +44,8 @@ struct MeterState {
     /// These counters are read for each report, because they also change while the subtask is idle.
     sinks: BTreeMap<OperatorId, PendingRows>,
     frequent_key: Option<String>,
+    may_have_backlog: bool,
+    barrier_clock: Option<Arc<BarrierClock>>,
 }
 
 impl MeterState {
@@ -94,6 +97,16 @@ impl LoadMeter {
         self.state().frequent_key = key;
     }
 
+    /// Sets [`SubtaskLoad::may_have_backlog`].
+    pub(crate) fn set_may_have_backlog(&self, may_have_backlog: bool) {
+        self.state().may_have_backlog = may_have_backlog;
+    }
+
+    /// Sets the clock that decides [`SubtaskLoad::awaits_barrier`].
+    pub(crate) fn watch_clock(&self, clock: Option<Arc<BarrierClock>>) {
+        self.state().barrier_clock = clock;
+    }
+
     /// Includes the pending rows of a sink in the reports.
     pub(crate) fn watch_sink(&self, sink: OperatorId, pending: PendingRows) {
         self.state().sinks.insert(sink, pending);
@@ -125,6 +138,8 @@ impl LoadMeter {
             sink_wait_us,
             operators,
             frequent_key: state.frequent_key.clone(),
+            may_have_backlog: state.may_have_backlog,
+            awaits_barrier: state.barrier_clock.as_ref().is_some_and(|clock| clock.awaits_barrier()),
         })
     }
 }

@@ -3,6 +3,7 @@
 //! Batches are converted after the runs of a table have been merged, so tombstones need no conversion. The snapshot
 //! itself is never modified: an attempt that fails before its first checkpoint converts the state again.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, UInt64Array, new_null_array};
@@ -25,7 +26,7 @@ const SEEN: &str = "seen";
 #[derive(Debug)]
 pub(crate) struct StateConverter {
     migrator: Option<TableMigrator>,
-    expired: Option<ExpiredRows>,
+    expired: BTreeMap<String, ExpiredRows>,
 }
 
 impl StateConverter {
@@ -37,13 +38,17 @@ impl StateConverter {
         parts: &[OperatorSnapshot],
     ) -> Option<Self> {
         let migrator = migration.and_then(|migration| TableMigrator::new(graph, operator, migration));
-        let expired = ExpiredRows::of(parts);
-        (migrator.is_some() || expired.is_some()).then_some(Self { migrator, expired })
+        let tables: BTreeSet<&String> = parts.iter().flat_map(|part| &part.files).map(|file| &file.table).collect();
+        let expired = BTreeMap::from_iter(
+            tables.into_iter().filter_map(|table| Some((table.clone(), ExpiredRows::of(parts, table)?))),
+        );
+        (migrator.is_some() || !expired.is_empty()).then_some(Self { migrator, expired })
     }
 
     /// Returns whether a new snapshot may have rows that were not converted. See [`crate::operator::Operator::expired_before_ms`].
-    pub(crate) fn allows_copies(&self, expired_before_ms: Option<i64>) -> bool {
-        self.migrator.is_none() && self.expired.map(|expired| expired.before_ms) <= expired_before_ms
+    pub(crate) fn allows_copies(&self, expired_before_ms: &BTreeMap<String, i64>) -> bool {
+        self.migrator.is_none()
+            && self.expired.iter().all(|(table, expired)| Some(&expired.before_ms) <= expired_before_ms.get(table))
     }
 
     /// Removes the files of the tables that the operator no longer needs, so that they are not read.
@@ -56,7 +61,7 @@ impl StateConverter {
 
     /// Converts a batch. The result can be empty.
     pub(crate) fn convert(&self, mut state: RestoredRows) -> Result<RestoredRows> {
-        if let Some(expired) = self.expired {
+        if let Some(expired) = self.expired.get(&state.table) {
             state.rows = expired.remove_from(&state.rows)?;
         }
         match &self.migrator {

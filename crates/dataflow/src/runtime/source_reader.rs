@@ -22,6 +22,7 @@ mod following;
 mod idle_guard;
 mod idleness;
 mod peers;
+mod quiet;
 mod rules;
 mod split;
 
@@ -95,6 +96,7 @@ pub struct SourceReader {
     delays_barrier: bool,
     /// When the idle timers were last checked.
     checked_at: Instant,
+    last_rows_at: Instant,
     /// The number of rows that were too far ahead of the clock to advance the watermark.
     future_rows: u64,
     /// The number of rows whose implausible timestamps were ignored.
@@ -159,6 +161,7 @@ impl SourceReader {
             aligner: Aligner::new(rules.alignment),
             delays_barrier: false,
             checked_at: now,
+            last_rows_at: now,
             future_rows: 0,
             source,
             rules,
@@ -219,6 +222,7 @@ impl SourceReader {
 
     /// Publishes the lag of each split, and which splits hold back the watermark, to `metrics`.
     pub fn report(&mut self, metrics: &SubtaskMetrics) {
+        metrics.load.set_may_have_backlog(!self.pairing.is_shadow && self.splits.iter().any(Split::awaits_records));
         let mut total = None;
         let clock = self.rules.watermark.as_ref().map_or(EventClock::UTC, |generator| generator.clock);
         let stored = self.stored_splits();
@@ -351,6 +355,7 @@ impl SourceReader {
             ReaderEvent::Pause => self.flush(work),
             ReaderEvent::Event(SourceEvent::Rows { split, rows, ops, next_offset, event_time_max_ms }) => {
                 self.rows_read += rows.num_rows() as u64;
+                self.last_rows_at = now;
                 let lag = self.source.readable_lag(split);
                 self.split(split)?.on_read_until(next_offset, lag, now);
                 if self.source.is_in_write_order(split) && !self.source.has_initial_backlog(split) {

@@ -60,9 +60,9 @@ async fn run(
     let namespace = or_default(parameters.remove("database").unwrap_or_default());
     // A client sends its password only when asked, and libpq gives up if it has none. A local admin therefore chooses by
     // the user name, once there are tokens that a password could be.
-    let needs_no_token = !peer.secured
-        || (peer.is_local_admin()
-            && (name == LOCAL_ADMIN || !engine.leader.open_tables(&Login::Trusted, &namespace).await?.has_users));
+    let is_local_admin = peer.secured && peer.is_local_admin();
+    let may_have_token = is_local_admin && engine.leader.open_tables(&Login::Trusted, &namespace).await?.has_users;
+    let needs_no_token = !peer.secured || (is_local_admin && (name == LOCAL_ADMIN || !may_have_token));
     let login = if needs_no_token { Login::Trusted } else { log_in(wire, peer).await? };
     let grant = engine.leader.open_tables(&login, &namespace).await?;
     let registration = sessions.register()?;
@@ -76,6 +76,11 @@ async fn run(
         engine.statement_timeout,
     );
     wire.send(&Authentication::Ok);
+    if needs_no_token && may_have_token {
+        wire.send_warning(
+            "connected as the local admin without a password; to log in with a token, use a user name other than weir",
+        );
+    }
     wire.end_login();
     let (process, secret) = registration.key;
     let mut session =

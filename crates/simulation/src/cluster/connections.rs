@@ -228,6 +228,7 @@ fn name_of(message: &ToTaskManager) -> String {
         ToTaskManager::Finish(of) => format!("finish {}#{}", of.job, of.attempt),
         ToTaskManager::SourceUpdate(update) => format!("event time for {}", update.subtask),
         ToTaskManager::MemoryShares(_) => "memory shares".to_owned(),
+        ToTaskManager::PauseTtl(pause) => format!("pause the TTL of {}", pause.job),
         ToTaskManager::ReleaseInput(of) => format!("release input of {}#{}", of.job, of.attempt),
         ToTaskManager::SnapshotOutcome(of) => {
             format!("{} {:?}", of.snapshot, of.failure.as_ref().map(ToString::to_string))

@@ -8,9 +8,9 @@ mod writes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use weir_types::control::{
-    AddSplits, CancelAttempt, FinishAttempt, FromTaskManager, Grant, MemoryShares, Registration, ReleaseInput,
-    RetainSubtasks, SnapshotDeclined, SnapshotOutcome, SubtaskProgress, SubtaskStatus, ToTaskManager, TriggerBarrier,
-    WritersStopped,
+    AddSplits, CancelAttempt, FinishAttempt, FromTaskManager, Grant, MemoryShares, PauseTtl, Registration,
+    ReleaseInput, RetainSubtasks, SnapshotDeclined, SnapshotOutcome, SubtaskProgress, SubtaskStatus, ToTaskManager,
+    TriggerBarrier, WritersStopped,
 };
 use weir_types::deployment::{Deployment, SubtaskState};
 use weir_types::event_time::SourceUpdate;
@@ -153,6 +153,7 @@ impl TaskManager {
             | ToTaskManager::AddSplits(AddSplits { term, .. })
             | ToTaskManager::SourceUpdate(SourceUpdate { term, .. })
             | ToTaskManager::MemoryShares(MemoryShares { term, .. })
+            | ToTaskManager::PauseTtl(PauseTtl { term, .. })
             | ToTaskManager::ReleaseInput(ReleaseInput { term, .. })
             | ToTaskManager::Finish(FinishAttempt { term, .. })
             | ToTaskManager::SnapshotOutcome(SnapshotOutcome { term, .. })
@@ -170,7 +171,10 @@ impl TaskManager {
             ToTaskManager::Cancel(cancel) => self.cancel(world, &cancel.job, cancel.attempt),
             ToTaskManager::Trigger(trigger) => self.trigger(&trigger.job, trigger.attempt, trigger.barrier),
             ToTaskManager::AddSplits(added) => self.add_splits(world, &added),
-            ToTaskManager::MemoryShares(_) | ToTaskManager::ReleaseInput(_) | ToTaskManager::SourceUpdate(_) => {}
+            ToTaskManager::MemoryShares(_)
+            | ToTaskManager::PauseTtl(_)
+            | ToTaskManager::ReleaseInput(_)
+            | ToTaskManager::SourceUpdate(_) => {}
             ToTaskManager::Finish(finish) => self.finish(world, &finish.job, finish.attempt),
             ToTaskManager::SnapshotOutcome(outcome) => self.outcome(world, outcome),
             ToTaskManager::Grant(grant) => {

@@ -20,8 +20,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
+use datafusion::logical_expr::Expr;
 use weir_functions::EXPRESSION_VERSION;
-use weir_types::graph::{Edge, Exchange, JobGraph, JobOptions, Operator, OperatorSpec, Output, TemporalFilterSpec};
+use weir_types::graph::{
+    Edge, Exchange, JobGraph, JobOptions, Operator, OperatorSpec, Output, ScalarExpr, TemporalFilterSpec,
+};
 use weir_types::ids::{OperatorId, OperatorUid, Parallelism};
 use weir_types::{Error, Result};
 
@@ -139,6 +142,11 @@ pub(crate) fn build(
     }
     graph.validate()?;
     Ok(graph)
+}
+
+/// Encodes an expression whose only column is a time.
+pub(crate) fn encode_over_clock(expr: &Expr) -> Result<ScalarExpr> {
+    spec::encode(expr, &TemporalFilterSpec::with_clock(&schema_of(&[])))
 }
 
 fn simplify_calcs(nodes: &mut [Node]) -> Result<()> {

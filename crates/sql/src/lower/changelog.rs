@@ -12,6 +12,7 @@ mod final_rows;
 mod identity;
 mod keys;
 mod replay;
+pub(super) mod row_keys;
 mod volatile;
 
 use sqlparser::tokenizer::Location;

@@ -1,15 +1,29 @@
 //! Applies the job's state TTLs to its nodes.
 
+mod key_bounds;
+mod keys;
+
+use weir_types::Result;
 use weir_types::graph::{JobOptions, TimeBounds};
 
 use super::materialized_state_uids;
 use super::node::{Node, NodeKind};
+use crate::settings::Settings;
 
 /// The lifetime of state without a TTL.
 const FOREVER: u64 = u64::MAX;
 
-/// Adjusts nodes to the state TTL settings in the job's options.
-pub(crate) fn assign_state_ttls(nodes: &mut [Node], options: &mut JobOptions) {
+/// Adjusts nodes and options to the settings by which state expires, and returns warnings.
+pub(crate) fn assign_state_ttls(
+    nodes: &mut [Node],
+    options: &mut JobOptions,
+    settings: &Settings,
+) -> Result<Vec<String>> {
+    let has_ttl = options.state_ttl_ms > 0 || options.state_ttls.values().any(|ttl_ms| *ttl_ms > 0);
+    let warnings = if has_ttl { keys::preserve_keys(nodes, options, !settings.expires_keyed_rows) } else { Vec::new() };
+    if settings.frees_passed_keys {
+        key_bounds::assign(nodes, options)?;
+    }
     outlive_consumers(nodes, options);
     for node in nodes {
         let Some(uid) = &node.uid else { continue };
@@ -19,6 +33,9 @@ pub(crate) fn assign_state_ttls(nodes: &mut [Node], options: &mut JobOptions) {
             NodeKind::Group(group) if options.state_ttl_ms(uid).is_some() => {
                 group.retracting |= group.calls.iter().any(|call| call.distinct);
             }
+            NodeKind::Join(join) if join.has_versions() && options.join_ttls_ms(uid)[1].is_some() => {
+                options.expiry_rules.entry(uid.clone()).or_default().expires_versions = true;
+            }
             // Drop `Until` bounds: a regular join must not treat rows from a formerly idle source as late, and its rows
             // can expire by TTL or by watermark, but not both.
             NodeKind::Join(join) if options.source_idle_timeout_ms > 0 || options.join_ttls_ms(uid) != [None; 2] => {
@@ -27,6 +44,7 @@ pub(crate) fn assign_state_ttls(nodes: &mut [Node], options: &mut JobOptions) {
             _ => {}
         }
     }
+    Ok(warnings)
 }
 
 /// Makes an operator that keeps the latest row of each key remember that row for as long as a consumer stores it. Otherwise it

@@ -175,7 +175,9 @@ impl Planner<'_> {
             _ => None,
         };
         let (volatile_columns, identity_columns) = nodes.iter().find_map(of_client).unwrap_or_default();
-        assign_state_ttls(&mut nodes, &mut options);
+        for warning in assign_state_ttls(&mut nodes, &mut options, settings)? {
+            self.catalog.remark(warning);
+        }
         let targets = dead_letter_sinks.iter().map(|sink| TableUse::of(&sink.table));
         let tables = nodes.iter().filter_map(TableUse::of_node).chain(targets).collect();
         let mut graph = graph::build(nodes, &serial, name, options)?;

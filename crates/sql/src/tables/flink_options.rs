@@ -15,6 +15,7 @@ use crate::syntax::TableOption;
 
 const IDLE_TIMEOUT: &str = "scan.watermark.idle-timeout";
 const MAX_AHEAD: &str = "scan.watermark.max-ahead";
+const MAX_LAG: &str = "scan.watermark.max-lag";
 const ALIGNMENT_GROUP: &str = "scan.watermark.alignment.group";
 const MAX_DRIFT: &str = "scan.watermark.alignment.max-drift";
 const UPDATE_INTERVAL: &str = "scan.watermark.alignment.update-interval";
@@ -57,7 +58,7 @@ pub(crate) fn is_ignored(key: &str) -> bool {
 
 /// Returns whether this module accepts an option.
 pub(super) fn is_known(key: &str) -> bool {
-    [IDLE_TIMEOUT, MAX_AHEAD, ALIGNMENT_GROUP, MAX_DRIFT, UPDATE_INTERVAL].contains(&key) || is_ignored(key)
+    [IDLE_TIMEOUT, MAX_AHEAD, MAX_LAG, ALIGNMENT_GROUP, MAX_DRIFT, UPDATE_INTERVAL].contains(&key) || is_ignored(key)
 }
 
 /// Returns the watermark limits that the options set, with `defaults` for the others.
@@ -68,6 +69,7 @@ pub(super) fn watermark_limits(
     let group = options.iter().find(|(option, _)| option.key == ALIGNMENT_GROUP);
     Ok(WatermarkLimits {
         max_ahead_ms: duration_ms(options, MAX_AHEAD)?.or(defaults.max_ahead_ms),
+        max_lag_ms: duration_ms(options, MAX_LAG)?.or(defaults.max_lag_ms),
         alignment_group: group.map(|(_, name)| name.reveal().to_owned()).or(defaults.alignment_group),
         max_drift_ms: duration_ms(options, MAX_DRIFT)?.or(defaults.max_drift_ms),
         update_interval_ms: duration_ms(options, UPDATE_INTERVAL)?.or(defaults.update_interval_ms),

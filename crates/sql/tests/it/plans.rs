@@ -82,6 +82,7 @@ GROUP BY window_start, window_end, auction;"#), @r#"
     [2] WindowAggregate(TUMBLE 10 s, dateTime) by auction parallelism=1 → chained
           aggregates: COUNT(*)
           window columns: window_start, window_end
+          state: bounded by the watermark
       [1] Calc [dateTime, auction] parallelism=1 → hash(auction)
             select: dateTime, bid.auction AS auction
         [0] Source(nexmark) nexmark parallelism=1 → chained
@@ -131,6 +132,7 @@ GROUP BY w.window_start, w.window_end, w.bidder HAVING COUNT(*) > 1;"#), @r##"
     [2] WindowAggregate(HOP 10 s every 2 s, dateTime) by bidder parallelism=2 → chained
           aggregates: COUNT(DISTINCT auction), COUNT(*) FILTER (WHERE $f3), MAX(price), MIN(price), COUNT(*)
           window columns: window_end
+          state: bounded by the watermark
       [1] Calc [dateTime, bidder, auction, $f3, price] parallelism=2 → hash(bidder)
             select: dateTime, bid.bidder AS bidder, bid.auction AS auction, bid.price > 100 AS $f3, bid.price AS price
         [0] Source(nexmark) nexmark parallelism=2 → chained
@@ -155,6 +157,7 @@ GROUP BY window_start, window_end;"#), @r##"
         select: count$0 AS n, avg$1 AS average
     [3] WindowAggregate(TUMBLE 1 min offset 5 s, dateTime) parallelism=1 → chained
           aggregates: COUNT(count$0), AVG(price)
+          state: bounded by the watermark
       [2] LocalAggregate parallelism=2 → all to one
             aggregates: COUNT(*), SUM(price), COUNT(price)
             within: 1 min of event time
@@ -234,11 +237,13 @@ INSERT INTO out SELECT we, MAX(n) FROM counts GROUP BY ws, we;"#), @r#"
     [5] WindowAggregate(TUMBLE 5 s, window_time) parallelism=1 → chained
           aggregates: MAX(n)
           window columns: window_end
+          state: bounded by the watermark
       [4] Calc [window_time, n] parallelism=1 → all to one
             select: window_time, n
         [3] WindowAggregate(HOP 10 s every 5 s, dateTime) by id parallelism=1 → chained
               aggregates: COUNT(*)
               window columns: window_time
+              state: bounded by the watermark
           [1] Calc [dateTime, id] parallelism=1 → hash(id)
                 where: event_type = 0
                 select: dateTime, person.id AS id
@@ -296,6 +301,7 @@ FROM TABLE(TUMBLE(TABLE commits, DESCRIPTOR(ts), INTERVAL '7' DAY)) WHERE ext <>
           aggregates: COUNT(*)
           window columns: window_start
           late rows: to a side output
+          state: bounded by the watermark
       [1] Calc [ts, repo, authored_at] parallelism=1 → hash(repo)
             where: ext != 'md'
             select: ts, repo, authored_at
@@ -404,6 +410,7 @@ fn q15_counts_distinct_values_under_filters_and_updates_by_key_alone() {
         select: DATE_FORMAT(`dateTime`, 'yyyy-MM-dd') AS day, count$0 AS total, count$1 AS rank1, count$2 AS bidders, count$3 AS rank1_bidders
     [2] GroupAggregate by DATE_FORMAT(`dateTime`, 'yyyy-MM-dd') changelogMode=[I,UA] parallelism=1 → chained
           aggregates: COUNT(*), COUNT(*) FILTER (WHERE $f1), COUNT(DISTINCT bidder), COUNT(DISTINCT bidder) FILTER (WHERE $f1)
+          state: unbounded
       [1] Calc [DATE_FORMAT(`dateTime`, 'yyyy-MM-dd'), $f1, bidder] parallelism=1 → hash(DATE_FORMAT(`dateTime`, 'yyyy-MM-dd'))
             select: DATE_FORMAT(dateTime, 'yyyy-MM-dd') AS DATE_FORMAT(`dateTime`, 'yyyy-MM-dd'), bid.price < 10000 AS $f1, bid.bidder AS bidder
         [0] Source(nexmark) nexmark parallelism=1 → chained
@@ -427,10 +434,12 @@ fn an_aggregate_of_an_aggregate_takes_retractions_and_a_filter_needs_old_rows() 
         select: n, count$0 AS auctions, max$1 AS top
     [4] GroupAggregate by n changelogMode=[I,UB,UA,D] parallelism=1 → chained
           aggregates: COUNT(*), MAX(auction)
+          state: unbounded
       [3] Calc [n, auction] changelogMode=[I,UB,UA] parallelism=1 → hash(n)
             select: n, auction
         [2] GroupAggregate by auction changelogMode=[I,UB,UA] parallelism=1 → chained
               aggregates: COUNT(*)
+              state: unbounded
           [1] Calc [auction] parallelism=1 → hash(auction)
                 select: bid.auction AS auction
             [0] Source(nexmark) nexmark parallelism=1 → chained
@@ -454,6 +463,7 @@ fn a_filter_by_the_key_needs_no_old_rows_and_a_printed_table_shows_them() {
         select: auction, max$0 AS top
     [2] GroupAggregate by auction changelogMode=[I,UA] parallelism=1 → chained
           aggregates: MAX(price)
+          state: unbounded
       [1] Calc [auction, price] parallelism=1 → hash(auction)
             select: bid.auction AS auction, bid.price AS price
         [0] Source(nexmark) nexmark parallelism=1 → chained
@@ -471,6 +481,7 @@ fn a_filter_by_the_key_needs_no_old_rows_and_a_printed_table_shows_them() {
         select: auction, max$0 AS top
     [2] GroupAggregate by auction changelogMode=[I,UB,UA] parallelism=1 → chained
           aggregates: MAX(price)
+          state: unbounded
       [1] Calc [auction, price] parallelism=1 → hash(auction)
             select: bid.auction AS auction, bid.price AS price
         [0] Source(nexmark) nexmark parallelism=1 → chained
@@ -491,7 +502,9 @@ fn distinct_rows_and_unions_are_groups_without_aggregates() {
   [5] Calc [a, b] parallelism=1 → chained
         select: auction AS a, bidder AS b
     [4] GroupAggregate by auction, bidder parallelism=1 → chained
+          state: unbounded
       [2] GroupAggregate by auction, bidder parallelism=1 → hash(auction, bidder)
+            state: unbounded
         [1] Calc [auction, bidder] parallelism=1 → hash(auction, bidder)
               select: bid.auction AS auction, bid.bidder AS bidder
           [0] Source(nexmark) nexmark parallelism=1 → chained
@@ -518,6 +531,7 @@ INSERT INTO out SELECT COUNT(*) FROM bid UNION ALL SELECT SUM(price) FROM bid;")
         select: count$0 AS n
     [3] GroupAggregate changelogMode=[I,UB,UA] parallelism=1 → chained
           aggregates: COUNT(count$0)
+          state: bounded to one row
       [2] LocalAggregate parallelism=2 → all to one
             aggregates: COUNT(*)
         [1] Calc [$f0] parallelism=2 → chained
@@ -533,6 +547,7 @@ INSERT INTO out SELECT COUNT(*) FROM bid UNION ALL SELECT SUM(price) FROM bid;")
         select: sum$0 AS n
     [6] GroupAggregate changelogMode=[I,UB,UA] parallelism=1 → chained
           aggregates: SUM(price)
+          state: bounded to one row
       [5] LocalAggregate parallelism=2 → all to one
             aggregates: SUM(price)
         [4] Calc [price] parallelism=2 → chained

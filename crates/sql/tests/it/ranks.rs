@@ -34,6 +34,7 @@ fn the_last_row_per_key_is_a_deduplication_without_a_rank() {
         select: a, b, c
     [1] Deduplicate by a, b changelogMode=[I,UB,UA] parallelism=1 → chained
           order: ts DESC
+          state: unbounded
 "##);
 }
 
@@ -47,6 +48,7 @@ fn a_top_n_with_its_rank_updates_each_place() {
         select: a, c, rank$ AS rn
     [2] Rank(ROW_NUMBER 1 to 10) by a changelogMode=[I,UB,UA] parallelism=1 → chained
           order: c DESC
+          state: unbounded
       [1] Calc [a, c] parallelism=1 → hash(a)
             select: a, c
 "##);
@@ -64,6 +66,7 @@ fn top_n_without_its_rank_emits_inserts_and_deletes_and_keeps_other_filters() {
         select: a, c
     [2] Rank(ROW_NUMBER 1 to 3) by a changelogMode=[I,D] parallelism=1 → chained
           order: c DESC, b
+          state: unbounded
       [1] Calc [a, b, c] parallelism=1 → hash(a)
             where: a > 0
             select: a, b, c
@@ -82,6 +85,7 @@ fn a_filter_bounds_the_ranks_of_a_view_from_both_sides() {
         select: rank$ AS n, a
     [2] Rank(DENSE_RANK 2 to 4) by $f6 changelogMode=[I,D] parallelism=1 → chained
           order: d NULLS LAST
+          state: unbounded
       [1] Calc [a, d, $f6] parallelism=1 → hash($f6)
             select: a, d, a % 3 AS $f6
 "##);
@@ -98,8 +102,10 @@ fn a_top_n_over_results_that_change_knows_them_by_their_key() {
         select: a, n
     [3] Rank(ROW_NUMBER 1) by a changelogMode=[I,UB,UA,D] parallelism=1 → chained
           order: n DESC
+          state: unbounded
       [2] GroupAggregate by a, b changelogMode=[I,UA] parallelism=1 → hash(a)
             aggregates: COUNT(*)
+            state: unbounded
         [1] Calc [a, b] parallelism=1 → hash(a, b)
               select: a, b
 "#);
@@ -111,8 +117,10 @@ fn order_by_with_limit_is_a_top_n_of_all_rows() {
 [4] Sink(result) print [a, n] changelogMode=[I,D] parallelism=1
   [3] Rank(ROW_NUMBER 3 to 7) changelogMode=[I,D] parallelism=1 → chained
         order: n DESC, a
+        state: unbounded
     [2] GroupAggregate by a changelogMode=[I,UA] parallelism=1 → all to one
           aggregates: COUNT(*)
+          state: unbounded
       [1] Calc [a] parallelism=1 → hash(a)
             select: a
 "#);
@@ -120,6 +128,7 @@ fn order_by_with_limit_is_a_top_n_of_all_rows() {
 [3] Sink(result) print [a] changelogMode=[I] parallelism=1
   [2] Rank(ROW_NUMBER 1 to 3) parallelism=1 → chained
         order: as rows come
+        state: bounded by the limit
     [1] Calc [a] parallelism=1 → all to one
           select: a
 "##);
@@ -127,6 +136,7 @@ fn order_by_with_limit_is_a_top_n_of_all_rows() {
 [2] Sink(result) print [a, ts] changelogMode=[I] parallelism=1
   [1] Sort parallelism=1 → chained
         order: ts
+        state: bounded by the watermark
 "##);
 }
 
@@ -152,11 +162,13 @@ fn the_top_n_of_windows_is_final() {
     [4] Rank(ROW_NUMBER 1 to 3) by window_start, window_end parallelism=1 → chained
           order: n DESC
           emitted when the window has ended
+          state: bounded by the watermark
       [3] Calc [window_start, window_end, a, n] parallelism=1 → hash(window_start, window_end)
             select: window_start, window_end, a, n
         [2] WindowAggregate(TUMBLE 10 s, ts) by a parallelism=1 → chained
               aggregates: COUNT(*)
               window columns: window_start, window_end
+              state: bounded by the watermark
           [1] Calc [ts, a] parallelism=1 → hash(a)
                 select: ts, a
 "#);
@@ -177,18 +189,21 @@ fn aggregates_in_the_order_of_event_time_are_final() {
           order: ts
           frame: ROWS UNBOUNDED PRECEDING
           aggregates: COUNT(*)
+          state: unbounded
       [5] Calc [a, ts, over$0, over$1, over$00] parallelism=1 → chained
             select: a, ts, over$0, over$1, over$00
         [4] OverAggregate by a parallelism=1 → chained
               order: ts
               frame: RANGE 60000 PRECEDING
               aggregates: AVG(c)
+              state: bounded by the watermark
           [3] Calc [a, c, ts, over$0, over$1] parallelism=1 → chained
                 select: a, c, ts, over$0, over$1
             [2] OverAggregate by a parallelism=1 → chained
                   order: ts
                   frame: ROWS 10 PRECEDING
                   aggregates: SUM(c), COUNT(*) FILTER (WHERE $f6)
+                  state: unbounded
               [1] Calc [a, c, ts, $f6] parallelism=1 → hash(a)
                     select: a, c, ts, c > 1 AS $f6
 "##);
@@ -204,6 +219,7 @@ fn in_another_order_and_over_results_that_change_they_are_updated() {
           order: d DESC
           frame: RANGE UNBOUNDED PRECEDING
           aggregates: MAX(c)
+          state: unbounded
       [1] Calc [a, c, d] parallelism=1 → hash(a)
             select: a, c, d
 "##);
@@ -218,8 +234,10 @@ fn in_another_order_and_over_results_that_change_they_are_updated() {
           order: ts
           frame: ROWS 10 PRECEDING
           aggregates: AVG(c)
+          state: unbounded
       [1] Deduplicate by a, b changelogMode=[I,UA] parallelism=1 → hash(a)
             order: c DESC
+            state: unbounded
 "##);
 }
 
@@ -233,11 +251,13 @@ fn groups_are_ranked_in_the_same_query() {
         select: b, s, rank$ AS r
     [4] Rank(RANK) changelogMode=[I,D] parallelism=1 → chained
           order: s DESC
+          state: unbounded
       [3] Calc [b, s] changelogMode=[I,UB,UA] parallelism=1 → all to one
             where: count$1 > 1
             select: b, s
         [2] GroupAggregate by b changelogMode=[I,UB,UA] parallelism=1 → chained
               aggregates: SUM(c), COUNT(*)
+              state: unbounded
           [1] Calc [b, c] parallelism=1 → hash(b)
                 select: b, c
 "#);
@@ -270,6 +290,7 @@ fn ordering_by_processing_time_uses_arrival_order() {
 [3] Sink(result) print [a, b] changelogMode=[I] parallelism=1
   [2] Deduplicate by a parallelism=1 → chained
         order: as rows come
+        state: unbounded
     [1] Calc [a, b] parallelism=1 → hash(a)
           select: a, b
 "##);
@@ -277,6 +298,7 @@ fn ordering_by_processing_time_uses_arrival_order() {
 [3] Sink(result) print [a, b] changelogMode=[I,UB,UA] parallelism=1
   [2] Deduplicate by a changelogMode=[I,UB,UA] parallelism=1 → chained
         order: the newest first
+        state: unbounded
     [1] Calc [a, b] parallelism=1 → hash(a)
           select: a, b
 "##);
@@ -289,6 +311,7 @@ fn ordering_by_processing_time_uses_arrival_order() {
           order: processing time
           frame: ROWS 3 PRECEDING
           aggregates: SUM(c)
+          state: unbounded
       [1] Calc [a, c] parallelism=1 → hash(a)
             select: a, c
 "##);

@@ -37,6 +37,7 @@ FROM t GROUP BY k, SESSION(ts, INTERVAL '10' SECOND)"), @r##"
     [2] WindowAggregate(SESSION 10 s, ts) by k parallelism=1 → chained
           aggregates: COUNT(*)
           window columns: window_start, window_end
+          state: bounded by the watermark
       [1] Calc [ts, k] parallelism=1 → hash(k)
             select: ts, k
         [0] Source(t) filesystem parallelism=1 → chained
@@ -59,12 +60,14 @@ GROUP BY TUMBLE(at, INTERVAL '1' MINUTE)"), @r#"
     [3] WindowAggregate(TUMBLE 1 min, at) parallelism=1 → chained
           aggregates: SUM(n)
           window columns: window_end
+          state: bounded by the watermark
       [2] Calc [at, n] parallelism=1 → chained
             where: n > 1
             select: window_time AS at, n
         [1] WindowAggregate(HOP 10 s every 5 s, ts) parallelism=1 → chained
               aggregates: COUNT(*)
               window columns: window_time
+              state: bounded by the watermark
           [0] Source(t) filesystem parallelism=1 → all to one
                 format: json
                 path: /x
@@ -83,6 +86,7 @@ FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(at), INTERVAL '10' SECOND)) GROUP BY k, wi
     [2] WindowAggregate(TUMBLE 10 s, PROCTIME) by k parallelism=1 → chained
           aggregates: COUNT(*)
           window columns: window_start
+          state: bounded by the clock
       [1] Calc [k] parallelism=1 → hash(k)
             select: k
         [0] Source(t) filesystem parallelism=1 → chained
@@ -105,11 +109,13 @@ FROM TABLE(TUMBLE((SELECT COUNT(*) AS n, window_time AS ended
     [3] WindowAggregate(TUMBLE 1 d, ended) parallelism=1 → chained
           aggregates: MAX(n)
           window columns: window_start
+          state: bounded by the watermark
       [2] Calc [ended, n] parallelism=1 → chained
             select: window_time AS ended, n
         [1] WindowAggregate(CUMULATE 1 d by 1 h, ts) parallelism=1 → chained
               aggregates: COUNT(*)
               window columns: window_time
+              state: bounded by the watermark
           [0] Source(t) filesystem parallelism=1 → all to one
                 format: json
                 path: /x
@@ -127,6 +133,7 @@ FROM TABLE(SESSION(TABLE t PARTITION BY u, DESCRIPTOR(ts), INTERVAL '1' MINUTE))
         select: u AS who, n
     [2] WindowAggregate(SESSION 1 min, ts) by u parallelism=1 → chained
           aggregates: SUM(v)
+          state: bounded by the watermark
       [1] Calc [ts, u, v] parallelism=1 → hash(u)
             select: ts, u, v
         [0] Source(t) filesystem parallelism=1 → chained
@@ -152,6 +159,7 @@ GROUP BY opened, closed"), @r#"
     [2] WindowAggregate(HOP 10 s every 2 s, ts) by k parallelism=1 → chained
           aggregates: COUNT(*)
           window columns: window_start, window_end, window_time
+          state: bounded by the watermark
       [1] Calc [ts, k] parallelism=1 → hash(k)
             select: ts, k
         [0] Source(t) filesystem parallelism=1 → chained
@@ -164,6 +172,7 @@ GROUP BY opened, closed"), @r#"
     [4] WindowAggregate(TUMBLE 2 s, window_time) parallelism=1 → chained
           aggregates: MAX(n)
           window columns: window_end
+          state: bounded by the watermark
       [3] Calc [window_time, n] parallelism=1 → all to one
             select: window_time, n
         [2] WindowAggregate(HOP 10 s every 2 s, ts) by k → chained (see above)
@@ -179,6 +188,7 @@ FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR)) GROUP BY window_s
         select: k, u, count$0 AS n, CASE WHEN $set = 1 THEN 1 WHEN $set = 2 THEN 3 ELSE 0 END AS lacks
     [5] WindowAggregate(TUMBLE 1 h, ts) by k, u, $set parallelism=1 → chained
           aggregates: COUNT(*)
+          state: bounded by the watermark
       [2] Calc [ts, k, u, $set] parallelism=1 → hash(k, u, $set)
             select: ts, k, u, 0 AS $set
         [1] Calc [ts, k, u, $set] parallelism=1 → chained
@@ -201,6 +211,7 @@ FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR)) GROUP BY window_s
         select: k, u, sum$0 AS n
     [4] GroupAggregate by k, u, $set changelogMode=[I,UB,UA] parallelism=1 → chained
           aggregates: SUM(v)
+          state: unbounded
       [2] Calc [k, u, $set, v] parallelism=1 → hash(k, u, $set)
             select: k, NULL AS u, 0 AS $set, v
         [1] Calc [k, u, $set, v] parallelism=1 → chained
@@ -225,6 +236,7 @@ fn the_first_the_last_and_all_values() {
         select: k, first_value$0 AS a, last_value$1 AS b, array_agg$2 AS c, stddev_samp$3 AS d
     [2] GroupAggregate by k changelogMode=[I,UB,UA] parallelism=1 → chained
           aggregates: FIRST_VALUE(v), LAST_VALUE(v) FILTER (WHERE $f2), ARRAY_AGG(DISTINCT u), STDDEV_SAMP($f4)
+          state: unbounded
       [1] Calc [k, v, $f2, u, $f4] parallelism=1 → hash(k)
             select: k, v, v > 0 AS $f2, u, CAST(v AS DOUBLE) AS $f4
         [0] Source(t) filesystem parallelism=1 → chained

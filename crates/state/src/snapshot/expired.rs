@@ -9,7 +9,7 @@ use weir_types::{Error, Result};
 use crate::format::columns;
 use crate::tables::expiry::WRITTEN;
 
-/// The rows of an operator that every reader of a snapshot must ignore.
+/// The rows of a state table that every reader of a snapshot must ignore.
 #[derive(Clone, Copy, Debug)]
 pub struct ExpiredRows {
     /// The rows were written before this time.
@@ -17,9 +17,14 @@ pub struct ExpiredRows {
 }
 
 impl ExpiredRows {
-    /// Returns `None` unless one of an operator's parts has an [`OperatorSnapshot::expired_before_ms`].
-    pub fn of(parts: &[OperatorSnapshot]) -> Option<Self> {
-        parts.iter().filter_map(|part| part.expired_before_ms).max().map(|before_ms| Self { before_ms })
+    /// Returns `None` if no row of a table is known to have expired.
+    pub fn of(parts: &[OperatorSnapshot], table: &str) -> Option<Self> {
+        let of_table = |part: &OperatorSnapshot| part.ttl.as_ref()?.expired_before_ms.get(table).copied();
+        parts
+            .iter()
+            .filter_map(|part| of_table(part).or(part.expired_before_ms))
+            .max()
+            .map(|before_ms| Self { before_ms })
     }
 
     /// Returns the index of the column that [`ExpiredRows::remove_from`] needs, if a table has it.

@@ -33,9 +33,9 @@ impl JobGraph {
         found
     }
 
-    /// Returns whether a state TTL applies to the operator.
+    /// Returns whether the operator forgets state whose results stay valid, by a TTL or a [key bound](super::KeyBound).
     pub fn has_ttl(&self, operator: &Operator) -> bool {
-        self.input_ttls_ms(operator) != [None; 2]
+        self.input_ttls_ms(operator) != [None; 2] || self.key_bound(operator).is_some()
     }
 
     /// Returns the TTL that applies to the state of each of the operator's inputs.

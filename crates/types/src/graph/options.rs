@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::ExpiryRules;
 use crate::autoscaler::AutoscalerOptions;
 use crate::event_time::EventTimeOptions;
 use crate::function::JobFunctions;
@@ -88,6 +89,9 @@ pub struct JobOptions {
     pub state_ttl_ms: u64,
     /// Per-operator TTLs from hints, keyed by uid, or by [`join_side`] for a join input.
     pub state_ttls: BTreeMap<OperatorUid, u64>,
+    /// The rules of the operators that expiry affects.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub expiry_rules: BTreeMap<OperatorUid, ExpiryRules>,
     /// The migrations that apply whenever the job starts from the snapshot of another job.
     #[serde(skip)]
     pub state_migrations: StateMigrations,
@@ -207,6 +211,7 @@ impl Default for JobOptions {
             event_time: EventTimeOptions::default(),
             state_ttl_ms: 0,
             state_ttls: BTreeMap::new(),
+            expiry_rules: BTreeMap::new(),
             state_migrations: StateMigrations::new(),
             functions: JobFunctions::new(),
             overrides: BTreeMap::new(),

@@ -1,6 +1,6 @@
 //! One version of a job, the edits that lead to the next version, and the updates that Weir must accept.
 
-use super::choice::{Choice, choices};
+use super::choice::{Choice, choices, is_default};
 use super::query::{COLUMNS, Clauses, Dialect, views};
 use super::setup::{
     Duplicates, Function, Input, Operation, Sequence, Setup, Sink, SinkKey, SinkMode, Source, Summary, Ttl,
@@ -59,6 +59,8 @@ pub(crate) struct Job {
     pub(crate) has_second_topic: bool,
     /// The id from which a filter applies to the rows of the first table.
     pub(crate) filtered_from: Option<i64>,
+    /// The id of the first row after all state has expired.
+    pub(crate) expired_before: Option<i64>,
 }
 
 impl Job {
@@ -74,6 +76,7 @@ impl Job {
             sink_host: HOSTS[0],
             has_second_topic: false,
             filtered_from: None,
+            expired_before: None,
         }
     }
 
@@ -154,6 +157,26 @@ impl Job {
         }
         let changes_unused_clause = new.clauses != self.clauses && self.has_results_of(&new);
         (new != *self && !changes_unused_clause).then_some(new)
+    }
+
+    /// Returns whether the oracle knows the output after all state has expired. A group then starts again, and a row of a table is
+    /// still replaced and deleted.
+    pub(crate) fn has_predictable_expiry(&self) -> bool {
+        let setup = self.setup;
+        let is_predictable = match (setup.operation, setup.input) {
+            (Operation::Group, Input::Table) => {
+                setup.has_expiring_input() && is_default(&setup.materialized) && !self.clauses.has_having()
+            }
+            // The join key is not selected, so the join must keep its state.
+            (Operation::Select, Input::Table | Input::Projection | Input::LeftJoin | Input::Join) => {
+                setup.source.has_updates()
+            }
+            _ => false,
+        };
+        is_predictable
+            && setup.ttl != Ttl::None
+            && setup.sink_mode == SinkMode::Upsert
+            && is_default(&(setup.summary, setup.duplicates, setup.sink_key, self.expired_before))
     }
 
     pub(crate) fn has_results_of(&self, other: &Self) -> bool {

@@ -65,6 +65,7 @@ impl Scenario {
         scenario.add_resync(&mut generator(seed, "resync"));
         scenario.add_cancellation(&mut generator(seed, "cancellation"));
         scenario.add_rotation(&mut generator(seed, "rotation"));
+        scenario.add_cluster_events(&mut generator(seed, "cluster"));
         scenario
     }
 
@@ -105,6 +106,20 @@ impl Scenario {
     fn add_rotation(&mut self, random: &mut Random) {
         if (self.setup.source.is_database() || self.setup.uses_postgres()) && random.below(4) == 0 {
             self.steps.extend([Step::ChangeAccess, Step::RotatePasswords(Renewal::draw(random))]);
+        }
+    }
+
+    fn add_cluster_events(&mut self, random: &mut Random) {
+        for (step, odds) in [(Step::LimitMemory, 4), (Step::ReplaceStore, 6), (Step::OutlastTtl, 2)] {
+            if random.below(odds) == 0 && step.applies_to(&self.job()) {
+                self.steps.insert(random.below(self.steps.len() as u64) as usize, step);
+            }
+        }
+        if random.below(12) == 0 {
+            self.steps.insert(0, Step::RotateSavepoints);
+        }
+        if self.job().has_predictable_expiry() {
+            self.steps.extend([Step::ExpireState, Step::feed(random), Step::Restore(Choice::draw(random))]);
         }
     }
 

@@ -121,6 +121,10 @@ impl Clauses {
         select(&[20, 60], self.limit)
     }
 
+    pub(crate) fn has_having(&self) -> bool {
+        select(&[false, false, true, true], self.limit)
+    }
+
     fn filter(&self) -> String {
         let filters = self.filters.iter().map(|filter| select(FILTERS, *filter));
         ["TRUE"].into_iter().chain(filters).collect::<Vec<_>>().join(" AND ")
@@ -299,7 +303,15 @@ fn operation(job: &Job, dialect: Dialect) -> String {
             format!("{} FROM {windows}", list("span", &calls.iter().map(String::as_str).collect::<Vec<_>>(), ""))
         }
         Operation::Select => format!("{} FROM {rows}", list("id", VALUES, "")),
-        Operation::Group if limit < 3 => format!("{} FROM {rows} GROUP BY {key}", list(&group, calls, "")),
+        Operation::Group if !job.clauses.has_having() => {
+            let rows = match job.expired_before.filter(|_| dialect == Dialect::DuckDb) {
+                Some(id) => {
+                    format!("(SELECT * FROM {rows} QUALIFY id >= {id} OR MAX(id) OVER (PARTITION BY {key}) < {id})")
+                }
+                None => rows,
+            };
+            format!("{} FROM {rows} GROUP BY {key}", list(&group, calls, ""))
+        }
         Operation::Group => {
             format!("{} FROM {rows} GROUP BY {key} HAVING COUNT(*) >= {limit}", list(&group, calls, ""))
         }

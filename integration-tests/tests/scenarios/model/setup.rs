@@ -334,6 +334,12 @@ impl Setup {
             && self.input != Input::ScanJoin
     }
 
+    pub(crate) fn uses_streams(&self) -> bool {
+        matches!(self.source, Source::Stream | Source::ChangeStream)
+            || self.sink == Sink::Stream
+            || !is_default(&(self.bad_input, self.bad_output))
+    }
+
     pub(crate) fn uses_postgres(&self) -> bool {
         self.source == Source::PostgresCdc || self.sink == Sink::Postgres || self.input.reads_constants()
     }

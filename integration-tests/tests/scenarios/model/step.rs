@@ -6,7 +6,7 @@ use weir_integration_tests::random::Random;
 use super::choice::{Choice, choices, weighted};
 use super::job::{Edit, FromNowEdit, Job};
 use super::query::selector;
-use super::setup::{Delivery, Layout, Parallelism, Restarts, Source, Watermarks};
+use super::setup::{Delivery, Input, Layout, Operation, Parallelism, Restarts, Source, Ttl, Watermarks};
 
 choices! {
     Volume {
@@ -79,6 +79,16 @@ pub(crate) enum Step {
     ChangeAccess,
     /// Changes the passwords while the job runs, and then gives it the new ones.
     RotatePasswords(Renewal),
+    /// Lets a schedule replace the job's only savepoint, under a quota of one.
+    RotateSavepoints,
+    /// Sets a quota that makes the job spill.
+    LimitMemory,
+    /// Replaces the stream store with an empty one, while a second job reads the materialized table.
+    ReplaceStore,
+    /// Kills the TaskManagers, feeds the job, and starts them again after more than its TTL.
+    OutlastTtl,
+    /// Waits until the output is right, and lets all state expire. No update may follow.
+    ExpireState,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -149,6 +159,11 @@ impl Step {
             }
             Self::Expire => setup.has_expiring_input(),
             Self::UpdateFromNow(edit) => job.edited_from_now(*edit, 0).is_some(),
+            Self::RotateSavepoints => true,
+            Self::LimitMemory => (setup.operation, setup.input) == (Operation::Group, Input::Table),
+            Self::ReplaceStore => tolerates_faults && !setup.uses_streams(),
+            Self::OutlastTtl => tolerates_faults && setup.ttl != Ttl::None,
+            Self::ExpireState => job.has_predictable_expiry(),
             Self::Rollback => true,
             Self::Migrate(Migration::Truncate) => setup.source.is_database() && !setup.uses_event_time(),
             Self::Resync(kill) => setup.source.is_database() && (kill.is_none() || tolerates_faults),

@@ -10,7 +10,7 @@ use weir_integration_tests::cluster::Cluster;
 use weir_service::failpoint;
 
 use super::{Failure, Result, Symptom};
-use crate::model::setup::{Memory, Parallelism, Setup};
+use crate::model::setup::{Memory, Parallelism, Setup, Ttl};
 use crate::model::step::Process;
 
 pub(super) const TASK_MANAGERS: [&str; 2] = ["tm-1", "tm-2"];
@@ -32,6 +32,9 @@ impl Deployment {
     pub(super) fn start(setup: &Setup, timeout: Duration) -> Self {
         // The interval determines how soon unused replication slots are dropped.
         let mut cluster = Cluster::start_with(0, 0, &["snapshots.input_check_interval_ms=2000"]);
+        if setup.ttl != Ttl::None {
+            cluster.advance_ttl_clock(Duration::ZERO);
+        }
         let setting = (setup.memory == Memory::Spilling).then_some("state.memory=16KiB");
         TASK_MANAGERS.iter().for_each(|name| cluster.add_task_manager_with(name, 2, setting.as_slice()));
         Self { cluster, job_id: String::new(), timeout, killed: &[] }

@@ -1,5 +1,6 @@
 //! Executes the steps of a scenario, and checks the output and the cleanup.
 
+mod cluster_events;
 mod resyncs;
 mod snapshots;
 mod updates;
@@ -242,6 +243,11 @@ impl<'a> Run<'a> {
                 self.deployment.submit(&sql, self.job.setup.parallelism, &["-s", &savepoint])?;
             }
             Step::RotatePasswords(renewal) => return self.rotate_passwords(*renewal),
+            Step::RotateSavepoints => return self.rotate_savepoints(),
+            Step::LimitMemory => _ = self.deployment.weir(&["quota", "set", "cluster", "--memory-bytes", "1MiB"])?,
+            Step::ReplaceStore => self.replace_store()?,
+            Step::OutlastTtl => self.outlast_ttl()?,
+            Step::ExpireState => self.expire_state()?,
             Step::Disconnect => self.servers.disconnect(&self.prefix),
         }
         Ok(Effect::Applied)
@@ -387,9 +393,18 @@ impl<'a> Run<'a> {
         if ran.code == 0 { Ok(()) } else { Err(Symptom::CommandFailed.with(format!("{statement}: {}", ran.stderr))) }
     }
 
-    fn finish(&mut self) -> Result {
+    fn create_derived_table(&self) -> Result {
         let create = format!("CREATE MATERIALIZED TABLE {DERIVED_TABLE} AS SELECT * FROM {MATERIALIZED_TABLE}");
-        self.deployment.eventually(|| self.execute_on_tables(&create))?;
+        self.deployment.eventually(|| self.execute_on_tables(&create))
+    }
+
+    fn check_and_drop_derived_table(&self, expectation: &Expectation) -> Result {
+        self.deployment.eventually(|| self.compare_materialized(DERIVED_TABLE, expectation))?;
+        self.execute_on_tables(&format!("DROP MATERIALIZED TABLE {DERIVED_TABLE}"))
+    }
+
+    fn finish(&mut self) -> Result {
+        self.create_derived_table()?;
         self.feed(Volume::Small, Lag::None);
         let closing_rows = self.data.close();
         self.write(&closing_rows);
@@ -397,8 +412,7 @@ impl<'a> Run<'a> {
         // The output can be right by coincidence while the job still has unread input, so it must be right twice.
         self.converge(&expectations)?;
         self.converge(&expectations)?;
-        self.deployment.eventually(|| self.compare_materialized(DERIVED_TABLE, &expectations[0]))?;
-        self.execute_on_tables(&format!("DROP MATERIALIZED TABLE {DERIVED_TABLE}"))?;
+        self.check_and_drop_derived_table(&expectations[0])?;
         let (command, state): (&[&str], _) = match self.job.setup.ending {
             Ending::Drain => (&["stop", "--drain"], "STOPPED"),
             Ending::Cancel => (&["cancel"], "CANCELLED"),

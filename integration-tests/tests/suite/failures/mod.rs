@@ -12,6 +12,7 @@ mod reconnecting;
 mod regions;
 mod repairs;
 mod restarts;
+mod restored_store;
 mod snapshot_steps;
 mod transfers;
 mod upserts;

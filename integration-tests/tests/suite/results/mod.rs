@@ -10,6 +10,7 @@ mod kafka_sources;
 mod moved_sinks;
 mod new_files;
 mod parquet;
+mod passing_time;
 mod patterns;
 mod postgres_cdc;
 mod real_data;

@@ -87,6 +87,7 @@ function operatorCard(operators) {
       ["Skipped", (operator) => count(operator.totals?.skipped_rows), "number"],
       ["Nulled", (operator) => count(operator.totals?.nulled_rows), "number"],
       ["Dead letters", (operator) => count(operator.totals?.dead_letters), "number"],
+      ["Expired", (operator) => count(operator.totals?.expired_rows), "number"],
     ]),
   );
 }

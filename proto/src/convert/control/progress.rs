@@ -2,7 +2,7 @@
 
 use weir_types::control::{SpillProgress, SplitProgress, SubtaskProgress};
 use weir_types::ids::{Attempt, OperatorId};
-use weir_types::load::{BadRows, OperatorProgress, SubtaskLoad};
+use weir_types::load::{BadRows, ExpiryCounts, OperatorProgress, SubtaskLoad};
 use weir_types::{Error, Result};
 
 use crate::convert::required;
@@ -108,6 +108,8 @@ impl From<&SubtaskLoad> for pb::SubtaskLoad {
             sink_wait_us,
             ref operators,
             ref frequent_key,
+            may_have_backlog,
+            awaits_barrier,
         } = *load;
         let operators = operators.iter().copied().map(Into::into).collect();
         Self {
@@ -119,6 +121,8 @@ impl From<&SubtaskLoad> for pb::SubtaskLoad {
             sink_wait_us,
             operators,
             frequent_key: frequent_key.clone(),
+            may_have_backlog,
+            awaits_barrier,
         }
     }
 }
@@ -134,6 +138,8 @@ impl From<pb::SubtaskLoad> for SubtaskLoad {
             sink_wait_us,
             operators,
             frequent_key,
+            may_have_backlog,
+            awaits_barrier,
         } = load;
         let operators = operators.into_iter().map(Into::into).collect();
         Self {
@@ -145,6 +151,8 @@ impl From<pb::SubtaskLoad> for SubtaskLoad {
             sink_wait_us,
             operators,
             frequent_key,
+            may_have_backlog,
+            awaits_barrier,
         }
     }
 }
@@ -157,6 +165,7 @@ impl From<OperatorProgress> for pb::OperatorProgress {
             rows_out,
             late_rows,
             bad_rows,
+            expiry: ExpiryCounts { expired_rows, unmatched_changes },
             busy_us,
             state_bytes,
             disk_bytes,
@@ -171,6 +180,8 @@ impl From<OperatorProgress> for pb::OperatorProgress {
             skipped_rows,
             nulled_rows,
             dead_letters,
+            expired_rows,
+            unmatched_changes,
             busy_us,
             state_bytes,
             disk_bytes,
@@ -189,6 +200,8 @@ impl From<pb::OperatorProgress> for OperatorProgress {
             skipped_rows,
             nulled_rows,
             dead_letters,
+            expired_rows,
+            unmatched_changes,
             busy_us,
             state_bytes,
             disk_bytes,
@@ -201,6 +214,7 @@ impl From<pb::OperatorProgress> for OperatorProgress {
             rows_out,
             late_rows,
             bad_rows,
+            expiry: ExpiryCounts { expired_rows, unmatched_changes },
             busy_us,
             state_bytes,
             disk_bytes,

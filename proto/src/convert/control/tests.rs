@@ -36,6 +36,7 @@ fn acknowledgement() -> SubtaskSnapshot {
         written_keys: vec![3],
         latest_window_end_ms: Some(-7),
         expired_before_ms: Some(8),
+        ttl: Some(TtlProgress { time_ms: 9, expired_before_ms: [("left".to_owned(), 3)].into() }),
     };
     SubtaskSnapshot {
         subtask: subtask(),
@@ -83,8 +84,11 @@ fn task_manager_messages_round_trip() {
                 state_wait_us: 5,
                 sink_wait_us: 6,
                 frequent_key: Some("{}".to_owned()),
+                may_have_backlog: true,
+                awaits_barrier: true,
                 operators: vec![OperatorProgress {
                     id: OperatorId(7),
+                    expiry: weir_types::load::ExpiryCounts { expired_rows: 21, unmatched_changes: 22 },
                     rows_in: 8,
                     rows_out: 9,
                     late_rows: 10,

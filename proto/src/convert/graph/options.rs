@@ -2,12 +2,12 @@
 
 use weir_types::event_time::EventTimeOptions;
 use weir_types::function::FunctionId;
-use weir_types::graph::{CheckpointRetention, JobOptions};
+use weir_types::graph::{CheckpointRetention, ExpiryRules, InputRules, JobOptions, KeyBound};
 use weir_types::ids::Parallelism;
 use weir_types::migration::{StateMigration, TableMigration};
 use weir_types::{Error, Result};
 
-use super::restart;
+use super::{column, columns, indices, restart};
 use crate::pb::graph::v1 as pb;
 
 impl From<&JobOptions> for pb::JobOptions {
@@ -29,6 +29,7 @@ impl From<&JobOptions> for pb::JobOptions {
             event_time: EventTimeOptions { has_partition_lateness, reset_ahead_ms },
             state_ttl_ms,
             state_ttls,
+            expiry_rules,
             state_migrations,
             functions,
             overrides,
@@ -58,7 +59,38 @@ impl From<&JobOptions> for pb::JobOptions {
             functions: functions.iter().map(|(id, function)| (id.0, function.into())).collect(),
             state_migrations: state_migrations.iter().map(|(uid, migration)| (uid.clone(), migration.into())).collect(),
             state_ttls: state_ttls.clone().into_iter().collect(),
+            expiry_rules: expiry_rules.iter().map(|(uid, rules)| (uid.clone(), rules.into())).collect(),
         }
+    }
+}
+
+impl From<&ExpiryRules> for pb::ExpiryRules {
+    fn from(ExpiryRules { inputs, expires_versions, key_bound }: &ExpiryRules) -> Self {
+        let [left, right] = inputs.each_ref().map(|InputRules { row_key, forwards_deletes }| {
+            Some(pb::expiry_rules::Input {
+                has_row_key: row_key.is_some(),
+                row_key: row_key.as_deref().map(columns).unwrap_or_default(),
+                forwards_deletes: *forwards_deletes,
+            })
+        });
+        Self {
+            left,
+            right,
+            expires_versions: *expires_versions,
+            bounded_key: key_bound.as_ref().map_or(0, |bound| column(bound.key)),
+            key_of_time: key_bound.as_ref().map(|bound| (&bound.of_time).into()),
+        }
+    }
+}
+
+impl From<pb::ExpiryRules> for ExpiryRules {
+    fn from(pb::ExpiryRules { left, right, expires_versions, bounded_key, key_of_time }: pb::ExpiryRules) -> Self {
+        let inputs = [left, right].map(|input| {
+            let pb::expiry_rules::Input { has_row_key, row_key, forwards_deletes } = input.unwrap_or_default();
+            InputRules { row_key: has_row_key.then(|| indices(row_key)), forwards_deletes }
+        });
+        let key_bound = key_of_time.map(|of_time| KeyBound { key: bounded_key as usize, of_time: of_time.into() });
+        Self { inputs, expires_versions, key_bound }
     }
 }
 
@@ -88,6 +120,7 @@ impl TryFrom<pb::JobOptions> for JobOptions {
             restart,
             state_ttl_ms,
             state_ttls,
+            expiry_rules,
             state_migrations,
             functions,
         } = options;
@@ -121,6 +154,7 @@ impl TryFrom<pb::JobOptions> for JobOptions {
                 .collect::<Result<_>>()?,
             state_migrations: state_migrations.into_iter().map(|(uid, migration)| (uid, migration.into())).collect(),
             state_ttls: state_ttls.into_iter().collect(),
+            expiry_rules: expiry_rules.into_iter().map(|(uid, rules)| (uid, rules.into())).collect(),
         })
     }
 }

@@ -69,8 +69,14 @@ impl From<&SourceSpec> for pb::Source {
 
 impl From<&WatermarkSpec> for pb::Watermark {
     fn from(WatermarkSpec { column: index, expr, constant_delay_ms, limits }: &WatermarkSpec) -> Self {
-        let WatermarkLimits { max_ahead_ms, alignment_group, max_drift_ms, update_interval_ms, idle_timeout_ms } =
-            limits.clone();
+        let WatermarkLimits {
+            max_ahead_ms,
+            alignment_group,
+            max_drift_ms,
+            update_interval_ms,
+            idle_timeout_ms,
+            max_lag_ms,
+        } = limits.clone();
         Self {
             column: column(*index),
             expr: Some(expr.into()),
@@ -80,6 +86,7 @@ impl From<&WatermarkSpec> for pb::Watermark {
             max_drift_ms,
             update_interval_ms,
             idle_timeout_ms,
+            max_lag_ms,
         }
     }
 }
@@ -110,6 +117,7 @@ impl TryFrom<pb::Source> for SourceSpec {
                 max_drift_ms,
                 update_interval_ms,
                 idle_timeout_ms,
+                max_lag_ms,
             }) => Some(WatermarkSpec {
                 column: column as usize,
                 expr: required(expr, "watermark expression")?.into(),
@@ -120,6 +128,7 @@ impl TryFrom<pb::Source> for SourceSpec {
                     max_drift_ms,
                     update_interval_ms,
                     idle_timeout_ms,
+                    max_lag_ms,
                 },
             }),
         };

@@ -7,9 +7,10 @@ use prost::Message;
 use weir_connector_kinds::{nexmark, print};
 use weir_types::connector::ConnectorKind;
 use weir_types::graph::{
-    AggregateFunction, AggregateSpec, AssignedWindows, CheckpointRetention, ConnectorSpec, FormerWindow,
-    GroupAggregateSpec, JobOptions, JoinInput, JoinKind, JoinSpec, LocalAggregateSpec, LookupJoinSpec, PushedFilter,
-    SinkSpec, Slices, SourceSpec, TimeBounds, UnnestSpec, WatermarkSpec, WindowAggregateSpec, WindowColumn, WindowSpec,
+    AggregateFunction, AggregateSpec, AssignedWindows, CheckpointRetention, ConnectorSpec, ExpiryRules, FormerWindow,
+    GroupAggregateSpec, InputRules, JobOptions, JoinInput, JoinKind, JoinSpec, KeyBound, LocalAggregateSpec,
+    LookupJoinSpec, PushedFilter, SinkSpec, Slices, SourceSpec, TimeBounds, UnnestSpec, WatermarkSpec,
+    WindowAggregateSpec, WindowColumn, WindowSpec,
 };
 use weir_types::restart::RestartStrategy;
 
@@ -62,6 +63,7 @@ fn source() -> OperatorSpec {
             constant_delay_ms: Some(4000),
             limits: weir_types::event_time::WatermarkLimits {
                 max_ahead_ms: Some(1),
+                max_lag_ms: Some(9),
                 alignment_group: Some("g".to_owned()),
                 max_drift_ms: Some(2),
                 update_interval_ms: Some(3),
@@ -132,6 +134,14 @@ fn graph() -> JobGraph {
                 },
             )]),
             state_ttls: BTreeMap::from([("y".to_owned(), 7)]),
+            expiry_rules: BTreeMap::from([(
+                "y".to_owned(),
+                ExpiryRules {
+                    inputs: [InputRules { row_key: Some(vec![2]), forwards_deletes: true }, InputRules::default()],
+                    expires_versions: true,
+                    key_bound: Some(KeyBound { key: 1, of_time: ScalarExpr { bytes: vec![1], text: "t".to_owned() } }),
+                },
+            )]),
             other: BTreeMap::from([("a".to_owned(), "b".to_owned())]),
             ..JobOptions::default()
         },

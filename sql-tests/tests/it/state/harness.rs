@@ -85,10 +85,13 @@ fn is_keyed(graph: &JobGraph, operator: &weir_types::graph::Operator) -> bool {
 
 impl Subject {
     pub(crate) fn new(settings: &str, query: &str) -> Self {
-        let script =
-            format!("{TABLES} {FUNCTIONS} {settings} CREATE TABLE found WITH ('connector' = 'print') AS {query};");
+        Self::of_statements(&format!("{settings} CREATE TABLE found WITH ('connector' = 'print') AS {query};"))
+    }
+
+    pub(crate) fn of_statements(statements: &str) -> Self {
+        let script = format!("{TABLES} {FUNCTIONS} {statements}");
         let context = PlanContext { functions: Some(Arc::new(Functions)), ..PlanContext::default() };
-        let planned = plan(&script, &context).unwrap_or_else(|error| panic!("{query}: {error:#?}"));
+        let planned = plan(&script, &context).unwrap_or_else(|error| panic!("{statements}: {error:#?}"));
         let graph = planned.graph.expect("a job");
         let join = graph.operators.iter().position(|operator| matches!(operator.spec, OperatorSpec::Join(_)));
         let index =

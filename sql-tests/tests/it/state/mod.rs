@@ -3,7 +3,9 @@
 
 mod accounting;
 mod appends;
+mod bounded_keys;
 mod distinct_frames;
+mod expired_keys;
 mod expiry;
 mod functions;
 mod harness;

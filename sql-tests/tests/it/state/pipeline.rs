@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, BooleanArray, Int64Array, RecordBatch};
 use arrow::compute::{cast, filter_record_batch};
 use weir_dataflow::calc::Calc;
-use weir_dataflow::element::{Batch, RowOp};
+use weir_dataflow::element::{Batch, RowOp, Watermark};
 use weir_dataflow::local_aggregate::LocalAggregate;
 use weir_dataflow::operator::{Collector, Operator, Progress};
 use weir_dataflow::spill::Spilling;
@@ -19,6 +19,9 @@ use weir_types::key_range::KeyRange;
 
 use crate::state::harness::{Checkpoints, Machine, Stage, Subject, finish};
 
+/// The effect of each [`RowOp`] on the number of copies of its row.
+const SIGNS: [i64; 5] = [1, -1, 1, -1, 0];
+
 /// All operators of a query, whose state may spill.
 pub(crate) struct Pipeline {
     pub(crate) subject: Subject,
@@ -26,6 +29,8 @@ pub(crate) struct Pipeline {
     pub(crate) keyed: BTreeMap<OperatorId, (Spilling, Machine)>,
     /// The number of copies of each row in the sink.
     pub(crate) results: BTreeMap<String, i64>,
+    /// The rows of a sink with a primary key, by that key.
+    pub(crate) table: BTreeMap<String, String>,
 }
 
 /// The output of an operator, with its refreshes in batches of their own.
@@ -48,7 +53,10 @@ impl Collector for Batches {
 
 impl Pipeline {
     pub(crate) fn new(settings: &str, query: &str, state_memory: u64) -> Self {
-        let subject = Subject::new(settings, query);
+        Self::of(Subject::new(settings, query), state_memory)
+    }
+
+    pub(crate) fn of(subject: Subject, state_memory: u64) -> Self {
         let keyed = subject.graph.operators.iter().filter_map(|operator| {
             let make =
                 keyed_maker(&subject.graph, operator, KeyRange::FULL, &subject.clock(), None).expect("a plan")?;
@@ -59,21 +67,36 @@ impl Pipeline {
             let stage = Spilling::new(first, make, KeyRange::FULL, space, &machine.budget);
             Some((operator.id, (stage.with_clock(subject.clock()), machine)))
         });
-        Self { keyed: keyed.collect(), subject, results: BTreeMap::new() }
+        Self { keyed: keyed.collect(), subject, results: BTreeMap::new(), table: BTreeMap::new() }
     }
 
     /// Inserts rows with the given `k` and `v` into all tables.
     pub(crate) async fn insert(&mut self, rows: &[(i64, i64)]) {
+        let value = |row: usize, column: &str| Some(if column == "k" { rows[row].0 } else { rows[row].1 });
+        self.change(None, &vec![RowOp::Insert; rows.len()], value).await;
+    }
+
+    /// Applies changes to one table or to all. `value` receives the index of a change and the name of a column.
+    pub(crate) async fn change(
+        &mut self,
+        table: Option<&str>,
+        ops: &[RowOp],
+        value: impl Fn(usize, &str) -> Option<i64>,
+    ) {
         let graph = self.subject.graph.clone();
         let mut emitted = VecDeque::new();
         for source in &graph.operators {
             let OperatorSpec::Source(scan) = &source.spec else { continue };
+            if table.is_some_and(|table| table != scan.table) {
+                continue;
+            }
             let columns = scan.scan_schema.fields().iter().map(|field| {
-                let values: Int64Array = rows.iter().map(|(k, v)| if field.name() == "k" { *k } else { *v }).collect();
+                let values: Int64Array = (0..ops.len()).map(|row| value(row, field.name())).collect();
                 cast(&(Arc::new(values) as ArrayRef), field.data_type()).expect("a type that numbers can be")
             });
-            let rows =
-                Batch::inserts(RecordBatch::try_new(Arc::clone(&scan.scan_schema), columns.collect()).expect("rows"));
+            let rows = RecordBatch::try_new(Arc::clone(&scan.scan_schema), columns.collect()).expect("rows");
+            let has_updates = ops.iter().any(|op| *op != RowOp::Insert);
+            let rows = Batch { rows, ops: has_updates.then(|| ops.iter().map(|op| *op as u8).collect()) };
             let calc = scan
                 .calc
                 .as_ref()
@@ -98,6 +121,15 @@ impl Pipeline {
         self.deliver(emitted).await;
     }
 
+    pub(crate) async fn advance_watermark(&mut self, time_ms: i64) {
+        for id in Vec::from_iter(self.keyed.keys().copied()) {
+            let (stage, _) = self.keyed.get_mut(&id).expect("a keyed operator");
+            let mut out = Batches::default();
+            finish(stage, |stage| stage.advance(Watermark(time_ms), &mut out)).await;
+            self.deliver(out.0.into_iter().map(|batch| (id, batch)).collect()).await;
+        }
+    }
+
     /// Continues with the operators of `fresh`, from a snapshot of the current ones. Returns its number of rows.
     pub(crate) async fn restore_into(&mut self, mut fresh: Self) -> u64 {
         fresh.subject.set_clock(self.subject.clock().now_ms());
@@ -108,7 +140,7 @@ impl Pipeline {
             checkpoints.restore(&part, KeyRange::FULL, new, &machine.budget).await;
             rows += part.files.iter().map(|file| file.rows).sum::<u64>();
         }
-        *self = Self { results: std::mem::take(&mut self.results), ..fresh };
+        *self = Self { results: std::mem::take(&mut self.results), table: std::mem::take(&mut self.table), ..fresh };
         rows
     }
 
@@ -135,9 +167,19 @@ impl Pipeline {
                 let mut local = LocalAggregate::new(spec, schema, Arc::clone(&operator.schema)).expect("a plan");
                 local.process(batch, &mut out).expect("no failure");
             }
+            OperatorSpec::Sink(sink) if !sink.primary_key.is_empty() => {
+                let keys = texts(&batch.rows.project(&sink.primary_key).expect("a key")).expect("rows");
+                for (index, (key, row)) in keys.into_iter().zip(texts(&batch.rows).expect("rows")).enumerate() {
+                    match batch.ops.as_ref().map_or(1, |ops| SIGNS[usize::from(ops[index])]) {
+                        1 => _ = self.table.insert(key, row),
+                        -1 => _ = self.table.remove(&key),
+                        _ => {}
+                    }
+                }
+            }
             OperatorSpec::Sink(_) => {
                 for (row, op) in texts(&batch.rows).expect("rows").into_iter().zip(batch.ops.iter().flatten()) {
-                    *self.results.entry(row).or_default() += [1, -1, 1, -1, 0][usize::from(*op)];
+                    *self.results.entry(row).or_default() += SIGNS[usize::from(*op)];
                 }
                 self.results.retain(|_, copies| *copies != 0);
             }

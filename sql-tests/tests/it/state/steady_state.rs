@@ -140,7 +140,7 @@ fn windows_level_off() {
 
 #[test]
 fn rows_that_wait_for_the_watermark_level_off() {
-    check(TTL, waiting().into_iter().filter(|query| !query.contains("SYSTEM_TIME")), Keys::Drifting);
+    check(TTL, waiting(), Keys::Drifting);
 }
 
 #[test]

@@ -201,7 +201,7 @@ fn a_log_shorter_than_what_had_been_synced_is_damage_and_its_offsets_are_not_giv
 #[test]
 fn damaged_stream_is_rejected_and_left_untouched_while_others_keep_working() {
     runtime().block_on(async {
-        for file in ["stream.json", "pins.json", "fences.json", "transactions.json"] {
+        for file in ["stream.json", "pins.json", "fences.json", "transactions.json", "epochs.json"] {
             let dir = TempDir::new().unwrap();
             let store = filled(dir.path(), 1).await;
             let other: StreamName = "s/other".parse().unwrap();

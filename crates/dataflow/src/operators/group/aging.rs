@@ -3,12 +3,12 @@
 
 use weir_state::values::Values;
 use weir_types::Result;
+use weir_types::load::ExpiryCounts;
 
 use super::{Emitted, GroupAggregate};
 use crate::clock::Clock;
 use crate::element::{Batch, RowOp};
-use crate::operator::{Collector, Progress};
-use crate::operators::aggregate::distinct::Distinct;
+use crate::operator::{Collector, Keyed, Progress};
 use crate::operators::aggregate::table::Input;
 use crate::operators::ttl::{FORGOTTEN_MAX, StateTtl};
 
@@ -19,6 +19,7 @@ pub(super) struct Aging {
     pub(super) clock: Clock,
     /// Whether some groups are partial, which must be completed before they expire.
     pub(super) is_paused: bool,
+    pub(super) counts: ExpiryCounts,
 }
 
 impl GroupAggregate {
@@ -28,10 +29,10 @@ impl GroupAggregate {
     /// `INVALID_ARGUMENT` if the TTL is zero.
     pub fn with_ttl(mut self, ttl: &StateTtl) -> Result<Self> {
         let clock = ttl.clock.clone();
-        self.aging = ttl.expiry()?.map(|expiry| Aging { expiry, clock, is_paused: false });
-        if self.aging.is_some() && !self.plan.retracting {
-            // Chain the distinct values, so that they can be removed with their group.
-            self.table.distincts = self.plan.sets.iter().map(|set| Distinct::new(set, true)).collect::<Result<_>>()?;
+        self.aging =
+            ttl.expiry()?.map(|expiry| Aging { expiry, clock, is_paused: false, counts: ExpiryCounts::default() });
+        if self.aging.is_some() {
+            self.prepare_removals()?;
         }
         Ok(self)
     }
@@ -78,7 +79,7 @@ impl GroupAggregate {
         now_ms: i64,
         waits: impl Fn(u64, &[Values], usize) -> bool,
     ) -> Result<Progress> {
-        let Some(Aging { expiry, .. }) = &mut self.aging else { return Ok(Progress::Done) };
+        let Some(Aging { expiry, counts, .. }) = &mut self.aging else { return Ok(Progress::Done) };
         let Some(mut gone) = expiry.take_some(now_ms, FORGOTTEN_MAX) else { return Ok(Progress::Done) };
         let keys: Vec<Values> = (0..self.plan.keys.len()).map(|column| self.table.keys.gather(column, &gone)).collect();
         let mut row = 0;
@@ -90,12 +91,14 @@ impl GroupAggregate {
             }
             !stays
         });
+        counts.expired_rows += gone.len() as u64;
         self.drop_groups(&gone)?;
         Ok(Progress::More)
     }
 
     /// Removes groups with all of their state.
     pub(super) fn drop_groups(&mut self, gone: &[u32]) -> Result<()> {
+        self.vacant.iter_mut().for_each(|vacant| vacant.insert_all(gone, self.table.keys.slots()));
         for &slot in gone {
             if let Some(rows) = &mut self.rows {
                 *rows.get_mut(slot) = 0;
@@ -123,6 +126,7 @@ impl GroupAggregate {
 
     /// Sets the write times of restored groups from the snapshot, or to the current time if the snapshot has none.
     pub(super) fn note_restored(&mut self, slots: &[u32], written_ms: Option<&[i64]>) {
+        self.vacant.iter_mut().for_each(|vacant| vacant.remove_all(slots));
         let Some(Aging { expiry, clock, .. }) = &mut self.aging else { return };
         let now_ms = clock.now_ms();
         for (row, &slot) in slots.iter().enumerate() {

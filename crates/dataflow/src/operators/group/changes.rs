@@ -24,12 +24,18 @@ pub(super) struct Changes {
     pub(super) rows: Vec<u32>,
     /// For each row of the batch, whether it is a retraction. `None` if none of `rows` is one.
     pub(super) retracted: Option<Vec<bool>>,
+    /// The number of retractions for empty groups.
+    pub(super) unmatched: u64,
 }
 
 impl Changes {
     pub(super) fn of(batch: &Batch) -> Self {
         let ops = batch.ops.as_ref().filter(|ops| ops.iter().any(retracts));
-        Self { rows: (0..batch.len() as u32).collect(), retracted: ops.map(|ops| ops.iter().map(retracts).collect()) }
+        Self {
+            unmatched: 0,
+            rows: (0..batch.len() as u32).collect(),
+            retracted: ops.map(|ops| ops.iter().map(retracts).collect()),
+        }
     }
 
     /// Updates the row counts of the groups, and removes the rows without effect from `self` and `slots`. `slots` has
@@ -46,6 +52,7 @@ impl Changes {
                 *count += 1;
                 continue;
             }
+            self.unmatched += u64::from(*count == 0);
             *count = (*count - 1).max(0);
             if *count == 0 {
                 (*row, empties) = (EMPTIES, true);
@@ -150,7 +157,7 @@ impl Touched {
 
 /// A set with one bit per slot, which stays in the CPU cache even for millions of groups.
 #[derive(Debug, Default)]
-struct SlotSet {
+pub(super) struct SlotSet {
     words: Vec<u64>,
 }
 
@@ -162,8 +169,22 @@ impl SlotSet {
     }
 
     #[inline]
-    fn contains(&self, slot: u32) -> bool {
-        self.words[slot as usize / 64] & (1 << (slot % 64)) != 0
+    pub(super) fn contains(&self, slot: u32) -> bool {
+        self.words.get(slot as usize / 64).is_some_and(|word| word & (1 << (slot % 64)) != 0)
+    }
+
+    /// Adds slots of a table with `slots` slots.
+    pub(super) fn insert_all(&mut self, members: &[u32], slots: usize) {
+        self.reset(&[], slots);
+        members.iter().for_each(|slot| _ = self.insert(*slot));
+    }
+
+    pub(super) fn remove_all(&mut self, members: &[u32]) {
+        for &slot in members {
+            if let Some(word) = self.words.get_mut(slot as usize / 64) {
+                *word &= !(1 << (slot % 64));
+            }
+        }
     }
 
     /// Adds a slot, and returns whether it was absent.

@@ -22,6 +22,7 @@ mod schema_tests;
 mod snapshot;
 mod user_calls;
 
+use std::collections::BTreeMap;
 use std::task::{Context, Poll};
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, UInt32Array, make_comparator};
@@ -32,18 +33,22 @@ use arrow_schema::{ArrowError, SchemaRef};
 use hashbrown::HashMap;
 use weir_functions::user::AccumulateResponse;
 use weir_state::key_hash::hash_values;
+use weir_state::keys::KeyTable;
 use weir_state::memory::Memory;
 use weir_state::pages::Pages;
+use weir_state::schema::GROUPS;
 use weir_state::spill::EntryStores;
 use weir_state::values::Values;
 use weir_state::{Horizon, RestoredRows, Since};
 use weir_types::graph::{AggregateFunction, AggregateSpec, GroupAggregateSpec, Output};
 use weir_types::key_range::KeyRange;
+use weir_types::load::ExpiryCounts;
 use weir_types::{Error, Result};
 
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RefreshRole, Timing};
 use crate::operators::aggregate::accumulator::Accumulator;
+use crate::operators::aggregate::distinct::Distinct;
 use crate::operators::aggregate::plan::{Call, Plan};
 use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column, input_key_column, key_column};
 use crate::operators::aggregate::summary::Summarizer;
@@ -53,7 +58,7 @@ use crate::operators::aggregate::views::Views;
 use crate::operators::portion::{OutputSlices, Portion, Room, WIDE_BYTES};
 use crate::partial_keys::PartialKeys;
 use aging::Aging;
-use changes::{Changes, Touched, retracts};
+use changes::{Changes, SlotSet, Touched, retracts};
 use closing::Closing;
 use counted::Counted;
 pub(crate) use running::PendingRun;
@@ -83,6 +88,8 @@ pub struct GroupAggregate {
     touched: Touched,
     /// Present if the groups have a state TTL.
     aging: Option<Aging>,
+    /// The slots of removed groups. Present if groups can be removed although they do not count their rows.
+    vacant: Option<SlotSet>,
     /// Present if the groups belong to windows.
     closing: Option<Closing>,
     /// The restored groups that `finish_restore` still has to process.
@@ -131,6 +138,7 @@ impl GroupAggregate {
             widest: 0,
             touched: Touched::default(),
             aging: None,
+            vacant: None,
             restored: Vec::new(),
             user_calls: Vec::new(),
             pending: None,
@@ -221,14 +229,16 @@ impl GroupAggregate {
         let located = &mut self.scratch.slots;
         self.touched.begin(slots);
         let Some(counts) = &mut self.rows else {
-            let aging = self.aging.as_ref();
-            let existed = |slot| aging.map_or((slot as usize) < before, |aging| aging.expiry.holds(slot));
+            let existed =
+                |slot| (slot as usize) < before && !self.vacant.as_ref().is_some_and(|vacant| vacant.contains(slot));
             self.touched.add_rows(&changes.rows, located, existed);
+            self.vacant.iter_mut().for_each(|vacant| vacant.remove_all(&self.touched.slots));
             return Ok(());
         };
         counts.grow(slots, &0);
         self.touched.add_rows(&changes.rows, located, |slot| *counts.get(slot) > 0);
         changes.count(located, counts, &mut self.touched);
+        self.aging.iter_mut().for_each(|aging| aging.counts.unmatched_changes += changes.unmatched);
         Ok(())
     }
 
@@ -561,6 +571,19 @@ impl Operator for GroupAggregate {
     fn late_rows(&self) -> u64 {
         self.closing.as_ref().map_or(0, |closing| closing.late_rows)
     }
+
+    fn expiry_counts(&self) -> ExpiryCounts {
+        self.aging.as_ref().map(|aging| aging.counts).unwrap_or_default()
+    }
+
+    fn expired_before_ms(&self) -> BTreeMap<String, i64> {
+        // The rows of the other tables would be left without their group.
+        let aging = self.aging.as_ref().filter(|_| self.state_schemas().len() == 1);
+        aging
+            .map(|aging| (GROUPS.to_owned(), aging.expiry.expired_before_ms(aging.clock.now_ms())))
+            .into_iter()
+            .collect()
+    }
 }
 
 impl Keyed for GroupAggregate {
@@ -602,5 +625,25 @@ impl Keyed for GroupAggregate {
 
     fn lifetime_ms(&self, _table: Option<&str>) -> Option<u64> {
         self.aging.as_ref().map(|aging| aging.expiry.lifetime_ms())
+    }
+
+    fn prepare_removals(&mut self) -> Result<()> {
+        if !self.plan.retracting {
+            // Chain the distinct values, so that they can be removed with their group.
+            self.table.distincts = self.plan.sets.iter().map(|set| Distinct::new(set, true)).collect::<Result<_>>()?;
+            self.vacant = Some(SlotSet::default());
+        }
+        Ok(())
+    }
+
+    fn removable_keys(&self) -> Option<&KeyTable> {
+        Some(&self.table.keys)
+    }
+
+    fn remove_keys(&mut self, slots: &[u32]) -> Result<()> {
+        if let Some(aging) = &mut self.aging {
+            slots.iter().for_each(|slot| aging.expiry.forget(*slot));
+        }
+        self.drop_groups(slots)
     }
 }

@@ -78,7 +78,7 @@ impl GroupAggregate {
                 None => {
                     // A distinct value cannot get a tombstone once its group's key has expired, so with a TTL all
                     // remaining values are written.
-                    let since = if self.aging.is_some() { Since::Start } else { since };
+                    let since = if self.vacant.is_some() { Since::Start } else { since };
                     let (table, locate, own) =
                         freeze_distinct(&self.plan, set, &mut [&mut self.table], &keys, since, memory)?;
                     with_columns(with_columns(table, key_columns(&self.plan, &keys, locate)?), own)

@@ -108,6 +108,8 @@ impl Join {
             let side = &mut self.sides[rows.input];
             if !adds(rows.batch, row) {
                 let removed = side.retract(&self.keys, rows.values, (key, row), None)?;
+                self.expiry_counts.unmatched_changes +=
+                    u64::from(removed.is_none() && side.rows.lifetime_ms().is_some());
                 if let Some(cancelled) = removed.filter(|_| may_cancel).and_then(|slot| rows_by_slot.remove(&slot)) {
                     rows.row_slots[cancelled] = NONE;
                 }

@@ -50,7 +50,12 @@ impl Join {
         if before == UNCOUNTED {
             return self.match_uncounted_row(pending, row, slot);
         }
-        let after = pending.count_change(row as usize).applied_to(before);
+        let after = match self.plan.has_one_row_per_key(pending.input) {
+            // The stored row has arrived after the retracted one had expired, so they were never joined.
+            true if !adds && before == 0 => return,
+            true => u32::from(adds),
+            false => pending.count_change(row as usize).applied_to(before),
+        };
         let own_slot = pending.kept[row as usize];
         let is_witness = own_slot != NONE && self.wants_witness(slot, after);
         let Self { plan, sides, emitted, gone, .. } = self;

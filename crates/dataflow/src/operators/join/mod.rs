@@ -38,25 +38,31 @@ mod pending;
 mod plan;
 mod ranges;
 mod refreshes;
+mod row_keys;
 mod side;
 mod snapshot;
 mod spilled_versions;
 mod time_pages;
 mod tree;
 mod unloaded;
+mod version_ttl;
 mod versions;
 mod window_end;
 mod witnesses;
 
+use std::collections::BTreeMap;
+
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::buffer::ScalarBuffer;
 use arrow_schema::SchemaRef;
+use weir_state::expiry::Expiry;
 use weir_state::keys::KeyTable;
 use weir_state::memory::Memory;
 use weir_state::schema::COUNT_SHIFTS;
 use weir_state::{Horizon, RestoredRows, Since};
 use weir_types::graph::{JoinSpec, Output};
 use weir_types::key_range::KeyRange;
+use weir_types::load::ExpiryCounts;
 use weir_types::{Error, Result};
 
 use crate::clock::Clock;
@@ -106,6 +112,9 @@ pub struct Join {
     compared_pairs: u64,
     /// Present if either input has a state TTL.
     clock: Option<Clock>,
+    /// The last use of each key, if this is a temporal join with a TTL.
+    key_expiry: Option<Expiry>,
+    expiry_counts: ExpiryCounts,
     /// The time for which the rows on disk that the next batch needs were determined. Time stands still until that batch arrives.
     requested_at_ms: Option<i64>,
     /// The receiver of the pairs on which the condition fails, unless they fail the job.
@@ -143,6 +152,8 @@ impl Join {
             compared_pairs: 0,
             rejections: None,
             clock: None,
+            key_expiry: None,
+            expiry_counts: ExpiryCounts::default(),
             requested_at_ms: None,
             has_expiring_consumer: false,
             refreshes_duplicates: [false; 2],
@@ -277,6 +288,7 @@ impl Join {
         keys.dedup();
         let empty = |key: &u32| *key != NONE && self.sides.iter().all(|side| !side.has_rows(*key));
         keys.retain(|key| empty(key) && !self.deferred_counts.is_hot(*key));
+        self.key_expiry.iter_mut().for_each(|expiry| keys.iter().for_each(|key| expiry.forget(*key)));
         keys.into_iter().try_for_each(|key| self.keys.forget(key))
     }
 
@@ -325,11 +337,15 @@ impl Operator for Join {
     fn expire_state(&mut self) -> Result<Progress> {
         let Some(clock) = &self.clock else { return Ok(Progress::Done) };
         let now_ms = self.requested_at_ms.unwrap_or_else(|| clock.now_ms());
+        if self.key_expiry.is_some() {
+            return self.expire_versions(now_ms);
+        }
         self.unloaded.set_time(now_ms);
         let mut keys = Vec::new();
         let mut progress = Progress::Done;
         for input in 0..2 {
             let Some(expired) = self.sides[input].expire(&self.keys, now_ms)? else { continue };
+            self.expiry_counts.expired_rows += expired.len() as u64;
             for (slot, key) in expired {
                 if input == 1 {
                     self.sides[0].expire_witness(Node::Right(slot));
@@ -370,8 +386,10 @@ impl Operator for Join {
         let pending = if is_refresh {
             self.apply_refreshes(input, batch)?
         } else {
+            let batch = self.match_by_key(input, batch, out)?;
             self.apply_batch(input, batch, out.passed().0)?
         };
+        self.renew_versions(&pending.keys);
         if input == 0 {
             self.deferred_counts.renew(&pending.keys);
         }
@@ -420,6 +438,20 @@ impl Operator for Join {
     fn late_rows(&self) -> u64 {
         self.late_rows
     }
+
+    fn expiry_counts(&self) -> ExpiryCounts {
+        self.expiry_counts
+    }
+
+    fn expired_before_ms(&self) -> BTreeMap<String, i64> {
+        let Some(clock) = self.clock.as_ref().filter(|_| self.plan.has_ttl) else { return BTreeMap::new() };
+        let now_ms = clock.now_ms();
+        let tables =
+            snapshot::TABLES.into_iter().zip([0, 1]).chain(self.plan.counts_by_key().then_some((COUNT_SHIFTS, 0)));
+        tables
+            .filter_map(|(table, input)| Some((table.to_owned(), self.sides[input].rows.expired_before_ms(now_ms)?)))
+            .collect()
+    }
 }
 
 impl Keyed for Join {
@@ -432,11 +464,15 @@ impl Keyed for Join {
     }
 
     fn reports_origins(&self) -> bool {
-        !self.plan.defers_matching()
+        !self.plan.defers_matching() && self.plan.rules.inputs.iter().all(|rules| rules.row_key.is_none())
     }
 
     fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
-        if self.plan.bounds.is_none() || self.plan.has_versions() { Some(self) } else { None }
+        if self.plan.bounds.is_none() || (self.plan.has_versions() && self.key_expiry.is_none()) {
+            Some(self)
+        } else {
+            None
+        }
     }
 
     fn timing(&self) -> Timing {
@@ -451,6 +487,9 @@ impl Keyed for Join {
     }
 
     fn lifetime_ms(&self, table: Option<&str>) -> Option<u64> {
+        if let Some(expiry) = &self.key_expiry {
+            return Some(expiry.lifetime_ms());
+        }
         let table = table.map(|table| if table == COUNT_SHIFTS { snapshot::TABLES[0] } else { table });
         let sides =
             self.sides.iter().zip(snapshot::TABLES).filter(|(_, name)| table.is_none_or(|table| table == *name));
@@ -462,7 +501,7 @@ impl Keyed for Join {
         let finds_rows = |input: usize| plan.retracting[input] || self.sides[input].identity().is_some();
         let appends = |input: usize| !plan.defers_matching() && !finds_rows(input) && !plan.only_keys_of(input);
         // Spilled rows expire by table, so inputs with different times to live cannot share one.
-        let lifetimes_differ = self.sides[0].rows.lifetime_ms() != self.sides[1].rows.lifetime_ms();
+        let lifetimes_differ = plan.has_ttl && self.sides[0].rows.lifetime_ms() != self.sides[1].rows.lifetime_ms();
         let of_inputs = (0..2).map(|input| (snapshot::TABLES[input], appends(input)));
         let shifts = plan.counts_by_key().then_some((COUNT_SHIFTS, false));
         (appends(0) || appends(1) || lifetimes_differ).then(|| of_inputs.chain(shifts).collect())
@@ -470,6 +509,19 @@ impl Keyed for Join {
 
     fn waiting_rows(&mut self) -> Option<&mut dyn WaitingRows> {
         if self.plan.defers_matching() { Some(self) } else { None }
+    }
+
+    fn removable_keys(&self) -> Option<&KeyTable> {
+        // Retired rows are in no list.
+        (!self.plan.retires_rows()).then_some(&self.keys)
+    }
+
+    fn remove_keys(&mut self, slots: &[u32]) -> Result<()> {
+        for side in &mut self.sides {
+            let rows = Vec::from_iter(slots.iter().flat_map(|key| side.rows_of(*key)));
+            rows.into_iter().try_for_each(|slot| side.forget(&self.keys, slot))?;
+        }
+        self.forget_keys(slots.to_vec())
     }
 }
 

@@ -70,13 +70,13 @@ impl Netted {
 }
 
 /// Selected columns of a batch, encoded by row so that equal rows have equal bytes.
-struct Packed {
+pub(super) struct Packed {
     bytes: Vec<u8>,
     starts: Vec<usize>,
 }
 
 impl Packed {
-    fn new<'a>(columns: impl Iterator<Item = &'a ArrayRef> + Clone, rows: usize) -> Result<Self> {
+    pub(super) fn new<'a>(columns: impl Iterator<Item = &'a ArrayRef> + Clone, rows: usize) -> Result<Self> {
         let forms = columns.clone().map(|column| Form::of(column.data_type())).collect::<Result<Vec<_>>>()?;
         let values = columns.map(Values::new).collect::<Result<Vec<_>>>()?;
         let layout = Layout::new(&forms);
@@ -89,7 +89,7 @@ impl Packed {
         Ok(Self { bytes, starts })
     }
 
-    fn row(&self, row: usize) -> &[u8] {
+    pub(super) fn row(&self, row: usize) -> &[u8] {
         &self.bytes[self.starts[row]..self.starts[row + 1]]
     }
 

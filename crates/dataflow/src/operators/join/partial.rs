@@ -83,7 +83,8 @@ impl Join {
         }
         let Some((_, lookup)) = self.lookups().nth(table) else { return Ok(()) };
         let rows = requests.partial_rows(table);
-        let items = lookup.removed_items(batch, &rows, self.refreshes_duplicates[input])?;
+        let do_inserts_match = self.refreshes_duplicates[input] || self.plan.rules.inputs[input].row_key.is_some();
+        let items = lookup.removed_items(batch, &rows, do_inserts_match)?;
         items.into_iter().for_each(|(row, item)| requests.item(table, row, item));
         if input == 1 && self.plan.has_witnesses() && !self.plan.tests_existence && !batch.is_refresh() {
             // A retraction may remove a witness, which any other row can replace.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow_schema::{DataType, FieldRef, Schema, SchemaRef};
 use weir_functions::codec::decode_logical;
 use weir_state::values::Form;
-use weir_types::graph::{JoinKind, JoinSpec, TimeBounds};
+use weir_types::graph::{ExpiryRules, JoinKind, JoinSpec, TimeBounds};
 use weir_types::{Error, Result};
 
 use super::bounds::{BoundKind, Bounds};
@@ -59,6 +59,7 @@ pub(super) struct JoinPlan {
     pub(super) matches_at_window_end: bool,
     /// Whether the rows of either input have a state TTL.
     pub(super) has_ttl: bool,
+    pub(super) rules: ExpiryRules,
 }
 
 impl JoinPlan {
@@ -133,6 +134,7 @@ impl JoinPlan {
             bounds,
             matches_at_window_end: spec.matches_at_window_end,
             has_ttl: false,
+            rules: ExpiryRules::default(),
         })
     }
 
@@ -140,6 +142,12 @@ impl JoinPlan {
     /// anti join that has no further condition and no time bounds.
     pub(super) fn only_keys_of(&self, input: usize) -> bool {
         self.kind.is_filter() && input == 1 && !self.retracting[1] && self.condition.is_none() && self.bounds.is_none()
+    }
+
+    /// Returns whether an input replaces its rows by the join key, so that no row has two matches in it.
+    pub(super) fn has_one_row_per_key(&self, input: usize) -> bool {
+        let row_key = self.rules.inputs[input].row_key.as_ref();
+        row_key.is_some_and(|row_key| row_key.iter().all(|column| self.inputs[input].keys.contains(column)))
     }
 
     /// Returns whether the first match of a left row is final. This holds for a semi or anti join with an append-only right
@@ -209,7 +217,7 @@ impl JoinPlan {
     /// Returns whether stored rows of an input can be removed, other than by state TTL.
     pub(super) fn rows_go(&self, input: usize) -> bool {
         let by_time = self.bounds.as_ref().is_some_and(|bounds| bounds.goes(input));
-        self.retracting[input] || by_time || (input == 0 && self.forgets_matched())
+        self.retracting[input] || by_time || self.rules.key_bound.is_some() || (input == 0 && self.forgets_matched())
     }
 }
 

@@ -323,6 +323,11 @@ impl Side {
         self.identity.as_mut()?.find(&self.rows, values, key, row)
     }
 
+    /// Finds a stored row that has the same row key as a row of a batch.
+    pub(super) fn find_by_key(&mut self, values: &[Values], key: u32, row: usize) -> Option<u32> {
+        self.identity.as_mut()?.candidates(&self.rows, values, key, row).next()
+    }
+
     /// Counts up to `limit` rows of a key that expire no later than `until_ms`. The rows must have no columns but the key.
     pub(super) fn count_expiring(&mut self, key: u32, until_ms: i64, limit: usize) -> usize {
         let Self { rows, identity: Some(identity), .. } = self else { return 0 };

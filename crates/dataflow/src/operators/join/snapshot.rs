@@ -158,6 +158,9 @@ impl Join {
                 self.unloaded.subtract(&self.keys, key, self.sides[1].rows.expires_at_ms(slot));
             }
             self.index_version(input, slot);
+            if let Some(expiry) = self.key_expiry.as_mut().filter(|_| input == 1) {
+                expiry.touch_if_later(key, written.as_ref().map_or(now_ms, |written| written[row]));
+            }
             if let Some(ends) = ends.as_ref().filter(|_| waits.is_some_and(|waits| waits.value(row))) {
                 self.sides[input].deferred.as_mut().ok_or_else(waiting_rows_error)?.restore(ends[row], slot);
             } else if let Some(ends) = &ends {

@@ -32,6 +32,17 @@ impl VersionIndex {
         self.0.range(first..=Version { key, time_ms, number: i64::MAX, slot: u32::MAX }).copied()
     }
 
+    /// Returns the slot of the latest version of a key.
+    pub(super) fn latest(&self, key: u32) -> Option<u32> {
+        self.until(key, i64::MAX).next_back().map(|version| version.slot)
+    }
+
+    /// Removes the versions of a key, and returns their slots.
+    pub(super) fn remove_key(&mut self, key: u32) -> Vec<u32> {
+        let versions = Vec::from_iter(self.until(key, i64::MAX));
+        versions.iter().filter_map(|version| self.0.take(version)).map(|version| version.slot).collect()
+    }
+
     /// Returns the memory usage in bytes. Versions mostly arrive in order, which leaves the nodes about half full.
     pub(super) fn bytes(&self) -> usize {
         2 * self.0.len() * size_of::<Version>()
@@ -62,10 +73,17 @@ impl Join {
             out.set_times(RowTimes::Listed(&|| self.emitted.rows.iter().map(|&row| due[row as usize].0).collect()));
             self.emit_all(1, Some(&pending), out)?;
             slots.into_iter().try_for_each(|slot| self.sides[0].forget(&self.keys, slot))?;
+            self.renew_versions(&pending.keys);
             self.forget_keys(pending.keys)?;
             return Ok(Progress::More);
         }
         let Some(due) = self.sides[1].ends.take(watermark_ms, PAIRS_MAX) else { return Ok(Progress::Done) };
+        if self.key_expiry.is_some() {
+            // A restored version is due once more, which is no use of its key.
+            let keys = due.iter().map(|&(due_ms, slot)| (due_ms, self.sides[1].rows.owner(slot)));
+            let used = keys.filter(|&(due_ms, key)| due_ms > self.expired_until.of(self.keys.hash(key)));
+            self.renew_versions(&Vec::from_iter(used.map(|(_, key)| key)));
+        }
         if self.plan.retracting[0] {
             return Ok(Progress::More);
         }

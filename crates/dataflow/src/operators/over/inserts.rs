@@ -7,12 +7,14 @@ use std::task::{Context, Poll, ready};
 
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow_schema::{Schema, SchemaRef};
+use weir_state::keys::KeyTable;
 use weir_state::memory::Memory;
 use weir_state::spill::EntryStores;
 use weir_state::values::Values;
 use weir_state::{Horizon, RestoredRows, Since};
 use weir_types::graph::{Frame, GroupAggregateSpec, Output, OverMode, OverSpec};
 use weir_types::key_range::KeyRange;
+use weir_types::load::ExpiryCounts;
 use weir_types::{Error, Result};
 
 use super::accumulators::{FrameAccumulators, FrameMoves};
@@ -598,6 +600,10 @@ impl Operator for Ordered {
     fn late_rows(&self) -> u64 {
         self.event_time.as_ref().map_or(0, |time| time.late_rows)
     }
+
+    fn expiry_counts(&self) -> ExpiryCounts {
+        self.totals.as_ref().map_or(self.sorted.expiry_counts, Operator::expiry_counts)
+    }
 }
 
 impl Keyed for Ordered {
@@ -634,6 +640,18 @@ impl Keyed for Ordered {
 
     fn lifetime_ms(&self, table: Option<&str>) -> Option<u64> {
         self.totals.as_ref().map_or(self.sorted.rows.lifetime_ms(), |totals| totals.lifetime_ms(table))
+    }
+
+    fn prepare_removals(&mut self) -> Result<()> {
+        self.totals.as_mut().map_or(Ok(()), Keyed::prepare_removals)
+    }
+
+    fn removable_keys(&self) -> Option<&KeyTable> {
+        self.totals.as_ref()?.removable_keys()
+    }
+
+    fn remove_keys(&mut self, slots: &[u32]) -> Result<()> {
+        self.totals.as_mut().map_or(Ok(()), |totals| totals.remove_keys(slots))
     }
 }
 

@@ -24,6 +24,7 @@ use weir_state::spill::EntryStores;
 use weir_state::{Horizon, RestoredRows, Since};
 use weir_types::graph::{AggregateFunction, AggregateSpec, Output, OverSpec, Positional, RowChanges};
 use weir_types::key_range::KeyRange;
+use weir_types::load::ExpiryCounts;
 use weir_types::{Error, Result};
 
 use super::compared::{Change, Compared, Side};
@@ -550,6 +551,10 @@ impl Operator for Updating {
         let results =
             self.user.as_ref().map_or(0, UserResults::bytes) + self.prefixes.as_ref().map_or(0, Prefixes::bytes);
         (self.sorted.bytes() + self.changing.bytes() + results) as u64
+    }
+
+    fn expiry_counts(&self) -> ExpiryCounts {
+        self.sorted.expiry_counts
     }
 }
 

@@ -5,9 +5,10 @@
 //! (`ORDER BY` event time or processing time `DESC`).
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::collections::HashMap;
 
-use arrow::array::{AsArray, RecordBatch, UInt32Array};
+use arrow::array::{AsArray, RecordBatch, UInt32Array, new_null_array};
 use arrow::buffer::ScalarBuffer;
 use arrow::datatypes::Int64Type;
 use arrow_schema::SchemaRef;
@@ -20,8 +21,10 @@ use weir_state::rows::{PackedRows, packed_column};
 use weir_state::schema::NUMBER;
 use weir_state::values::Values;
 use weir_state::{FrozenTable, Horizon, RestoredRows, Since, columns};
-use weir_types::graph::{Output, RankSpec};
+use weir_types::connector::DELETED_COLUMN;
+use weir_types::graph::{InputRules, Output, RankSpec};
 use weir_types::key_range::KeyRange;
+use weir_types::load::ExpiryCounts;
 use weir_types::{Code, Error, Result};
 
 use super::only_inserts;
@@ -52,6 +55,9 @@ pub struct Deduplicate {
     clock: Clock,
     /// Present if rows have a state TTL.
     expiry: Option<Expiry>,
+    expired_rows: u64,
+    /// The column that marks the tombstones of an upsert table, if those of unknown keys must delete too.
+    tombstone_column: Option<usize>,
     /// While the state of a Top-N is restored: the sequence number of the stored row of each incomplete key.
     restored_numbers: HashMap<u32, i64>,
     /// See [`RefreshRole::has_expiring_consumer`].
@@ -101,6 +107,7 @@ impl Deduplicate {
         output: SchemaRef,
         range: KeyRange,
         ttl: &StateTtl,
+        rules: &InputRules,
     ) -> Result<Self> {
         let plan = RowPlan::new(&spec.keys, &spec.order, input, false)?;
         Ok(Self {
@@ -115,6 +122,8 @@ impl Deduplicate {
             slots: Vec::new(),
             clock: ttl.clock.clone(),
             expiry: ttl.expiry()?,
+            expired_rows: 0,
+            tombstone_column: input.index_of(DELETED_COLUMN).ok().filter(|_| rules.forwards_deletes),
             restored_numbers: HashMap::new(),
             has_expiring_consumer: false,
         })
@@ -157,10 +166,8 @@ impl Deduplicate {
     fn expire(&mut self, now_ms: i64) -> Result<Progress> {
         let gone = self.expiry.as_mut().and_then(|expiry| expiry.take_some(now_ms, FORGOTTEN_MAX));
         let Some(gone) = gone else { return Ok(Progress::Done) };
-        for key in gone {
-            self.keys.remove(key)?;
-            self.rows.remove(key)?;
-        }
+        self.expired_rows += gone.len() as u64;
+        self.remove_keys(&gone)?;
         Ok(Progress::More)
     }
 
@@ -235,6 +242,32 @@ impl Deduplicate {
         }
         (self.slots, self.touched) = (slots, touched);
         Ok(changes)
+    }
+
+    /// Emits a delete for each tombstone whose row may have expired. It is not marked, so it passes the filter for tombstones.
+    fn delete_unknown_keys(
+        &self,
+        input: &Input,
+        batch: &Batch,
+        changes: &Changes,
+        out: &mut dyn Collector,
+    ) -> Result<()> {
+        let Some(column) = self.tombstone_column else { return Ok(()) };
+        let marks = batch.rows.column(column);
+        let winners = changes.rows.iter().zip(&changes.existed);
+        let rows: Vec<u32> = winners
+            .filter(|(row, existed)| !**existed && marks.is_valid(**row as usize))
+            .map(|(row, _)| FRESH | row)
+            .collect();
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let mut columns = self.pick(input, &rows)?.columns().to_vec();
+        columns[column] = new_null_array(marks.data_type(), rows.len());
+        out.emit(
+            Output::Main,
+            Batch::deletes(RecordBatch::try_new(SchemaRef::clone(&self.output), columns).map_err(misfit)?),
+        )
     }
 
     /// Builds the output batch. Call this before the winners overwrite the stored rows.
@@ -325,6 +358,7 @@ impl Operator for Deduplicate {
         if changes.rows.is_empty() {
             return Ok(());
         }
+        self.delete_unknown_keys(&input, &batch, &changes, out)?;
         let ordered = changes.in_row_order();
         out.emit(Output::Main, self.output(&batch, &input, ordered.as_ref().unwrap_or(&changes))?)?;
         // New slots must be filled in the order of their allocation.
@@ -370,6 +404,14 @@ impl Operator for Deduplicate {
         let expiry = self.expiry.as_ref().map_or(0, Expiry::bytes);
         (self.keys.bytes() + self.rows.bytes() + self.touched.bytes() + expiry) as u64
     }
+
+    fn expiry_counts(&self) -> ExpiryCounts {
+        ExpiryCounts { expired_rows: self.expired_rows, unmatched_changes: 0 }
+    }
+
+    fn expired_before_ms(&self) -> BTreeMap<String, i64> {
+        self.expiry.iter().map(|expiry| (ROWS.to_owned(), expiry.expired_before_ms(self.clock.now_ms()))).collect()
+    }
 }
 
 impl Keyed for Deduplicate {
@@ -384,6 +426,19 @@ impl Keyed for Deduplicate {
 
     fn lifetime_ms(&self, _table: Option<&str>) -> Option<u64> {
         self.expiry.as_ref().map(Expiry::lifetime_ms)
+    }
+
+    fn removable_keys(&self) -> Option<&KeyTable> {
+        Some(&self.keys)
+    }
+
+    fn remove_keys(&mut self, slots: &[u32]) -> Result<()> {
+        for &key in slots {
+            self.expiry.iter_mut().for_each(|expiry| expiry.forget(key));
+            self.keys.remove(key)?;
+            self.rows.remove(key)?;
+        }
+        Ok(())
     }
 }
 

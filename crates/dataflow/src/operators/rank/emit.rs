@@ -138,6 +138,25 @@ impl Rank {
         touched
     }
 
+    /// Queues a delete for the batch's retractions of keys that had no result. Any other key gets its net change instead.
+    pub(super) fn delete_unknown_keys(&mut self, input: &Input, touched: &[(u32, Places)]) {
+        let Some(changing) = self.changing.as_ref().filter(|changing| !changing.strays().is_empty()) else { return };
+        let known: HashSet<u32> = touched.iter().filter(|(_, (start, end))| start < end).map(|(key, _)| *key).collect();
+        for &row in changing.strays() {
+            if self
+                .sorted
+                .keys
+                .find(input.hashes[row as usize], &input.keys, row as usize)
+                .is_none_or(|key| !known.contains(&key))
+            {
+                self.emitted.push(
+                    RowOp::Delete,
+                    &Ranked { entry: input.entry(row as usize, FRESH | row), rank: self.ranks.from },
+                );
+            }
+        }
+    }
+
     /// Queues the batch's retractions of unknown keys. If the key has a new row by now, a consumer that replaces rows by
     /// key needs no retraction, and must not see a delete.
     pub(super) fn forward_unknown_retractions(&mut self, input: &Input) {
@@ -158,6 +177,7 @@ impl Rank {
             && let Some(&(key, (start, end))) = pending.touched.get(pending.next)
         {
             pending.next += 1;
+            self.renew_result(&pending.input, key);
             after.clear();
             self.ranks_in_memory(key).list(&self.sorted, &pending.input, key, &mut after);
             if self.by_place {

@@ -155,7 +155,9 @@ impl Rank {
             let adds_one = adds && may_be_leading && (precedes_ties || !leading.end.starts_with(&value_key));
             *ranks += u64::from(adds_one);
             let has_no_place = adds_one && !(self.ignores_new_ranks() && *ranks < self.ranks.to);
-            if may_remove_one || has_no_place || !*has_whole_head {
+            let needs_renewal =
+                self.renewal_ms().is_some_and(|time_ms| leading.ranks(time_ms - 1) < leading.ranks(sorted.now_ms()));
+            if needs_renewal || may_remove_one || has_no_place || !*has_whole_head {
                 (0..leading.buckets.len()).for_each(|bucket| requests.item(ROWS_TABLE, row, item_of(bucket)));
                 forecasts.insert(hash, None);
             } else if adds_one && self.is_dense() {
@@ -192,7 +194,7 @@ impl Rank {
             let item = lookup.stored_item(row);
             let has_entry = index < old_end && sorted.rows.number(entry.row) < old_next_number;
             // An entry that has just been looked up is written again, because a refresh may have restarted the TTL of its row.
-            if !has_entry || !store.may_lack(hash, item) {
+            if !has_entry || self.renews_results || !store.may_lack(hash, item) {
                 entries.push(IndexEntry { item, key: &lookup.encoded_values(row), value: &[] });
             }
         }

@@ -23,20 +23,25 @@ mod leading;
 mod partial;
 mod ranks;
 mod refreshes;
+mod renewal;
 mod tails;
 mod windows;
 
+use std::collections::BTreeMap;
+
 use arrow_schema::{DataType, SchemaRef};
 use hashbrown::HashMap;
+use weir_state::keys::KeyTable;
 use weir_state::memory::Memory;
 use weir_state::{Horizon, RestoredRows, Since};
-use weir_types::graph::{RankSpec, RowChanges};
+use weir_types::graph::{InputRules, RankSpec, RowChanges};
 use weir_types::key_range::KeyRange;
+use weir_types::load::ExpiryCounts;
 use weir_types::{Error, Result};
 
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RefreshRole, Timing};
-use crate::operators::sorted::{Changing, FRESH, Input, RowPlan, Sorted, Touched};
+use crate::operators::sorted::{Changing, Input, ROWS, RowPlan, Sorted, Touched};
 use crate::operators::ttl::StateTtl;
 use crate::partial_keys::PartialKeys;
 use at_end::FinalRows;
@@ -73,6 +78,8 @@ pub struct Rank {
     by_place: bool,
     /// See [`RankSpec::is_newest`].
     is_newest: bool,
+    /// See [`renewal`].
+    renews_results: bool,
     /// See [`RankSpec::passes_all_rows`].
     passes_all_rows: bool,
     /// Whether every stored row is in the result, so that changes need no comparison of whole lists.
@@ -114,6 +121,18 @@ pub fn build(
     range: KeyRange,
     ttl: &StateTtl,
 ) -> Result<Box<dyn Keyed>> {
+    build_with_rules(spec, input, output, range, ttl, &InputRules::default())
+}
+
+/// Like [`build`], for a job in which state expires.
+pub(crate) fn build_with_rules(
+    spec: &RankSpec,
+    input: &SchemaRef,
+    output: SchemaRef,
+    range: KeyRange,
+    ttl: &StateTtl,
+    rules: &InputRules,
+) -> Result<Box<dyn Keyed>> {
     let passed = &output.fields()[..input.fields().len().min(output.fields().len())];
     let same = passed.iter().zip(input.fields()).all(|(out, field)| out.data_type() == field.data_type());
     let rank = output.fields()[passed.len()..].iter().map(|field| field.data_type());
@@ -125,23 +144,32 @@ pub fn build(
         return Ok(Box::new(FinalRows::new(spec, input, output, range)?));
     }
     if spec.is_deduplicate() {
-        return Ok(Box::new(Deduplicate::new(spec, input, output, range, ttl)?));
+        return Ok(Box::new(Deduplicate::new(spec, input, output, range, ttl, rules)?));
     }
-    Ok(Box::new(Rank::new(spec, input, output, range, ttl)?))
+    Ok(Box::new(Rank::new(spec, input, output, range, ttl, rules)?))
 }
 
 impl Rank {
-    fn new(spec: &RankSpec, input: &SchemaRef, output: SchemaRef, range: KeyRange, ttl: &StateTtl) -> Result<Self> {
+    fn new(
+        spec: &RankSpec,
+        input: &SchemaRef,
+        output: SchemaRef,
+        range: KeyRange,
+        ttl: &StateTtl,
+        rules: &InputRules,
+    ) -> Result<Self> {
         let plan = RowPlan::new(&spec.keys, &spec.order, input, true)?;
         let sorted = Sorted::new(plan).newest_first(spec.newest_first);
         // Windows need no TTL, because their rows are removed when they fire.
         let sorted = if spec.window_end.is_none() { sorted.with_ttl(ttl)? } else { sorted };
-        let changing = (spec.input != RowChanges::Inserts).then(|| Changing::new(&sorted, &spec.input));
+        let changes = rules.row_key.clone().map_or_else(|| spec.input.clone(), RowChanges::Upserts);
+        let changing = (spec.input != RowChanges::Inserts).then(|| Changing::new(&sorted, &changes));
         let windows = spec.window_end.map(|column| Windows::new(column, &sorted.plan, range)).transpose()?;
         Ok(Self {
             ranks: Ranks::new(spec),
             by_place: spec.updates_places(),
-            is_newest: spec.is_newest(),
+            is_newest: spec.is_newest() || rules.forwards_deletes,
+            renews_results: sorted.rows.lifetime_ms().is_some() && renewal::has_dependent_ranks(spec),
             passes_all_rows: spec.passes_all_rows(),
             emits_all: spec.from == 1 && spec.to.is_none() && !spec.rank_column && spec.order.is_empty(),
             update_before: spec.update_before,
@@ -259,9 +287,8 @@ impl Operator for Rank {
                 |sorted: &Sorted, key| self.partial_ranks.get(&key).unwrap_or(&ranks).add(sorted, &input, key, places);
             changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), before)?;
             let touched: Vec<(u32, Places)> = changing.touched().copied().collect();
-            for &row in changing.strays().iter().filter(|_| self.is_newest) {
-                let entry = input.entry(row as usize, FRESH | row);
-                self.emitted.push(RowOp::Delete, &Ranked { entry, rank: self.ranks.from });
+            if self.is_newest {
+                self.delete_unknown_keys(&input, &touched);
             }
             if self.passes_all_rows {
                 self.forward_unknown_retractions(&input);
@@ -303,8 +330,13 @@ impl Operator for Rank {
         self.windows.as_ref().map(|windows| windows.fired_until.clone())
     }
 
-    fn expired_before_ms(&self) -> Option<i64> {
-        self.sorted.rows.expired_before_ms(self.sorted.now_ms())
+    fn expired_before_ms(&self) -> BTreeMap<String, i64> {
+        self.sorted
+            .rows
+            .expired_before_ms(self.sorted.now_ms())
+            .map(|time_ms| (ROWS.to_owned(), time_ms))
+            .into_iter()
+            .collect()
     }
 
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
@@ -320,6 +352,12 @@ impl Operator for Rank {
 
     fn late_rows(&self) -> u64 {
         self.windows.as_ref().map_or(0, |windows| windows.late_rows)
+    }
+
+    fn expiry_counts(&self) -> ExpiryCounts {
+        // A delete that is passed on needs no state.
+        let counts = self.sorted.expiry_counts;
+        if self.is_newest { ExpiryCounts { unmatched_changes: 0, ..counts } } else { counts }
     }
 }
 
@@ -362,5 +400,20 @@ impl Keyed for Rank {
 
     fn lifetime_ms(&self, _table: Option<&str>) -> Option<u64> {
         self.sorted.rows.lifetime_ms()
+    }
+
+    fn removable_keys(&self) -> Option<&KeyTable> {
+        Some(&self.sorted.keys)
+    }
+
+    fn remove_keys(&mut self, slots: &[u32]) -> Result<()> {
+        for &key in slots {
+            if let Some(changing) = &mut self.changing {
+                self.sorted.lists[key as usize].iter().for_each(|entry| changing.forget(entry.row));
+            }
+            self.sorted.remove_key(key)?;
+            self.note_worst(key);
+        }
+        Ok(())
     }
 }

@@ -9,6 +9,7 @@ impl Rank {
     pub(super) fn refresh(&mut self, input: &Input) {
         let identity = self.changing.as_mut().and_then(Changing::identity_mut);
         let RefreshedRows { slots, keys } = self.sorted.refresh(input, identity);
+        keys.iter().for_each(|key| self.renew_result(input, *key));
         if !self.has_expiring_consumer {
             return;
         }

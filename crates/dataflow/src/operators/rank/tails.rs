@@ -189,8 +189,10 @@ impl Rank {
                     .entry(key)
                     .or_insert_with(|| self.adopt_tail(key, &Tail::of(requests.outline(ROWS_TABLE, hash)?)?));
                 let may_enter = input.leads[row] <= self.worst[key as usize];
-                allowance
-                    .take_if(|allowance| may_enter && (is_refresh || !self.admit(allowance, &input, row, requests)));
+                allowance.take_if(|allowance| {
+                    may_enter
+                        && (is_refresh || self.is_renewal_due(key) || !self.admit(allowance, &input, row, requests))
+                });
                 allowance.is_some()
             });
             if !suffices {

@@ -101,6 +101,7 @@ impl<T> Changing<T> {
         let keys: Vec<Option<u32>> = (0..input.rows).map(key_of).collect();
         // The row that the previous change has retracted as the first half of an update.
         let mut retracted = None;
+        let has_ttl = sorted.rows.lifetime_ms().is_some();
         for (row, &key) in keys.iter().enumerate() {
             let op = ops.map_or(RowOp::Insert as u8, |ops| ops[row]);
             let previous = retracted.take();
@@ -110,10 +111,12 @@ impl<T> Changing<T> {
             }
             let adds = adds(row);
             let Some(key) = key else {
+                sorted.expiry_counts.unmatched_changes += u64::from(has_ttl);
                 self.strays.push(row as u32);
                 continue;
             };
             let was_there = (!adds || self.upserts) && self.take_out(sorted, input, (key, row), &mut before)?;
+            sorted.expiry_counts.unmatched_changes += u64::from(has_ttl && !adds && !was_there);
             if !adds && !was_there && sorted.lists[key as usize].is_empty() {
                 self.strays.push(row as u32);
             }

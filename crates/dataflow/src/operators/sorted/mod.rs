@@ -24,6 +24,7 @@ use weir_state::keys::KeyTable;
 use weir_state::rows::RowTable;
 use weir_state::values::Values;
 use weir_types::key_range::KeyRange;
+use weir_types::load::ExpiryCounts;
 use weir_types::{Code, Error, Result};
 
 use crate::clock::Clock;
@@ -110,6 +111,7 @@ pub(crate) struct Sorted {
     /// Present if rows or keys have a state TTL.
     clock: Option<Clock>,
     now_ms: i64,
+    pub(crate) expiry_counts: ExpiryCounts,
     /// The keys whose rows are being restored and are not sorted yet, each with the number of its earlier rows.
     restored: Vec<(u32, usize)>,
 }
@@ -127,6 +129,7 @@ impl Sorted {
             idle: None,
             clock: None,
             now_ms: 0,
+            expiry_counts: ExpiryCounts::default(),
             restored: Vec::new(),
         }
     }
@@ -200,12 +203,18 @@ impl Sorted {
         });
         for &key in &keys {
             gone(self, key)?;
-            for entry in std::mem::take(&mut self.lists[key as usize]).iter() {
-                self.rows.remove(entry.row, &self.keys)?;
-            }
-            self.keys.forget(key)?;
+            self.expiry_counts.expired_rows += self.lists[key as usize].len() as u64;
+            self.remove_key(key)?;
         }
         Ok(Some(keys))
+    }
+
+    /// Removes a key with all of its rows.
+    pub(crate) fn remove_key(&mut self, key: u32) -> Result<()> {
+        for entry in self.lists[key as usize].iter() {
+            self.rows.remove(entry.row, &self.keys)?;
+        }
+        self.forget(key)
     }
 
     /// Reads the clock if there is a TTL.
@@ -227,6 +236,7 @@ impl Sorted {
         self.tick();
         let Some(rows) = self.rows.expired(self.now_ms, FORGOTTEN_MAX) else { return Ok(None) };
         let nothing = Input::default();
+        self.expiry_counts.expired_rows += rows.len() as u64;
         let mut keys = Vec::with_capacity(rows.len());
         for row in rows {
             gone(row);

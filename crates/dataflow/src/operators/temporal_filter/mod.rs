@@ -161,13 +161,13 @@ impl Operator for TemporalFilter {
     }
 
     fn timer_ms(&self) -> Option<i64> {
-        self.pending.timers().next().map(|(due_ms, _)| due_ms)
+        self.pending.timers().next().and_then(|(due_ms, _)| self.clock.schedule(due_ms))
     }
 
     fn on_clock(&mut self, now_ms: i64, out: &mut dyn Collector) -> Result<Progress> {
         // All copies of a row must get the same values.
         if self.changed_copies == 0 {
-            self.time_ms = self.time_ms.max(now_ms);
+            self.time_ms = self.time_ms.max(self.clock.firing_time_ms(now_ms));
         }
         let mut output = OutputRows::new(self.conditions.len());
         let mut capacity = Room::new(CHANGED_ROWS_MAX);

@@ -97,6 +97,7 @@ impl Node {
             if let Some(operator) = self.stage.operator() {
                 progress.pending_rows = operator.pending_rows();
                 progress.late_rows = operator.late_rows();
+                progress.expiry = operator.expiry_counts();
                 progress.state_bytes = operator.state_bytes();
                 progress.disk_bytes = self.stage.spilling().map_or(0, |spilling| spilling.spill_progress().disk_bytes);
             }

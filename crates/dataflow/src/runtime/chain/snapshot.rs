@@ -1,5 +1,6 @@
 //! Freezes the state of a chain's operators for a snapshot, and restores it before the chain processes any input.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 
@@ -29,7 +30,9 @@ pub struct FrozenOperator {
     /// For an aggregation with a group per window: the latest window end among all rows that it has received.
     pub latest_window_end_ms: Option<i64>,
     /// See [`Operator::expired_before_ms`].
-    pub expired_before_ms: Option<i64>,
+    pub expired_before_ms: BTreeMap<String, i64>,
+    /// The time of the operator's TTL clock, if it has one.
+    pub ttl_time_ms: Option<i64>,
     /// The frozen state.
     pub state: Frozen,
     /// A sink's prepare phase, which is still in flight.
@@ -188,7 +191,8 @@ impl OperatorChain {
                         watermark,
                         released,
                         latest_window_end_ms,
-                        expired_before_ms: stage.operator().and_then(Operator::expired_before_ms),
+                        expired_before_ms: stage.operator().map(Operator::expired_before_ms).unwrap_or_default(),
+                        ttl_time_ms: None,
                         state,
                         prepared,
                         splits,

@@ -24,7 +24,7 @@ use weir_types::{Error, Result};
 
 use super::difference::{UpdateForm, difference};
 use super::failed;
-use crate::clock::Clock;
+use crate::clock::{Clock, stored_ttl_time_ms};
 use crate::dead_letters::ErrorHandler;
 use crate::element::{Batch, RowOp};
 use crate::operator::{Collector, Operator, Progress};
@@ -205,7 +205,8 @@ impl ResultScan {
             return out.net(&schema);
         }
         let taken_at = self.plan.handover.as_ref().map_or(0, |handover| handover.taken_at.0);
-        let clock = Clock::Hand(Arc::new(AtomicI64::new(i64::try_from(taken_at).unwrap_or(i64::MAX))));
+        let time_ms = stored_ttl_time_ms(&self.stored.parts).unwrap_or(i64::try_from(taken_at).unwrap_or(i64::MAX));
+        let clock = Clock::Hand(Arc::new(AtomicI64::new(time_ms)));
         let ttls_ms = graph.input_ttls_ms(origin);
         if let OperatorSpec::GroupAggregate(spec) = &origin.spec {
             let input = input_schema(graph, origin.id, 0)?;

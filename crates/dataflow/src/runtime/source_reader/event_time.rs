@@ -298,13 +298,14 @@ impl SourceReader {
             due.map(|at| if at <= self.checked_at { self.checked_at + CHECK_INTERVAL } else { at }).min()
         });
         let jump_at = self.splits.iter().filter_map(Split::deadline).min();
-        least(least(due_at, jump_at), self.aligner.deadline())
+        [due_at, jump_at, self.aligner.deadline(), self.next_quiet_check()].into_iter().flatten().min()
     }
 
     /// Updates the idleness of the splits whose timeout has passed, and detects a stalled backlog.
     pub fn on_timer(&mut self, now: Instant, work: &mut VecDeque<Work>) {
         self.checked_at = now;
         self.aligner.on_timer(now);
+        self.follow_clock(now);
         let may_jump = self.pairing.may_jump();
         self.splits.iter_mut().for_each(|split| split.on_timer(may_jump, now));
         if let Some(timeout) = self.rules.idle_timeout

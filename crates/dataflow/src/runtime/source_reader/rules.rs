@@ -38,6 +38,8 @@ pub struct ReaderRules {
     /// Whether, in a rebuild, the old version has reported the rows in which that column is NULL.
     pub(super) are_null_times_repeated: bool,
     pub(super) idle_timeout: Option<Duration>,
+    /// Set if quiet input follows the clock. A shadow follows its original instead.
+    pub(super) max_lag: Option<Duration>,
     /// Whether other subtasks that feed the same operator can become idle.
     pub(super) may_have_idle_peers: bool,
     /// The lowest watermark that the source's subtasks had emitted when the restored snapshot was taken.
@@ -112,6 +114,12 @@ impl ReaderRules {
             are_null_times_repeated: former_steps.iter().any(has_required_time),
             watermark: spec.watermark.as_ref().map(generator).transpose()?,
             idle_timeout: (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms)),
+            max_lag: spec
+                .watermark
+                .as_ref()
+                .and_then(|watermark| watermark.limits.max_lag_ms)
+                .filter(|_| !is_shadow)
+                .map(Duration::from_millis),
             may_have_idle_peers: has_timeout && has_peers && link.is_some(),
             lateness: Lateness::of(plan, &peers),
             borders: if is_shadow { Borders::NONE } else { output_borders(&plan.graph) },

@@ -102,6 +102,11 @@ impl Split {
         has_records && self.is_awaited()
     }
 
+    /// Returns whether the subtask wants to read records that exist, or may exist in a system that is unavailable.
+    pub(super) fn awaits_records(&self) -> bool {
+        self.supply == Supply::Backlog && !self.is_paused && !self.position.finished
+    }
+
     pub(super) fn is_absent(&self) -> bool {
         self.supply == Supply::Deleted
     }

@@ -120,6 +120,7 @@ impl Scenario {
     fn of(source: impl Source + 'static, splits: Vec<SplitPosition>, idle_timeout_ms: Option<u64>) -> Self {
         let rules = ReaderRules {
             calls: None,
+            max_lag: None,
             errors: None,
             is_repeated: None,
             are_null_times_repeated: false,

@@ -27,6 +27,7 @@ mod space;
 mod sweep;
 mod waiting_keys;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
@@ -36,6 +37,7 @@ use weir_state::spill::{Evicted, Loaded, Timer};
 use weir_state::{Horizon, RestoredRows, Since};
 use weir_types::control::SpillProgress;
 use weir_types::key_range::KeyRange;
+use weir_types::load::ExpiryCounts;
 use weir_types::{Error, Result};
 
 use crate::clock::Clock;
@@ -107,6 +109,8 @@ pub struct Spilling {
     restoring: Option<Restoring>,
     changes: ChangeTracker,
     clock: Clock,
+    /// The clock of the operator's timers or of its TTL.
+    operator_clock: Clock,
     looked_ms: i64,
     hashes: Vec<u64>,
     /// For each group of spilled tables, the greatest mean size on disk of the keys in recent loads.
@@ -117,6 +121,7 @@ pub struct Spilling {
     /// Present if the operator's state has a TTL.
     waiting_keys: Option<WaitingKeys>,
     late_rows: u64,
+    expiry_counts: ExpiryCounts,
     progress: SpillProgress,
 }
 
@@ -153,12 +158,14 @@ impl Spilling {
             restoring: None,
             changes: ChangeTracker::default(),
             clock: Clock::Machine,
+            operator_clock: Clock::Machine,
             looked_ms: 0,
             hashes: Vec::new(),
             loaded_key_bytes: Vec::new(),
             loads_eager_rows: false,
             reordering: Reordering::default(),
             late_rows: 0,
+            expiry_counts: ExpiryCounts::default(),
             progress: SpillProgress::default(),
         }
     }
@@ -166,7 +173,12 @@ impl Spilling {
     /// Sets the clock that provides processing time.
     #[must_use]
     pub fn with_clock(self, clock: Clock) -> Self {
-        Self { clock, ..self }
+        Self { operator_clock: clock.clone(), clock, ..self }
+    }
+
+    /// Sets the clock that the operator reads.
+    pub(crate) fn with_operator_clock(self, operator_clock: Clock) -> Self {
+        Self { operator_clock, ..self }
     }
 
     /// Spills state to disk if memory is low. The chain calls this after every [`Operator::restore`]. While it returns
@@ -203,7 +215,7 @@ impl Spilling {
         if self.is_used {
             return self.evict(self.swept_ms).map(|()| Progress::More);
         }
-        self.disk.start_merge(&self.share, self.clock.now_ms());
+        self.disk.start_merge(&self.share, self.operator_clock.now_ms());
         let fits = self.share.has_room_for(self.disk.summary.disk_bytes.saturating_mul(EXPANSION));
         let may_return = fits && self.restoring.is_none() && !self.disk.is_merging() && self.disk.entries.is_empty();
         if may_return && self.fetched != Fetched::AllForBarrier {
@@ -281,7 +293,7 @@ impl Spilling {
 
     /// Applies the results of finished disk jobs. Returns `true` if there is no job to wait for.
     fn collect(&mut self) -> Result<bool> {
-        if let Some(loaded) = self.disk.collect(&self.share, || self.clock.now_ms())? {
+        if let Some(loaded) = self.disk.collect(&self.share, || self.operator_clock.now_ms())? {
             self.eviction.finish();
             self.reload(loaded)?;
             self.count();
@@ -404,6 +416,7 @@ impl Spilling {
         self.late_rows += self.operator.late_rows();
         self.operator.use_entry_stores(&mut self.disk.entries)?;
         let tables = self.operator.freeze(Since::Start, &uncounted())?.tables;
+        self.expiry_counts = self.expiry_counts();
         if let Some((keys, waiting)) = self.waiting_keys.as_mut().zip(self.operator.waiting_rows()) {
             keys.add(waiting, self.swept_ms);
         }
@@ -426,7 +439,7 @@ impl Spilling {
         self.is_used = false;
         self.large.forget();
         self.changes.replace_instance();
-        self.disk.evict(&self.share, Evicted { tables, timers, eager, now_ms: self.clock.now_ms() });
+        self.disk.evict(&self.share, Evicted { tables, timers, eager, now_ms: self.operator_clock.now_ms() });
         Ok(())
     }
 }
@@ -523,7 +536,12 @@ impl Operator for Spilling {
             Some(_) => Some(1),
             None => (self.share.is_large(self.state_bytes()) || self.disk.is_merging()).then_some(LOOK_INTERVAL_MS),
         };
-        let on_disk = self.disk.summary.due_ms.filter(|_| self.goes_by_clock());
+        let on_disk = self
+            .disk
+            .summary
+            .due_ms
+            .filter(|_| self.goes_by_clock())
+            .and_then(|due_ms| self.operator_clock.schedule(due_ms));
         let look_ms = interval_ms.map(|ms| self.looked_ms + ms);
         [self.operator.timer_ms(), on_disk, look_ms, self.pacer.pause_end_ms()].into_iter().flatten().min()
     }
@@ -532,7 +550,7 @@ impl Operator for Spilling {
         self.looked_ms = now_ms;
         self.pacer.on_clock(now_ms);
         if self.goes_by_clock() {
-            return self.sweep_to(Sweep::to_clock(now_ms), out);
+            return self.sweep_to(Sweep::to_clock(self.operator_clock.firing_time_ms(now_ms)), out);
         }
         if self.spill_if_needed()? == Progress::More {
             return Ok(Progress::More);
@@ -545,7 +563,11 @@ impl Operator for Spilling {
         if self.disk.is_empty() { self.operator.horizon() } else { self.operator.released() }
     }
 
-    fn expired_before_ms(&self) -> Option<i64> {
+    fn expiry_counts(&self) -> ExpiryCounts {
+        self.expiry_counts.plus(self.operator.expiry_counts())
+    }
+
+    fn expired_before_ms(&self) -> BTreeMap<String, i64> {
         self.operator.expired_before_ms()
     }
 

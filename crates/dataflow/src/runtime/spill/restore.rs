@@ -63,7 +63,7 @@ impl Spilling {
     ) -> Result<()> {
         self.restored_from = Some(Horizon::restored(&stored.parts, stored.range));
         let expired_before_ms = self.operator.expired_before_ms();
-        let allows_copies = converter.as_ref().is_none_or(|converter| converter.allows_copies(expired_before_ms));
+        let allows_copies = converter.as_ref().is_none_or(|converter| converter.allows_copies(&expired_before_ms));
         let restoring = self.restoring.insert(Restoring::open(stored, converter, &self.share.space, memory).await?);
         if !allows_copies {
             restoring.forbid_copies();

@@ -102,6 +102,11 @@ impl Subtask {
             Work::End => (END_OF_INPUT, false, true, true),
             _ => return Ok(None),
         };
+        if let Work::Barrier(aligned) = work
+            && self.clocks.advance(aligned.barrier().triggered_at_ms.cast_signed())
+        {
+            return Ok(Some(Work::Clock));
+        }
         let (obstacle, first) = if self.chain.drain(stores_calls) == Progress::More {
             (Obstacle::PendingCalls, Work::Results)
         } else if self.chain.drain_sinks(SinkBarrier { id: barrier, is_last, ends_replay })? == Progress::More {
@@ -141,6 +146,7 @@ impl Subtask {
         self.chain.outputs().barrier(barrier, now)?;
         match frozen {
             Ok(mut frozen) => {
+                self.clocks.record_in(&mut frozen);
                 let mut in_flight = self.chain.queued_rows();
                 if let Input::Gate(gate) = &self.input {
                     in_flight.extend(self.input_edges.collect(gate.backlog()));

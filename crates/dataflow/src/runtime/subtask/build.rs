@@ -22,6 +22,7 @@ use weir_types::{Error, Result};
 
 use super::activation::PendingActivations;
 use super::channel_groups::channel_groups;
+use super::clocks::OperatorClocks;
 use super::deferred_watermark::DeferredWatermark;
 use super::handover::PendingHandover;
 use super::mini_batch::MiniBatcher;
@@ -96,6 +97,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         lookup_warnings: &metrics.lookup_warnings,
         operator_warnings: BTreeMap::new(),
         written_keys: BTreeMap::new(),
+        clocks: OperatorClocks::default(),
         newer_keys: handover::concurrent_corrections(&plan),
         senders: in_order("output", &plan.outputs, outputs)?,
         outputs: Outputs::new(limits).with_borders(Borders::of(&plan.graph)),
@@ -117,6 +119,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
             Input::Gate(Box::new(builder.gate(head, aligned, &input_edges).await?))
         }
     };
+    let clocks = builder.clocks;
     let chain = OperatorChain::new(root, builder.outputs);
     let initial_rows = handover::initial_rows(&plan, &builder.operator_warnings, &builder.written_keys)?;
     let is_held = matches!(input, Input::Source(_)) && handover::must_hold_sources(&plan);
@@ -132,6 +135,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         input_edges,
         key_sampler,
         chain,
+        clocks,
         limits,
         control,
         snapshots,
@@ -181,6 +185,7 @@ struct Builder<'a> {
     /// The handle in which each operator counts its bad rows.
     operator_warnings: BTreeMap<OperatorId, SourceWarnings>,
     written_keys: BTreeMap<OperatorId, WrittenKeys>,
+    clocks: OperatorClocks,
     /// The records for the sinks that have not been built yet.
     newer_keys: BTreeMap<OperatorId, handover::NewerKeys>,
     senders: Vec<(ChannelId, ChannelSender)>,
@@ -204,16 +209,17 @@ impl<'a> Builder<'a> {
             let can_reject = matches!(operator.spec, OperatorSpec::Sink(_) | OperatorSpec::Join(_));
             let errors = can_reject.then(|| ErrorHandler::of(&self.plan.graph, operator, &warnings));
             let rejections = errors.flatten().map(Rejections::new);
+            let clock = self.clocks.add(self.plan, operator);
             let make = keyed::maker_with_functions(
                 &self.plan.graph,
                 operator,
                 self.plan.key_range,
-                &Clock::Machine,
+                &clock,
                 &self.functions,
                 rejections.clone(),
             );
             let mut node = match make.map_err(|error| named(&operator.name, error))? {
-                Some(make) => self.keyed_node(operator, make).await?,
+                Some(make) => self.keyed_node(operator, make, clock).await?,
                 None => {
                     let stage = self.stage(operator, &warnings, rejections.clone()).await;
                     let stage = stage.map_err(|error| named(&operator.name, error))?;
@@ -388,7 +394,7 @@ impl<'a> Builder<'a> {
     }
 
     /// Builds the node of a keyed operator and restores its state.
-    async fn keyed_node(&self, operator: &Operator, make: Make) -> Result<Node> {
+    async fn keyed_node(&self, operator: &Operator, make: Make, clock: Clock) -> Result<Node> {
         let is_ordered = needs_time_order(&self.plan.graph, operator, self.plan.key_range);
         let make: Make = match needs_last_row_order(&self.plan.graph, operator, self.plan.key_range) {
             true => Box::new(move || {
@@ -419,6 +425,7 @@ impl<'a> Builder<'a> {
             Some(space) => {
                 let range = self.plan.key_range;
                 let mut spilling = Spilling::new(first, make, range, space, self.memory)
+                    .with_operator_clock(clock)
                     .with_reordering(is_reorderable(&self.plan.graph, operator, range));
                 // Do not restore lazily with local copies: it would be too late to fall back from a copy that turns out
                 // to be damaged.

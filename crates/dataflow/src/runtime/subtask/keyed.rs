@@ -14,6 +14,7 @@ use crate::clock::Clock;
 use crate::dead_letters::{ErrorHandler, Rejections};
 use crate::operator::Keyed;
 use crate::operators::aggregate::user::UserAggregate;
+use crate::operators::bounded_keys::BoundedKeys;
 use crate::operators::group::GroupAggregate;
 use crate::operators::join::Join;
 use crate::operators::pattern::Matches;
@@ -64,6 +65,10 @@ pub(super) fn maker_with_functions(
     let input = |input| input_schema(graph, operator, input).cloned();
     let output = Arc::clone(&operator.schema);
     let output = move || Arc::clone(&output);
+    let rules = graph.expiry_rules(operator).cloned().unwrap_or_default();
+    for (number, rules) in rules.inputs.iter().enumerate().filter(|(_, rules)| rules.row_key.is_some()) {
+        rules.validate(input(number)?.fields().len())?;
+    }
     let make: Make = match &operator.spec {
         OperatorSpec::WindowAggregate(spec) => {
             let spec = spec.clone();
@@ -99,7 +104,7 @@ pub(super) fn maker_with_functions(
             let spec = spec.clone();
             let input = input(0)?;
             let ttl = ttl(graph.options.state_ttl_ms(uid));
-            Box::new(move || rank::build(&spec, &input, output(), range, &ttl))
+            Box::new(move || rank::build_with_rules(&spec, &input, output(), range, &ttl, &rules.inputs[0]))
         }
         OperatorSpec::Over(spec) => {
             let spec = spec.clone();
@@ -126,10 +131,13 @@ pub(super) fn maker_with_functions(
             let spec = spec.clone();
             let inputs = [input(0)?, input(1)?];
             let ttls = graph.options.join_ttls_ms(uid).map(ttl);
+            let version_ttl = ttl(graph.version_ttl_ms(operator));
             boxed(move || {
                 Join::new(&spec, inputs.each_ref(), output(), range)?
                     .handling_errors(rejections.clone())
-                    .with_ttl(&ttls)
+                    .with_rules(&rules)
+                    .with_ttl(&ttls)?
+                    .with_version_ttl(&version_ttl)
             })
         }
         OperatorSpec::Source(_)
@@ -141,9 +149,13 @@ pub(super) fn maker_with_functions(
         | OperatorSpec::Sink(_) => return Ok(None),
     };
     let role = refresh_role(graph, operator)?;
+    let key_bound = graph.key_bound(operator).cloned();
     let follows_over = follows_over(graph, operator);
     Ok(Some(Box::new(move || {
         let mut operator = make()?;
+        if let Some(bound) = &key_bound {
+            operator = Box::new(BoundedKeys::new(operator, bound, range)?);
+        }
         role.iter().for_each(|role| operator.set_refresh_role(role));
         if follows_over {
             operator.keep_order_of_ties();

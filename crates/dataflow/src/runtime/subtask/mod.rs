@@ -23,6 +23,7 @@ mod activation;
 mod barriers;
 mod build;
 mod channel_groups;
+mod clocks;
 mod deferred_watermark;
 mod handover;
 mod keyed;
@@ -97,6 +98,8 @@ pub enum Control {
     },
     /// No job or retained snapshot needs the source's log before this offset.
     ReleaseInput(u64),
+    /// No state ages for this many milliseconds, because the job is stalled.
+    PauseTtl(u64),
     /// The answer to a [`SubtaskEvent::SourceReport`].
     PeerTime(PeerTime),
     /// Ends the subtask, because every source subtask of the attempt is drained.
@@ -167,6 +170,7 @@ pub struct Subtask {
     input_edges: InputEdges,
     key_sampler: KeySampler,
     chain: OperatorChain,
+    clocks: clocks::OperatorClocks,
     limits: BatchLimits,
     control: mpsc::Receiver<Control>,
     snapshots: Snapshots,

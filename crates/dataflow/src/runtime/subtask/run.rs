@@ -76,6 +76,7 @@ impl Subtask {
     pub async fn run(mut self) -> Result<Outcome> {
         let meter = Arc::clone(&self.metrics.load);
         meter.start(self.id.attempt);
+        meter.watch_clock(self.clocks.barriers.clone());
         self.chain.report_to(Arc::clone(&meter));
         let mut task_loop = Box::pin(self.run_loop());
         poll_fn(|cx| meter.measure(|| task_loop.as_mut().poll(cx))).await
@@ -463,6 +464,10 @@ impl Subtask {
                 if let Input::Source(reader) = &mut self.input {
                     reader.release_before(offset);
                 }
+            }
+            Some(Control::PauseTtl(duration_ms)) => {
+                debug!(subtask = %self.id, duration_ms, "TTL paused");
+                self.clocks.pause_ttls(duration_ms);
             }
             Some(Control::Finish) => {
                 if matches!(&self.input, Input::Source(reader) if reader.is_ended())

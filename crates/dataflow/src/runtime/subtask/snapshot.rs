@@ -35,8 +35,8 @@ use weir_state::{
 use weir_types::control::SnapshotDeclined;
 use weir_types::ids::{BarrierId, SnapshotId, SubtaskId};
 use weir_types::snapshot::{
-    Barrier, IN_FLIGHT_UID, OperatorSnapshot, SnapshotKind, SnapshotTimings, StateFile, SubtaskSnapshot, shared_path,
-    state_file_prefix,
+    Barrier, IN_FLIGHT_UID, OperatorSnapshot, SnapshotKind, SnapshotTimings, StateFile, SubtaskSnapshot, TtlProgress,
+    shared_path, state_file_prefix,
 };
 use weir_types::{Code, Error, Result};
 
@@ -326,6 +326,7 @@ impl SnapshotPart {
             released,
             latest_window_end_ms,
             expired_before_ms,
+            ttl_time_ms,
             state,
             prepared,
             splits,
@@ -346,7 +347,8 @@ impl SnapshotPart {
             watermark_ms,
             released,
             latest_window_end_ms,
-            expired_before_ms,
+            expired_before_ms: None,
+            ttl: ttl_time_ms.map(|time_ms| TtlProgress { time_ms, expired_before_ms }),
             files,
             splits,
             prepared,
@@ -536,7 +538,8 @@ pub(super) fn with_in_flight(frozen: &mut Vec<FrozenOperator>, in_flight: Vec<In
             watermark,
             released: Vec::new(),
             latest_window_end_ms: None,
-            expired_before_ms: None,
+            expired_before_ms: Default::default(),
+            ttl_time_ms: None,
             state: Frozen { in_flight, ..Frozen::default() },
             prepared: None,
             splits: Vec::new(),

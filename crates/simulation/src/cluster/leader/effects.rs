@@ -485,6 +485,7 @@ pub(super) fn step_of(effect: &Effect) -> Option<&'static str> {
             ToTaskManager::Finish(_) => "finish attempt",
             ToTaskManager::SourceUpdate(_) => "source update",
             ToTaskManager::MemoryShares(_) => "memory shares",
+            ToTaskManager::PauseTtl(_) => "pause TTL",
             ToTaskManager::ReleaseInput(_) => "release input",
             ToTaskManager::SnapshotOutcome(outcome) if outcome.failure.is_none() => "notify complete",
             ToTaskManager::SnapshotOutcome(_) => "notify aborted",

@@ -52,6 +52,24 @@ pub(super) fn with_clock_column(condition: Expr, clock: usize) -> Result<Expr> {
     condition.transform_up(replace).data().map_err(internal)
 }
 
+/// Returns the current time as a timestamp of this type.
+pub(crate) fn clock_as(data_type: &DataType) -> Result<Expr> {
+    let clock = weir_functions::registry().function("current_timestamp").map_err(internal)?.call(Vec::new());
+    Ok(datafusion::logical_expr::cast(clock, data_type.clone()))
+}
+
+/// Returns a function of the clock with its only column in the place of the clock, if it is a time, an integer or a string that
+/// never decreases.
+pub(crate) fn rising_with_clock(function: Expr) -> Result<Option<Expr>> {
+    let conditions = ClockConditions::new(&[])?;
+    let is_ordered = function
+        .get_type(&conditions.schema)
+        .is_ok_and(|it| it.is_temporal() || it.is_signed_integer() || it.is_string());
+    (is_ordered && conditions.trend(&function) == Some(Trend::Rising))
+        .then(|| with_clock_column(function, 0))
+        .transpose()
+}
+
 /// Replaces the greatest parts of a condition that depend only on the row.
 pub(super) fn replace_operands(condition: Expr, mut replace: impl FnMut(Expr) -> Expr) -> Result<Expr> {
     let visit = |node: Expr| match node.any_column_refs() && !reads_clock(&node) {

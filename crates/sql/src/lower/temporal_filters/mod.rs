@@ -2,6 +2,7 @@
 
 mod conditions;
 mod consumers;
+mod joins;
 mod split;
 
 use datafusion::common::tree_node::TreeNode;
@@ -19,6 +20,8 @@ use conditions::{compares_clock, is_clock, reads_clock};
 use consumers::{downstream, first_intolerant_consumer, first_order_observer};
 use split::SplitCalc;
 
+pub(super) use conditions::{clock_as, rising_with_clock};
+
 const ON_ARRIVAL: &str = "a condition on the current time is evaluated only when a row arrives, so the result does not change as time passes";
 
 /// Rewrites the calcs whose results must follow the clock, and returns warnings about those that cannot.
@@ -33,6 +36,11 @@ pub(super) fn add_temporal_filters(
     if mode == TemporalFilters::Never {
         return Ok(Vec::new());
     }
+    for index in (0..nodes.len()).rev() {
+        if uses_clock(&nodes[index]) && follows_clock(nodes, index, mode) {
+            joins::lift_clock_conditions(nodes, index);
+        }
+    }
     let mut table_conditions = Vec::new();
     for index in 0..nodes.len() {
         inline_clock_columns(nodes, index);
@@ -46,9 +54,7 @@ pub(super) fn add_temporal_filters(
         next = index + 1;
         let split = SplitCalc::of(nodes, index)?;
         // A statement that reads a table of the same script has a copy of the table's query.
-        let is_wanted = mode == TemporalFilters::Always
-            || RowIdentity::of(nodes, index).is_updating
-            || feeds_table(nodes, index)
+        let is_wanted = follows_clock(nodes, index, mode)
             || split.conditions.iter().any(|condition| table_conditions.contains(condition));
         if !is_wanted {
             continue;
@@ -72,6 +78,10 @@ pub(super) fn add_temporal_filters(
             .with_hint(format!("Use PROCTIME() for the time of arrival, or SET '{TEMPORAL_FILTERS}' = 'AUTO'."))),
         None => Ok(warnings),
     }
+}
+
+fn follows_clock(nodes: &[Node], index: usize, mode: TemporalFilters) -> bool {
+    mode == TemporalFilters::Always || RowIdentity::of(nodes, index).is_updating || feeds_table(nodes, index)
 }
 
 fn uses_clock(node: &Node) -> bool {

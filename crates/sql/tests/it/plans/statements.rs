@@ -38,6 +38,7 @@ fn a_pattern_reads_the_columns_that_it_needs() {
           after match: skip to the last UP
           within: 1 h
           measures: DOWN.price, ts
+          state: bounded by the watermark
       [1] Calc [k, ts, $DOWN, price, tax] parallelism=1 → hash(k)
             select: k, ts, (tax > 0) IS TRUE AS $DOWN, price, tax
         [0] Source(t) datagen parallelism=1 → chained

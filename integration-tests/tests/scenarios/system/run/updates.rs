@@ -130,8 +130,8 @@ impl Run<'_> {
         Ok(Effect::Applied)
     }
 
-    /// Deletes the records of the first table, once a checkpoint covers all input.
-    pub(super) fn expire(&mut self) -> Result {
+    /// Waits until a checkpoint covers all records of a log.
+    pub(super) fn await_all_input(&self) -> Result {
         let tables = 1 + usize::from(self.job.setup.input.reads_both_tables());
         let written = self.rows_written[..tables].iter().sum::<usize>() as i64 + self.bad_records;
         self.deployment.eventually(|| {
@@ -142,7 +142,12 @@ impl Run<'_> {
             } else {
                 Err(Symptom::NoProgress.with(format!("read {read} of {written} records")))
             }
-        })?;
+        })
+    }
+
+    /// Deletes the records of the first table, once a checkpoint covers all input.
+    pub(super) fn expire(&mut self) -> Result {
+        self.await_all_input()?;
         self.origin.expire(&self.deployment.cluster, "a", self.data.partitions);
         self.has_expired_input = true;
         Ok(())

@@ -298,6 +298,15 @@ impl Files {
         self.inventory.finished_ms
     }
 
+    /// Returns the time of the last listing, if all of its files have been read.
+    pub(super) fn confirmed_empty_at(&self) -> Option<Instant> {
+        self.schedule.listed_at().filter(|_| !self.has_unread() && self.awaited_ms().is_none())
+    }
+
+    pub(super) fn raise_watermark(&mut self, watermark_ms: i64) {
+        self.inventory.finished_ms = self.inventory.finished_ms.max(watermark_ms);
+    }
+
     /// Returns the time since which the subtask may have missed files.
     pub(super) fn unlisted_for(&self) -> Option<Duration> {
         self.schedule.listed_at().map(|at| at.elapsed())

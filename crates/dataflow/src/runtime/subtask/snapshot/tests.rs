@@ -37,7 +37,8 @@ fn frozen(tables: Vec<FrozenTable>) -> FrozenOperator {
         splits: Vec::new(),
         written_keys: Vec::new(),
         latest_window_end_ms: None,
-        expired_before_ms: None,
+        expired_before_ms: Default::default(),
+        ttl_time_ms: None,
         memory: None,
     }
 }

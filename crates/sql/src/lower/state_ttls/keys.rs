@@ -1,0 +1,241 @@
+//! Keeps a TTL from breaking the keys of sinks and materialized tables.
+//!
+//! A join or a deduplication that has forgotten a table's row cannot retract the results of that row. Its state therefore
+//! expires only if every keyed table after it can replace and delete those results by key.
+
+use std::collections::BTreeSet;
+
+use datafusion::common::tree_node::TreeNode;
+use datafusion::logical_expr::Expr;
+use weir_types::connector::DELETED_COLUMN;
+use weir_types::graph::{InputRules, JobOptions, RankSpec, RowChanges, join_side};
+
+use crate::lower::changelog::row_keys::{RowKeys, RowOrigin};
+use crate::lower::node::{Input, JoinNode, Node, NodeKind};
+use crate::lower::{changelog, materialized_state_uids};
+use crate::relations::columns_of;
+use crate::relations::simplify::can_fail;
+use crate::settings::PRESERVE_KEYS;
+
+/// What a node still knows about a result whose state has expired.
+struct LateChange {
+    /// The output columns that have their old values.
+    known: BTreeSet<usize>,
+    /// Whether the change may be a delete with placeholders in the other columns, perhaps of a row that was never emitted.
+    has_placeholders: bool,
+}
+
+impl LateChange {
+    fn knows<'a>(&self, columns: impl IntoIterator<Item = &'a usize>) -> bool {
+        columns.into_iter().all(|column| self.known.contains(column))
+    }
+
+    fn unknown_operands(&self, expr: &Expr) -> Vec<usize> {
+        let mut unknown = Vec::new();
+        columns_of(expr, &mut |column| unknown.extend(Some(column).filter(|column| !self.known.contains(column))));
+        unknown
+    }
+
+    fn after(&self, node: &Node, is_known: impl Fn(usize) -> bool) -> Self {
+        Self { known: (0..node.columns.len()).filter(|column| is_known(*column)).collect(), ..*self }
+    }
+}
+
+/// Where the rows of a node end up without being aggregated.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Target {
+    None,
+    KeyedTable,
+    /// A materialized table that only an exact retraction can remove a row from.
+    KeylessTable,
+}
+
+/// The properties of a job's nodes that decide whether their state can expire.
+struct KeyFlow<'a> {
+    nodes: &'a [Node],
+    row_keys: RowKeys<'a>,
+    /// The most demanding target of each node.
+    targets: Vec<Target>,
+}
+
+/// Makes operators replace and delete rows by key, and removes the TTLs for which that is not enough. Returns warnings.
+pub(super) fn preserve_keys(nodes: &[Node], options: &mut JobOptions, may_keep_state: bool) -> Vec<String> {
+    let flow = KeyFlow::of(nodes);
+    let mut warnings = Vec::new();
+    let mut follows_expiry = vec![false; nodes.len()];
+    for (index, node) in nodes.iter().enumerate() {
+        let uid = node.uid.clone().unwrap_or_default();
+        let mut expiring = match &node.kind {
+            NodeKind::Join(join) if join.bounds.is_none() => vec![join_side(&uid, 0), join_side(&uid, 1)],
+            NodeKind::Join(join) if join.has_versions() => vec![join_side(&uid, 1)],
+            NodeKind::Rank(_) | NodeKind::Group(_) | NodeKind::Over(_) => vec![uid.clone()],
+            _ => Vec::new(),
+        };
+        expiring.retain(|state| options.state_ttl_ms(state).is_some());
+        let forwards_deletes = match flow.row_keys.origins[index] {
+            _ if expiring.is_empty() => Some([false; 2]),
+            RowOrigin::Groups | RowOrigin::Table if flow.targets[index] == Target::KeylessTable => None,
+            RowOrigin::Table if flow.targets[index] == Target::KeyedTable => flow.forwarded_deletes(index),
+            _ => Some([false; 2]),
+        };
+        if forwards_deletes.is_none() && may_keep_state {
+            let has_hint = expiring.iter().any(|state| options.state_ttls.contains_key(state));
+            warnings.push(warning(nodes, index, has_hint));
+            if !has_hint {
+                options.state_ttls.extend(expiring.drain(..).map(|state| (state, 0)));
+            }
+        }
+        follows_expiry[index] = !expiring.is_empty() || node.inputs.iter().any(|input| follows_expiry[input.from]);
+        let inputs = [0, 1].map(|number| InputRules {
+            row_key: flow.stored_row_key(node, number),
+            forwards_deletes: forwards_deletes.is_some_and(|forwards| forwards[number]),
+        });
+        if follows_expiry[index] && inputs.iter().any(|rules| *rules != InputRules::default()) {
+            options.expiry_rules.entry(uid).or_default().inputs = inputs;
+        }
+    }
+    warnings
+}
+
+fn warning(nodes: &[Node], index: usize, has_hint: bool) -> String {
+    let name = changelog::name(nodes, index);
+    if has_hint {
+        return format!(
+            "with the STATE_TTL hint of {name}, a row that changes after it has expired can stay in a table or appear twice"
+        );
+    }
+    format!(
+        "the TTL does not apply to {name}, because a later table could not replace or delete its expired rows by key; if rows \
+         never change after the TTL, SET '{PRESERVE_KEYS}' = 'false'"
+    )
+}
+
+/// Returns whether a rank keeps the row of each key that has arrived last.
+fn keeps_last_arrival(rank: &RankSpec) -> bool {
+    rank.newest_first && rank.order.is_empty()
+}
+
+impl<'a> KeyFlow<'a> {
+    fn of(nodes: &'a [Node]) -> Self {
+        let tables = Vec::from_iter(materialized_state_uids(nodes));
+        let mut targets = vec![Target::None; nodes.len()];
+        for (index, node) in nodes.iter().enumerate().rev() {
+            let is_table = node.uid.as_ref().is_some_and(|uid| tables.contains(&uid));
+            let target = match &node.kind {
+                NodeKind::Group(_) if is_table => Target::KeylessTable,
+                NodeKind::Sink(sink) if sink.is_keyed() || sink.table.is_materialized() => Target::KeyedTable,
+                NodeKind::Group(_) | NodeKind::Window(_) | NodeKind::Pattern(_) => Target::None,
+                _ => targets[index],
+            };
+            if matches!(node.kind, NodeKind::Sink(_)) {
+                targets[index] = target;
+            }
+            // A new version changes no earlier result of a temporal join.
+            let is_version =
+                |input: &&Input| matches!(&node.kind, NodeKind::Join(join) if join.has_versions() && input.number == 1);
+            for input in node.inputs.iter().filter(|input| !is_version(input)) {
+                targets[input.from] = targets[input.from].max(target);
+            }
+        }
+        Self { nodes, row_keys: RowKeys::of(nodes), targets }
+    }
+
+    /// Returns the key by which a node replaces the stored rows of an input, if it can.
+    fn stored_row_key(&self, node: &Node, number: usize) -> Option<Vec<usize>> {
+        let stores_rows = match &node.kind {
+            NodeKind::Join(join) => join.bounds.is_none() && (number == 0 || !join.kind.is_filter()),
+            NodeKind::Rank(rank) => !rank.at_end,
+            _ => false,
+        };
+        self.row_keys.entering(node, number).filter(|_| stores_rows)
+    }
+
+    /// Returns the inputs whose deletes a node must forward so that its state can expire, or `None` if it cannot.
+    fn forwarded_deletes(&self, index: usize) -> Option<[bool; 2]> {
+        let node = &self.nodes[index];
+        match &node.kind {
+            NodeKind::Join(join) => self.forwarded_deletes_of_join(index, join),
+            NodeKind::Rank(rank) if rank.newest_first && !rank.is_newest() && rank.window_end.is_none() => {
+                let tombstones = node.columns.iter().position(|column| column.name == DELETED_COLUMN);
+                let has_placeholders = tombstones.is_some() || rank.input != RowChanges::Inserts;
+                let change =
+                    LateChange { known: rank.keys.iter().copied().chain(tombstones).collect(), has_placeholders };
+                self.is_applied(index, &change).then_some([has_placeholders, false])
+            }
+            _ => Some([false; 2]),
+        }
+    }
+
+    fn forwarded_deletes_of_join(&self, index: usize, join: &JoinNode) -> Option<[bool; 2]> {
+        let node = &self.nodes[index];
+        let is_applied = [0, 1].map(|number| {
+            let known = (0..join.output.len()).filter(|output| join.input_column(number, *output).is_some()).collect();
+            self.row_keys.identifies_results(node, join, number)
+                && self.stored_row_key(node, number).is_some()
+                && self.is_applied(index, &LateChange { known, has_placeholders: !join.kind.pads(number) })
+        });
+        // An outer join emits a result for each change anyway.
+        is_applied.contains(&true).then(|| [0, 1].map(|number| is_applied[number] && !join.kind.pads(number)))
+    }
+
+    /// Returns whether a late change of a node reaches the right row of every keyed table, and harms no other consumer.
+    fn is_applied(&self, producer: usize, change: &LateChange) -> bool {
+        weir_functions::budget::check();
+        (producer + 1..self.nodes.len()).all(|index| {
+            let mut inputs = self.nodes[index].inputs.iter().filter(|input| input.from == producer);
+            inputs.all(|input| self.is_applied_by(index, input, change))
+        })
+    }
+
+    fn is_applied_by(&self, index: usize, input: &Input, change: &LateChange) -> bool {
+        let node = &self.nodes[index];
+        let finds_row = || self.stored_row_key(node, input.number).is_some_and(|key| change.knows(&key));
+        match &node.kind {
+            _ if self.targets[index] == Target::None => !change.has_placeholders,
+            NodeKind::Group(_) => !change.has_placeholders,
+            NodeKind::Calc { predicate, exprs } => {
+                predicate.iter().all(|predicate| change.unknown_operands(predicate).is_empty())
+                    && exprs.iter().all(|expr| self.can_evaluate(expr, input, change))
+                    && self.is_applied(
+                        index,
+                        &change.after(node, |column| change.unknown_operands(&exprs[column]).is_empty()),
+                    )
+            }
+            NodeKind::Call(call) if !change.has_placeholders => {
+                let is_known = |column: usize| call.input_columns.get(column).is_some_and(|read| change.knows([read]));
+                self.is_applied(index, &change.after(node, is_known))
+            }
+            NodeKind::Join(join) => {
+                // The key finds the other input's rows, so their columns are known.
+                let is_known = |output| change.knows(&join.input_column(input.number, output));
+                finds_row()
+                    && !(change.has_placeholders && join.condition.iter().any(can_fail))
+                    && self.is_applied(index, &change.after(node, is_known))
+            }
+            // These ranks pass on the retractions of rows that they do not have.
+            NodeKind::Rank(rank) if keeps_last_arrival(rank) || rank.passes_all_rows() => {
+                finds_row() && self.is_applied(index, change)
+            }
+            NodeKind::Rank(_) => finds_row(),
+            NodeKind::Sink(sink) if sink.table.is_materialized() => true,
+            NodeKind::Sink(sink) => {
+                change.knows(&sink.key_columns())
+                    && (!change.has_placeholders || sink.table.kind().writes_upserts(&sink.table.connector))
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns whether an expression cannot fail on the placeholders of a change. These are NULL where that is allowed.
+    fn can_evaluate(&self, expr: &Expr, input: &Input, change: &LateChange) -> bool {
+        let operands = change.unknown_operands(expr);
+        let columns = &self.nodes[input.from].columns;
+        let tests_null = |node: &Expr| match node {
+            Expr::ScalarFunction(call) => ["$not_null", "coalesce", "ifnull"].contains(&call.func.name()),
+            _ => matches!(node, Expr::Case(_)),
+        };
+        let is_null = operands.iter().all(|column| columns[*column].nullable)
+            && !expr.exists(|node| Ok(tests_null(node))).unwrap_or(true);
+        !change.has_placeholders || operands.is_empty() || !can_fail(expr) || is_null
+    }
+}

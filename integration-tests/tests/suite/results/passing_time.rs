@@ -1,0 +1,124 @@
+//! Tests results that depend on the clock: the state TTL, temporal filters and quiet sources.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use serde_json::{Value, json};
+use weir_integration_tests::cluster::Cluster;
+
+use crate::support::capture::becomes;
+use crate::support::{append, has_read, manifest_of, read, submit};
+
+const TABLES: &str = "
+    CREATE TABLE a (sensor INT, ms BIGINT, ts AS TO_TIMESTAMP_LTZ(ms, 3), WATERMARK FOR ts AS ts)
+      WITH ('connector' = 'stream-store', 'stream' = 'test/a');
+    CREATE TABLE b WITH ('stream' = 'test/b') LIKE a;
+    CREATE TABLE found (sensor INT) WITH ('connector' = 'stream-store', 'stream' = 'test/found');";
+const PAIRS: &str = "INSERT INTO found SELECT a.sensor FROM a JOIN b ON a.sensor = b.sensor;";
+const DAY: Duration = Duration::from_hours(24);
+
+fn sensors(numbers: &[u64]) -> Vec<Value> {
+    numbers.iter().map(|number| json!({"sensor": number})).collect()
+}
+
+fn now_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_millis() as u64
+}
+
+/// Starts a job that joins `a` with `b`, and has read the sensors 0 to 999 from `a`.
+async fn start_join(ttl: &str, settings: &[&str]) -> (Cluster, String) {
+    let mut cluster = Cluster::start(0, 0);
+    cluster.advance_ttl_clock(Duration::ZERO);
+    cluster.add_task_manager_with("tm-1", 1, settings);
+    append(&cluster, "test/a", &sensors(&Vec::from_iter(0..1000)));
+    append(&cluster, "test/b", &sensors(&[0]));
+    let job = submit(&cluster, &format!("SET 'table.exec.state.ttl' = '{ttl}'; {TABLES} {PAIRS}"), &[]);
+    has_read(&cluster, &job, 1001).await;
+    cluster.weir_json(&["checkpoint", &job]);
+    (cluster, job)
+}
+
+fn found(cluster: &Cluster) -> Vec<Value> {
+    let mut rows = read(cluster, "test/found");
+    rows.sort_by_key(|row| row["sensor"].as_u64());
+    rows
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn state_ages_only_while_its_job_runs() {
+    let (mut cluster, job) = start_join("1 d", &[]).await;
+    cluster.kill("tm-1");
+    append(&cluster, "test/b", &sensors(&[1]));
+    cluster.advance_ttl_clock(2 * DAY);
+    cluster.restart("tm-1");
+    becomes(sensors(&[0, 1]), || found(&cluster));
+    cluster.advance_ttl_clock(2 * DAY);
+    cluster.weir_json(&["checkpoint", &job]);
+    becomes(true, || cluster.weir(&["job", "show", &job]).stdout.contains("The TTL has removed 1002 rows"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn state_does_not_age_while_its_input_is_unavailable() {
+    let (mut cluster, job) = start_join("1 min", &["log.level=info,weir_dataflow=debug"]).await;
+    cluster.kill("store");
+    let pauses = || std::fs::read_to_string(cluster.path("log/tm-1.log")).expect("a log").matches("TTL paused").count();
+    // Each of the three subtasks is paused once per second.
+    becomes(true, || pauses() >= 12);
+    cluster.restart("store");
+    let manifest = std::fs::read_to_string(manifest_of(&cluster.weir_json(&["savepoint", &job]))).unwrap();
+    let digits = manifest.split_once("\"time_ms\":").unwrap().1.trim_start().split(',').next().unwrap();
+    assert!(digits.parse::<u64>().unwrap() + 2_000 < now_ms(), "{manifest}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_longer_ttl_revives_no_spilled_row() {
+    let (cluster, job) = start_join("1 d", &["state.memory=16KiB"]).await;
+    cluster.advance_ttl_clock(DAY * 3 / 2);
+    let savepoint = cluster.weir_json(&["stop", &job]);
+    append(&cluster, "test/a", &sensors(&[1000]));
+    append(&cluster, "test/b", &sensors(&[1, 1000]));
+    let job = submit(&cluster, &format!("{TABLES} {PAIRS}"), &["-s", savepoint["id"].as_str().unwrap()]);
+    has_read(&cluster, &job, 3).await;
+    cluster.weir_json(&["stop", &job]);
+    assert_eq!(found(&cluster), sensors(&[0, 1000]));
+}
+
+#[test]
+fn temporal_filters_agree_in_every_checkpoint() {
+    let cluster = Cluster::start(2, 1);
+    append(&cluster, "test/a", &[json!({"sensor": 0, "ms": 0})]);
+    let script = format!(
+        "{TABLES} CREATE MATERIALIZED TABLE past AS SELECT COUNT(*) AS n FROM a x JOIN a y ON x.sensor = y.sensor AND GREATEST(x.ts, y.ts) <= NOW();
+        CREATE MATERIALIZED TABLE future AS SELECT COUNT(*) AS n FROM a WHERE ts > NOW();
+        CREATE MATERIALIZED TABLE total AS SELECT COUNT(*) AS n FROM a;"
+    );
+    submit(&cluster, &script, &["-p", "2"]);
+    append(&cluster, "test/a", &Vec::from_iter((1..400).map(|row| json!({"sensor": row, "ms": now_ms() + 10 * row}))));
+    becomes("0,400", || {
+        let query = "SELECT t.n - p.n - f.n, p.n FROM total t, past p, future f";
+        let ran = cluster.weir(&["sql", "--format", "csv", "-e", query]);
+        let row = ran.stdout.lines().nth(1).unwrap_or("0,").to_owned();
+        assert!(row.starts_with("0,"), "{row}");
+        row
+    });
+}
+
+#[test]
+fn the_last_window_of_a_quiet_stream_or_directory_closes() {
+    let cluster = Cluster::start(1, 4);
+    append(&cluster, "test/found", &sensors(&[0]));
+    append(&cluster, "test/a", &[json!({"sensor": 1, "ms": now_ms()})]);
+    std::fs::create_dir(cluster.path("in")).unwrap();
+    cluster.write("in/1.json", &format!("{}\n", json!({"sensor": 2, "ms": now_ms()})));
+    let directory = format!(
+        "'filesystem', 'path' = '{}', 'format' = 'json', 'source.monitor-interval' = '200 ms'",
+        cluster.path("in")
+    );
+    for connector in ["'stream-store', 'stream' = 'test/a'", &directory] {
+        let script = format!(
+            "{TABLES} CREATE TABLE quiet WITH ('connector' = {connector}, 'scan.watermark.max-lag' = '1 s') LIKE a (EXCLUDING OPTIONS);
+            INSERT INTO found SELECT MAX(sensor) FROM quiet GROUP BY TUMBLE(ts, INTERVAL '1' SECOND);"
+        );
+        submit(&cluster, &script, &["-p", "2"]);
+    }
+    becomes(sensors(&[0, 1, 2]), || found(&cluster));
+}

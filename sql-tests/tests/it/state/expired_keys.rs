@@ -1,0 +1,195 @@
+//! Tests that keyed tables stay right when rows change after their state has expired.
+
+use std::collections::BTreeMap;
+
+use weir_dataflow::element::RowOp;
+use weir_dataflow::operator::Operator;
+use weir_testkit::size::sized;
+
+use crate::state::harness::{Random, START_MS, Subject, TTL};
+use crate::state::pipeline::Pipeline;
+
+/// `k` refers to the `id` of another table.
+const TABLES: &str = "
+    CREATE TABLE orders (id BIGINT PRIMARY KEY NOT ENFORCED, k BIGINT, v BIGINT NOT NULL)
+        WITH ('connector' = 'stream-store', 'stream' = 't/s', 'format' = 'debezium-json');
+    CREATE TABLE customers LIKE orders;
+    CREATE TABLE products LIKE orders;
+    CREATE TABLE upserts (id BIGINT PRIMARY KEY NOT ENFORCED, k BIGINT, v BIGINT)
+        WITH ('connector' = 'stream-store', 'stream' = 't/u', 'changelog.mode' = 'upsert');
+    CREATE TABLE found (w BIGINT) WITH ('stream' = 't/found') LIKE upserts;";
+const IDS: i64 = 6;
+const MEMORY: u64 = 1 << 28;
+
+fn pipeline(settings: &str, query: &str, memory: u64) -> Pipeline {
+    Pipeline::of(Subject::of_statements(&format!("{TABLES} {settings} INSERT INTO found {query};")), memory)
+}
+
+/// The same job without a TTL, with one, and with one and spilled state.
+struct Jobs {
+    pipelines: [Pipeline; 3],
+    rows: BTreeMap<(&'static str, i64), [i64; 3]>,
+}
+
+impl Jobs {
+    fn new(query: &str) -> Self {
+        let pipelines =
+            [("", MEMORY), (TTL, MEMORY), (TTL, 1)].map(|(settings, memory)| pipeline(settings, query, memory));
+        Self { pipelines, rows: BTreeMap::new() }
+    }
+
+    /// Writes or deletes rows in one batch. The table `upserts` is a copy of `orders`.
+    async fn write(&mut self, table: &'static str, writes: &[(i64, Option<[i64; 2]>)]) {
+        let mut changes = Vec::new();
+        for &(id, values) in writes {
+            let old = self.rows.remove(&(table, id));
+            let new = values.map(|[k, v]| [id, k, v]);
+            changes.extend(old.map(|old| (if new.is_some() { RowOp::UpdateBefore } else { RowOp::Delete }, old)));
+            changes.extend(new.map(|new| (if old.is_some() { RowOp::UpdateAfter } else { RowOp::Insert }, new)));
+            self.rows.extend(new.map(|new| ((table, id), new)));
+        }
+        let (ops, rows): (Vec<_>, Vec<_>) = changes.into_iter().unzip();
+        let index = |column: &str| ["id", "k", "v"].iter().position(|name| *name == column);
+        let of_upsert = |row: usize, column: &str| match (index(column), writes[row]) {
+            (Some(0), (id, _)) => Some(id),
+            (Some(index), (_, values)) => Some(values?[index - 1]),
+            (None, (_, values)) => values.is_none().then_some(1),
+        };
+        for pipeline in &mut self.pipelines {
+            pipeline.change(Some(table), &ops, |row, column| Some(rows[row][index(column)?])).await;
+            if table == "orders" {
+                pipeline.change(Some("upserts"), &vec![RowOp::Insert; writes.len()], of_upsert).await;
+            }
+        }
+    }
+
+    fn set_clock(&self, now_ms: i64) {
+        self.pipelines.iter().for_each(|pipeline| pipeline.subject.set_clock(now_ms));
+    }
+}
+
+/// Changes the tables at random while their rows expire, and returns the number of expired rows. The first column of the query must
+/// be the id of an order.
+async fn check_random_changes(query: &str, seed: u64) -> u64 {
+    let mut jobs = Jobs::new(query);
+    let mut random = Random(seed);
+    let mut now_ms = START_MS;
+    for step in 0..60 {
+        now_ms += random.below(250);
+        jobs.set_clock(now_ms);
+        let table = ["orders", "orders", "customers", "products"][random.below(4) as usize];
+        let writes = Vec::from_iter(
+            (0..=random.below(3))
+                .map(|_| (random.below(IDS), (random.below(4) > 0).then(|| [random.below(IDS), random.below(IDS)]))),
+        );
+        jobs.write(table, &writes).await;
+        let [lasting, expiring, spilled] = &mut jobs.pipelines;
+        let how = format!("step {step} of seed {seed}: {query}");
+        assert_eq!(spilled.table, expiring.table, "{how}");
+        for id in 0..IDS {
+            let is_deleted = !jobs.rows.contains_key(&("orders", id));
+            assert!(!(is_deleted && expiring.table.contains_key(&format!("{id}|"))), "order {id} has stayed in {how}");
+        }
+        if !query.contains("INNER") && !query.contains("EXISTS") {
+            assert_eq!(Vec::from_iter(expiring.table.keys()), Vec::from_iter(lasting.table.keys()), "{how}");
+        }
+        if step % 20 == 10 {
+            spilled.restore_into(pipeline(TTL, query, 1)).await;
+        }
+    }
+    // Once all rows have been written within the TTL, no old version may be left anywhere.
+    for table in ["products", "customers", "orders", "customers", "products"] {
+        for values in [None, Some([random.below(IDS), random.below(IDS)])] {
+            jobs.write(table, &Vec::from_iter((0..IDS).map(|id| (id, values)))).await;
+        }
+    }
+    let [lasting, expiring, spilled] = &jobs.pipelines;
+    assert_eq!([&expiring.table, &spilled.table], [&lasting.table; 2], "seed {seed}: {query}");
+    expiring.keyed.values().next().expect("state").0.expiry_counts().expired_rows
+}
+
+#[tokio::test]
+async fn expired_rows_are_replaced_and_deleted_by_key() {
+    let mut queries = vec![
+        "SELECT id, k, v + 1, 0 FROM upserts".to_owned(),
+        "SELECT id, k, v, 0 FROM orders o WHERE EXISTS (SELECT 1 FROM customers c WHERE c.id = o.k)".to_owned(),
+        "SELECT o.id, c.id, o.v, c.v FROM orders o INNER JOIN customers c ON o.k = c.id AND o.v <> c.v".to_owned(),
+    ];
+    for kind in ["INNER", "LEFT"] {
+        queries.extend([
+            format!("SELECT o.*, c.v FROM orders o {kind} JOIN customers c ON o.k = c.id"),
+            format!("SELECT o.*, c.v FROM upserts o {kind} JOIN customers c ON o.id = c.id"),
+            format!("SELECT o.*, c.v * p.v FROM orders o {kind} JOIN customers c ON o.k = c.id {kind} JOIN products p ON o.v = p.id"),
+        ]);
+    }
+    for query in queries {
+        for seed in 0..sized(2, 100) {
+            assert!(check_random_changes(&query, seed).await > 0, "nothing has expired in {query}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn state_is_kept_where_a_key_cannot_replace_its_rows() {
+    for query in [
+        "SELECT id, k, v, 0 FROM upserts WHERE v > 2",
+        "SELECT o.id, 0, o.v, c.v FROM orders o LEFT JOIN customers c ON o.k = c.id",
+        "SELECT o.*, c.v FROM upserts o LEFT JOIN customers c ON o.k = c.id",
+        "SELECT o.*, p.v FROM orders o LEFT JOIN customers c ON o.k = c.id LEFT JOIN products p ON c.k = p.id",
+        "SELECT o.*, 6 / (c.v + 1) FROM orders o INNER JOIN customers c ON o.k = c.id",
+    ] {
+        for seed in 0..sized(1, 100) {
+            assert_eq!(check_random_changes(query, seed).await, 0, "{query}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_restarted_group_replaces_its_row_in_a_join() {
+    let query = "SELECT /*+ STATE_TTL('totals' = '1 d') */ c.v, total FROM c JOIN (SELECT k, SUM(v) AS total FROM a GROUP BY k) totals ON c.k = totals.k";
+    for memory in [MEMORY, 1] {
+        let mut pipeline = Pipeline::new(TTL, query, memory);
+        pipeline.insert(&[(1, 10)]).await;
+        pipeline.subject.set_clock(START_MS + 5_000);
+        pipeline.insert(&[(1, 12)]).await;
+        assert_eq!(Vec::from_iter(pipeline.results.into_keys()), ["10|10|", "12|12|"]);
+    }
+}
+
+#[tokio::test]
+async fn the_ranks_of_an_active_key_do_not_shift() {
+    for (table, op) in [("a", RowOp::Insert), ("orders", RowOp::UpdateAfter)] {
+        let query = format!(
+            "SELECT n, k, v, 0 FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY v DESC) AS n FROM {table}) WHERE n <= 3"
+        );
+        for memory in [MEMORY, 1] {
+            let mut pipeline = pipeline(TTL, &query, memory);
+            for (round, points) in (0..).zip([9, 5, 1]) {
+                pipeline.subject.set_clock(START_MS + 500 * round);
+                pipeline.change(Some(table), &[op], |_, column| Some(if column == "k" { 7 } else { points })).await;
+            }
+            assert_eq!(Vec::from_iter(pipeline.table.into_values()), ["1|7|9|0|", "2|7|5|0|", "3|7|1|0|"], "{query}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_version_expires_only_if_it_is_unused_and_no_row_waits_for_it() {
+    let query = "SELECT a.k, a.v, b.v AS w FROM a JOIN b FOR SYSTEM_TIME AS OF a.t ON a.k = b.k";
+    for memory in [MEMORY, 1] {
+        let mut pipeline = Pipeline::new(TTL, query, memory);
+        for (time_ms, table, keys) in [(1, "b", &[1, 2][..]), (500, "a", &[1]), (1000, "a", &[1, 2])] {
+            pipeline.subject.set_clock(START_MS + time_ms);
+            pipeline
+                .change(Some(table), &vec![RowOp::Insert; keys.len()], |row, column| {
+                    Some(if column == "k" { keys[row] } else { time_ms })
+                })
+                .await;
+            pipeline.advance_watermark(time_ms.min(999)).await;
+        }
+        pipeline.subject.set_clock(START_MS + 9_000);
+        pipeline.restore_into(Pipeline::new(TTL, query, memory)).await;
+        pipeline.advance_watermark(1000).await;
+        assert_eq!(Vec::from_iter(pipeline.results.into_keys()), ["1|1000|1|", "1|500|1|"]);
+    }
+}
