@@ -78,8 +78,9 @@ impl<R: Read> Read for ObjectLines<R> {
             self.input.by_ref().take(READ_BYTES).read_to_end(&mut bytes)?;
             let mut converted = Vec::with_capacity(bytes.len());
             if bytes.is_empty() && std::mem::take(&mut self.is_in_array) {
-                // The file is truncated. This line makes the decoder report that.
-                converted.extend_from_slice(b"\n(the file ends before the closing bracket of its array)");
+                // The file is truncated, and this string makes the decoder report that. It must not end a line, because the
+                // file may still grow.
+                converted.extend_from_slice(b"(the file ends before the closing bracket of its array)");
             }
             bytes.into_iter().for_each(|byte| self.convert(byte, &mut converted));
             self.output = Cursor::new(converted);

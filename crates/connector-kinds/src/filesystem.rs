@@ -31,6 +31,10 @@ pub const LOOKUP_RELOAD_INTERVAL: &str = "lookup.full-cache.periodic-reload.inte
 /// The option for the interval at which a source discovers new files.
 const MONITOR_INTERVAL: &str = "source.monitor-interval";
 
+/// The option for the time after which a monitored file that has not changed is complete.
+pub const QUIET_PERIOD: &str = "source.quiet-period";
+const QUIET_PERIOD_DEFAULT_MS: u64 = 10_000;
+
 /// The option for the size of the ranges into which a large CSV or JSON file is divided.
 const SPLIT_SIZE: &str = "source.split-size";
 const SPLIT_BYTES_MIN: u64 = 1 << 20;
@@ -89,6 +93,12 @@ const OPTIONS: &[OptionSpec] = &[
         MONITOR_INTERVAL,
         OptionKind::Duration,
         "source: how often to check for new files, which makes the source unbounded; default never",
+    )
+    .affects(Operation),
+    OptionSpec::optional(
+        QUIET_PERIOD,
+        OptionKind::Duration,
+        "source: how long a monitored file that may be incomplete must stay unchanged; default 10 s",
     )
     .affects(Operation),
     file_selection::PATH_PATTERN_OPTION,
@@ -370,6 +380,12 @@ fn canonical_file_url(path: &str) -> Option<String> {
 pub fn monitor_interval(table: &ConnectorSpec) -> Option<Duration> {
     let interval_ms = table.duration_ms(MONITOR_INTERVAL, 0).ok();
     interval_ms.filter(|interval_ms| *interval_ms > 0).map(Duration::from_millis)
+}
+
+/// Returns the value of [`QUIET_PERIOD`], if the table is monitored.
+pub fn quiet_period(table: &ConnectorSpec) -> Option<Duration> {
+    monitor_interval(table)?;
+    table.duration_ms(QUIET_PERIOD, QUIET_PERIOD_DEFAULT_MS).ok().map(Duration::from_millis)
 }
 
 /// Returns whether a source reads the file at this table-relative path. As in Flink, names that start with `.` or `_`

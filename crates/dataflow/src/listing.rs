@@ -23,6 +23,22 @@ pub struct FileVersion {
     pub checksum: Option<u64>,
 }
 
+impl FileVersion {
+    /// The modification time of a file that has changed while it was being read. No listing has this time.
+    const STILL_MODIFIED_MS: i64 = i64::MIN;
+
+    /// Marks a version whose last record may not have been read, because it was still being written.
+    #[must_use]
+    pub fn growing(self) -> Self {
+        Self { modified_ms: Self::STILL_MODIFIED_MS, ..self }
+    }
+
+    /// See [`FileVersion::growing`].
+    pub fn is_growing(self) -> bool {
+        self.modified_ms == Self::STILL_MODIFIED_MS
+    }
+}
+
 /// A file of a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedFile {
@@ -50,7 +66,7 @@ pub enum FileChange {
     New,
     /// The contents are the same, for example because the file was copied.
     Unchanged,
-    /// The file includes records that have been read, so reading it again would repeat them.
+    /// The file begins with the records that have been read, unless no checksum could verify that, and may have more.
     Modified,
 }
 
@@ -62,12 +78,15 @@ pub trait FileLister {
     /// Lists the files whose [`path_hash`] is in `range`, as they are at some time after `since`.
     fn list(&self, range: KeyRange, since: Instant) -> BoxFuture<'static, Result<Listing>>;
 
-    /// Compares files with the versions in which they were read, if any. Returns those that still exist, in the order
-    /// in which they must be read.
+    /// Compares files with the versions in which they were read, if any. Returns those that still exist and can
+    /// be read now, in the order in which they must be read.
     fn examine(
         &self,
         files: Vec<(ListedFile, Option<FileVersion>)>,
     ) -> BoxFuture<'static, Result<Vec<(ListedFile, FileChange)>>>;
+
+    /// Warns that a [modified](FileChange::Modified) file may have records that the job does not read.
+    fn report_unread(&self, path: &str);
 
     /// Returns whether listings include a file with this path if it exists.
     fn selects(&self, path: &str) -> bool;

@@ -119,6 +119,8 @@ pub struct RecordReader<R> {
     after_return: bool,
     begun: bool,
     ended: bool,
+    /// See [`RecordReader::withhold_unterminated`].
+    withholds_unterminated: bool,
 }
 
 impl<R: Read> RecordReader<R> {
@@ -140,6 +142,7 @@ impl<R: Read> RecordReader<R> {
             after_return: false,
             begun: false,
             ended: false,
+            withholds_unterminated: false,
         }
     }
 
@@ -151,6 +154,16 @@ impl<R: Read> RecordReader<R> {
     /// Skips the given number of upcoming records.
     pub fn pass(&mut self, records: u64) {
         self.skip += records;
+    }
+
+    /// Sets whether a last record without a line break is withheld, because the input may still grow.
+    pub fn withhold_unterminated(&mut self, withholds: bool) {
+        self.withholds_unterminated = withholds;
+    }
+
+    /// Returns the bytes that are withheld once [`RecordReader::next_chunk`] has returned `None`.
+    pub fn withheld(&self) -> &[u8] {
+        &self.chunk.bytes[self.start..]
     }
 
     /// Returns up to `records_max` records, reading more input only if no complete record is buffered. Returns `None`
@@ -267,7 +280,7 @@ impl<R: Read> RecordReader<R> {
                 (end, end + 1)
             }
             // The last line may lack its line break.
-            None if self.ended && self.start < self.chunk.bytes.len() => {
+            None if self.ended && !self.withholds_unterminated && self.start < self.chunk.bytes.len() => {
                 (self.chunk.bytes.len(), self.chunk.bytes.len())
             }
             None => {
@@ -315,7 +328,7 @@ impl<R: Read> RecordReader<R> {
     /// the lines after it are records of their own.
     #[cold]
     fn unclosed_quote_end(&mut self, marks: Marks) -> Option<usize> {
-        if !self.ended || !matches!(self.state, State::Quoted | State::QuotedEscaped) {
+        if !self.ended || self.withholds_unterminated || !matches!(self.state, State::Quoted | State::QuotedEscaped) {
             return None;
         }
         let record = &self.chunk.bytes[self.start..];
@@ -389,6 +402,17 @@ mod tests {
     use super::*;
 
     const LINES: Framing = Framing::Lines { has_empty: false };
+
+    #[test]
+    fn an_unterminated_record_is_withheld_until_it_is_released() {
+        let mut reader = RecordReader::new(&b"a\r\nb\r"[..], LINES, 0);
+        reader.withhold_unterminated(true);
+        assert_eq!(Vec::from_iter(reader.next_chunk(9).unwrap().unwrap().records()), [b"a"]);
+        assert_eq!(reader.next_chunk(9).unwrap(), None);
+        assert_eq!(reader.withheld(), b"b\r");
+        reader.withhold_unterminated(false);
+        assert_eq!(Vec::from_iter(reader.next_chunk(9).unwrap().unwrap().records()), [b"b"]);
+    }
 
     fn read(text: &str, framing: Framing, skip: u64, lengths: Vec<usize>, records_max: usize) -> Vec<(u64, String)> {
         let mut reader = RecordReader::new(text.as_bytes(), framing, skip);

@@ -15,7 +15,7 @@ pub const LISTING_SPLIT: &str = "files";
 pub const FILES_TABLE: &str = "source_files";
 
 /// The number of characters to which [`ListingState::root`] is shortened, so that it fits into a [`SplitState`].
-const ROOT_CHARS_MAX: usize = 100;
+const ROOT_CHARS_MAX: usize = 90;
 
 /// The state of a listing split.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +39,8 @@ pub struct ListingState {
     pub lost: Option<FileEnd>,
     /// The latest end of the files that were read, and were absent from the last listing.
     pub missing: Option<FileEnd>,
+    /// The [`ListingState::barrier`] at which the source last resumed a finished file, because the file had grown.
+    pub resumed_at: Option<u64>,
     /// The files that the replay of an update does not need.
     pub skipped: Option<Skipped>,
 }
@@ -100,6 +102,11 @@ impl ListingState {
         }
     }
 
+    /// Returns whether a replay with this state may start between the parts of a file that the `old` version has resumed.
+    pub fn starts_within_resumed_file(&self, old: &Self) -> bool {
+        matches!(self.skipped, Some(Skipped::BeforeBarrier(barrier)) if old.resumed_at >= Some(barrier))
+    }
+
     /// Returns whether the two tables may have files in common.
     pub fn overlaps(&self, other: &Self) -> bool {
         self.root.starts_with(&other.root) || other.root.starts_with(&self.root)
@@ -128,6 +135,7 @@ fn merge(one: SplitPosition, other: SplitPosition) -> SplitPosition {
         is_within_file: left.is_within_file || right.is_within_file,
         lost: FileEnd::latest(left.lost, right.lost),
         missing: FileEnd::latest(left.missing, right.missing),
+        resumed_at: left.resumed_at.max(right.resumed_at),
         ..left
     };
     SplitPosition {
@@ -164,6 +172,7 @@ mod tests {
             job: Some((u64::MAX, u64::MAX)),
             lost: end,
             missing: end,
+            resumed_at: Some(u64::MAX),
             skipped: Some(Skipped::BeforeBarrier(u64::MAX)),
             ..ListingState::of(&ListingState::start(&"\u{1}".repeat(5000))).unwrap()
         };

@@ -48,7 +48,10 @@ pub fn without_contradicted_charset(table: &ConnectorSpec, file: &FileReader) ->
 }
 
 /// Returns whether a text file can be read from the middle: it is uncompressed UTF-8, and its first line ends with LF.
-pub(super) fn is_divisible(file: &FileReader) -> Result<bool> {
+///
+/// # Errors
+/// If the file cannot be read.
+pub fn is_divisible(file: &FileReader) -> Result<bool> {
     let head = file.read_range(0..READ_BYTES as u64)?;
     let Some(end) = head.iter().position(|byte| matches!(byte, b'\n' | b'\r')) else { return Ok(false) };
     let ends_with_feed = matches!(head[end..], [b'\n', ..] | [b'\r', b'\n', ..]);

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use weir_connector_control::filesystem::checksum::{self, ContentHash};
 use weir_connector_control::filesystem::listing::{Descent, FoundFiles, TableFiles};
-use weir_connector_control::filesystem::{order, version};
+use weir_connector_control::filesystem::{input, order, version};
 use weir_connector_kinds::filesystem as kind;
 use weir_dataflow::listing::{FileChange, FileLister, FileVersion, ListedFile, Listing, path_hash};
 use weir_dataflow::warnings::SourceWarnings;
@@ -25,6 +25,7 @@ use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
 
 use super::metadata::Metadata;
+use super::uploads;
 use crate::thread;
 
 /// The amount of seemingly unchanged files that one listing reads for their checksums. The others wait for later listings,
@@ -54,6 +55,8 @@ pub(super) struct Lister {
     pub(super) files: Arc<TableFiles>,
     pub(super) metadata: Arc<Metadata>,
     pub(super) connector: ConnectorSpec,
+    /// Whether the format has a record per line.
+    pub(super) is_text: bool,
     pub(super) warnings: SourceWarnings,
     pub(super) last: Arc<LastListing>,
 }
@@ -94,7 +97,8 @@ impl Lister {
         Ok((started_at, found))
     }
 
-    /// Compares a file with the version that was read. Returns `None` if the file has been deleted. Blocks.
+    /// Compares a file with the version that was read. Returns `None` if the file has been deleted, or must be
+    /// compared later. Blocks.
     fn compare(&self, listed: &ListedFile, read: FileVersion) -> Result<Option<(ListedFile, FileChange)>> {
         let file = match self.files.open(&listed.path) {
             Err(error) if error.code == Code::NotFound => return Ok(None),
@@ -104,6 +108,8 @@ impl Lister {
         let hash = ContentHash::new(&file);
         let mut has_unchecked_bytes = false;
         let has_read_part = match read.checksum {
+            // A program that overwrites a file truncates it first, and may be about to write the same records.
+            Some(_) if current.bytes < read.bytes && self.is_recent(current) => return Ok(None),
             Some(_) if current.bytes < read.bytes => false,
             Some(stored) if hash.up_to(&file, read.bytes)? == stored => true,
             Some(stored) => {
@@ -116,22 +122,48 @@ impl Lister {
         if !has_read_part {
             return Ok(Some((ListedFile { path: listed.path.clone(), version: current }, FileChange::New)));
         }
-        let is_only_touched = current.bytes == read.bytes || read == FileVersion::default();
+        let is_only_touched = (current.bytes == read.bytes && !read.is_growing()) || read == FileVersion::default();
         let change = if is_only_touched { FileChange::Unchanged } else { FileChange::Modified };
-        if change == FileChange::Modified || has_unchecked_bytes {
-            let warning = Error::new(
-                Code::FailedPrecondition,
-                "a file that was modified after it had been read is not read again",
-            )
-            .with_detail(format!("most recently {}", file.location()))
-            .with_hint("Write new records to a new file. If the file was only copied, no records are missing.");
-            self.warnings.raise("modified", warning);
+        if has_unchecked_bytes {
+            self.report_unread(&listed.path);
+        }
+        if change == FileChange::Modified && !read.is_growing() {
+            self.check_last_record(&file, read.bytes)?;
         }
         let version = FileVersion { checksum: Some(hash.up_to(&file, current.bytes)?), ..current };
         Ok(Some((ListedFile { path: listed.path.clone(), version }, change)))
     }
 
-    fn examine_all(&self, files: Vec<(ListedFile, Option<FileVersion>)>) -> Result<Vec<(ListedFile, FileChange)>> {
+    /// Warns if a file has been extended within the line at which it ended when it was read. Blocks.
+    fn check_last_record(&self, file: &FileReader, read_bytes: u64) -> Result<()> {
+        let boundary = file.read_range(read_bytes.saturating_sub(1)..read_bytes + 1)?;
+        let is_within_line = !boundary.iter().any(|byte| matches!(byte, b'\n' | b'\r'));
+        if self.is_text && is_within_line && input::is_divisible(file)? {
+            let option = kind::QUIET_PERIOD;
+            let warning =
+                Error::new(Code::FailedPrecondition, "the last line of a file was extended after it had been read")
+                    .with_detail(format!("most recently at byte {read_bytes} of {}", file.location()))
+                    .with_hint(format!("The rest of that line is not read. End every line, or raise '{option}'."));
+            self.warnings.raise("extended line", warning);
+        }
+        Ok(())
+    }
+
+    /// Returns whether a local file of a monitored table is within its quiet period.
+    fn is_recent(&self, version: FileVersion) -> bool {
+        let is_within = |period| !uploads::remaining_quiet_time(version.modified_ms, period).is_zero();
+        self.files.root.is_local() && kind::quiet_period(&self.connector).is_some_and(is_within)
+    }
+
+    /// Returns whether not even the first records of a file can be read yet. Blocks.
+    fn is_pending(&self, file: &ListedFile) -> bool {
+        self.is_recent(file.version)
+            && (uploads::has_temporary_name(&file.path)
+                || self.files.open(&file.path).is_ok_and(|file| uploads::is_preallocated(&file)))
+    }
+
+    fn examine_all(&self, mut files: Vec<(ListedFile, Option<FileVersion>)>) -> Result<Vec<(ListedFile, FileChange)>> {
+        files.retain(|(file, _)| !self.is_pending(file));
         let (new, mut known): (Vec<_>, Vec<_>) = files.into_iter().partition(|(_, read)| read.is_none());
         let mut budget = UNCHANGED_BYTES_MAX;
         known.retain(|(file, read)| {
@@ -181,6 +213,14 @@ impl FileLister for Lister {
         in_background(move || lister.examine_all(files))
     }
 
+    fn report_unread(&self, path: &str) {
+        let warning =
+            Error::new(Code::FailedPrecondition, "a file that was modified after it had been read is not read again")
+                .with_detail(format!("most recently {path}"))
+                .with_hint("Write new records to a new file. If the file was only copied, no records are missing.");
+        self.warnings.raise("modified", warning);
+    }
+
     fn selects(&self, path: &str) -> bool {
         let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
         self.files.includes(path) && self.metadata.descent(directory) != Descent::None
@@ -205,6 +245,14 @@ fn opened_version(file: &FileReader, listed: FileVersion) -> FileVersion {
     if is_listed { FileVersion { checksum: None, ..listed } } else { listed_version(file.info()) }
 }
 
+/// Returns whether a file begins with the contents of an earlier version. Blocks.
+pub(super) fn begins_with(file: &FileReader, earlier: FileVersion) -> Result<bool> {
+    let Some(stored) = earlier.checksum else { return Ok(false) };
+    Ok(file.info().bytes >= earlier.bytes
+        && (checksum::of_ends(file, earlier.bytes)? == stored
+            || ContentHash::new(file).up_to(file, earlier.bytes)? == stored))
+}
+
 /// Computes the version of a listed file while the source reads the file.
 pub(super) struct VersionTracker {
     /// The version before the first record.
@@ -222,13 +270,15 @@ impl VersionTracker {
         Ok(Self { opened: FileVersion { checksum, ..version }, hash })
     }
 
-    /// Returns the version after the last record, if it differs. Reads the bytes that the decoder has skipped. Blocks.
-    pub(super) fn finish(self, file: &FileReader) -> Option<FileVersion> {
+    /// Returns the version after the last record. Reads the bytes that the decoder has skipped. Blocks.
+    pub(super) fn finish(self, file: &FileReader, is_growing: bool) -> FileVersion {
+        let opened = if is_growing { self.opened.growing() } else { self.opened };
+        let Some(hash) = self.hash else { return opened };
         // All rows have been read, so a file that is deleted or replaced just now must not fail the job.
-        let checksum = self.hash?.up_to(file, self.opened.bytes).inspect_err(|error| {
+        let checksum = hash.up_to(file, opened.bytes).inspect_err(|error| {
             tracing::warn!(file = %file.location(), %error, "could not compute the checksum of a whole file");
         });
-        Some(FileVersion { checksum: Some(checksum.ok()?), ..self.opened })
+        FileVersion { checksum: checksum.ok().or(opened.checksum), ..opened }
     }
 }
 

@@ -24,6 +24,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 mod texts;
+mod uploads;
 
 use async_trait::async_trait;
 use tokio::runtime::Handle;

@@ -43,6 +43,7 @@ use super::lines::Chunk;
 use super::lister::{self, Lister, VersionTracker};
 use super::metadata::{LocatedFile, Metadata};
 use super::texts::Texts;
+use super::uploads::WriteWatch;
 use super::{Reading, binary, folders, in_file};
 use crate::format::layout::Layout;
 use crate::format::parquet::fit::Rounding;
@@ -299,15 +300,23 @@ impl FilesystemSource {
         // other splits of a divided file may have been read.
         let may_be_gone = self.is_monitored && !checks_version;
         let expected = if is_sample || is_replay { None } else { file.listed.map(|(version, _)| version) };
+        let read_version = file.listed.map(|(version, _)| version);
+        // Only a listing can continue a file, and only a local file can change while it is open.
+        let can_continue = read_version.is_some() && !is_replay && path.is_local();
+        let quiet_period = if can_continue { kind::quiet_period(&connector) } else { None };
         let is_monitored = self.is_monitored;
         let table = self.table.clone();
         let files = Arc::clone(&self.table_files);
         thread::spawn("file", move || {
             let read = |file: &FileReader| -> Result<()> {
-                // The reader of text has a guard of its own.
-                let guard = (!matches!(reading, Reading::Texts(..))).then(|| version::RewriteGuard::new(file));
+                let is_text = matches!(reading, Reading::Texts(..));
+                let is_cancelled = || sender.is_closed();
+                let watch = quiet_period.map(|period| WriteWatch::new(file, period, &is_cancelled));
+                let watch = watch.as_ref();
+                let guard = version::RewriteGuard::new(file);
                 let send = |read: Read| {
-                    let checked = guard.as_ref().map_or(Ok(()), version::RewriteGuard::check);
+                    // The reader of text has a guard of its own.
+                    let checked = if is_text { Ok(()) } else { guard.check() };
                     let is_intact = checked.is_ok();
                     sender.blocking_send(checked.map(|()| read)).is_ok() && is_intact
                 };
@@ -317,7 +326,7 @@ impl FilesystemSource {
                 if let Some(tracker) = &tracker {
                     let _cancelled = sender.blocking_send(Ok(Read::Opened(tracker.opened)));
                 }
-                thread::guarded(|| match reading {
+                let outcome = thread::guarded(|| match reading {
                     Reading::Texts(framing, header) => {
                         let names = columns.fields().iter().map(|field| field.name().clone()).collect();
                         // Create a new decoder if another file has borrowed the shared one.
@@ -325,7 +334,7 @@ impl FilesystemSource {
                         let create = || format::file_decoder(unicode.as_ref().unwrap_or(&connector), columns, &io);
                         let decoder = lent.filter(|_| unicode.is_none()).map_or_else(create, Ok)?;
                         let is_multi_line = connector.boolean(JSON_MULTI_LINE, false)?;
-                        let mut texts = Texts { framing, is_multi_line, header, columns: names, decoder };
+                        let mut texts = Texts { framing, is_multi_line, header, columns: names, decoder, watch };
                         texts.read(file, range.as_ref(), position, &batch_size, take_rows)?;
                         if unicode.is_none() {
                             let _cancelled = sender.blocking_send(Ok(Read::Decoder(Box::new(texts.decoder))));
@@ -337,17 +346,29 @@ impl FilesystemSource {
                     Reading::RowGroups => {
                         read_parquet(file, &connector, columns, &filter, position, &batch_size, take_rows)
                     }
-                })?;
-                if !sender.is_closed()
-                    && let Some(version) = tracker.and_then(|tracker| tracker.finish(file))
-                {
+                });
+                if let Err(error) = outcome {
+                    // A compressed or binary file is invalid until it is complete.
+                    let may_be_truncated = (!is_text || error.code == Code::Io) && guard.check().is_ok();
+                    if !may_be_truncated || watch.is_none_or(WriteWatch::await_completion) {
+                        return Err(error);
+                    }
+                    debug!(table, file = %path, %error, "file is still being written");
+                }
+                if let Some(tracker) = tracker.filter(|_| !sender.is_closed()) {
+                    let version = tracker.finish(file, watch.is_some_and(WriteWatch::has_changed));
                     let _cancelled = sender.blocking_send(Ok(Read::Opened(version)));
                 }
                 Ok(())
             };
             let read = match files.storage.open(&path) {
                 Ok(file) if is_replay => version::check(&file, &listed).and_then(|()| read(&file)),
-                Ok(file) if checks_version => version::check_partial_read(&file, &listed).and_then(|()| read(&file)),
+                Ok(file) if checks_version => version::check_partial_read(&file, &listed)
+                    .or_else(|changed| match read_version {
+                        Some(read) if lister::begins_with(&file, read)? => Ok(()),
+                        _ => Err(changed),
+                    })
+                    .and_then(|()| read(&file)),
                 Ok(file) => read(&file),
                 Err(missing) if missing.code == Code::NotFound && is_replay => {
                     Err(missing.with_hint("A rebuild needs the files that the job has read."))
@@ -509,6 +530,7 @@ impl Source for FilesystemSource {
             files: Arc::clone(&self.table_files),
             metadata: Arc::clone(&self.metadata),
             connector: self.connector.clone(),
+            is_text: matches!(self.reading, Reading::Texts(..)),
             warnings: self.warnings.clone(),
             last: lister::shared_listing(&self.scan),
         }))

@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::ops::Range;
 
+use serde_json::value::RawValue;
 use weir_connector_control::filesystem::input;
 use weir_connector_control::filesystem::version::RewriteGuard;
 use weir_connector_control::object_lines::ObjectLines;
@@ -11,6 +12,7 @@ use weir_storage::{FileReader, Location, io_error};
 use weir_types::Result;
 
 use super::lines::{Framing, RecordReader};
+use super::uploads::WriteWatch;
 use super::{in_file, ranges};
 use crate::format::csv::header::HeaderCheck;
 use crate::format::rows::{DecodeWarning, Decoded, Decoder};
@@ -22,7 +24,7 @@ const VALUES_MAX: usize = 1 << 20;
 const BATCH_BYTES: usize = 2 << 20;
 
 /// The reader and decoder of a line-based file.
-pub(super) struct Texts {
+pub(super) struct Texts<'a> {
     pub(super) framing: Framing,
     /// Whether the file has JSON objects that are not on lines of their own.
     pub(super) is_multi_line: bool,
@@ -31,9 +33,11 @@ pub(super) struct Texts {
     /// The names of the table's columns.
     pub(super) columns: Vec<String>,
     pub(super) decoder: Decoder,
+    /// Present if the file may still be growing.
+    pub(super) watch: Option<&'a WriteWatch<'a>>,
 }
 
-impl Texts {
+impl Texts<'_> {
     /// Decodes the file, or a byte range of it, after its first `skip` records. Passes each batch and its record count to `take`, until that
     /// returns `false`.
     ///
@@ -61,6 +65,7 @@ impl Texts {
             Some(range) => ranges::open(file, self.framing, range)
                 .map_err(|error| io_error(format!("could not read {path}"), &error))?,
         };
+        reader.withhold_unterminated(self.watch.is_some());
         let mut warning = None;
         let mut line_origin = String::new();
         if is_later_range {
@@ -88,6 +93,9 @@ impl Texts {
             }
             guard.check()?;
             if records == 0 {
+                if self.release_last_record(&mut reader) {
+                    continue;
+                }
                 return Ok(());
             }
             let mut decoded = self.decoder.finish()?;
@@ -98,6 +106,21 @@ impl Texts {
         }
     }
 
+    /// Waits until a withheld last record is known to be complete, and then releases it. Returns whether it has done so.
+    fn release_last_record(&self, reader: &mut RecordReader<impl Read>) -> bool {
+        let record = reader.withheld();
+        let Some(watch) = self.watch.filter(|_| !record.is_empty()) else { return false };
+        let is_json = self.framing == Framing::Lines { has_empty: false };
+        let is_complete = match record.trim_ascii() {
+            // These spaces have no row, but an object may follow them.
+            [] if is_json => false,
+            [b'{', ..] if is_json && serde_json::from_slice::<&RawValue>(record).is_ok() => true,
+            _ => watch.await_completion(),
+        };
+        reader.withhold_unterminated(!is_complete);
+        is_complete
+    }
+
     fn open_whole(&self, file: &FileReader) -> Result<Box<dyn Read>> {
         let text = input::open(file.clone())?;
         Ok(if self.is_multi_line { Box::new(ObjectLines::new(text)) } else { text })
@@ -106,7 +129,13 @@ impl Texts {
     /// Reads and checks the header, if the file has one. Returns a warning about it.
     fn skip_header(&mut self, reader: &mut RecordReader<impl Read>, path: &Location) -> Result<Option<DecodeWarning>> {
         let Some(header) = self.header else { return Ok(None) };
-        while let Some(chunk) = reader.next_chunk(1)? {
+        loop {
+            let Some(chunk) = reader.next_chunk(1)? else {
+                if self.release_last_record(reader) {
+                    continue;
+                }
+                return Ok(None);
+            };
             if let Some(record) = chunk.records().find(|record| !header.precedes_header(record)) {
                 let order = header.field_order(record, &self.columns);
                 let is_matched_by_name = order.is_some();
@@ -118,6 +147,5 @@ impl Texts {
                 return Ok(header.check(record, &self.columns)?.map(|message| DecodeWarning { message, location }));
             }
         }
-        Ok(None)
     }
 }

@@ -17,9 +17,12 @@ pub(super) fn replay_start(
     skipped: Option<Skipped>,
     advice: &str,
 ) -> Result<SplitPosition> {
-    let ListingState { root, barrier, job, lost, missing, .. } = ListingState::of(newest).unwrap_or_default();
-    let start = ListingState { root, barrier, job, skipped, ..ListingState::default() };
-    if FileEnd::latest(lost, missing).is_some_and(|end| !start.skips(end)) {
+    let old = ListingState::of(newest).unwrap_or_default();
+    let start =
+        ListingState { root: old.root.clone(), barrier: old.barrier, job: old.job, skipped, ..ListingState::default() };
+    if FileEnd::latest(old.lost, old.missing).is_some_and(|end| !start.skips(end))
+        || start.starts_within_resumed_file(&old)
+    {
         return Err(obstacle(format!(
             "a file of table {table} no longer exists or has changed since the job found it{advice}"
         )));

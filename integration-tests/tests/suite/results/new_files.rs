@@ -1,7 +1,12 @@
 //! Tests that files that appear while a job runs are read completely and exactly once, despite process failures.
 
+use std::io::Write;
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use serde_json::Value;
 use weir_integration_tests::cluster::Cluster;
+use weir_integration_tests::workload::rows_covered;
 use weir_types::splits::SPLITS_MAX;
 
 use crate::support::capture::becomes;
@@ -110,7 +115,7 @@ fn replace(cluster: &Cluster, name: &str, text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reused_name_is_read_again_but_a_copied_or_extended_file_is_not() {
+async fn a_file_is_read_again_under_a_reused_name_and_continued_after_an_append() {
     let cluster = Cluster::start(1, 2);
     let script = copy_script(&cluster, ", 'source.monitor-interval' = '100 ms'");
     for (name, text) in [("reused", "1\n"), ("copied", "2\n"), ("extended", "3\n")] {
@@ -126,10 +131,64 @@ async fn a_reused_name_is_read_again_but_a_copied_or_extended_file_is_not() {
         replace(&cluster, name, text);
     }
     let job = submit(&cluster, &script, &["-s", savepoint["id"].as_str().expect("an id")]);
-    covering(&cluster, &job, 5).await;
-    becomes(true, || cluster.weir(&["job", "show", &job]).stdout.contains("is not read again"));
+    covering(&cluster, &job, 6).await;
     cluster.weir_json(&["stop", &job]);
-    assert_eq!(copied_ids(&cluster), [1, 2, 3, 40, 500]);
+    assert_eq!(copied_ids(&cluster), [1, 2, 3, 6, 40, 500]);
+}
+
+/// Appends to a file of the directory `in`, as an upload does.
+fn upload(cluster: &Cluster, name: &str, bytes: &[u8]) {
+    let file = std::fs::File::options().create(true).append(true).open(cluster.path(&format!("in/{name}")));
+    file.and_then(|mut file| file.write_all(bytes)).expect("a file");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upload_is_read_whole_and_once_wherever_it_pauses() {
+    let mut cluster = Cluster::start(1, 2);
+    let options =
+        ", 'source.monitor-interval' = '100 ms', 'source.quiet-period' = '1 h', 'csv.ignore-first-line' = 'true'";
+    let job = submit(&cluster, &copy_script(&cluster, options), &["-p", "2"]);
+    upload(&cluster, "download.csv.part", b"id\n50\n");
+    upload(&cluster, "a.csv", b"i");
+    upload(&cluster, "a.csv", b"d\r\n10\r\n1");
+    covering(&cluster, &job, 1).await;
+    // The job resumes in a file that has grown since the checkpoint.
+    cluster.kill("tm-1");
+    upload(&cluster, "a.csv", b"1\r\n12\r");
+    cluster.restart("tm-1");
+    covering(&cluster, &job, 3).await;
+    upload(&cluster, "a.csv", b"\n\"1");
+    cluster.weir_json(&["rescale", &job, "-p", "1"]);
+    upload(&cluster, "a.csv", b"3\"\r\n");
+    covering(&cluster, &job, 4).await;
+
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::none());
+    encoder
+        .write_all(("id\n".to_owned() + &String::from_iter((100..20_100).map(|id| format!("{id}\n")))).as_bytes())
+        .unwrap();
+    let compressed = encoder.finish().unwrap();
+    let (most, end) = compressed.split_at(compressed.len() - 1_001);
+    upload(&cluster, "b.csv.gz", most);
+    becomes(true, || rows_covered(&cluster.weir_json(&["checkpoint", &job])) > 4);
+    upload(&cluster, "b.csv.gz", end);
+    std::fs::rename(cluster.path("in/download.csv.part"), cluster.path("in/download.csv")).unwrap();
+    covering(&cluster, &job, 20_005).await;
+    let stopped = cluster.weir(&["stop", &job]);
+    assert!(!stopped.stderr.contains("warning"), "{}", stopped.stderr);
+    assert_eq!(copied_ids(&cluster), Vec::from_iter([10, 11, 12, 13, 50].into_iter().chain(100..20_100)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_last_line_without_a_line_break_is_read_after_the_quiet_period() {
+    let cluster = Cluster::start(1, 1);
+    let script = copy_script(&cluster, ", 'source.monitor-interval' = '100 ms', 'source.quiet-period' = '1 s'");
+    let job = submit(&cluster, &script, &[]);
+    upload(&cluster, "a.csv", b"1\n2");
+    covering(&cluster, &job, 2).await;
+    upload(&cluster, "a.csv", b"\n3\n");
+    covering(&cluster, &job, 3).await;
+    cluster.weir_json(&["stop", &job]);
+    assert_eq!(copied_ids(&cluster), [1, 2, 3]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

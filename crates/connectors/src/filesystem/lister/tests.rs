@@ -15,6 +15,7 @@ fn lister(directory: &Path, options: &[(&str, &str)]) -> Lister {
         files: Arc::new(TableFiles::of(&table.connector).unwrap()),
         metadata: Arc::new(Metadata::new(&table.spec()).unwrap()),
         connector: table.connector,
+        is_text: true,
         warnings: SourceWarnings::default(),
         last: shared_listing(&path),
     }
@@ -33,7 +34,7 @@ fn a_file_is_new_unless_it_still_has_the_bytes_that_were_read() {
         ("1\n3\n", FileChange::New, 0),
         ("1\n", FileChange::New, 0),
         ("2\n1\n3\n", FileChange::New, 0),
-        ("1\n2\n3\n", FileChange::Modified, 1),
+        ("1\n2\n3\n", FileChange::Modified, 0),
     ] {
         write(text);
         let (file, found) = lister.compare(&listed, read).unwrap().unwrap();
@@ -41,6 +42,47 @@ fn a_file_is_new_unless_it_still_has_the_bytes_that_were_read() {
     }
     std::fs::remove_file(directory.path().join("a")).unwrap();
     assert_eq!(lister.compare(&listed, read).unwrap(), None);
+}
+
+#[test]
+fn a_file_waits_while_its_writer_may_rename_fill_or_restore_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
+    let [waiting, immediate] = ["1 h", "0 s"]
+        .map(|period| lister(directory.path(), &[("source.monitor-interval", "1 s"), (kind::QUIET_PERIOD, period)]));
+    write("overwritten", "1\n2\n");
+    let read =
+        VersionTracker::start(&waiting.files.open("overwritten").unwrap(), FileVersion::default(), true).unwrap();
+    let preallocated = "1\n".to_owned() + &"\0".repeat(100);
+    let files = [("a.csv", "1\n"), ("b.csv.PART", "1\n"), ("c.csv", preallocated.as_str()), ("overwritten", "1\n")];
+    let candidates = files.map(|(name, text)| {
+        write(name, text);
+        let version = listed_version(waiting.files.open(name).unwrap().info());
+        (ListedFile { path: name.to_owned(), version }, (name == "overwritten").then_some(read.opened))
+    });
+    let examined = |lister: &Lister| {
+        Vec::from_iter(lister.examine_all(candidates.to_vec()).unwrap().into_iter().map(|(file, _)| file.path))
+    };
+    assert_eq!(examined(&waiting), ["a.csv"]);
+    assert_eq!(examined(&immediate), files.map(|(name, _)| name));
+}
+
+#[test]
+fn an_extended_line_causes_a_warning_unless_it_was_withheld() {
+    let directory = tempfile::tempdir().unwrap();
+    let listed = ListedFile { path: "a".to_owned(), version: FileVersion::default() };
+    let write = |text: &str| std::fs::write(directory.path().join("a"), text).unwrap();
+    for (is_growing, text, warnings) in
+        [(true, "1\n2", 0), (true, "1\n23\n", 0), (false, "1\n2\n3\n", 0), (false, "1\n23\n", 1)]
+    {
+        let lister = lister(directory.path(), &[]);
+        write("1\n2");
+        let file = lister.files.open("a").unwrap();
+        let read = VersionTracker::start(&file, listed.version, true).unwrap().finish(&file, is_growing);
+        write(text);
+        let (_, change) = lister.compare(&listed, read).unwrap().unwrap();
+        assert_eq!((change, lister.warnings.current().len()), (FileChange::Modified, warnings), "{text}");
+    }
 }
 
 #[test]
@@ -55,7 +97,7 @@ fn a_large_file_is_new_if_only_its_middle_differs() {
     let tracker = VersionTracker::start(&file, listed.version, true).unwrap();
     // Earlier releases have stored this checksum, which covers only the ends.
     let partial = tracker.opened;
-    let whole = tracker.finish(&file).unwrap();
+    let whole = tracker.finish(&file, false);
     for (middle, read, change, checksum, warnings) in [
         ("2", whole, FileChange::New, None, 0),
         ("1", whole, FileChange::Unchanged, whole.checksum, 0),

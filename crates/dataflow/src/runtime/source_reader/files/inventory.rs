@@ -19,6 +19,15 @@ pub(super) const RETENTION_MS: i64 = 24 * 3_600_000;
 /// The files that the old version of an update has finished, in that order. Its shadows read the same ones.
 pub(super) type Journal = Arc<Mutex<Vec<(String, FileRecord)>>>;
 
+/// The files of a listing that have grown since they were read.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct GrownFiles {
+    /// The files that must be read from their positions.
+    pub(super) resumed: Vec<FileId>,
+    /// The paths of those that cannot be, because their position or their checksum is unknown.
+    pub(super) unread: Vec<String>,
+}
+
 /// The files of one subtask.
 #[derive(Debug)]
 pub(super) struct Inventory {
@@ -166,15 +175,28 @@ impl Inventory {
     }
 
     /// Applies the result of examining the candidates of a listing.
-    pub(super) fn on_examined(&mut self, files: Vec<(ListedFile, FileChange)>) -> Result<()> {
+    pub(super) fn on_examined(&mut self, files: Vec<(ListedFile, FileChange)>) -> Result<GrownFiles> {
+        let mut grown = GrownFiles::default();
         for (file, change) in files {
             if let Some(id) = self.table.find(&file.path) {
-                if change != FileChange::Unchanged {
-                    if self.journal.is_some() {
-                        self.has_deferred |= change == FileChange::New;
+                let known = *self.table.get(id);
+                let can_resume = known.status == Status::Finished && known.version.checksum.is_some();
+                match change {
+                    FileChange::Unchanged => {}
+                    _ if self.journal.is_some() => {
+                        self.has_deferred |= change == FileChange::New || can_resume;
                         continue;
                     }
-                    self.state.lost = FileEnd::latest(self.state.lost, self.table.get(id).end_of_records());
+                    FileChange::Modified if can_resume => {
+                        *self.table.get_mut(id) = FileRecord { status: Status::Unfinished, barrier: None, ..known };
+                        self.state.resumed_at = Some(self.state.barrier);
+                        self.found += 1;
+                        grown.resumed.push(id);
+                    }
+                    FileChange::Modified | FileChange::New => {
+                        self.state.lost = FileEnd::latest(self.state.lost, known.end_of_records());
+                        grown.unread.extend((change == FileChange::Modified).then(|| file.path.clone()));
+                    }
                 }
                 if change != FileChange::New {
                     let record = self.table.get_mut(id);
@@ -186,7 +208,7 @@ impl Inventory {
             let id = self.table.put(&file.path, self.table.new_record(Status::Unfinished, file.version))?;
             self.queue(id);
         }
-        Ok(())
+        Ok(grown)
     }
 
     /// Queues a file that the old version has finished, unless this shadow has it already or does not need it.
@@ -210,7 +232,8 @@ impl Inventory {
 
     /// Checks that a replay can read all input that the old version, whose listing split is at `old`, has read.
     pub(super) fn check_replay(&self, old: &SplitPosition) -> Result<()> {
-        if ListingState::of(old).and_then(|old| old.lost).is_none_or(|end| self.state.skips(end)) {
+        let old = ListingState::of(old).unwrap_or_default();
+        if old.lost.is_none_or(|end| self.state.skips(end)) && !self.state.starts_within_resumed_file(&old) {
             return Ok(());
         }
         Err(Error::new(Code::FailedPrecondition, "a file has changed since the job found it")
@@ -219,8 +242,8 @@ impl Inventory {
 
     /// Takes over the position of the old version, whose files this shadow has all read.
     pub(super) fn on_caught_up(&mut self, old: &SplitPosition) {
-        let ListingState { lost, missing, .. } = ListingState::of(old).unwrap_or_default();
-        self.state = ListingState { lost, missing, ..self.state.clone() };
+        let ListingState { lost, missing, resumed_at, .. } = ListingState::of(old).unwrap_or_default();
+        self.state = ListingState { lost, missing, resumed_at, ..self.state.clone() };
         self.offset = old.offset;
     }
 

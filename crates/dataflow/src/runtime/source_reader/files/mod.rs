@@ -101,7 +101,7 @@ pub(crate) struct Files {
     first_index: usize,
     /// The files that have a temporary split, by its index.
     active: BTreeMap<usize, ActiveFile>,
-    /// The files that were partly read in the restored snapshot, until they have a split.
+    /// The files that were partly read in the restored snapshot or have grown, until they have a split.
     begun: Vec<FileId>,
 }
 
@@ -230,7 +230,9 @@ impl Files {
                 started_at
             }
             ListingEvent::Examined(started_at, files) => {
-                self.inventory.on_examined(files)?;
+                let grown = self.inventory.on_examined(files)?;
+                self.begun.extend(grown.resumed);
+                grown.unread.iter().for_each(|path| lister.report_unread(path));
                 started_at
             }
             ListingEvent::Overdue => return Ok(false),
@@ -267,7 +269,7 @@ impl Files {
     pub(super) fn on_barrier(&mut self, barrier: BarrierId) {
         let Inventory { state, table, .. } = &mut self.inventory;
         state.barrier = barrier.0.saturating_add(state.job.map_or(0, |(_, earlier)| earlier));
-        state.is_within_file = self.active.values().any(|file| table.get(file.id).offset > 0);
+        state.is_within_file = !self.begun.is_empty() || self.active.values().any(|file| table.get(file.id).offset > 0);
     }
 
     pub(super) fn position(&self) -> SplitPosition {

@@ -79,6 +79,31 @@ fn a_file_that_returns_is_read_unless_its_contents_have_been_read() {
 }
 
 #[test]
+fn a_file_that_has_grown_is_resumed_if_its_checksum_is_known() {
+    for checksum in [Some(7), None] {
+        let mut inventory = empty();
+        list(&mut inventory, &[file("a", 1)], FileChange::New, 0);
+        let id = inventory.pop().unwrap();
+        let end = SplitPosition { finished: true, ..SplitPosition::new(String::new(), 3, None) };
+        inventory.on_progress(id, &end, Some(FileVersion { checksum, ..file("a", 1).version }));
+        inventory.state.barrier = 4;
+        let grown = inventory.on_examined(vec![(file("a", 2), FileChange::Modified)]).unwrap();
+        let can_replay = [None, Some(Skipped::BeforeBarrier(4)), Some(Skipped::BeforeBarrier(5))].map(|skipped| {
+            let start = ListingState { skipped, ..ListingState::default() }.into_position();
+            Inventory::new(FileTable::default(), &start).check_replay(&inventory.position(false)).is_ok()
+        });
+        if checksum.is_some() {
+            assert_eq!(grown, GrownFiles { resumed: vec![id], unread: Vec::new() });
+            assert_eq!((inventory.resume(), inventory.table.get(id).offset), (vec![id], 3));
+            assert_eq!(can_replay, [true, false, true]);
+        } else {
+            assert_eq!(grown, GrownFiles { resumed: Vec::new(), unread: vec!["a".to_owned()] });
+            assert_eq!(can_replay, [false, true, true]);
+        }
+    }
+}
+
+#[test]
 fn a_deleted_file_is_forgotten_after_a_day_unless_the_directory_may_be_unmounted() {
     let mut inventory = empty();
     list(&mut inventory, &[file("a", 1), file("b", 2), file("pruned", 3)], FileChange::New, 0);
