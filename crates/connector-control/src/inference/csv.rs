@@ -2,14 +2,16 @@
 //! and the names, and the other files must have the same names in any order. Options that the table sets are never overridden.
 
 mod dialect;
+mod string_numbers;
 
-use weir_connector_kinds::file_schema::{FileSchema, csv_column_names, csv_field_order};
+use weir_connector_kinds::file_schema::{FileSchema, csv_column_names, csv_field_order, overridden_types};
 use weir_connector_kinds::formats::{CSV_CHARSET, CSV_DATE_ORDER};
 use weir_formats::charset::Charset;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
 use self::dialect::{Dialect, Record};
+use self::string_numbers::StringNumbers;
 use super::column_type::{ColumnType, Fields, OnConflict};
 use super::dates::{self, Candidates};
 use super::sample::Sample;
@@ -21,7 +23,7 @@ const NULL_LITERAL: &str = "csv.null-literal";
 /// Returns the columns, and adds the detected options and warnings to `schema`.
 pub(super) fn fields(sample: &Sample, table: &ConnectorSpec, schema: &mut FileSchema) -> Result<Fields> {
     let mut dialect = None;
-    let mut columns = ColumnTypes { table, first_records: Vec::new(), types: Vec::new() };
+    let mut columns = ColumnTypes { table, first_records: Vec::new(), types: Vec::new(), numbers: Vec::new() };
     sample.each_file(|file| {
         let unicode = crate::filesystem::input::without_contradicted_charset(table, &file.reader)?;
         let charset = Charset::of(unicode.as_ref().unwrap_or(table), CSV_CHARSET)?;
@@ -53,6 +55,7 @@ struct ColumnTypes<'t> {
     /// The location and the first record of each file. These may be headers, so `types` does not cover them.
     first_records: Vec<(String, Vec<String>)>,
     types: Vec<Candidates>,
+    numbers: Vec<StringNumbers>,
 }
 
 impl ColumnTypes<'_> {
@@ -61,6 +64,7 @@ impl ColumnTypes<'_> {
         let Some(first) = records.next().transpose()? else { return Ok(()) };
         if self.types.is_empty() {
             self.types.resize(first.fields.len(), Candidates::default());
+            self.numbers.resize(first.fields.len(), StringNumbers::default());
         }
         let first = first.into_fields(self.types.len())?;
         let order = self.field_order(&first)?;
@@ -92,6 +96,9 @@ impl ColumnTypes<'_> {
     }
 
     fn add_values(&mut self, values: &[String]) -> Result<()> {
+        let null_literal = self.table.text(NULL_LITERAL);
+        let present = self.numbers.iter_mut().zip(values).filter(|(_, value)| null_literal != Some(value.trim()));
+        present.for_each(|(column, value)| column.add(value));
         widen(&mut self.types, values, self.table)
     }
 
@@ -122,11 +129,17 @@ impl ColumnTypes<'_> {
                     Code::MalformedRecord,
                     format!("{first_file} and {file} have different headers"),
                 )
-                .with_hint(format!("Read them separately. If they have no headers, set '{HAS_HEADER}' = 'false'.")));
+                .with_hint(format!("Declare a table with the columns that all files have. If they have no headers, set '{HAS_HEADER}' = 'false'.")));
             }
         }
         schema.options.insert(HAS_HEADER.to_owned(), has_header.to_string());
         let types = dates::choose_types(&self.types, &names, self.table, CSV_DATE_ORDER, schema);
+        for ((name, numbers), column) in names.iter().zip(&self.numbers).zip(&types) {
+            let is_declared = overridden_types(self.table).any(|(declared, _)| declared == name);
+            if *column == ColumnType::String && !is_declared {
+                schema.warnings.extend(numbers.warning(name));
+            }
+        }
         names.iter().zip(types).try_for_each(|(name, column)| fields.add(name, column, OnConflict::UseString))?;
         Ok(fields)
     }

@@ -68,6 +68,27 @@ fn csv_columns_get_a_type_only_if_it_preserves_all_values() {
 }
 
 #[test]
+fn numbers_that_are_read_as_strings_cause_a_warning() {
+    let prefix = "column v is read as STRING because of the value";
+    for (values, expected) in [
+        (
+            ["99", "NA"],
+            Some(
+                "'NA', so its numbers are compared as strings; set 'csv.null-literal' = 'NA' to read that value as NULL",
+            ),
+        ),
+        (["NA", "$1.50"], Some("'$1.50', so its numbers are compared as strings; convert them with REPLACE and CAST")),
+        (["99", "1,5"], Some("'1,5', so its numbers are compared as strings; convert them with REPLACE and CAST")),
+        (["DE", "NA"], None),
+        (["99", "1.2.3"], None),
+    ] {
+        let text = format!("id;v\n1;{}\n2;{}\n", values[0], values[1]);
+        let expected = Vec::from_iter(expected.map(|rest| format!("{prefix} {rest}")));
+        assert_eq!(schema_of(&[("a.csv", text.as_bytes())]).unwrap().warnings, expected);
+    }
+}
+
+#[test]
 fn csv_dialects_and_headers_are_detected() {
     for (text, columns, option) in [
         ("a;b\r\n1;\"x;\ny\"\r\n2;1,5\r\n", "a BIGINT, b STRING", ("csv.field-delimiter", ";")),

@@ -83,6 +83,7 @@ async fn csv_is_read_in_every_form() {
         ("in American notation", plain.replace("2026-01-31", "01/31/2026").replace(":00:00", ":00 AM").into(), &[("csv.date-order", "MDY")]),
         ("in a code page", plain.chars().map(|next| next as u8).collect(), &[("csv.charset", "windows-1252")]),
         ("with other column order", b"NAME,id,at,day,paid,price\nAnn,1,2026-01-31 10:00,2026-01-31,true,2.5\n\"B\xc3\xb6, B.\",2,,,false,".into(), &[HEADER]),
+        ("with other columns", "tax,id,price,paid,day,at,name,note\nx,1,2.5,true,2026-01-31,2026-01-31 10:00,Ann,\"a,b\"\n3,2,,false,,,\"Bö, B.\",".into(), &[HEADER]),
         ("with comments", format!("# \"two\" rows\n{plain}").into(), &[("csv.allow-comments", "true")]),
         ("without quotes", plain.replace(',', "\t").replace("\"Bö\t B.\"", "Bö, B.").into(), &[TAB, ("csv.disable-quote-character", "true")]),
     ];

@@ -1,5 +1,5 @@
 //! The `csv` format, following RFC 4180. Quoted fields may contain delimiters, line breaks and doubled quotes. Columns
-//! are matched by position, unless a header names all of them in another order.
+//! are matched by position, unless a header names all of them.
 
 mod ambiguity;
 pub(crate) mod header;
@@ -207,7 +207,8 @@ struct Lines {
     /// null literal.
     has_plain_integers: bool,
     warnings: PendingWarnings,
-    /// The column of each field, or empty if the fields are in the order of the columns.
+    /// The column of each field, or empty if the fields are in the order of the columns. A field that the table lacks has an index
+    /// beyond its columns.
     field_order: Vec<usize>,
     unescaped: String,
 }
@@ -218,13 +219,19 @@ impl Lines {
         self.field_order.get(field).copied().unwrap_or(field)
     }
 
+    /// Returns the number of fields that a record must have.
+    #[inline(always)]
+    fn width(&self, rows: &Rows) -> usize {
+        self.field_order.len().max(rows.columns.all.len())
+    }
+
     /// Appends the row of a record, unless the record is to be skipped.
     #[inline(always)]
     fn read_decoded(&mut self, record: &str, rows: &mut Rows) -> Result<(), DecodeError> {
         // Exports that were concatenated have a byte order mark at the start of each part.
         let record = record.strip_prefix('\u{feff}').unwrap_or(record);
         let marks = self.options.marks;
-        let width = rows.columns.all.len();
+        let width = self.width(rows);
         if width > 1 && record.trim_ascii().is_empty() && !record.as_bytes().contains(&marks.delimiter) {
             return Ok(());
         }
@@ -303,9 +310,9 @@ impl Lines {
     #[inline(always)]
     fn push_row(&mut self, record: &str, rows: &mut Rows) -> Result<(), DecodeError> {
         let ended = match self.push_fields(record, rows) {
-            Ok((count, _)) if count == rows.columns.all.len() => return rows.end(RowOp::Insert),
+            Ok((count, _)) if count == self.width(rows) => return rows.end(RowOp::Insert),
             Ok((count, is_last_empty)) => self.end_uneven_row(record, count, is_last_empty, rows),
-            Err(flaw) => Err(self.wrong_count(record, rows.columns.all.len()).unwrap_or(flaw)),
+            Err(flaw) => Err(self.wrong_count(record, self.width(rows)).unwrap_or(flaw)),
         };
         // The warning is reported only if the record is skipped; otherwise the job fails.
         if ended.is_err() && record.trim_end().contains(['\n', '\r']) {
@@ -322,7 +329,7 @@ impl Lines {
         is_last_empty: bool,
         rows: &mut Rows,
     ) -> Result<(), DecodeError> {
-        let width = rows.columns.all.len();
+        let width = self.width(rows);
         if self.has_trailing_delimiter(count, is_last_empty, width) {
             if self.warnings.contains(Ambiguity::TrailingDelimiter) {
                 self.warnings.raise(Ambiguity::TrailingDelimiter, &mut rows.warnings);
@@ -331,13 +338,11 @@ impl Lines {
         }
         // As in Flink, missing fields are NULL if the table ignores parse errors.
         let is_padded = count < width
-            && (count..width)
-                .all(|field| rows.misfits.handle(&mut rows.columns.all[self.column_of(field)], "").is_ok());
-        if is_padded {
-            rows.end(RowOp::Insert)
-        } else {
-            Err(count_differs(record, count, width, self.options.marks.delimiter))
-        }
+            && (count..width).all(|field| {
+                let column = rows.columns.all.get_mut(self.column_of(field));
+                column.is_none_or(|column| rows.misfits.handle(column, "").is_ok())
+            });
+        if is_padded { rows.end(RowOp::Insert) } else { Err(self.count_differs(record, count, width)) }
     }
 
     /// Returns whether a record's only extra field comes from a trailing delimiter that the table allows.
@@ -358,7 +363,12 @@ impl Lines {
             Ok(())
         });
         let is_wrong = counted.is_ok() && count != width && !self.has_trailing_delimiter(count, is_last_empty, width);
-        is_wrong.then(|| count_differs(record, count, width, marks.delimiter))
+        is_wrong.then(|| self.count_differs(record, count, width))
+    }
+
+    fn count_differs(&self, record: &str, fields: usize, width: usize) -> DecodeError {
+        let origin = if self.field_order.is_empty() { "table" } else { "header" };
+        count_differs(record, fields, (origin, width), self.options.marks.delimiter)
     }
 }
 
@@ -469,10 +479,13 @@ fn explained(flaw: DecodeError, column: &Column, text: &str, options: &CsvOption
     flaw
 }
 
-fn count_differs(record: &str, fields: usize, columns: usize, delimiter: u8) -> DecodeError {
+fn count_differs(record: &str, fields: usize, (origin, columns): (&str, usize), delimiter: u8) -> DecodeError {
     let of = |count: usize, what: &str| if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") };
-    let flaw =
-        DecodeError::of(format!("the record has {}, but the table has {}", of(fields, "field"), of(columns, "column")));
+    let flaw = DecodeError::of(format!(
+        "the record has {}, but the {origin} has {}",
+        of(fields, "field"),
+        of(columns, "column")
+    ));
     let has_padded_quote = |field: &str| field.starts_with(' ') && field.trim_start().starts_with('"');
     if fields > columns && record.split(char::from(delimiter)).any(has_padded_quote) {
         return flaw.with_hint("If a space precedes the opening quote of a field, set 'csv.trim-spaces' = 'true'.");

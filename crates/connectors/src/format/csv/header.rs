@@ -33,9 +33,10 @@ impl HeaderCheck {
         text(record, self.charset).is_ok_and(|record| self.marks.is_empty_row(&record))
     }
 
-    /// Returns the column of each field, if the header names all columns in another order.
+    /// Returns the column of each field, if the header names all columns in another order or among other fields.
     pub(crate) fn field_order(self, header: &[u8], columns: &[String]) -> Option<Vec<usize>> {
-        csv_field_order(&self.names(header)?, columns)
+        let order = csv_field_order(&self.names(header)?, columns)?;
+        (!self.is_strict || order.len() == columns.len()).then_some(order)
     }
 
     /// Compares a header with the table's column names. Returns a warning for a likely mismatch.
