@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::connector::{Replay, SinkStorage, TableRelation};
-use weir_types::graph::{JobGraph, JoinKind, Operator, OperatorSpec, OverMode, TimeBounds};
+use weir_types::graph::{JobGraph, JoinKind, Operator, OperatorSpec, OverMode, SourceSpec, TimeBounds};
 use weir_types::ids::OperatorUid;
 use weir_types::snapshot::SplitPosition;
 use weir_types::update::{ShadowRole, UpdateRecipe};
@@ -16,7 +16,7 @@ use super::sinks::{SinkEffect, SinkPlan};
 use super::sources::scan;
 use super::window_cuts::origin;
 use super::{UpdateInput, listings, obstacle};
-use crate::metadata::SourceRecord;
+use crate::metadata::{JobVersion, SourceRecord};
 
 /// Checks a sink that continues the output of `old` with other results.
 pub(super) fn check(input: &UpdateInput<'_>, old: &Operator, new: &Operator) -> Result<()> {
@@ -48,6 +48,38 @@ pub(super) fn check(input: &UpdateInput<'_>, old: &Operator, new: &Operator) -> 
                 "the versions join table {} with different tables, so {name} would miss or repeat the rows whose \
                  partner arrives after the switch",
                 source.table
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a rebuild that would read a new operand of a `UNION ALL` before an append-only sink. The sink receives only the
+/// results that follow the switch, so it would lack those of all the operand's earlier rows.
+pub(super) fn check_added_operands(input: &UpdateInput<'_>, combined: &JobVersion, sinks: &SinkPlan) -> Result<()> {
+    if input.is_from_now() || input.is_rollback {
+        return Ok(());
+    }
+    let old_graph = &input.job.graph;
+    let is_added_and_shadowed = |source: &&Operator| {
+        let is_shadow = |shadow: &SourceRecord| ShadowRole::parse(&shadow.uid).is_some_and(|(_, of)| of == uid(source));
+        find(old_graph, uid(source)).is_none() && combined.sources.iter().any(is_shadow)
+    };
+    for Sink { operator: sink, .. } in Sink::all(input.graph).filter(|sink| sink.storage() != SinkStorage::Discarded) {
+        let Some(old_sink) = find(old_graph, uid(sink)) else { continue };
+        // A table that replaces another one is expected to have the rows that the sink has already received.
+        let is_removed =
+            |source: &SourceRecord| reads(old_graph, old_sink, source) && !reads(input.graph, sink, source);
+        if sinks.effect(sink.id) != SinkEffect::Continued || input.job.sources.iter().any(is_removed) {
+            continue;
+        }
+        // The past rows of a joined table, or of a closed window, belong to results that have been written.
+        let combines_rows = |operator: &Operator| matches!(operator.spec, OperatorSpec::Join(_)) || delays(operator);
+        let feeders = upstream(input.graph, sink.id, combines_rows);
+        if let Some(SourceSpec { table, .. }) = feeders.into_iter().filter(is_added_and_shadowed).find_map(scan) {
+            return Err(obstacle(format!(
+                "the rebuild would read the past rows of table {table} without writing their results to {}",
+                sink.name
             )));
         }
     }

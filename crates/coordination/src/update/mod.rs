@@ -259,7 +259,9 @@ fn design(input: &UpdateInput<'_>, reuse: StateReuse) -> Result<UpdateDesign> {
         }
         recipe.saved_state = rollback::saved_state(input, &next)?;
         let starts = rollback::replay_starts(input, &next)?;
-        combined = Some(sources::combine(input, both, &starts, &mut recipe)?);
+        let version = sources::combine(input, both, &starts, &mut recipe)?;
+        appends::check_added_operands(input, &version, &sinks)?;
+        combined = Some(version);
     }
     let approximations = state_reuse::approximations(input, &next, &tables, &mut sinks)?;
     appends::check_kept_sinks(input, &next, &sinks, &mut recipe)?;

@@ -51,6 +51,19 @@ async fn totals_outlast_a_new_union_operand_and_another_stream() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_history_of_a_new_union_operand_reaches_an_append_only_sink() {
+    let distinct = |from: &str| format!("INSERT INTO appended SELECT DISTINCT k, v FROM {from};");
+    let mut job = UpdatedJob::start_with(&distinct("input"), &["test/extra"], &[(1, 1)]).await;
+    job.append_to("test/extra", &[(1, 1), (2, 2)]);
+    let edited = "CREATE TABLE extra WITH ('stream' = 'test/extra') LIKE input;".to_owned()
+        + &distinct("(SELECT k, v FROM input UNION ALL SELECT k, v FROM extra)");
+    job.assert_rejects(&edited, "would read the past rows of table extra without writing their results");
+    job.assert_rejects(&edited, "--from-now");
+    job.update_with(&edited, &["--from-now"]);
+    assert_eq!(job.new_output().await, ["+2=2"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_second_declaration_of_a_counted_stream_is_rejected() {
     let job = UpdatedJob::start(SUMS, &[(1, 1), (1, 8)]).await;
     let union = "(SELECT k, v FROM input WHERE v >= 5 UNION ALL SELECT k, v FROM lesser WHERE v < 5)";
