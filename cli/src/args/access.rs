@@ -12,8 +12,8 @@ pub(crate) enum TokenCommand {
     Create {
         /// User that the token authenticates, who owns the jobs and snapshots created with it
         user: String,
-        /// Role to grant: `viewer:NAMESPACE`, `operator:NAMESPACE`, `developer:NAMESPACE` or `admin`, where the
-        /// namespace `*` means all; may be repeated
+        /// Role to grant: `reader:NAMESPACE[/TABLE]`, `viewer:NAMESPACE`, `operator:NAMESPACE`, `developer:NAMESPACE` or
+        /// `admin`, where the namespace `*` means all; may be repeated
         #[arg(long = "role", value_name = "ROLE", required = true)]
         roles: Vec<String>,
         /// Lifetime of the token, for example `90d`; default: unlimited

@@ -291,12 +291,16 @@ impl Starting<'_> {
         ];
         let mut arguments: Vec<String> =
             arguments.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]).collect();
-        if number > 1 {
+        // A member with peers never founds a group, so it can also return with an empty directory.
+        let mut others = others.peekable();
+        if others.peek().is_some() {
             arguments.extend(["--member".to_owned(), number.to_string(), "--join".to_owned()]);
             // The peers' addresses may have changed after a restart.
             for (member, address) in others {
                 arguments.extend(["--cluster-member".to_owned(), format!("{member}={address}")]);
             }
+        }
+        if number > 1 {
             arguments.extend(["--set".to_owned(), format!("log.file={name}.log")]);
         }
         arguments

@@ -5,7 +5,7 @@
 use tokio::sync::watch;
 use weir_access::calls::{Also, Call};
 use weir_access::{CallContext, Caller, Subject, tokens};
-use weir_coordination::metadata::{DeletedRecord, State};
+use weir_coordination::metadata::{DeletedRecord, SnapshotEntry, State};
 use weir_proto::pb::access::v1 as access;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::access::{Rights, Role, Secret};
@@ -234,6 +234,9 @@ impl AccessCheck<'_> {
         if is_own {
             self.caller.check_own(&self.subject.target, Some(owner))?;
         }
+        if let Some(entry) = self.state.snapshots.get(id).filter(|_| self.call.name == "DeleteSnapshot") {
+            check_deletes_stored_tables(self.caller, self.state, entry)?;
+        }
         Ok(Some((id.to_string(), lies_in.clone())))
     }
 
@@ -266,6 +269,13 @@ impl AccessCheck<'_> {
 pub(crate) fn check_drops_tables(caller: &Caller, what: &str, namespace: &str, owner: &str) -> Result<()> {
     caller.check_role(Role::Developer, namespace)?;
     caller.check_own(what, Some(owner))
+}
+
+/// Checks the right to delete a snapshot from which materialized tables are read. Another user may have taken that snapshot.
+pub(super) fn check_deletes_stored_tables(caller: &Caller, state: &State, entry: &SnapshotEntry) -> Result<()> {
+    let Some(job) = state.tables_stored_in(entry) else { return Ok(()) };
+    let what = format!("job {} ({}), whose materialized tables are in snapshot {},", job.id, job.name, entry.id);
+    check_drops_tables(caller, &what, &job.namespace, &job.owner)
 }
 
 /// Returns whether the caller may see the quota or policy of `level`.

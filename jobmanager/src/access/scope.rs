@@ -193,7 +193,8 @@ impl AccessScope {
         }
         match restoring.record.claim {
             ClaimMode::Claim => {
-                self.caller.check_own(&format!("snapshot {}, which is claimed,", entry.id), Some(&entry.owner))
+                self.caller.check_own(&format!("snapshot {}, which is claimed,", entry.id), Some(&entry.owner))?;
+                super::requests::check_deletes_stored_tables(&self.caller, state, entry)
             }
             _ => Ok(()),
         }

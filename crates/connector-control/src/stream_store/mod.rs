@@ -179,10 +179,14 @@ impl InputPinner for Streams {
         let streams: BTreeSet<_> = with_groups(&sources.reads).map(|(_, group)| &group.stream).collect();
         let mut sizes = BTreeMap::new();
         for stream in streams {
+            let partitions = store.describe_stream(stream).await?.partitions;
+            let records: u64 =
+                partitions.iter().map(|partition| partition.end.0.saturating_sub(partition.head.0)).sum();
+            let record_bytes = partitions.iter().map(|partition| partition.bytes).sum::<u64>().div_ceil(records.max(1));
             for (pin, hold) in store.holds(stream).await? {
-                // A pin at the end of a stream shares the last segment, but retains nothing.
+                // The hold's bytes are those of whole segments, which also have the records before the pin.
                 if let (Ok(snapshot), 1..) = (SnapshotId::new(pin.holder.as_str()), hold.records) {
-                    *sizes.entry(snapshot).or_default() += hold.bytes;
+                    *sizes.entry(snapshot).or_default() += hold.bytes.min(hold.records.saturating_mul(record_bytes));
                 }
             }
         }

@@ -645,6 +645,9 @@ fn with_hint(error: Error, stream: &StreamName, is_changelog: bool) -> Error {
             "Records that the job has not read yet were truncated from {stream}. Start the job from a newer \
              snapshot, or from scratch with 'scan.startup.mode' = 'earliest'."
         )),
+        Code::InvalidArgument if error.hint.is_none() => error.with_hint(
+            "If the store was restored from a backup, restore the job from a savepoint that precedes the backup.",
+        ),
         Code::NotFound => error.with_hint(format!(
             "Create it with `weir stream create {stream}` if necessary, and start the job without a snapshot."
         )),

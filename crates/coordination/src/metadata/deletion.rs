@@ -16,6 +16,7 @@ use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
 use super::command::{Applied, Reply};
+use super::policy::ROTATION_RULES;
 use super::{SnapshotEntry, State};
 
 /// The maximum number of records of deleted snapshots. The oldest are dropped first.
@@ -150,6 +151,10 @@ impl State {
             return Err(refused(format!("snapshot {id} is the last {what} snapshot of job {}", entry.taken_of()))
                 .with_detail(format!("job {} ({}) {effect}", entry.taken_of(), entry.job_name))
                 .with_hint("Use --force to delete it anyway."));
+        }
+        if let Some(job) = self.tables_stored_in(entry).filter(|_| self.rules >= ROTATION_RULES) {
+            return Err(refused(format!("snapshot {id} has the rows of the materialized tables of job {}", job.id))
+                .with_hint("Drop the tables, or use --force to delete it anyway."));
         }
         Ok(())
     }

@@ -152,6 +152,12 @@ impl State {
         entries.find(|entry| entry.state == SnapshotState::Completed && entry.damage().is_none())
     }
 
+    /// Returns the ended job whose materialized tables are read from this snapshot.
+    pub fn tables_stored_in(&self, entry: &SnapshotEntry) -> Option<&JobRecord> {
+        let job = self.jobs.get(&entry.job).filter(|job| job.state.is_terminal() && job.defines_tables())?;
+        (self.newest_readable_snapshot(job)?.id == entry.id).then_some(job)
+    }
+
     /// Returns the ended jobs whose tables a new job takes over: its predecessor, and those of its owner if it starts
     /// from a snapshot.
     pub(super) fn table_holders_replaced_by(&self, new: &JobRecord, predecessor: Option<&JobId>) -> Result<Vec<JobId>> {

@@ -101,12 +101,16 @@ impl State {
         for ((namespace, job_name), mut entries) in self.completed_by_name(policies) {
             let Some((level, record)) = governing(policies, namespace, job_name) else { continue };
             let last = last_good(entries.iter().copied()).map(|entry| &entry.id);
+            // An older savepoint that was verified must not displace the one from which the job resumes.
+            let good = entries.iter().copied().filter(|entry| self.rules >= ROTATION_RULES && entry.fault().is_none());
+            let newest = good.max_by_key(|entry| (entry.ended(), entry.barrier)).map(|entry| &entry.id);
             entries.retain(|entry| entry.kind == SnapshotKind::Savepoint);
             entries.sort_by_key(|entry| std::cmp::Reverse((entry.ended(), entry.barrier)));
             for (newer, entry) in entries.into_iter().enumerate() {
                 let age_ms = entry.ended_at.map_or(0, |ended_at| self.clock.since(now, ended_at));
                 let has_expired = || self.rules >= ROTATION_RULES && self.has_outlived_job(now, entry, &record.policy);
-                let is_kept = entry.annotations.pinned || (last == Some(&entry.id) && !has_expired());
+                let is_last = [last, newest].contains(&Some(&entry.id)) || self.awaits_successor(&record.policy, newer);
+                let is_kept = entry.annotations.pinned || (is_last && !has_expired());
                 if !is_kept && !record.policy.keeps(newer, age_ms, &entry.annotations) {
                     due.push((entry, level));
                 }
@@ -114,6 +118,12 @@ impl State {
         }
         due.sort_by_key(|(entry, _)| (entry.ended(), &entry.id));
         due.into_iter().filter(|(entry, _)| self.check_unneeded(entry).is_ok())
+    }
+
+    /// Returns whether a savepoint with `newer` successors is the newest of a schedule. Its age alone does not delete it, because
+    /// a schedule that keeps failing would then leave the job without any savepoint.
+    fn awaits_successor(&self, policy: &RetentionPolicy, newer: usize) -> bool {
+        self.rules >= ROTATION_RULES && policy.schedule.is_some() && newer == 0
     }
 
     /// Returns whether the jobs with a savepoint's name ended longer ago than the policy keeps savepoints. A job that is
@@ -176,6 +186,7 @@ impl State {
                 let is_first_successor =
                     !successors.is_empty() && record.policy.keeps(newer - successors.len(), age_ms, &entry.annotations);
                 if !record.policy.keeps(newer, age_ms, &entry.annotations)
+                    && !self.awaits_successor(&record.policy, newer)
                     && (last.is_none_or(|last| last.id != entry.id) || is_first_successor)
                     && is_released()
                 {
@@ -272,8 +283,9 @@ mod tests {
     use weir_types::annotations::AnnotationChange;
     use weir_types::job::JobChange;
     use weir_types::retention::Schedule;
+    use weir_types::snapshot::Verifier;
 
-    use super::super::fixture::{change, delete, job, reserve, run, savepoint, take};
+    use super::super::fixture::{change, checkpoint, delete, job, reserve, run, savepoint, take};
     use super::super::{Command, State};
     use super::*;
     use crate::checkpoint::Trigger;
@@ -375,6 +387,34 @@ mod tests {
             "a user is told that it is the last of its run"
         );
         assert_eq!(delete(&mut state, 603, &savepoint(1, 2), true), Ok(()));
+    }
+
+    #[test]
+    fn the_newest_savepoint_of_a_schedule_is_kept_until_it_has_a_successor() {
+        let mut state = State { rules: ROTATION_RULES, ..State::default() };
+        run(&mut state, 1, "clicks", None);
+        take(&mut state, 1, 1, 1);
+        take(&mut state, 2, 1, 2);
+        checkpoint(&mut state, 3, 1, 3);
+        let schedule = Some(Schedule::EveryMs(60_000));
+        let policy = RetentionPolicy { keep_for_ms: Some(100), schedule, ..RetentionPolicy::default() };
+        set(&mut state, 9, "namespace:default", Some(policy)).unwrap();
+        assert_eq!(enforce(&mut state, 500), [savepoint(1, 1)]);
+        take(&mut state, 600, 1, 4);
+        assert_eq!(enforce(&mut state, 601), [savepoint(1, 2)]);
+    }
+
+    #[test]
+    fn an_older_verified_savepoint_does_not_displace_the_newest_one() {
+        let mut state = State { rules: ROTATION_RULES, ..State::default() };
+        run(&mut state, 1, "clicks", None);
+        (1..=3).for_each(|number| drop(take(&mut state, number, 1, number)));
+        let verified =
+            Command::Verified { snapshot: savepoint(1, 1), by: Verifier::Request, findings: 0, damage: None };
+        state.apply(Millis(4), verified).unwrap();
+        let policy = RetentionPolicy { keep_for_ms: Some(100), ..RetentionPolicy::default() };
+        set(&mut state, 9, "namespace:default", Some(policy)).unwrap();
+        assert_eq!(enforce(&mut state, 500), [savepoint(1, 2)]);
     }
 
     #[test]

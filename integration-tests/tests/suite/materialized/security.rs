@@ -102,5 +102,20 @@ fn a_reader_sees_only_its_tables_and_only_an_owner_deletes_one() {
         let error = weir(token, arguments);
         assert!(error.contains("PERMISSION_DENIED"), "{arguments:?}: {error}");
     }
+
+    // The developer owns this savepoint, but the table is read from it.
+    weir(&developer, &["stop", "totals"]);
+    let savepoints = cluster.weir_json(&["snapshots", "list", "--job", "totals"]);
+    let mut ids = savepoints.as_array().unwrap().iter().map(|snapshot| snapshot["id"].as_str().unwrap());
+    let savepoint = ids.find(|id| id.starts_with("sp-")).unwrap();
+    let script = cluster.write("other.sql", "CREATE TABLE t WITH ('connector' = 'blackhole') AS SELECT 1 AS n;");
+    let deletions: [&[&str]; 2] = [
+        &["snapshots", "delete", savepoint, "--force"],
+        &["run", "-d", "-n", "-s", savepoint, "--claim-mode", "claim", &script],
+    ];
+    for arguments in deletions {
+        let error = weir(&developer, arguments);
+        assert!(error.contains("whose materialized tables are in snapshot"), "{arguments:?}: {error}");
+    }
     assert_eq!(admin.rows("SELECT * FROM totals"), ["1|10"]);
 }
