@@ -72,10 +72,14 @@ impl EarlierRule {
             let OperatorSpec::GroupAggregate(group) = &operator.spec else { return false };
             group.aggregates.iter().any(|call| call.function == AggregateFunction::ArrayAgg)
         };
+        let may_store_times = |operator: &Operator| match &operator.spec {
+            OperatorSpec::Rank(rank) => rank.passes_all_rows(),
+            spec => matches!(spec, OperatorSpec::TemporalFilter(_)),
+        };
         !is_chosen(self.key)
             && match self.key {
                 AGGREGATE_STATE => kinds.any(|kind| matches!(kind, FunctionKind::Aggregate { .. })),
-                TEMPORAL_FILTERS => graph.operators.iter().any(|it| matches!(it.spec, OperatorSpec::TemporalFilter(_))),
+                TEMPORAL_FILTERS => graph.operators.iter().any(may_store_times),
                 PERCENTILE_PUSHDOWN => graph.operators.iter().any(keeps_lists),
                 _ => true,
             }

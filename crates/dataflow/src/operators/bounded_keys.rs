@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use arrow::array::{RecordBatch, TimestampMillisecondArray, UInt32Array};
-use arrow_schema::{Schema, SchemaRef};
+use arrow::compute::take;
+use arrow_schema::{ArrowError, Schema, SchemaRef};
 use weir_state::keys::KeyValue;
 use weir_state::memory::Memory;
 use weir_state::spill::EntryStores;
@@ -29,6 +30,10 @@ use crate::select::take_rows;
 const KEYS_PER_ROW: usize = 8;
 /// A time in the year 2248, up to which timers are searched.
 const TIME_MAX_MS: i64 = 1 << 43;
+/// A local time recurs when clocks go back, which happens at a multiple of this time and by at most two hours.
+const CLOCK_CHANGE_STEP_MS: i64 = 1_800_000;
+/// The least open key is that of the time after the watermark, or of one of the possible changes in the next two hours.
+const CANDIDATES: usize = 5;
 
 /// A keyed operator whose passed keys are removed.
 pub(crate) struct BoundedKeys {
@@ -82,9 +87,20 @@ impl BoundedKeys {
 
     /// Returns the least open key at each watermark.
     fn keys_after(&self, watermarks_ms: impl IntoIterator<Item = i64>) -> Result<Values> {
-        let times = TimestampMillisecondArray::from_iter_values(watermarks_ms.into_iter().map(|time_ms| time_ms + 1));
-        let times = RecordBatch::try_new(Arc::clone(&self.time_schema), vec![Arc::new(times.with_timezone("UTC"))]);
-        Values::for_key(&self.of_time.evaluate_array(&times.map_err(|error| Error::internal(error.to_string()))?)?)
+        let failed = |error: ArrowError| Error::internal(error.to_string());
+        let times = watermarks_ms.into_iter().flat_map(|watermark_ms| {
+            let step = watermark_ms.div_euclid(CLOCK_CHANGE_STEP_MS);
+            (0..CANDIDATES as i64).map(move |ahead| ((step + ahead) * CLOCK_CHANGE_STEP_MS).max(watermark_ms + 1))
+        });
+        let times = TimestampMillisecondArray::from_iter_values(times).with_timezone("UTC");
+        let times = RecordBatch::try_new(Arc::clone(&self.time_schema), vec![Arc::new(times)]).map_err(failed)?;
+        let candidates = self.of_time.evaluate_array(&times)?;
+        let keys = Values::for_key(&candidates)?;
+        let lesser = |least, row| if precedes(keys.key_value(row), keys.key_value(least)) { row } else { least };
+        let least = (0..candidates.len())
+            .step_by(CANDIDATES)
+            .map(|first| (first..first + CANDIDATES).fold(first, lesser) as u32);
+        Values::for_key(&take(&candidates, &UInt32Array::from_iter_values(least), None).map_err(failed)?)
     }
 
     fn update_bound(&mut self) -> Result<()> {

@@ -216,41 +216,44 @@ impl CalcSplitter<'_> {
         Ok(())
     }
 
-    /// Adds the rank that stores the output of a call node, whose results follow `passed` other columns.
-    fn store_results(&mut self, call: usize, passed: usize) -> usize {
-        let RowIdentity { key, is_in_order, volatile, .. } = RowIdentity::of(&self.nodes, call);
-        let columns = self.nodes[call].columns.clone();
-        // Keys are normalised in state, which would change a value such as -0.0.
-        let can_be_key = |index: &usize| {
-            let data_type = &columns[*index].data_type;
-            !volatile.contains(index) && !data_type.is_floating() && !data_type.is_nested()
-        };
-        let rank = RankSpec {
-            function: RankFunction::RowNumber,
-            to: (key.is_some() && is_in_order).then_some(1),
-            keys: key.unwrap_or_else(|| (0..passed).filter(can_be_key).collect()),
-            order: Vec::new(),
-            newest_first: false,
-            from: 1,
-            rank_column: false,
-            window_end: None,
-            input: RowChanges::Retracts,
-            update_before: false,
-            at_end: false,
-        };
-        let owner = std::iter::successors(Some(&self.nodes[call]), |node| Some(&self.nodes[node.inputs.first()?.from]))
-            .find_map(|node| node.uid.as_deref());
-        let names: Vec<&str> = columns[passed..].iter().map(|result| result.name.as_str()).collect();
-        let uid = self.uids.of_results(owner.unwrap_or_default(), &names);
-        let index = self.push(NodeKind::Rank(rank), columns, call);
-        self.nodes[index].uid = Some(uid);
-        index
+    fn store_results(&mut self, producer: usize, passed: usize) -> usize {
+        self.nodes.push(result_store(&self.nodes, producer, passed, self.uids));
+        self.nodes.len() - 1
     }
 
     fn push(&mut self, kind: NodeKind, columns: Vec<Column>, input: usize) -> usize {
         self.nodes.push(Node { kind, columns, inputs: vec![Input::only(input)], uid: None });
         self.nodes.len() - 1
     }
+}
+
+/// Returns the rank that stores the output of `producer` for its retractions. The results follow `passed` other columns.
+pub(super) fn result_store(nodes: &[Node], producer: usize, passed: usize, uids: &mut Uids) -> Node {
+    let RowIdentity { key, is_in_order, volatile, .. } = RowIdentity::of(nodes, producer);
+    let columns = nodes[producer].columns.clone();
+    // Keys are normalised in state, which would change a value such as -0.0.
+    let can_be_key = |index: &usize| {
+        let data_type = &columns[*index].data_type;
+        !volatile.contains(index) && !data_type.is_floating() && !data_type.is_nested()
+    };
+    let rank = RankSpec {
+        function: RankFunction::RowNumber,
+        to: (key.is_some() && is_in_order).then_some(1),
+        keys: key.unwrap_or_else(|| (0..passed).filter(can_be_key).collect()),
+        order: Vec::new(),
+        newest_first: false,
+        from: 1,
+        rank_column: false,
+        window_end: None,
+        input: RowChanges::Retracts,
+        update_before: false,
+        at_end: false,
+    };
+    let owner = std::iter::successors(Some(&nodes[producer]), |node| Some(&nodes[node.inputs.first()?.from]))
+        .find_map(|node| node.uid.as_deref());
+    let names: Vec<&str> = columns[passed..].iter().map(|result| result.name.as_str()).collect();
+    let uid = uids.of_results(owner.unwrap_or_default(), &names);
+    Node { kind: NodeKind::Rank(rank), columns, inputs: vec![Input::only(producer)], uid: Some(uid) }
 }
 
 /// The projection that precedes a call node. Equal deterministic expressions share a column.

@@ -489,23 +489,23 @@ fn join_state_ttl_comes_from_the_option_or_a_hint() {
     assert_eq!(lives("SELECT a.x, b.u FROM a JOIN b ON a.k = b.k"), [all]);
     assert_eq!(
         lives("SELECT /*+ STATE_TTL('one' = '1 h') */ one.x, b.u FROM a AS one JOIN b ON one.k = b.k WHERE b.x > 3"),
-        ["state: forgotten: left rows 1 h, right rows 2 d after they were written"]
+        ["state: left forgotten 1 h after it was written, right forgotten 2 d after it was written"]
     );
     assert_eq!(
         lives(
             "SELECT /*+ STATE_TTL('b' = '0 s', 'c' = '1 h') */ a.x FROM a JOIN b ON a.k = b.k JOIN b AS c ON a.k = c.k"
         ),
         [
-            "state: forgotten: left rows 2 d, right rows 1 h after they were written",
-            "state: forgotten: left rows 2 d after they were written"
+            "state: left forgotten 2 d after it was written, right forgotten 1 h after it was written",
+            "state: left forgotten 2 d after it was written, right unbounded"
         ]
     );
     assert_eq!(
         lives("SELECT x FROM a WHERE k IN (SELECT /*+ STATE_TTL('b' = '1 h') */ k FROM b WHERE x > 3)"),
-        ["state: forgotten: left rows 2 d, right rows 1 h after they were written"]
+        ["state: left forgotten 2 d after it was written, right forgotten 1 h after it was written"]
     );
     let bounded = "SELECT a.x FROM a JOIN b ON a.k = b.k AND a.ts BETWEEN b.ts - INTERVAL '1' HOUR AND b.ts";
-    assert_eq!(lives(bounded), [""; 0]);
+    assert_eq!(lives(bounded), ["state: bounded by the watermark"]);
 }
 
 /// Returns whether a view's column can be the time attribute of a window.

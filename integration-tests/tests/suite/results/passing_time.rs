@@ -65,7 +65,14 @@ async fn state_does_not_age_while_its_input_is_unavailable() {
     becomes(true, || pauses() >= 12);
     cluster.restart("store");
     let manifest = std::fs::read_to_string(manifest_of(&cluster.weir_json(&["savepoint", &job]))).unwrap();
-    let digits = manifest.split_once("\"time_ms\":").unwrap().1.trim_start().split(',').next().unwrap();
+    let digits = manifest
+        .split_once("\"time_ms\":")
+        .unwrap()
+        .1
+        .trim_start()
+        .split(|next: char| !next.is_ascii_digit())
+        .next()
+        .unwrap();
     assert!(digits.parse::<u64>().unwrap() + 2_000 < now_ms(), "{manifest}");
 }
 
@@ -94,12 +101,30 @@ fn temporal_filters_agree_in_every_checkpoint() {
     submit(&cluster, &script, &["-p", "2"]);
     append(&cluster, "test/a", &Vec::from_iter((1..400).map(|row| json!({"sensor": row, "ms": now_ms() + 10 * row}))));
     becomes("0,400", || {
-        let query = "SELECT t.n - p.n - f.n, p.n FROM total t, past p, future f";
+        // A count over no rows has no row.
+        let query =
+            "SELECT t.n - p.n - COALESCE(f.n, 0), p.n FROM total t CROSS JOIN past p LEFT JOIN future f ON TRUE";
         let ran = cluster.weir(&["sql", "--format", "csv", "-e", query]);
         let row = ran.stdout.lines().nth(1).unwrap_or("0,").to_owned();
         assert!(row.starts_with("0,"), "{row}");
         row
     });
+}
+
+#[test]
+fn a_row_that_failed_a_condition_on_arrival_is_not_retracted_later() {
+    let cluster = Cluster::start(1, 1);
+    let due_ms = now_ms() + 5_000;
+    append(&cluster, "test/a", &[json!({"sensor": 20, "ms": 0}), json!({"sensor": 500, "ms": due_ms})]);
+    let script = format!(
+        "{TABLES} CREATE MATERIALIZED TABLE overdue AS SELECT SUM(sensor) AS total
+        FROM (SELECT sensor, MAX(ts) AS due FROM a GROUP BY sensor) WHERE COALESCE(due, NOW()) < NOW();"
+    );
+    submit(&cluster, &script, &[]);
+    let total = || cluster.weir(&["sql", "--format", "csv", "-e", "SELECT total FROM overdue"]).stdout;
+    becomes(true, || now_ms() > due_ms && total().ends_with("20\n"));
+    append(&cluster, "test/a", &[json!({"sensor": 500, "ms": 2 * due_ms}), json!({"sensor": 1, "ms": 0})]);
+    becomes("total\n21\n", total);
 }
 
 #[test]

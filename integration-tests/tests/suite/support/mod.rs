@@ -145,11 +145,16 @@ pub(crate) async fn half_taken(cluster: &Cluster, job: &str) {
     .await;
 }
 
-/// Copies the directory of a self-contained snapshot.
+/// Copies a directory, such as that of a self-contained snapshot.
 pub(crate) fn copy(from: &str, to: &str) {
     std::fs::create_dir(to).expect("a directory");
     for file in std::fs::read_dir(from).expect("a directory").flatten() {
-        std::fs::copy(file.path(), Path::new(to).join(file.file_name())).expect("a copy");
+        let target = Path::new(to).join(file.file_name());
+        if file.path().is_dir() {
+            copy(&file.path().display().to_string(), &target.display().to_string());
+        } else {
+            std::fs::copy(file.path(), target).expect("a copy");
+        }
     }
 }
 

@@ -65,9 +65,37 @@ async fn a_row_of_a_freed_day_is_late_even_after_a_restore() {
     assert_eq!(pipeline.keyed.values().map(|(stage, _)| stage.late_rows()).sum::<u64>(), 40);
 }
 
+#[tokio::test]
+async fn a_local_minute_stays_open_until_it_has_recurred_after_clocks_go_back() {
+    // At 01:00 UTC on 27 October 2024, the time in Berlin went back from 03:00 to 02:00.
+    const CHANGE_MS: i64 = 1_729_990_800_000;
+    let script = format!(
+        "{CLEANUP} SET 'table.local-time-zone' = 'Europe/Berlin';
+        CREATE TABLE instants (t TIMESTAMP_LTZ(3), WATERMARK FOR t AS t) WITH ('connector' = 'datagen');
+        CREATE TABLE minutes (m STRING, n BIGINT) WITH ('connector' = 'print');
+        INSERT INTO minutes SELECT DATE_FORMAT(t, 'yyyy-MM-dd HH:mm'), COUNT(*) FROM instants GROUP BY DATE_FORMAT(t, 'yyyy-MM-dd HH:mm');"
+    );
+    let mut pipeline = Pipeline::of(Subject::of_statements(&script), 1 << 28);
+    for time_ms in (CHANGE_MS - 7_200_000..CHANGE_MS + 7_200_000).step_by(600_000) {
+        insert_at(&mut pipeline, time_ms).await;
+        pipeline.advance_watermark(time_ms).await;
+    }
+    let late_rows = |pipeline: &Pipeline| pipeline.keyed.values().map(|(stage, _)| stage.late_rows()).sum::<u64>();
+    assert_eq!(late_rows(&pipeline), 0);
+    insert_at(&mut pipeline, CHANGE_MS).await;
+    assert_eq!(late_rows(&pipeline), 40);
+}
+
 #[test]
 fn a_key_that_recurs_is_not_freed() {
-    for key in ["HOUR(t)", "DATE_FORMAT(t, 'dd.MM.yyyy')", "CAST(t AS TIME)", "TIMESTAMPADD(DAY, CAST(v AS INT), t)"] {
+    for key in [
+        "HOUR(t)",
+        "DATE_FORMAT(t, 'dd.MM.yyyy')",
+        "CAST(t AS TIME)",
+        "FLOOR((t + INTERVAL '1' MONTH) TO HOUR)",
+        "TIMESTAMPADD(YEAR, 1, t)",
+        "TIMESTAMPADD(DAY, CAST(v AS INT), t)",
+    ] {
         let subject = Subject::new(CLEANUP, &format!("SELECT COUNT(*) AS n FROM a GROUP BY {key}"));
         assert!(subject.graph.options.expiry_rules.is_empty(), "{key}");
     }

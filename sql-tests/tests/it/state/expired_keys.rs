@@ -17,6 +17,7 @@ const TABLES: &str = "
     CREATE TABLE products LIKE orders;
     CREATE TABLE upserts (id BIGINT PRIMARY KEY NOT ENFORCED, k BIGINT, v BIGINT)
         WITH ('connector' = 'stream-store', 'stream' = 't/u', 'changelog.mode' = 'upsert');
+    CREATE TABLE events (id BIGINT, v BIGINT) WITH ('connector' = 'stream-store', 'stream' = 't/e');
     CREATE TABLE found (w BIGINT) WITH ('stream' = 't/found') LIKE upserts;";
 const IDS: i64 = 6;
 const MEMORY: u64 = 1 << 28;
@@ -136,6 +137,9 @@ async fn state_is_kept_where_a_key_cannot_replace_its_rows() {
         "SELECT o.id, 0, o.v, c.v FROM orders o LEFT JOIN customers c ON o.k = c.id",
         "SELECT o.*, c.v FROM upserts o LEFT JOIN customers c ON o.k = c.id",
         "SELECT o.*, p.v FROM orders o LEFT JOIN customers c ON o.k = c.id LEFT JOIN products p ON c.k = p.id",
+        "SELECT id, k, v, 0 FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY v DESC, id) AS n FROM orders) WHERE n <= 2",
+        "SELECT id, k, v, SUM(v) OVER (PARTITION BY k) FROM orders",
+        "SELECT o.*, e.v FROM orders o LEFT JOIN events e ON o.id = e.id",
         "SELECT o.*, 6 / (c.v + 1) FROM orders o INNER JOIN customers c ON o.k = c.id",
     ] {
         for seed in 0..sized(1, 100) {
@@ -163,7 +167,8 @@ async fn the_ranks_of_an_active_key_do_not_shift() {
             "SELECT n, k, v, 0 FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY v DESC) AS n FROM {table}) WHERE n <= 3"
         );
         for memory in [MEMORY, 1] {
-            let mut pipeline = pipeline(TTL, &query, memory);
+            let mut pipeline =
+                pipeline(&format!("{TTL} SET 'table.exec.state.preserve-keys' = 'false';"), &query, memory);
             for (round, points) in (0..).zip([9, 5, 1]) {
                 pipeline.subject.set_clock(START_MS + 500 * round);
                 pipeline.change(Some(table), &[op], |_, column| Some(if column == "k" { 7 } else { points })).await;

@@ -120,6 +120,18 @@ async fn a_row_leaves_with_the_random_values_with_which_it_has_entered() {
 }
 
 #[test]
+fn a_condition_on_arrival_is_tested_with_the_stored_time_of_an_updating_row() {
+    let script = "CREATE TABLE a (k INT, t TIMESTAMP(3)) WITH ('connector' = 'datagen');
+        EXPLAIN SELECT SUM(k) FROM (SELECT k, MAX(t) AS t FROM a GROUP BY k) WHERE COALESCE(t, LOCALTIMESTAMP) < LOCALTIMESTAMP;";
+    for (mode, may_retract_unseen_rows) in [("AUTO", false), ("NEVER", true)] {
+        let planned =
+            plan(&format!("SET 'table.exec.temporal-filters' = '{mode}'; {script}"), &PlanContext::default()).unwrap();
+        let is_warned = planned.warnings.iter().any(|warning| warning.contains("its retraction does not pass"));
+        assert_eq!(is_warned, may_retract_unseen_rows, "{}", planned.explain);
+    }
+}
+
+#[test]
 fn a_comparison_in_a_table_follows_the_clock_or_has_a_warning() {
     let not_steady = "it is not a comparison of one table's row with a steadily advancing time";
     for (definition, expected) in [

@@ -379,11 +379,13 @@ fn state_that_is_not_written_for_its_time_to_live_is_forgotten_in_snapshots_too(
         assert_eq!(process(&mut subtasks, &[7, 7, 7]), if spec.is_single() { vec![] } else { vec!["7".to_owned()] });
         hand.store(start + 950, Ordering::Relaxed);
         let mut subtasks = subtasks.rescale(2, true);
-        // The higher-priced rows have expired, but not the others. With append-only input, only one of those was kept.
+        // With append-only input, the higher-priced rows have expired, and only one of the others was kept. With changes, each
+        // write has renewed the whole result.
         let expected: &[&str] = if spec.input == RowChanges::Inserts { &["5"] } else { &[] };
         assert_eq!(process(&mut subtasks, &[5]), expected, "{spec:?}");
         hand.store(start + 1450, Ordering::Relaxed);
-        assert_eq!(process(&mut subtasks, &[4]), if spec.is_single() { vec![] } else { vec!["4".to_owned()] });
+        let expected: &[&str] = if spec.input == RowChanges::Inserts && !spec.is_single() { &["4"] } else { &[] };
+        assert_eq!(process(&mut subtasks, &[4]), expected, "{spec:?}");
         hand.store(start + 10_000, Ordering::Relaxed);
         assert_eq!(subtasks.rows_kept(), 0);
     }

@@ -1,6 +1,6 @@
 //! Keeps a TTL from breaking the keys of sinks and materialized tables.
 //!
-//! A join or a deduplication that has forgotten a table's row cannot retract the results of that row. Its state therefore
+//! An operator that has forgotten a table's row cannot retract the results of that row. Its state therefore
 //! expires only if every keyed table after it can replace and delete those results by key.
 
 use std::collections::BTreeSet;
@@ -72,8 +72,10 @@ pub(super) fn preserve_keys(nodes: &[Node], options: &mut JobOptions, may_keep_s
             _ => Vec::new(),
         };
         expiring.retain(|state| options.state_ttl_ms(state).is_some());
+        let joined_table = flow.table_joined_with_events(index);
         let forwards_deletes = match flow.row_keys.origins[index] {
             _ if expiring.is_empty() => Some([false; 2]),
+            _ if joined_table.is_some_and(|number| flow.is_keyed_by_input(index, number)) => None,
             RowOrigin::Groups | RowOrigin::Table if flow.targets[index] == Target::KeylessTable => None,
             RowOrigin::Table if flow.targets[index] == Target::KeyedTable => flow.forwarded_deletes(index),
             _ => Some([false; 2]),
@@ -84,6 +86,10 @@ pub(super) fn preserve_keys(nodes: &[Node], options: &mut JobOptions, may_keep_s
             if !has_hint {
                 options.state_ttls.extend(expiring.drain(..).map(|state| (state, 0)));
             }
+        }
+        // Without the old version of a table's row, the join would add results for the new one beside those that it has emitted.
+        if let Some(number) = joined_table.filter(|_| may_keep_state) {
+            options.state_ttls.entry(join_side(&uid, number)).or_insert(0);
         }
         follows_expiry[index] = !expiring.is_empty() || node.inputs.iter().any(|input| follows_expiry[input.from]);
         let inputs = [0, 1].map(|number| InputRules {
@@ -150,6 +156,39 @@ impl<'a> KeyFlow<'a> {
         self.row_keys.entering(node, number).filter(|_| stores_rows)
     }
 
+    /// Returns the input with a table's rows, if a node joins them with rows that have no identity and a table stores the results.
+    fn table_joined_with_events(&self, index: usize) -> Option<usize> {
+        let node = &self.nodes[index];
+        let is_regular = matches!(&node.kind, NodeKind::Join(join) if join.bounds.is_none() && !join.kind.is_filter());
+        let is_wanted =
+            is_regular && self.row_keys.origins[index] == RowOrigin::Events && self.targets[index] != Target::None;
+        let table = node.inputs.iter().find(|input| self.row_keys.origins[input.from] == RowOrigin::Table);
+        table.filter(|_| is_wanted).map(|input| input.number)
+    }
+
+    /// Returns whether the columns of a join's input make up the key of a table that stores its results.
+    fn is_keyed_by_input(&self, index: usize, number: usize) -> bool {
+        let NodeKind::Join(join) = &self.nodes[index].kind else { return false };
+        let known = (0..join.output.len()).filter(|output| join.input_column(number, *output).is_some()).collect();
+        self.reaches_key(index, &LateChange { known, has_placeholders: false })
+    }
+
+    fn reaches_key(&self, producer: usize, change: &LateChange) -> bool {
+        weir_functions::budget::check();
+        let consumers = self.nodes.iter().enumerate().skip(producer + 1);
+        consumers.filter(|(_, node)| node.inputs.iter().any(|input| input.from == producer)).any(|(index, node)| {
+            match &node.kind {
+                NodeKind::Calc { exprs, .. } => self.reaches_key(
+                    index,
+                    &change.after(node, |column| change.unknown_operands(&exprs[column]).is_empty()),
+                ),
+                NodeKind::Rank(rank) if keeps_last_arrival(rank) => self.reaches_key(index, change),
+                NodeKind::Sink(sink) => !sink.key_columns().is_empty() && change.knows(&sink.key_columns()),
+                _ => false,
+            }
+        })
+    }
+
     /// Returns the inputs whose deletes a node must forward so that its state can expire, or `None` if it cannot.
     fn forwarded_deletes(&self, index: usize) -> Option<[bool; 2]> {
         let node = &self.nodes[index];
@@ -162,6 +201,9 @@ impl<'a> KeyFlow<'a> {
                     LateChange { known: rank.keys.iter().copied().chain(tombstones).collect(), has_placeholders };
                 self.is_applied(index, &change).then_some([has_placeholders, false])
             }
+            // These operators do not know what they have emitted for a forgotten row, or how its change affects other rows.
+            NodeKind::Rank(rank) if !rank.newest_first && !rank.passes_all_rows() && rank.window_end.is_none() => None,
+            NodeKind::Over(_) => None,
             _ => Some([false; 2]),
         }
     }

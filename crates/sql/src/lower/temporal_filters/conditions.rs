@@ -2,7 +2,7 @@
 
 use arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
-use datafusion::common::{DFSchema, Result as DataFusionResult};
+use datafusion::common::{DFSchema, Result as DataFusionResult, ScalarValue};
 use datafusion::logical_expr::expr::InList;
 use datafusion::logical_expr::{Between, BinaryExpr, Case, Expr, ExprSchemable, Operator, binary_expr};
 use weir_functions::reads_watermark;
@@ -52,10 +52,13 @@ pub(super) fn with_clock_column(condition: Expr, clock: usize) -> Result<Expr> {
     condition.transform_up(replace).data().map_err(internal)
 }
 
+pub(super) fn clock() -> Result<Expr> {
+    Ok(weir_functions::registry().function("current_timestamp").map_err(internal)?.call(Vec::new()))
+}
+
 /// Returns the current time as a timestamp of this type.
 pub(crate) fn clock_as(data_type: &DataType) -> Result<Expr> {
-    let clock = weir_functions::registry().function("current_timestamp").map_err(internal)?.call(Vec::new());
-    Ok(datafusion::logical_expr::cast(clock, data_type.clone()))
+    Ok(datafusion::logical_expr::cast(clock()?, data_type.clone()))
 }
 
 /// Returns a function of the clock with its only column in the place of the clock, if it is a time, an integer or a string that
@@ -65,9 +68,22 @@ pub(crate) fn rising_with_clock(function: Expr) -> Result<Option<Expr>> {
     let is_ordered = function
         .get_type(&conditions.schema)
         .is_ok_and(|it| it.is_temporal() || it.is_signed_integer() || it.is_string());
-    (is_ordered && conditions.trend(&function) == Some(Trend::Rising))
+    (is_ordered && !adds_months(&function) && conditions.trend(&function) == Some(Trend::Rising))
         .then(|| with_clock_column(function, 0))
         .transpose()
+}
+
+/// Returns whether an expression adds months, which maps the last days of a month to one day, so that its times recur.
+fn adds_months(expr: &Expr) -> bool {
+    let is_months = |node: &Expr| match node {
+        Expr::Literal(ScalarValue::IntervalYearMonth(_), _) => true,
+        Expr::Literal(ScalarValue::IntervalMonthDayNano(interval), _) => interval.is_some_and(|it| it.months != 0),
+        Expr::ScalarFunction(call) if ["$timestamp_add", "$instant_add"].contains(&call.func.name()) => {
+            call.args.first().and_then(string_of).is_some_and(|unit| ["MONTH", "QUARTER", "YEAR"].contains(&unit))
+        }
+        _ => false,
+    };
+    expr.exists(|node| Ok(is_months(node))).unwrap_or(true)
 }
 
 /// Replaces the greatest parts of a condition that depend only on the row.

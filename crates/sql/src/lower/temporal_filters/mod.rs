@@ -1,5 +1,6 @@
 //! Adds the operators that keep comparisons with the clock up to date, and warns of the comparisons that cannot be.
 
+mod arrival_times;
 mod conditions;
 mod consumers;
 mod joins;
@@ -71,6 +72,9 @@ pub(super) fn add_temporal_filters(
         } else {
             next = split.replace(nodes, index, uids, observer.is_some())? + 1;
         }
+    }
+    for index in (0..nodes.len()).rev() {
+        arrival_times::store_arrival_times(nodes, index, uids)?;
     }
     let warnings: Vec<String> = obstacles.iter().map(|obstacle| format!("{ON_ARRIVAL}: {obstacle}")).collect();
     match warnings.first().filter(|_| mode == TemporalFilters::Always) {

@@ -120,7 +120,7 @@ impl SplitCalc {
 }
 
 /// Returns the columns that expressions over `input` yield. A computed one is named by `prefix` and its index.
-fn columns_for(exprs: &[Expr], input: &[Column], prefix: &str) -> Result<Vec<Column>> {
+pub(super) fn columns_for(exprs: &[Expr], input: &[Column], prefix: &str) -> Result<Vec<Column>> {
     let schema = numbered_schema(input)?;
     let describe = |(index, expr): (usize, &Expr)| {
         if let Some(read) = column_index(expr) {
