@@ -27,7 +27,11 @@ thread_local! {
 /// Runs `test`, whose clusters keep their snapshots in a bucket. Returns `None` if the servers are not installed.
 pub fn in_bucket<T>(kind: BucketKind, test: impl FnOnce() -> T) -> Option<T> {
     SELECTED.set(Some(kind));
-    let result = ObjectServer::is_installed().then(test);
+    let server = match kind {
+        BucketKind::S3 => "minio",
+        BucketKind::Azure => "azurite",
+    };
+    let result = ObjectServer::is_installed(&[server]).then(test);
     SELECTED.set(None);
     result
 }

@@ -12,8 +12,8 @@ use weir_types::location::Provider;
 use super::*;
 use crate::upload::{PART_BYTES, Upload};
 
-fn start(server: fn() -> std::io::Result<ObjectServer>) -> Option<(ObjectServer, Storage, Location)> {
-    let server = ObjectServer::is_installed().then(server)?.unwrap();
+fn start(name: &str, server: fn() -> std::io::Result<ObjectServer>) -> Option<(ObjectServer, Storage, Location)> {
+    let server = ObjectServer::is_installed(&[name]).then(server)?.unwrap();
     let storage = Storage::from_settings(server.settings(), HostPolicy::default());
     let root = server.url("t").parse().unwrap();
     Some((server, storage, root))
@@ -91,19 +91,19 @@ fn a_directory_keeps_the_contract() {
 /// The test blocks the only thread of its own runtime, which the requests therefore cannot depend on.
 #[tokio::test]
 async fn s3_keeps_the_contract_despite_faults_and_a_busy_runtime() {
-    let Some((server, storage, root)) = start(ObjectServer::minio) else { return };
+    let Some((server, storage, root)) = start("minio", ObjectServer::minio) else { return };
     check_contract_with_faults(&server, &storage, &root);
 }
 
 #[test]
 fn azure_keeps_the_contract_despite_faults() {
-    let Some((server, storage, root)) = start(ObjectServer::azurite) else { return };
+    let Some((server, storage, root)) = start("azurite", ObjectServer::azurite) else { return };
     check_contract_with_faults(&server, &storage, &root);
 }
 
 #[test]
 fn a_conditional_create_has_one_winner_and_a_store_without_conditions_is_rejected() {
-    let Some((server, storage, root)) = start(ObjectServer::minio) else { return };
+    let Some((server, storage, root)) = start("minio", ObjectServer::minio) else { return };
     let faults = [Fault::DropResponse, Fault::Status(409), Fault::Status(412), Fault::Status(503)];
     for (index, fault) in faults.into_iter().enumerate() {
         let file = root.join(&index.to_string());
@@ -123,7 +123,7 @@ fn a_conditional_create_has_one_winner_and_a_store_without_conditions_is_rejecte
 
 #[test]
 fn uploads_have_equal_parts_and_only_unfinished_ones_are_aborted() {
-    let Some((server, storage, root)) = start(ObjectServer::minio) else { return };
+    let Some((server, storage, root)) = start("minio", ObjectServer::minio) else { return };
     let data = large_data();
     let mut writer = storage.create(&root.join("kept")).unwrap();
     data.chunks(3_000_001).for_each(|chunk| writer.write_all(chunk).unwrap());
@@ -153,7 +153,7 @@ fn uploads_have_equal_parts_and_only_unfinished_ones_are_aborted() {
 
 #[test]
 fn throttling_is_counted_a_stall_is_retried_and_a_replaced_object_is_detected() {
-    let Some((server, mut storage, root)) = start(ObjectServer::minio) else { return };
+    let Some((server, mut storage, root)) = start("minio", ObjectServer::minio) else { return };
     let recorder = PrometheusBuilder::new().build_recorder();
     server.proxy().inject("PUT", "", Fault::Status(503), 2);
     server.proxy().inject("PUT", "", Fault::Status(500), 1);
@@ -176,7 +176,7 @@ fn throttling_is_counted_a_stall_is_retried_and_a_replaced_object_is_detected() 
 
 #[test]
 fn credentials_are_renewed_and_tables_have_only_their_own() {
-    let Some((server, storage, root)) = start(ObjectServer::minio) else { return };
+    let Some((server, storage, root)) = start("minio", ObjectServer::minio) else { return };
     let secret = tempfile::NamedTempFile::new().unwrap();
     let reference = format!("file:{}", secret.path().display());
     let with = |key, value| server.settings().into_iter().chain([(key, value)]);
@@ -205,7 +205,7 @@ fn credentials_are_renewed_and_tables_have_only_their_own() {
 /// MinIO without a key service rejects exactly those writes that ask for encryption.
 #[test]
 fn puts_and_copies_request_the_configured_encryption() {
-    let Some((server, plain, root)) = start(ObjectServer::minio) else { return };
+    let Some((server, plain, root)) = start("minio", ObjectServer::minio) else { return };
     let with = |setting| Storage::from_settings(server.settings().into_iter().chain([setting]), HostPolicy::default());
     let [old, new] = ["old", "new"].map(|name| root.join(name));
     plain.put(&old, b"x").unwrap();
@@ -220,7 +220,7 @@ fn puts_and_copies_request_the_configured_encryption() {
 
 #[test]
 fn uploads_with_checksums_are_accepted_whole_and_in_parts() {
-    let Some((server, _, root)) = start(ObjectServer::minio) else { return };
+    let Some((server, _, root)) = start("minio", ObjectServer::minio) else { return };
     let with = |algorithm| {
         let settings = server.settings().into_iter().chain([("s3.checksum-algorithm", algorithm)]);
         Storage::from_settings(settings, HostPolicy::default())

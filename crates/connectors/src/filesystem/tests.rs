@@ -443,7 +443,7 @@ async fn positions_in_a_parquet_file_include_the_skipped_row_groups() {
 
 #[tokio::test]
 async fn a_rollback_aborts_the_upload_of_a_replaced_writer_and_keeps_all_of_a_prepared_file() {
-    if !ObjectServer::is_installed() {
+    if !ObjectServer::is_installed(&["minio"]) {
         return;
     }
     let server = ObjectServer::minio().unwrap();

@@ -39,9 +39,9 @@ pub struct ObjectServer {
 }
 
 impl ObjectServer {
-    /// Returns whether the servers and pyarrow are installed, and prints a message if not.
-    pub fn is_installed() -> bool {
-        ["minio", "azurite", "pyarrow"].into_iter().all(|name| installed(name).is_some())
+    /// Returns whether the named tools are installed, and prints a message if not. They are `minio`, `azurite` and `pyarrow`.
+    pub fn is_installed(names: &[&str]) -> bool {
+        names.iter().all(|name| installed(name).is_some())
     }
 
     /// Starts MinIO.

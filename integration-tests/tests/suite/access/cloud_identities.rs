@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn a_namespace_uses_its_identity_only_within_its_roots_and_at_its_endpoint() {
-    if !ObjectServer::is_installed() {
+    if !ObjectServer::is_installed(&["minio"]) {
         return;
     }
     let server = ObjectServer::minio().expect("MinIO starts");

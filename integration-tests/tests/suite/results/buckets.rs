@@ -13,7 +13,7 @@ use crate::support::{covering, drain, has_read, runs_after, submit};
 const BATCH: &str = "SET 'execution.runtime-mode' = 'batch'; SET 'table.dml-sync' = 'true';";
 
 fn minio() -> Option<ObjectServer> {
-    ObjectServer::is_installed().then(|| ObjectServer::minio().expect("MinIO starts"))
+    ObjectServer::is_installed(&["minio", "pyarrow"]).then(|| ObjectServer::minio().expect("MinIO starts"))
 }
 
 fn table(server: &ObjectServer, definition: &str, key: &str, options: &str) -> String {
@@ -146,7 +146,7 @@ fn a_csv_object_with_quoted_line_breaks_is_read_in_ranges() {
 
 #[test]
 fn tables_in_azure_are_written_overwritten_and_read_in_every_kind_of_file() {
-    if !ObjectServer::is_installed() {
+    if !ObjectServer::is_installed(&["azurite"]) {
         return;
     }
     let server = ObjectServer::azurite().expect("Azurite starts");

@@ -22,7 +22,8 @@ struct BucketJob {
 impl BucketJob {
     /// Starts the job, and lets it commit a row that is not visible yet.
     async fn start() -> Option<Self> {
-        let server = ObjectServer::is_installed().then(|| ObjectServer::minio().expect("MinIO starts"))?;
+        let server =
+            ObjectServer::is_installed(&["minio", "pyarrow"]).then(|| ObjectServer::minio().expect("MinIO starts"))?;
         let old_route = Proxy::to(server.proxy().address().to_string()).await;
         let cluster = Cluster::start(1, 1);
         cluster.weir_json(&["stream", "create", "test/ids"]);

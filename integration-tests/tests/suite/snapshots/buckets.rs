@@ -122,7 +122,7 @@ async fn urls_outside_the_roots_and_missing_buckets_are_rejected_before_a_savepo
 
 #[test]
 fn a_local_cluster_rejects_a_store_without_conditional_writes_and_remembers_a_usable_one() {
-    if !ObjectServer::is_installed() {
+    if !ObjectServer::is_installed(&["minio"]) {
         return;
     }
     let server = ObjectServer::minio().expect("MinIO");

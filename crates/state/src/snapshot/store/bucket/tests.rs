@@ -17,7 +17,7 @@ use crate::verify::verify;
 use crate::{StateReader, write_tables};
 
 fn minio() -> Option<ObjectServer> {
-    ObjectServer::is_installed().then(|| ObjectServer::minio().unwrap())
+    ObjectServer::is_installed(&["minio"]).then(|| ObjectServer::minio().unwrap())
 }
 
 fn directory(server: &ObjectServer, key: &str) -> BucketDirectory {
