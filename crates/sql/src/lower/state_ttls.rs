@@ -3,8 +3,9 @@
 mod key_bounds;
 mod keys;
 
+use datafusion::logical_expr::Expr;
 use weir_types::Result;
-use weir_types::graph::{JobOptions, TimeBounds};
+use weir_types::graph::{JobOptions, ScalarExpr, TimeBounds};
 
 use super::materialized_state_uids;
 use super::node::{Node, NodeKind};
@@ -13,16 +14,20 @@ use crate::settings::Settings;
 /// The lifetime of state without a TTL.
 const FOREVER: u64 = u64::MAX;
 
+/// Encodes an expression whose only column is a time.
+type Encoder = fn(&Expr) -> Result<ScalarExpr>;
+
 /// Adjusts nodes and options to the settings by which state expires, and returns warnings.
 pub(crate) fn assign_state_ttls(
     nodes: &mut [Node],
     options: &mut JobOptions,
     settings: &Settings,
+    encode: Encoder,
 ) -> Result<Vec<String>> {
     let has_ttl = options.state_ttl_ms > 0 || options.state_ttls.values().any(|ttl_ms| *ttl_ms > 0);
     let warnings = if has_ttl { keys::preserve_keys(nodes, options, !settings.expires_keyed_rows) } else { Vec::new() };
     if settings.frees_passed_keys {
-        key_bounds::assign(nodes, options)?;
+        key_bounds::assign(nodes, options, encode)?;
     }
     outlive_consumers(nodes, options);
     for node in nodes {

@@ -175,7 +175,7 @@ impl Planner<'_> {
             _ => None,
         };
         let (volatile_columns, identity_columns) = nodes.iter().find_map(of_client).unwrap_or_default();
-        for warning in assign_state_ttls(&mut nodes, &mut options, settings)? {
+        for warning in assign_state_ttls(&mut nodes, &mut options, settings, graph::encode_over_clock)? {
             self.catalog.remark(warning);
         }
         let targets = dead_letter_sinks.iter().map(|sink| TableUse::of(&sink.table));

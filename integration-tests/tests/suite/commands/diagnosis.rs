@@ -39,7 +39,10 @@ async fn a_filter_that_drops_all_rows_is_named_and_totals_survive_a_rescale() {
     let shown = show();
     assert_eq!(
         shown["diagnosis"]["totals"],
-        json!({"rows_in": 3, "rows_out": 1, "late_rows": 0, "skipped_rows": 0, "nulled_rows": 0, "dead_letters": 0})
+        json!({
+            "rows_in": 3, "rows_out": 1, "late_rows": 0, "skipped_rows": 0, "nulled_rows": 0, "dead_letters": 0,
+            "expired_rows": 0, "unmatched_changes": 0,
+        })
     );
     assert_eq!(shown["rows_in"], 1);
     assert!(!shown["plan"].as_str().unwrap().contains("parallelism=1"), "{shown}");

@@ -1,10 +1,8 @@
 //! Tests that no job skips the records that reuse its offsets in a store that was restored from a backup.
 
 use weir_integration_tests::cluster::Cluster;
-use weir_integration_tests::jobs::job_in_state;
-use weir_proto::pb::client::v1::JobState;
 
-use crate::support::{append, copy, has_read, readings, submit};
+use crate::support::{append, copy, has_read, readings, runs_after, submit};
 
 const SCRIPT: &str = "CREATE TABLE readings (reading BIGINT) WITH ('connector' = 'stream-store', 'stream' = 'test/in');
     CREATE TABLE nowhere WITH ('connector' = 'blackhole') AS SELECT * FROM readings;";
@@ -31,7 +29,9 @@ async fn only_positions_before_the_backup_are_accepted() {
     cluster.restart("store");
     append(&cluster, "test/in", &readings(0, 1_000));
     cluster.thaw("tm-1");
-    job_in_state(&cluster, &job, JobState::Failed).await;
+    // The job falls back to the first savepoint, and reads all of the new records.
+    runs_after(&cluster, &job, 1).await;
+    has_read(&cluster, &job, 1_000).await;
     let shown = cluster.weir(&["job", "show", &job]).stdout;
     assert!(shown.contains(LOST), "{shown}");
 

@@ -109,10 +109,8 @@ fn a_reader_sees_only_its_tables_and_only_an_owner_deletes_one() {
     let mut ids = savepoints.as_array().unwrap().iter().map(|snapshot| snapshot["id"].as_str().unwrap());
     let savepoint = ids.find(|id| id.starts_with("sp-")).unwrap();
     let script = cluster.write("other.sql", "CREATE TABLE t WITH ('connector' = 'blackhole') AS SELECT 1 AS n;");
-    let deletions: [&[&str]; 2] = [
-        &["snapshots", "delete", savepoint, "--force"],
-        &["run", "-d", "-n", "-s", savepoint, "--claim-mode", "claim", &script],
-    ];
+    let deletions: [&[&str]; 2] =
+        [&["snapshots", "delete", savepoint], &["run", "-d", "-n", "-s", savepoint, "--claim-mode", "claim", &script]];
     for arguments in deletions {
         let error = weir(&developer, arguments);
         assert!(error.contains("whose materialized tables are in snapshot"), "{arguments:?}: {error}");

@@ -4,7 +4,7 @@ use datafusion::logical_expr::Expr;
 use weir_types::Result;
 use weir_types::graph::{Frame, JobOptions, KeyBound, Output, OverMode};
 
-use crate::graph::encode_over_clock;
+use super::Encoder;
 use crate::lower::changelog::RowIdentity;
 use crate::lower::materialized_state_uids;
 use crate::lower::node::{Node, NodeKind};
@@ -15,7 +15,7 @@ use crate::relations::{Column, Origin, Role, Table, columns_of, substitute};
 /// A column as a function of its row's event time, for which the clock stands.
 type TimeFunction = Option<Expr>;
 
-pub(super) fn assign(nodes: &[Node], options: &mut JobOptions) -> Result<()> {
+pub(super) fn assign(nodes: &[Node], options: &mut JobOptions, encode: Encoder) -> Result<()> {
     let tables = Vec::from_iter(materialized_state_uids(nodes).cloned());
     let mut functions: Vec<Vec<TimeFunction>> = Vec::with_capacity(nodes.len());
     for (index, node) in nodes.iter().enumerate() {
@@ -27,8 +27,7 @@ pub(super) fn assign(nodes: &[Node], options: &mut JobOptions) -> Result<()> {
             let Some(of_time) = of_key(node, key, &functions).map(rising_with_clock).transpose()?.flatten() else {
                 continue;
             };
-            options.expiry_rules.entry(uid).or_default().key_bound =
-                Some(KeyBound { key, of_time: encode_over_clock(&of_time)? });
+            options.expiry_rules.entry(uid).or_default().key_bound = Some(KeyBound { key, of_time: encode(&of_time)? });
             break;
         }
     }
