@@ -68,17 +68,8 @@ async fn an_append_after_an_expiry_reads_a_small_part_of_the_key() {
     for query in [
         ranked_inserts("k, id, s", "ROW_NUMBER", "id DESC", "<= 15000"),
         ranked_inserts("k, id, s", "ROW_NUMBER", "v", "<= 9000"),
-        ranked_inserts("k, id, n", "ROW_NUMBER", "id", "> 10 AND n <= 27000"),
-        ranked_inserts("k, id", "ROW_NUMBER", "s", "> 3"),
         ranked_inserts("k, id", "RANK", "id DESC", "<= 15000"),
-        ranked_inserts("k, id, n", "RANK", "skewed", "= 1"),
-        ranked_inserts("k, id, n", "DENSE_RANK", "few DESC", "BETWEEN 2 AND 6"),
-        ranked_inserts("k, id, n", "DENSE_RANK", "rising", "<= 27000"),
         ranked_inserts("k, id", "DENSE_RANK", "id DESC", "<= 27000"),
-        over_changes("k, id, s", "ROW_NUMBER", "id DESC", "<= 100000"),
-        over_changes("k, id", "RANK", "v", "<= 100000"),
-        over_changes("k, id", "DENSE_RANK", "v", "BETWEEN 3 AND 100000"),
-        over_changes("k, id, n", "DENSE_RANK", "id", "<= 100000"),
     ] {
         let subject = Subject::last(&format!("{CHANGES} {LONG_TTL}"), &query);
         subject.set_clock(START_MS);
@@ -94,21 +85,31 @@ async fn an_append_after_an_expiry_reads_a_small_part_of_the_key() {
     }
 }
 
+/// The ranks of these queries depend on earlier rows, so a write restarts the TTL of the key's whole result.
 #[tokio::test]
-async fn an_offset_outlasts_the_expiry_of_half_of_the_rows() {
+async fn only_the_first_append_in_each_eighth_of_the_ttl_loads_a_result_to_renew_it() {
     for query in [
+        ranked_inserts("k, id, n", "ROW_NUMBER", "id", "> 10 AND n <= 27000"),
+        ranked_inserts("k, id", "ROW_NUMBER", "s", "> 3"),
+        ranked_inserts("k, id, n", "RANK", "skewed", "= 1"),
+        ranked_inserts("k, id, n", "DENSE_RANK", "few DESC", "BETWEEN 2 AND 6"),
+        ranked_inserts("k, id, n", "DENSE_RANK", "rising", "<= 27000"),
+        over_changes("k, id, s", "ROW_NUMBER", "id DESC", "<= 100000"),
+        over_changes("k, id", "RANK", "v", "<= 100000"),
+        over_changes("k, id", "DENSE_RANK", "v", "BETWEEN 3 AND 100000"),
+        over_changes("k, id, n", "DENSE_RANK", "id", "<= 100000"),
         ranked_inserts("k, id", "ROW_NUMBER", "v", "BETWEEN 100 AND 100000"),
         over_changes("k, id", "RANK", "v", "BETWEEN 100 AND 100000"),
     ] {
         let subject = Subject::last(&format!("{CHANGES} {LONG_TTL}"), &query);
         subject.set_clock(START_MS);
         let mut probe = Probe::new(&subject, &query);
-        for (eighth, count) in [(0, 7000), (7, 7000), (8, 2), (9, 2)] {
+        for (eighth, count, is_renewed) in [(0, 7000, false), (7, 7000, false), (9, 2, false), (9, 2, true)] {
             let now_ms = START_MS + eighth * EIGHTH_MS;
             subject.set_clock(now_ms);
             let steps = [probe.rows(0, count, 0, now_ms)];
             let part = probe.part_read_by(&steps).await;
-            assert!(eighth < 9 || (part > 0.0 && part < 0.1), "{query}, eighth {eighth}: {part}");
+            assert!(!is_renewed || (part > 0.0 && part < 0.1), "{query}: {part}");
         }
     }
 }
