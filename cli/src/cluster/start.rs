@@ -59,7 +59,7 @@ pub(crate) async fn start(dir: &Path, args: &StartArgs) -> Result<ClusterFile> {
         return Err(Error::new(Code::AlreadyExists, format!("a cluster is already running in {}", dir.display()))
             .with_hint("Stop it with `weir cluster stop`, or choose another --dir."));
     }
-    let jobmanagers = jobmanagers(&dir, args.jobmanagers)?;
+    let jobmanagers = jobmanagers(&dir, args.jobmanagers, left.as_ref())?;
     let snapshots = snapshot_location(&dir, args.snapshots.as_deref(), left.as_ref())?;
     let deadline = Instant::now() + START_TIMEOUT;
     // Restarted processes use the same security mode as those that are still running.
@@ -118,12 +118,12 @@ fn snapshot_location(dir: &Path, wanted: Option<&str>, running: Option<&ClusterF
 }
 
 /// Returns the number of JobManagers to start. This includes all that exist in `dir`, because fewer may not form a
-/// quorum.
-fn jobmanagers(dir: &Path, wanted: Option<u32>) -> Result<u32> {
+/// quorum. The first can join the others only while the cluster is `running`, because their addresses are then known.
+fn jobmanagers(dir: &Path, wanted: Option<u32>, running: Option<&ClusterFile>) -> Result<u32> {
     let is_there = |number: &u32| dir.join(jobmanager_name(*number)).is_dir();
     // A JobManager that was removed from the group may have left a gap in the numbering.
     let present = (1..=JOBMANAGERS_MAX).rev().find(is_there).unwrap_or(1);
-    if present > 1 && !is_there(&1) {
+    if present > 1 && !is_there(&1) && running.is_none() {
         let what = format!(
             "{} is missing, but the directories of other JobManagers exist",
             dir.join(jobmanager_name(1)).display()
@@ -414,7 +414,7 @@ mod tests {
     #[test]
     fn jobmanager_numbers_may_have_gaps_but_the_first_must_exist() {
         let dir = tempfile::tempdir().unwrap();
-        let count = |wanted| jobmanagers(dir.path(), wanted).map_err(|error| error.code);
+        let count = |wanted| jobmanagers(dir.path(), wanted, None).map_err(|error| error.code);
         assert_eq!((count(None), count(Some(3))), (Ok(1), Ok(3)));
         std::fs::create_dir(dir.path().join("jobmanager-3")).unwrap();
         assert_eq!(count(None), Err(Code::FailedPrecondition), "another cluster would be founded beside it");
