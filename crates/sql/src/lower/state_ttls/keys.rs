@@ -75,6 +75,7 @@ pub(super) fn preserve_keys(nodes: &[Node], options: &mut JobOptions, may_keep_s
         let joined_table = flow.table_joined_with_events(index);
         let forwards_deletes = match flow.row_keys.origins[index] {
             _ if expiring.is_empty() => Some([false; 2]),
+            _ if joined_table.is_some() && flow.targets[index] == Target::KeylessTable => None,
             _ if joined_table.is_some_and(|number| flow.is_keyed_by_input(index, number)) => None,
             RowOrigin::Groups | RowOrigin::Table if flow.targets[index] == Target::KeylessTable => None,
             RowOrigin::Table if flow.targets[index] == Target::KeyedTable => flow.forwarded_deletes(index),
