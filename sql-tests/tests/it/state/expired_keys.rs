@@ -198,3 +198,11 @@ async fn a_version_expires_only_if_it_is_unused_and_no_row_waits_for_it() {
         assert_eq!(Vec::from_iter(pipeline.results.into_keys()), ["1|1000|1|", "1|500|1|"]);
     }
 }
+
+#[test]
+fn a_join_of_a_table_with_append_only_rows_is_kept_before_a_table_without_a_key() {
+    let subject = Subject::of_statements(&format!(
+        "{TABLES} {TTL} CREATE MATERIALIZED TABLE m AS SELECT o.id, e.v FROM orders o LEFT JOIN events e ON o.id = e.id;"
+    ));
+    assert!(subject.graph.operators.iter().all(|operator| !subject.graph.has_ttl(operator)));
+}
