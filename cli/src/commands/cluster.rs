@@ -4,6 +4,7 @@ use serde_json::json;
 use weir_proto::pb::client::v1::{
     AddMemberRequest, ClusterStatusReply, ClusterStatusRequest, ListMembersRequest, RemoveMemberRequest,
 };
+use weir_types::spelling::plural;
 use weir_types::{Error, Result};
 use weir_views::cluster::{Cluster, Member, postgres_url};
 
@@ -25,15 +26,15 @@ pub(crate) async fn run(global: &Global, command: ClusterCommand) -> Result<()> 
             let psql =
                 file.postgres.iter().map(|address| format!("Materialized tables: psql {}\n", postgres_url(address)));
             output::print(&format!(
-                "Cluster ready in {:.0?}: JobManager {}, {} TaskManagers, store {}.\nDashboard and API at \
+                "Cluster ready in {:.0?}: JobManager {}, {}, store {}.\nDashboard and API at \
                  http://{}, logs in {}.\n{}",
                 begun.elapsed(),
                 file.jobmanager,
-                args.taskmanagers,
+                plural(args.taskmanagers, "TaskManager"),
                 file.store,
                 file.jobmanager_http,
                 global.dir.join("log").display(),
-                psql.collect::<String>(),
+                psql.collect::<String>()
             ))
         }
         ClusterCommand::Stop => {

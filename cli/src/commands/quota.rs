@@ -7,6 +7,7 @@ use weir_proto::pb::client::v1 as pb;
 use weir_service::units::TimeSpan;
 use weir_types::Result;
 use weir_types::quota::{QuotaDimension, QuotaLevel, QuotaLimits};
+use weir_types::spelling::{agreeing, plural};
 use weir_views::quotas::{Quota, QuotaUpdate, dimensions, limits, used};
 
 use crate::args::Global;
@@ -73,7 +74,7 @@ async fn show(global: &Global, level: &QuotaLevel) -> Result<()> {
         text += &format!("\nSavepoints must leave {reserve} for the next checkpoints of running jobs.\n");
     }
     if quota.queued > 0 {
-        text += &format!("\n{} snapshots are queued.\n", quota.queued);
+        text += &format!("\n{} {} queued.\n", plural(quota.queued, "snapshot"), agreeing(quota.queued, "is", "are"));
     }
     if !quota.consumers.is_empty() {
         let rows = quota.consumers.iter().map(|consumer| {

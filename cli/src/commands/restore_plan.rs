@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use weir_types::restore::{ColumnChange, OperatorStart, RestorePlan, SplitFate};
+use weir_types::spelling::{agreeing, plural};
 
 use crate::output::{self, bytes, count};
 use crate::time;
@@ -33,7 +34,7 @@ fn head(plan: &RestorePlan) -> String {
         ("Taken of", format!("job {} ({}) of cluster {}", from.job, from.job_name, from.cluster)),
         ("Taken at", time::moment(from.taken_at.0)),
         ("Directory", from.directory.clone()),
-        ("State", format!("{} rows, {}", count(from.rows), bytes(from.bytes))),
+        ("State", format!("{}, {}", plural(count(from.rows), "row"), bytes(from.bytes))),
     ];
     match &from.entry {
         Some(entry) if *entry == from.id => {}
@@ -126,7 +127,11 @@ fn sources(plan: &RestorePlan) -> Option<String> {
                 SplitFate::Continues { behind: None } => "continues".to_owned(),
                 SplitFate::Finished => "read to its end".to_owned(),
                 SplitFate::Added => "added".to_owned(),
-                SplitFate::Truncated { head, lost } => format!("truncated to {head}: {} records are gone", count(lost)),
+                SplitFate::Truncated { head, lost } => format!(
+                    "truncated to {head}: {} {} gone",
+                    plural(count(lost), "record"),
+                    agreeing(count(lost), "is", "are")
+                ),
                 SplitFate::TooShort { end } => format!("already ends at {end}"),
                 SplitFate::Missing => "no longer exists".to_owned(),
                 SplitFate::Removed => "no longer read".to_owned(),

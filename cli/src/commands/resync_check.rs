@@ -13,6 +13,7 @@ use tonic::Streaming;
 use weir_proto::from_status;
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::execute_reply::Event;
+use weir_types::spelling::{agreeing, plural};
 use weir_types::update::CheckedTarget;
 use weir_types::{Code, Error, Result};
 
@@ -61,8 +62,10 @@ impl TargetReport {
         let Self { table, expected_rows, missing, different, extra, .. } = self;
         let summary = match &self.skipped {
             Some(reason) => format!("not checked, because {reason}"),
-            None if self.differences() == 0 => format!("{expected_rows} rows, no differences"),
-            None => format!("{expected_rows} rows; {missing} missing, {different} different, {extra} extra"),
+            None if self.differences() == 0 => format!("{}, no differences", plural(expected_rows, "row")),
+            None => {
+                format!("{}; {missing} missing, {different} different, {extra} extra", plural(expected_rows, "row"))
+            }
         };
         let examples =
             self.examples.iter().map(|example| format!("  {}: ({})\n", example.difference, example.key.join(", ")));
@@ -105,7 +108,11 @@ pub(super) async fn run(global: &Global, job: String, namespace: Option<String>,
         0 => Ok(()),
         rows => Err(Error::new(
             Code::FailedPrecondition,
-            format!("{rows} rows of the targets differ from the job's results"),
+            format!(
+                "{} of the targets {} from the job's results",
+                plural(rows, "row"),
+                agreeing(rows, "differs", "differ")
+            ),
         )
         .with_detail("A job that lags behind its sources has such rows too.")
         .with_hint(format!(

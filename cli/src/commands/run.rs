@@ -9,6 +9,7 @@ use tonic::Streaming;
 use weir_proto::from_status;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::restore::RestorePlan;
+use weir_types::spelling::plural;
 use weir_types::{Code, Error, Result};
 use weir_views::jobs::{Job, SubmittedJob, source_warnings};
 
@@ -235,7 +236,11 @@ async fn follow_while_led(
                 waiting = reasons;
             }
             _ if quiet => {}
-            _ => progress.show(&format!("{} rows read, {} written", count(detail.rows_in), count(detail.rows_out))),
+            _ => progress.show(&format!(
+                "{} read, {} written",
+                plural(count(detail.rows_in), "row"),
+                count(detail.rows_out)
+            )),
         }
         if show::has_ended(state) || enough(&detail) {
             return Ok(Some(detail));

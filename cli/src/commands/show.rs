@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use weir_proto::pb::client::v1 as pb;
 use weir_service::escape::one_line;
 use weir_types::Error;
+use weir_types::spelling::plural;
 
 use crate::commands::diagnosis::{findings_text, operators_table, percent};
 use crate::commands::snapshots::view::snapshots_table;
@@ -255,8 +256,8 @@ pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
     // Servers of earlier releases report only the counters of the current attempt.
     let totals = job.diagnosis.as_ref().and_then(|diagnosis| diagnosis.totals).unwrap_or_default();
     text += &format!(
-        "\nRead {} rows, wrote {}, late {}{}.\n\n",
-        count(totals.rows_in.max(job.rows_in)),
+        "\nRead {}, wrote {}, late {}{}.\n\n",
+        plural(count(totals.rows_in.max(job.rows_in)), "row"),
         count(totals.rows_out.max(job.rows_out)),
         count(totals.late_rows.max(job.late_rows)),
         bad_rows_text(&totals)

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use weir_proto::pb::client::v1 as pb;
+use weir_types::spelling::plural;
 use weir_types::{Code, Error, Result};
 use weir_views::jobs::JobUpdate;
 
@@ -123,7 +124,11 @@ fn print_steps(global: &Global, update: &pb::JobUpdate) -> Result<()> {
 fn state_text(update: &pb::JobUpdate) -> String {
     let mut text = format!("Update {} of job {}: {}", update.number, update.job_id, update.state);
     if update.records_total > 0 {
-        text += &format!(", {} of {} records", output::count(update.records_read), output::count(update.records_total));
+        text += &format!(
+            ", {} of {}",
+            output::count(update.records_read),
+            plural(output::count(update.records_total), "record")
+        );
     }
     text
 }

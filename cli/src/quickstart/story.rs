@@ -6,6 +6,7 @@ use serde_json::Value;
 use weir_proto::from_status;
 use weir_proto::pb::client::v1 as pb;
 use weir_store_client::StoreClient;
+use weir_types::spelling::plural;
 use weir_types::stream::StreamName;
 use weir_types::{Code, Error, Result};
 
@@ -170,7 +171,11 @@ impl<'a> Story<'a> {
             Err(error) if error.code == Code::NotFound => Vec::new(),
             results => results?,
         };
-        say(&format!("  {} results so far{}", count(results.len() as u64), if results.is_empty() { "" } else { ":" }))?;
+        say(&format!(
+            "  {} so far{}",
+            plural(count(results.len() as u64), "result"),
+            if results.is_empty() { "" } else { ":" }
+        ))?;
         for record in results.iter().rev().take(3).rev() {
             say(&format!("    {record}"))?;
         }

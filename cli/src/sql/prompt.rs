@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use weir_service::report;
 use weir_types::Result;
+use weir_types::spelling::plural;
 
 use super::complete::Names;
 use super::editor::{Editor, Line};
@@ -91,7 +92,7 @@ async fn carry_out(session: &mut Session, text: &str) -> Result<Next> {
                     Ok(Next::On) => {
                         let done = match session.rows {
                             Some(1) => "1 row".to_owned(),
-                            Some(rows) => format!("{} rows", output::count(rows)),
+                            Some(rows) => plural(output::count(rows), "row"),
                             None => "Done".to_owned(),
                         };
                         report::say(&format!("{done} in {:.2?}\n", begun.elapsed()));

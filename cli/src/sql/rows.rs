@@ -11,6 +11,7 @@ use unicode_width::UnicodeWidthStr;
 use weir_inspect::export::{Format as Written, RowWriter};
 use weir_proto::pb::client::v1 as pb;
 use weir_service::report;
+use weir_types::spelling::plural;
 use weir_types::{Error, Result};
 
 use super::table::FinalTable;
@@ -159,7 +160,7 @@ impl Shown {
         text.add(&rows)?;
         let part =
             if rows.num_rows() < count { format!(", the first {} shown", rows.num_rows()) } else { String::new() };
-        let text = text.text() + &format!("({count} rows{part}; Ctrl-C ends the query)\n");
+        let text = text.text() + &format!("({}{part}; Ctrl-C ends the query)\n", plural(count, "row"));
         let text: String = text.lines().flat_map(|line| [truncate(line, width), "\n"]).collect();
         let erasure = self.take_erasure();
         self.drawn = text.lines().map(UnicodeWidthStr::width).collect();

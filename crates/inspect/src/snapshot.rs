@@ -12,6 +12,7 @@ use weir_state::verify::{self, Report};
 use weir_types::Result;
 use weir_types::ids::OperatorUid;
 use weir_types::snapshot::OperatorSnapshot;
+use weir_types::spelling::{agreeing, plural};
 
 use crate::table::Table;
 
@@ -60,9 +61,11 @@ impl Snapshot {
     pub fn in_flight_warning(&self) -> Option<String> {
         let rows = self.manifest.in_flight()?.rows;
         Some(format!(
-            "checkpoint {} is unaligned: its state tables do not include {rows} rows that were in flight; a savepoint \
+            "checkpoint {} is unaligned: its state tables do not include {} that {} in flight; a savepoint \
              has no such rows",
-            self.manifest.snapshot
+            self.manifest.snapshot,
+            plural(rows, "row"),
+            agreeing(rows, "was", "were")
         ))
     }
 

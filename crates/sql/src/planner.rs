@@ -34,6 +34,7 @@ use weir_types::graph::{ConnectorSpec, JobGraph, SinkSpec, TableRows};
 use weir_types::ids::OperatorUid;
 use weir_types::materialized::MaterializedTable;
 use weir_types::restore::ClaimMode;
+use weir_types::spelling::{agreeing, plural};
 use weir_types::{Code, Error, Result};
 
 use crate::bind::cast::Assignment;
@@ -425,9 +426,9 @@ impl<'a> Planner<'a> {
             return Err(invalid(
                 at,
                 format!(
-                    "the query has {} columns, but {} are written to {}",
-                    query.columns.len(),
-                    expected,
+                    "the query has {}, but {expected} {} written to {}",
+                    plural(query.columns.len(), "column"),
+                    agreeing(expected, "is", "are"),
                     table.name
                 ),
             )

@@ -9,6 +9,7 @@ use weir_proto::pb::client::v1::SnapshotStep;
 use weir_types::event::LogEvent;
 use weir_types::ids::{ChainId, SnapshotId, SubtaskIndex};
 use weir_types::snapshot::{SnapshotState, SnapshotTimings};
+use weir_types::spelling::plural;
 use weir_types::time::Millis;
 
 use super::delay::Topology;
@@ -62,7 +63,11 @@ fn summary(entry: &SnapshotEntry, missing: &[SubtaskKey], now: Millis) -> String
         SnapshotState::InProgress => {
             let acknowledged = entry.subtasks.saturating_sub(missing.len() as u32);
             let of = entry.subtasks;
-            format!("{what} has been in progress for {}; {acknowledged} of {of} subtasks have acknowledged", took(now))
+            format!(
+                "{what} has been in progress for {}; {acknowledged} of {} have acknowledged",
+                took(now),
+                plural(of, "subtask")
+            )
         }
         SnapshotState::Completed => format!("{what} completed in {}", took(entry.ended_at.unwrap_or(now))),
         SnapshotState::Deleting => format!("{what} is being deleted"),
@@ -266,7 +271,10 @@ fn in_flight(timeline: &Timeline) -> Option<String> {
     let total = |name| timeline.iter().filter_map(|(_, event)| number(event, name)).reduce(u64::saturating_add);
     let rows = total("in_flight_rows")?;
     let bytes = total("in_flight_bytes")?;
-    Some(format!("the checkpoint is unaligned: its barriers overtook {rows} in-flight rows, stored in {bytes} bytes"))
+    Some(format!(
+        "the checkpoint is unaligned: its barriers overtook {}, stored in {bytes} bytes",
+        plural(rows, "in-flight row")
+    ))
 }
 
 fn number(event: &LogEvent, field: &str) -> Option<u64> {
@@ -293,7 +301,7 @@ fn unfinished(subject: &Subject, timeline: &Timeline, names: &Names<'_>) -> Vec<
             "barrier let in" => "its barrier was injected, but its state was not frozen yet".to_owned(),
             "aligning" | "was still aligning" => {
                 let of = |name| event.field(name).unwrap_or("?");
-                format!("the barrier had arrived on {} of its {} inputs", of("arrived"), of("inputs"))
+                format!("the barrier had arrived on {} of its {}", of("arrived"), plural(of("inputs"), "input"))
             }
             "frozen" | "was still writing" => "it was writing its state".to_owned(),
             _ => continue,
@@ -306,7 +314,7 @@ fn unfinished(subject: &Subject, timeline: &Timeline, names: &Names<'_>) -> Vec<
         |subtask: &SubtaskKey| format!("subtask {} had not acknowledged: {}", names.subtask(*subtask), stage(subtask));
     let mut hints: Vec<String> = missing.iter().take(ALIKE_MAX).map(describe).collect();
     if count > ALIKE_MAX {
-        hints.push(format!("{} more subtasks had not acknowledged", count - ALIKE_MAX));
+        hints.push(format!("{} had not acknowledged", plural(count - ALIKE_MAX, "more subtask")));
     }
     hints
 }

@@ -13,6 +13,7 @@ use weir_state::manifest::Manifest;
 use weir_types::graph::{JobGraph, JobOptions, OperatorSpec};
 use weir_types::migration::PlanComparison;
 use weir_types::snapshot::OperatorSnapshot;
+use weir_types::spelling::{agreeing, plural};
 use weir_types::{Code, Error, Result};
 
 use super::migrations::read_plan;
@@ -73,7 +74,11 @@ fn mismatch(manifest: &Manifest, reason: &str) -> Error {
     let rows = manifest.in_flight().map_or(0, |in_flight| in_flight.rows);
     let message = format!("unaligned checkpoint {} cannot be restored into a different plan", manifest.snapshot);
     Error::new(Code::FailedPrecondition, message)
-        .with_detail(format!("it holds {rows} rows that were in flight between operators, and {reason}"))
+        .with_detail(format!(
+            "it holds {} that {} in flight between operators, and {reason}",
+            plural(rows, "row"),
+            agreeing(rows, "was", "were")
+        ))
         .with_hint(
             "Restore it with the original script, or change only the filter or expression that fails. Make the other \
              changes afterwards with `weir update`.",

@@ -22,7 +22,7 @@ async fn a_task_manager_of_an_older_release_finishes_what_it_runs_and_gets_nothi
     let next = jobmanager.submit(cluster.script("SET 'pipeline.name' = 'next';")).await;
     let waiting = jobmanager.until(&next, |detail| !detail.waiting_for.is_empty()).await;
     let reason = "TaskManagers old to run the JobManager's release: until then they get no new subtasks";
-    assert_eq!(waiting.waiting_for, ["1 slots: 0 of 0 are free", reason]);
+    assert_eq!(waiting.waiting_for, ["1 slot: 0 of 0 are free", reason]);
     let status = jobmanager.client.cluster_status(client::ClusterStatusRequest {}).await.unwrap().into_inner();
     let listed = status.task_managers.iter().map(|tm| (tm.id.as_str(), tm.slots_free, tm.other_release.as_str()));
     assert_eq!(listed.collect::<Vec<_>>(), [("old", 0, "an older one")]);

@@ -26,6 +26,7 @@ use weir_types::error::Facts;
 use weir_types::ids::{Epoch, PartitionId, PinHolder, ProducerId};
 use weir_types::log_epochs::LogEpochs;
 use weir_types::quota::{QuotaLevel, StreamUsage};
+use weir_types::spelling::plural;
 use weir_types::store::{PartitionInfo, Pin, RecordFormat, StreamInfo, StreamOptions, TruncateReport};
 use weir_types::stream::{Offset, StreamCut, StreamName};
 use weir_types::time::Millis;
@@ -218,7 +219,7 @@ impl StreamState {
             Some(Ok(partition)) => Ok(partition),
             Some(Err(error)) => Err(error.clone()),
             None => Err(Error::not_found(format!("stream {} has no partition {partition}", self.name))
-                .with_detail(format!("it has {} partitions, numbered from 0", self.partitions.len()))),
+                .with_detail(format!("it has {}, numbered from 0", plural(self.partitions.len(), "partition")))),
         }
     }
 

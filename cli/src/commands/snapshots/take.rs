@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use weir_proto::pb::client::v1 as pb;
+use weir_types::spelling::plural;
 use weir_types::{Code, Error, Result};
 use weir_views::jobs::source_warnings;
 use weir_views::snapshots::Snapshot;
@@ -156,7 +157,7 @@ pub(super) async fn watching<T>(
 fn standing(progress: &pb::SnapshotProgress) -> String {
     match &progress.snapshot {
         None if progress.job_starts => "waiting for its job to run".to_owned(),
-        None => format!("waiting for {} other snapshots of its job", progress.ahead),
+        None => format!("waiting for {} of its job", plural(progress.ahead, "other snapshot")),
         Some(snapshot) if snapshot.queue_position > 0 => {
             format!("{} is number {} in the queue", snapshot.id, snapshot.queue_position)
         }
@@ -164,7 +165,7 @@ fn standing(progress: &pb::SnapshotProgress) -> String {
         Some(snapshot) if snapshot.origin.is_some() => format!("{} is being copied", snapshot.id),
         Some(snapshot) => {
             let pb::Snapshot { id, subtasks_acknowledged, subtasks_total, .. } = snapshot;
-            format!("{id}: {subtasks_acknowledged} of {subtasks_total} subtasks")
+            format!("{id}: {subtasks_acknowledged} of {}", plural(subtasks_total, "subtask"))
         }
     }
 }

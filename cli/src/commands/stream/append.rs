@@ -6,6 +6,7 @@ use std::time::Instant;
 use serde_json::json;
 use weir_service::report;
 use weir_store_client::{MAX_BLOCK_BYTES, Producer, ProducerOptions, StoreClient, json_member};
+use weir_types::spelling::plural;
 use weir_types::store::StreamOptions;
 use weir_types::stream::StreamName;
 use weir_types::{Code, Error, Result};
@@ -44,7 +45,7 @@ pub(super) async fn append(global: &Global, store: &StoreClient, args: &AppendAr
     });
     let mut progress = Progress::new();
     let appended = append_records(store, &stream, records, |appended| {
-        progress.show(&format!("{} records appended to {stream}", count(appended)));
+        progress.show(&format!("{} appended to {stream}", plural(count(appended), "record")));
     })
     .await?;
     drop(progress);
@@ -52,7 +53,11 @@ pub(super) async fn append(global: &Global, store: &StoreClient, args: &AppendAr
         return output::print_json(&json!({"stream": stream, "records": appended, "malformed": check.malformed}));
     }
     let malformed = check.summary();
-    output::print(&format!("{} records appended to {stream} in {:.2?}{malformed}\n", count(appended), begun.elapsed()))
+    output::print(&format!(
+        "{} appended to {stream} in {:.2?}{malformed}\n",
+        plural(count(appended), "record"),
+        begun.elapsed()
+    ))
 }
 
 /// Creates a stream of byte records unless it exists, even with different options.
@@ -180,7 +185,7 @@ impl<'a> LineCheck<'a> {
     pub(super) fn summary(&self) -> String {
         match self.malformed {
             0 => String::new(),
-            malformed => format!("; {} malformed lines skipped", count(malformed)),
+            malformed => format!("; {} skipped", plural(count(malformed), "malformed line")),
         }
     }
 }

@@ -12,6 +12,7 @@ use weir_service::shutdown::Shutdown;
 use weir_store_client::{ResumableProducer, StoreClient};
 use weir_types::backoff::Backoff;
 use weir_types::ids::ProducerId;
+use weir_types::spelling::plural;
 use weir_types::stream::StreamName;
 use weir_types::{Code, Error, Result};
 
@@ -55,8 +56,8 @@ pub(super) async fn append(global: &Global, args: &AppendArgs, name: &str) -> Re
         return output::print_json(&appended);
     }
     output::print(&format!(
-        "{} records appended to {stream}, after {} appended earlier{}\n",
-        count(appended),
+        "{} appended to {stream}, after {} appended earlier{}\n",
+        plural(count(appended), "record"),
         count(before),
         feed.check.summary()
     ))
@@ -166,8 +167,9 @@ impl Target<'_> {
             let stream = &self.stream;
             let lines = appended.lines;
             let what = format!(
-                "{name} has already appended {lines} lines to {stream}, but the input now has different or \
-                     fewer lines"
+                "{name} has already appended {} to {stream}, but the input now has different or \
+                     fewer lines",
+                plural(lines, "line")
             );
             if !self.args.follow {
                 return Err(Error::new(Code::FailedPrecondition, what)
@@ -257,7 +259,7 @@ impl<'a> Feed<'a> {
                 None if !self.pending.is_empty() => {
                     self.commit(&mut producer, self.read()).await?;
                     sent = 0;
-                    progress.show(&format!("{} records appended to {}", count(self.appended), target.stream));
+                    progress.show(&format!("{} appended to {}", plural(count(self.appended), "record"), target.stream));
                 }
                 None => match self.after.clone() {
                     // Commit the new position, so that it matches the file that a later run will find.

@@ -11,6 +11,7 @@ use weir_database_client::{ColumnDescription, Dialect, Session, TableName};
 use weir_types::dead_letters::ErrorMode;
 use weir_types::ids::{Attempt, SubtaskIndex};
 use weir_types::output::{CommittedSink, Settlement, Writers};
+use weir_types::spelling::plural;
 use weir_types::transaction::{IGNORE_LOST_OUTPUT, PreparedTransaction};
 use weir_types::{Code, Error, Result};
 
@@ -143,9 +144,10 @@ impl OutputCommitter for Jdbc {
         let changes = unknown.fold(0_u64, |sum, range| sum.saturating_add(range.last - range.after));
         (changes > 0).then(|| {
             format!(
-                "the commit of {changes} staged changes to {} cannot be confirmed, because their staging table is \
+                "the commit of {} to {} cannot be confirmed, because their staging table is \
                  missing; this is normal if the old job has ended, but otherwise the rows are lost \
                  ('{IGNORE_LOST_OUTPUT}' suppresses this warning)",
+                plural(changes, "staged change"),
                 sink.place
             )
         })
@@ -298,7 +300,7 @@ async fn commit(
         let staging = dialect.quote_table(&range.staging_table());
         let counter = format!("WHERE weir_writer = {writer} AND weir_row = 0");
         let rows = format!("FROM {staging} WHERE weir_writer = {writer} AND weir_row > {after} AND weir_row <= {last}");
-        let described = format!("{} changes in {}", last - after, range.staging);
+        let described = format!("{} in {}", plural(last - after, "change"), range.staging);
         let committed = if columns.is_empty() {
             None
         } else {

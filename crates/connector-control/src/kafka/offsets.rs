@@ -16,6 +16,7 @@ use weir_types::error::Facts;
 use weir_types::graph::{ConnectorSpec, Operator, OperatorSpec};
 use weir_types::input::InputStatus;
 use weir_types::snapshot::{OffsetContext, SourcePositions, SplitPosition};
+use weir_types::spelling::{agreeing, plural};
 use weir_types::stream::Offset;
 use weir_types::{Code, Error, Result};
 
@@ -324,7 +325,9 @@ impl Gaps {
             if offset < head {
                 let gone = head - offset;
                 self.descriptions.push(format!(
-                    "partition {split} begins at {head}, the snapshot is at {offset}: {gone} records are gone"
+                    "partition {split} begins at {head}, the snapshot is at {offset}: {} {} gone",
+                    plural(gone, "record"),
+                    agreeing(gone, "is", "are")
                 ));
                 self.highest_head = self.highest_head.max(*head);
             } else if offset > end {

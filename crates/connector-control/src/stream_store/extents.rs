@@ -13,6 +13,7 @@ use weir_types::error::Facts;
 use weir_types::ids::OperatorUid;
 use weir_types::materialized::TableChangelog;
 use weir_types::snapshot::SourcePositions;
+use weir_types::spelling::{agreeing, plural};
 use weir_types::splits;
 use weir_types::store::{PartitionInfo, StreamInfo};
 use weir_types::stream::{Offset, StreamName};
@@ -84,7 +85,9 @@ pub(super) async fn lost(
                 let gone = head - at;
                 lost.insert(format!(
                     "stream {stream} was truncated past the snapshot's offset: partition {partition} begins at \
-                     {head}, the snapshot is at {at}: {gone} records are gone"
+                     {head}, the snapshot is at {at}: {} {} gone",
+                    plural(gone, "record"),
+                    agreeing(gone, "is", "are")
                 ));
                 highest = highest.max(extent.head);
             } else if at > end {

@@ -6,6 +6,7 @@
 
 use weir_types::backoff::Backoff;
 use weir_types::ids::SnapshotId;
+use weir_types::spelling::plural;
 use weir_types::time::Millis;
 use weir_types::{Code, Error};
 
@@ -170,7 +171,7 @@ impl InFlight {
                 let acked = self.acks.len();
                 let subtasks = self.reservation.subtasks;
                 let missing = named(missing);
-                let how_far = format!("{acked} of {subtasks} subtasks acknowledged; missing: {missing}");
+                let how_far = format!("{acked} of {} acknowledged; missing: {missing}", plural(subtasks, "subtask"));
                 let error = self.too_late(now, how_far);
                 self.mark(error, None, out);
             }

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 
 use weir_types::load::{BadRows, ExpiryCounts};
+use weir_types::spelling::plural;
 use weir_types::{Code, Error};
 
-use super::finding::plural;
 use super::{Evidence, Finding, FindingKind, OperatorDiagnosis, OperatorKind};
 
 pub(super) fn findings(evidence: &Evidence<'_>) -> Vec<Finding> {

@@ -142,11 +142,6 @@ impl FindingKind {
     }
 }
 
-/// Formats a count with its noun.
-pub(super) fn plural(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
 /// Formats a fraction as a percentage.
 pub(super) fn percent(fraction: f64) -> String {
     format!("{:.0}%", fraction * 100.0)

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use weir_types::event_time::IMPLAUSIBLE_LEAD_MS;
 use weir_types::ids::OperatorId;
+use weir_types::spelling::plural;
 use weir_types::time::Millis;
 
 use super::bad_rows::has_bad_input;
-use super::finding::{duration, percent, plural};
+use super::finding::{duration, percent};
 use super::speed::BLOCKED;
 use super::{Evidence, Finding, FindingKind, OperatorDiagnosis, OperatorKind, lead_ms};
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use weir_types::deployment::Placement;
 use weir_types::ids::OperatorId;
+use weir_types::spelling::plural;
 
 use super::finding::percent;
 use super::tracker::SubtaskRates;
@@ -156,8 +157,11 @@ fn slow_source(evidence: &Evidence<'_>) -> Option<Finding> {
         if !is_lagging(measurements) || !(1..=lag).contains(&earlier.fold(0, u64::saturating_add)) {
             return None;
         }
-        let message =
-            format!("{} is {lag} records behind and is not catching up, although no slot is saturated.", node.name);
+        let message = format!(
+            "{} is {} behind and is not catching up, although no slot is saturated.",
+            node.name,
+            plural(lag, "record")
+        );
         let advice =
             "Check the system that it reads and the network to it, and look for a transaction that stays open.";
         Some(Finding::new(FindingKind::SlowSource, message, advice).at(node.id, None))

@@ -7,6 +7,7 @@ use weir_types::graph::JobGraph;
 use weir_types::ids::{JobId, Parallelism, RequestId, SnapshotId};
 use weir_types::job::JobState;
 use weir_types::snapshot::{SnapshotKind, SnapshotState};
+use weir_types::spelling::plural;
 use weir_types::{Code, Error, Result};
 
 use super::event::{Effect, Then};
@@ -102,7 +103,7 @@ impl Core {
         if slots < needed && !gains {
             return Err(Error::new(
                 Code::ResourceExhausted,
-                format!("job {job} needs {needed} slots at parallelism {to}"),
+                format!("job {job} needs {} at parallelism {to}", plural(needed, "slot")),
             )
             .with_detail(format!("available slots, including the job's own: {slots}"))
             .with_hint(

@@ -9,6 +9,7 @@ use weir_types::ids::OperatorUid;
 use weir_types::materialized::TableChangelog;
 use weir_types::restore::{SourcePlan, SplitFate, SplitPlan};
 use weir_types::snapshot::{OperatorSnapshot, SplitPosition};
+use weir_types::spelling::{agreeing, plural};
 use weir_types::stream::Offset;
 use weir_types::{Code, Error, listing};
 
@@ -183,8 +184,10 @@ pub(super) fn refusal(source: &SourcePlan) -> Option<Error> {
         let detail = truncated.iter().map(|(split, head, lost)| {
             let partition = partition(&split.split);
             format!(
-                "partition {partition} begins at {head}, the snapshot is at {}: {lost} records are gone",
-                split.offset
+                "partition {partition} begins at {head}, the snapshot is at {}: {} {} gone",
+                split.offset,
+                plural(lost, "record"),
+                agreeing(lost, "is", "are")
             )
         });
         return Some(

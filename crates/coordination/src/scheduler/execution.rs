@@ -12,6 +12,7 @@ use weir_types::control::SubtaskStatus;
 use weir_types::deployment::{Placement, SubtaskState};
 use weir_types::ids::{Attempt, ChainId, JobId, Parallelism, SubtaskId, TaskManagerId};
 use weir_types::job::{Followed, JobChange, JobFailure, JobState};
+use weir_types::spelling::{agreeing, plural};
 use weir_types::time::Millis;
 
 use super::claims::Claim;
@@ -238,7 +239,11 @@ impl Execution {
 
     pub(super) fn waiting_for(&self, now: Millis, free: usize, claimed: usize, slots: &Slots) -> Vec<String> {
         if self.unregistered() > 0 {
-            return vec![format!("{} subtasks of attempt {} to register again", self.unregistered(), self.attempt)];
+            return vec![format!(
+                "{} of attempt {} to register again",
+                plural(self.unregistered(), "subtask"),
+                self.attempt
+            )];
         }
         if !self.waits_to_be_deployed() {
             return Vec::new();
@@ -246,15 +251,16 @@ impl Execution {
         let needed = self.scaling.slots_wanted().saturating_sub(self.slots_held(slots));
         let mut waits = Vec::new();
         if let Some((subtask, _)) = self.ending.last_key_value() {
-            waits.push(format!("{} subtasks of attempt {} to end", self.ending.len(), subtask.attempt));
+            waits.push(format!("{} of attempt {} to end", plural(self.ending.len(), "subtask"), subtask.attempt));
         }
         if self.not_before > now {
             waits.push(format!("the restart delay, {} ms more", self.not_before.since(now)));
         }
         if needed > free {
-            let claimed =
-                if claimed > 0 { format!(", and {claimed} are kept for restarting jobs") } else { String::new() };
-            waits.push(format!("{needed} slots: {free} of {} are free{claimed}", slots.total()));
+            let kept = format!(", and {claimed} {} kept for restarting jobs", agreeing(claimed, "is", "are"));
+            let kept = if claimed > 0 { kept.as_str() } else { "" };
+            let are = agreeing(free, "is", "are");
+            waits.push(format!("{}: {free} of {} {are} free{kept}", plural(needed, "slot"), slots.total()));
             let others: Vec<&str> = slots.of_other_release().map(TaskManagerId::as_str).collect();
             if !others.is_empty() {
                 let others = others.join(", ");

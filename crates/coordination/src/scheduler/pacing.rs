@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use weir_types::ids::{JobId, TaskManagerId};
+use weir_types::spelling::{agreeing, plural};
 use weir_types::time::Millis;
 
 /// The number of attempts that may be starting at once, for each TaskManager.
@@ -87,7 +88,11 @@ impl Pacing {
     pub(super) fn describe(&self, now: Millis) -> String {
         match self.paused_until {
             Some(until) => format!("{} ms more, because TaskManagers keep missing heartbeats", until.since(now)),
-            None => format!("its turn: {} other jobs are starting", self.starting.len()),
+            None => format!(
+                "its turn: {} {} starting",
+                plural(self.starting.len(), "other job"),
+                agreeing(self.starting.len(), "is", "are")
+            ),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use weir_types::graph::{Operator, OperatorSpec, WindowSpec};
 use weir_types::migration::StateVerdict;
+use weir_types::spelling::plural;
 use weir_types::update::{ShadowRole, UpdateRecipe};
 
 use super::operators::{find, is_stateful, uid, upstream};
@@ -150,9 +151,9 @@ fn source_effect(
     let mut detail = match shadows.map(|shadow| records_to_read(input, uid(source), shadow)).reduce(u64::saturating_add)
     {
         Some(_) if copies::connector(input.graph, uid(source)).is_some() => "its current rows are copied".to_owned(),
-        Some(records) if skips_input => format!("about {records} records, for the open windows"),
+        Some(records) if skips_input => format!("about {}, for the open windows", plural(records, "record")),
         Some(0) if input.savepoint.is_none() => "from its start".to_owned(),
-        Some(records) => format!("about {records} records"),
+        Some(records) => format!("about {}", plural(records, "record")),
         None => return ("kept", String::new()),
     };
     if let Some(Compaction::Unknown(topic)) = input.compactions.get(uid(source)) {

@@ -10,6 +10,7 @@ use pgwire::messages::extendedquery::{
     Bind, BindComplete, Close, CloseComplete, Describe, Execute, Parse, ParseComplete, PortalSuspended,
     TARGET_TYPE_BYTE_STATEMENT,
 };
+use weir_types::spelling::plural;
 use weir_types::{Code, Error};
 
 use super::command::Command;
@@ -137,8 +138,8 @@ impl Session<'_> {
         let count = statement.parameter_types.len();
         if message.parameters.len() != count {
             let message = format!(
-                "bind message supplies {} parameters, but the statement requires {count}",
-                message.parameters.len()
+                "bind message supplies {}, but the statement requires {count}",
+                plural(message.parameters.len(), "parameter")
             );
             return Err(StatementError::invalid(state::PROTOCOL_VIOLATION, message));
         }

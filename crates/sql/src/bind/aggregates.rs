@@ -11,6 +11,7 @@ use sqlparser::ast::{self, FunctionArgExpr, FunctionArgumentClause, FunctionArgu
 use weir_functions::types;
 use weir_types::Result;
 use weir_types::graph::AggregateFunction;
+use weir_types::spelling::plural;
 
 use super::context::{Context, Value, call_placeholder};
 use crate::error::{invalid, refuse_if, start, unsupported};
@@ -154,7 +155,7 @@ impl Context<'_> {
                     Aggregate::Percentile => "a number, and a fraction or an ARRAY of them",
                     Aggregate::Function(_) | Aggregate::Multiset => "one argument",
                 };
-                let what = format!("{name} with {} arguments", args.len());
+                let what = format!("{name} with {}", plural(args.len(), "argument"));
                 return Err(unsupported(self.at, what, format!("It takes {takes}.")));
             }
         };

@@ -14,6 +14,7 @@ use weir_types::function::{
     BoundFunction, FunctionDefinition, FunctionId, FunctionResolver, JobFunctions, Language, LiteralArguments,
     NamedParameter,
 };
+use weir_types::spelling::plural;
 use weir_types::{Code, Error, Result};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -171,7 +172,10 @@ impl FunctionCatalog {
         let name = &definition.name;
         let mut signature = self.resolver(name)?.resolve(definition, arguments, literals)?;
         if signature.arguments.len() != arguments.len() {
-            return Err(Error::invalid(format!("function {name} does not take {} arguments", arguments.len())));
+            return Err(Error::invalid(format!(
+                "function {name} does not take {}",
+                plural(arguments.len(), "argument")
+            )));
         }
         for untyped in signature.arguments.iter_mut().filter(|argument| **argument == DataType::Null) {
             *untyped = DataType::Utf8;

@@ -7,6 +7,7 @@ use sqlparser::tokenizer::Location;
 use weir_functions::types;
 use weir_types::Result;
 use weir_types::graph::WindowSpec;
+use weir_types::spelling::plural;
 
 use super::context::{Context, Value};
 use super::literal::interval_ms;
@@ -44,7 +45,8 @@ impl Context<'_> {
     /// Binds the arguments of `TUMBLE`, `HOP` or `SESSION`. Returns the window and the index of its time column.
     pub(crate) fn window_of(self, name: &str, arguments: &[&ast::Expr]) -> Result<(WindowSpec, usize)> {
         let malformed = || {
-            let message = format!("{name} takes a time attribute and intervals, not {} arguments", arguments.len());
+            let message =
+                format!("{name} takes a time attribute and intervals, not {}", plural(arguments.len(), "argument"));
             invalid(self.at, message).with_hint(example(name))
         };
         let (time, lengths) = arguments.split_first().ok_or_else(malformed)?;

@@ -6,6 +6,7 @@ use datafusion::prelude::Expr;
 use sqlparser::ast::{self, BinaryOperator, Spanned};
 use weir_functions::budget;
 use weir_types::Result;
+use weir_types::spelling::plural;
 
 use super::context::{Context, Value};
 use super::json::plain;
@@ -136,7 +137,10 @@ impl Context<'_> {
 
     fn rows_equal(self, left: &[ast::Expr], right: &[ast::Expr]) -> Result<Value> {
         if left.len() != right.len() {
-            return Err(invalid(self.at, format!("cannot compare {} values with {}", left.len(), right.len())));
+            return Err(invalid(
+                self.at,
+                format!("cannot compare {} with {}", plural(left.len(), "value"), right.len()),
+            ));
         }
         let parts = left.iter().zip(right).map(|(left, right)| self.comparison(left, &BinaryOperator::Eq, right));
         self.joined(parts.collect::<Result<_>>()?, Operator::And)
@@ -145,7 +149,10 @@ impl Context<'_> {
     /// Builds the condition that `left` and `right` are pairwise equal.
     pub(super) fn all_equal(self, left: Vec<Value>, right: Vec<Value>) -> Result<Value> {
         if left.len() != right.len() {
-            return Err(invalid(self.at, format!("cannot compare {} values with {}", left.len(), right.len())));
+            return Err(invalid(
+                self.at,
+                format!("cannot compare {} with {}", plural(left.len(), "value"), right.len()),
+            ));
         }
         let parts = left.into_iter().zip(right).map(|(left, right)| self.equal(left, right));
         self.joined(parts.collect::<Result<_>>()?, Operator::And)
@@ -169,9 +176,10 @@ impl Context<'_> {
         let ast::Expr::Tuple(wanted) = expr else { return Ok(None) };
         let each = list.iter().map(|item| match item {
             ast::Expr::Tuple(item) => self.rows_equal(wanted, item),
-            other => {
-                Err(invalid(start(other.span(), self.at), format!("{other} is not a list of {} values", wanted.len())))
-            }
+            other => Err(invalid(
+                start(other.span(), self.at),
+                format!("{other} is not a list of {}", plural(wanted.len(), "value")),
+            )),
         });
         self.one_holds(each.collect::<Result<_>>()?, negated).map(Some)
     }

@@ -9,6 +9,7 @@ use weir_functions::budget;
 use weir_types::Result;
 use weir_types::access::Secret;
 use weir_types::connector::{MASK, Partitions};
+use weir_types::spelling::{agreeing, plural};
 
 use super::Planner;
 use super::inherited::TABLE_SECRET;
@@ -371,7 +372,12 @@ fn columns_as_selected(
         return Ok(more.cloned().chain(columns).collect());
     }
     if definition.order.len() != columns.len() {
-        let message = format!("{} columns are named, but the query has {}", definition.order.len(), columns.len());
+        let message = format!(
+            "{} {} named, but the query has {}",
+            plural(definition.order.len(), "column"),
+            agreeing(definition.order.len(), "is", "are"),
+            columns.len()
+        );
         return Err(invalid(definition.order[0].span.start, message));
     }
     let named = |name: &Ident| {

@@ -9,6 +9,7 @@ use sqlparser::tokenizer::Location;
 use weir_functions::budget;
 use weir_types::graph::{JobGraph, JobOptions, Operator};
 use weir_types::ids::{NAME_BYTES_MAX, check_length, truncated};
+use weir_types::spelling::plural;
 use weir_types::{Error, Result};
 
 use super::{Planner, TableUse, Write, batch, functions, warnings};
@@ -114,9 +115,10 @@ impl Planner<'_> {
         match self.context.job_index {
             None => Ok((jobs, count)),
             Some(index) if index < count => Ok((vec![jobs.swap_remove(index)], count)),
-            Some(index) => {
-                Err(Error::invalid(format!("the script has {count} jobs, so job index {index} is out of range")))
-            }
+            Some(index) => Err(Error::invalid(format!(
+                "the script has {}, so job index {index} is out of range",
+                plural(count, "job")
+            ))),
         }
     }
 

@@ -8,6 +8,7 @@ use datafusion::prelude::Expr;
 use sqlparser::ast::{self, Ident, TableAlias};
 use sqlparser::tokenizer::Location;
 use weir_types::graph::JoinKind;
+use weir_types::spelling::plural;
 use weir_types::{Error, Result};
 
 use crate::bind::{Context, Outer, Relation, Scope};
@@ -155,7 +156,8 @@ pub(crate) fn renamed_columns(columns: &[Column], alias: &TableAlias) -> Result<
         return Ok(columns.to_vec());
     }
     if alias.columns.len() != columns.len() {
-        let message = format!("{} names specified for {} columns", alias.columns.len(), columns.len());
+        let message =
+            format!("{} specified for {}", plural(alias.columns.len(), "name"), plural(columns.len(), "column"));
         return Err(invalid(alias.name.span.start, message));
     }
     let named = columns.iter().zip(&alias.columns);
@@ -179,7 +181,10 @@ pub(super) fn renamed(rel: Arc<Rel>, alias: &TableAlias) -> Result<(String, Arc<
 pub(crate) fn with_names(rel: Arc<Rel>, names: &[&Ident]) -> Result<Arc<Rel>> {
     if names.len() != rel.columns.len() {
         let at = names.first().map_or(Location { line: 1, column: 1 }, |name| name.span.start);
-        return Err(invalid(at, format!("{} names specified for {} columns", names.len(), rel.columns.len())));
+        return Err(invalid(
+            at,
+            format!("{} specified for {}", plural(names.len(), "name"), plural(rel.columns.len(), "column")),
+        ));
     }
     let columns: Vec<Column> = rel
         .columns

@@ -4,6 +4,7 @@
 use sqlparser::ast::{self, Spanned};
 use weir_sql_visit::SyntaxTree;
 use weir_types::Result;
+use weir_types::spelling::plural;
 
 use super::projection::{Item, ItemExpr};
 use crate::bind::{Context, Scope, Value};
@@ -135,7 +136,7 @@ impl Context<'_> {
             Some(index) => self.sort_by(&self.column(index), sort),
             None => Err(invalid(
                 start(sort.expr.span(), self.at),
-                format!("ORDER BY position {number} is out of range for {columns} columns"),
+                format!("ORDER BY position {number} is out of range for {}", plural(columns, "column")),
             )),
         }
     }

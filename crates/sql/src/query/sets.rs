@@ -13,6 +13,7 @@ use sqlparser::tokenizer::Location;
 use weir_functions::types;
 use weir_types::Result;
 use weir_types::graph::{AggregateFunction, JoinKind};
+use weir_types::spelling::plural;
 
 use super::aggregate::distinct;
 use super::binder::Binder;
@@ -95,7 +96,8 @@ impl Binder<'_> {
 /// Returns the result columns of a set operation, unifying the types of both sides by position.
 fn common(left: &[Column], right: &[Column], what: &str, (time_zone, at): (&str, Location)) -> Result<Vec<Column>> {
     if left.len() != right.len() {
-        let message = format!("{what} cannot combine {} columns and {} columns", left.len(), right.len());
+        let message =
+            format!("{what} cannot combine {} and {}", plural(left.len(), "column"), plural(right.len(), "column"));
         return Err(invalid(at, message).with_hint("Select the same number of columns on both sides."));
     }
     let pair = |(a, b): (&Column, &Column)| {

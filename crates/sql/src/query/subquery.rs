@@ -9,6 +9,7 @@ use sqlparser::tokenizer::Location;
 use weir_sql_visit::SyntaxTree;
 use weir_types::Result;
 use weir_types::graph::JoinKind;
+use weir_types::spelling::plural;
 
 use super::binder::{Binder, Source};
 use super::count_divisors::CountDivisors;
@@ -42,9 +43,10 @@ impl Asks<'_> {
             Some(value) => vec![cx.bind(value)?],
         };
         match wanted.len() {
-            wanted if wanted != columns => {
-                Err(invalid(cx.at, format!("IN compares {wanted} values with a subquery of {columns} columns")))
-            }
+            wanted if wanted != columns => Err(invalid(
+                cx.at,
+                format!("IN compares {} with a subquery of {}", plural(wanted, "value"), plural(columns, "column")),
+            )),
             _ => Ok(wanted),
         }
     }

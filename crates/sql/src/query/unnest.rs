@@ -8,6 +8,7 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, Spanned, TableAlias, Ta
 use sqlparser::tokenizer::Location;
 use weir_functions::budget;
 use weir_types::Result;
+use weir_types::spelling::plural;
 
 use super::binder::{Binder, Source};
 use crate::bind::{Relation, Scope};
@@ -175,7 +176,8 @@ fn name(found: &mut [Column], alias: Option<&TableAlias>, what: &str, at: Locati
         return Ok(());
     }
     if columns.len() != found.len() {
-        let message = format!("{} names specified for the {} columns of {what}", columns.len(), found.len());
+        let message =
+            format!("{} specified for the {} of {what}", plural(columns.len(), "name"), plural(found.len(), "column"));
         return Err(invalid(start(name.span, at), message).with_hint(format!(
             "Its columns are {}.",
             found.iter().map(|column| column.name.as_str()).collect::<Vec<_>>().join(", ")

@@ -7,6 +7,7 @@ use sqlparser::ast::{Spanned, Values};
 use sqlparser::tokenizer::Location;
 use weir_functions::types;
 use weir_types::Result;
+use weir_types::spelling::plural;
 
 use super::binder::Binder;
 use super::unnest::rows_of;
@@ -56,8 +57,8 @@ impl Binder<'_> {
             }
             if columns.len() != row.content.len() {
                 let message = format!(
-                    "a row of VALUES has {} values, but the first row has {}",
-                    row.content.len(),
+                    "a row of VALUES has {}, but the first row has {}",
+                    plural(row.content.len(), "value"),
                     columns.len()
                 );
                 return Err(invalid(place, message));

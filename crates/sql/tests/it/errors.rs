@@ -137,7 +137,7 @@ fn types() {
         r#"INSERT INTO out SELECT a, CASE WHEN a = 1 THEN 'x' ELSE 2 END FROM t;"#,
     ]), @r##"
 INSERT INTO out SELECT a FROM t;
-    INVALID_SQL: line 3, column 13: the query has 1 columns, but 2 are written to out (The query has (a INT), the table (a INT, b STRING).)
+    INVALID_SQL: line 3, column 13: the query has 1 column, but 2 are written to out (The query has (a INT), the table (a INT, b STRING).)
 INSERT INTO out SELECT b, a FROM t;
     INVALID_SQL: line 3, column 24: column b of the query is STRING but column a of the table is INT
     hint: Write CAST(b AS INT).
@@ -156,7 +156,7 @@ INSERT INTO out SELECT a, b FROM t UNION ALL SELECT b, b FROM t;
     INVALID_SQL: line 3, column 46: UNION ALL cannot combine column a INT and column b STRING
     hint: CAST them to a common type.
 INSERT INTO out SELECT a, b FROM t UNION ALL SELECT a FROM t;
-    INVALID_SQL: line 3, column 46: UNION ALL cannot combine 2 columns and 1 columns
+    INVALID_SQL: line 3, column 46: UNION ALL cannot combine 2 columns and 1 column
     hint: Select the same number of columns on both sides.
 INSERT INTO out SELECT CAST(r AS INT), b FROM t;
     INVALID_SQL: line 3, column 29: ROW<x INT> cannot be cast to INT

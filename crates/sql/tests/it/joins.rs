@@ -439,7 +439,7 @@ fn invalid_joins_are_rejected_with_their_location() {
         ("EXPLAIN SELECT a.x FROM a JOIN b USING (y)", "column 41: column y does not exist"),
         (
             "EXPLAIN SELECT a.x FROM a WHERE (k, x) IN (SELECT x FROM b)",
-            "column 34: IN compares 2 values with a subquery of 1 columns",
+            "column 34: IN compares 2 values with a subquery of 1 column",
         ),
         (
             "CREATE TABLE o (x BIGINT) WITH ('connector' = 'stream-store', 'stream' = 's/o'); INSERT INTO o SELECT a.x FROM a LEFT JOIN b ON a.k = b.k",

@@ -362,7 +362,7 @@ SELECT COUNT(*) FROM t GROUP BY TUMBLE(v, INTERVAL '1' HOUR)
     INVALID_SQL: line 3, column 56: column v is not a time attribute (It is BIGINT, but has no watermark.)
     hint: Declare a WATERMARK FOR it on the table and select it unmodified, or use a column AS PROCTIME().
 SELECT COUNT(*) FROM t GROUP BY TUMBLE(ts)
-    INVALID_SQL: line 3, column 49: TUMBLE takes a time attribute and intervals, not 1 arguments
+    INVALID_SQL: line 3, column 49: TUMBLE takes a time attribute and intervals, not 1 argument
     hint: Write TUMBLE(ts, INTERVAL '10' SECOND).
 SELECT COUNT(*) FROM t GROUP BY HOP(ts, INTERVAL '10' HOUR, INTERVAL '3' HOUR)
     INVALID_SQL: line 3, column 49: the slide of 36000000 ms is longer than the size of 10800000 ms

@@ -22,7 +22,7 @@ async fn a_moved_job_keeps_its_slots_against_a_waiting_one() {
     has_read(&cluster, &production, 100).await;
     submit(&cluster, &distinct_script(1, 1), &[]);
     cluster.terminate("tm-1");
-    becomes(json!(["1 slots: 0 of 1 are free, and 1 are kept for restarting jobs"]), || {
+    becomes(json!(["1 slot: 0 of 1 are free, and 1 is kept for restarting jobs"]), || {
         cluster.weir_json(&["list"])[1]["waiting_for"].take()
     });
     cluster.restart("tm-1");

@@ -145,7 +145,7 @@ async fn verification_reports_damaged_missing_and_foreign_files() {
     std::fs::write(Path::new(&copy).join("notes.txt"), "mine").expect("a file");
     let whole = ok(cluster.weir(&["snapshots", "verify", &copy]));
     let id = text(&savepoint["id"]);
-    assert!(whole.starts_with(&format!("savepoint {id}: 1 of 1 file intact, 1 blocks, 2 rows, ")), "{whole}");
+    assert!(whole.starts_with(&format!("savepoint {id}: 1 of 1 file intact, 1 block, 2 rows, ")), "{whole}");
     assert!(whole.ends_with("\nignored, not part of the snapshot: notes.txt\n"), "{whole}");
 
     let files = cluster.weir_json(&["snapshots", "query", &copy, "SELECT path FROM snapshot.files"]);

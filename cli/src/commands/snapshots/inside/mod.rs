@@ -11,6 +11,7 @@ use weir_inspect::export::{self, Format};
 use weir_inspect::summary::{self, Depth};
 use weir_inspect::{Report, Snapshot, names};
 use weir_proto::pb::client::v1::SnapshotInput;
+use weir_types::spelling::plural;
 use weir_types::{Code, Error, Result};
 use weir_views::snapshots::Verification;
 
@@ -166,7 +167,7 @@ async fn verify_there(global: &Global, snapshot: Named) -> Result<(String, Repor
 fn damaged(report: &Report) -> Result<()> {
     let Some(first) = report.first_damage() else { return Ok(()) };
     let found = report.findings();
-    let findings = if found == 1 { "1 finding".to_owned() } else { format!("{found} findings") };
+    let findings = plural(found, "finding");
     Err(Error::new(Code::Corrupt, format!("snapshot {} is damaged: {findings}", report.manifest.snapshot))
         .with_detail(first.to_string())
         .with_hint("Restore from another snapshot, or fetch an undamaged copy of this one."))

@@ -5,6 +5,7 @@ use weir_inspect::diff::Diff;
 use weir_inspect::summary::{HeavyKey, Summary, TableSummary};
 use weir_types::ids::{Parallelism, SubtaskIndex};
 use weir_types::key_range::KeyRange;
+use weir_types::spelling::plural;
 
 use crate::output::{bytes, count, table};
 use crate::time;
@@ -14,14 +15,14 @@ pub(super) fn summary(summary: &Summary) -> String {
     let Summary { kind, id, job_name, job, cluster, barrier, parallelism, .. } = summary;
     let mut text = format!(
         "{kind} {id} of job {job_name} ({job}), cluster {cluster}\ntaken {}, barrier {barrier}, parallelism \
-         {parallelism}: {} files, {} rows, {}\n\n",
+         {parallelism}: {}, {}, {}\n\n",
         time::moment(summary.created_at_ms),
-        count(summary.files),
-        count(summary.rows),
+        plural(count(summary.files), "file"),
+        plural(count(summary.rows), "row"),
         bytes(summary.bytes)
     );
     if let Some(in_flight) = summary.in_flight {
-        text += &format!("In flight: {} rows, {}\n\n", count(in_flight.rows), bytes(in_flight.bytes));
+        text += &format!("In flight: {}, {}\n\n", plural(count(in_flight.rows), "row"), bytes(in_flight.bytes));
     }
     let rows = summary.operators.iter().map(|operator| {
         vec![
@@ -179,13 +180,13 @@ pub(super) fn verification(report: &Report) -> String {
     let manifest = &report.manifest;
     let files = manifest.totals().files;
     let mut text = format!(
-        "{} {}: {} of {} intact, {} blocks, {} rows, {} read\n",
+        "{} {}: {} of {} intact, {}, {}, {} read\n",
         manifest.kind,
         manifest.snapshot,
         report.files_whole,
-        if files == 1 { "1 file".to_owned() } else { format!("{} files", count(files)) },
-        count(report.blocks_whole),
-        count(report.rows),
+        plural(count(files), "file"),
+        plural(count(report.blocks_whole), "block"),
+        plural(count(report.rows), "row"),
         bytes(report.bytes_read)
     );
     if !report.damage.is_empty() {

@@ -62,7 +62,7 @@ fn set_operations() {
 INSERT INTO files SELECT a FROM t EXCEPT SELECT a + 1 FROM t;"#,
     ]), @r##"
 INSERT INTO out SELECT a, b FROM t INTERSECT SELECT a FROM t;
-    INVALID_SQL: line 3, column 46: INTERSECT cannot combine 2 columns and 1 columns
+    INVALID_SQL: line 3, column 46: INTERSECT cannot combine 2 columns and 1 column
     hint: Select the same number of columns on both sides.
 INSERT INTO out SELECT a, b FROM t EXCEPT SELECT b, b FROM t;
     INVALID_SQL: line 3, column 43: EXCEPT cannot combine column a INT and column b STRING
@@ -103,7 +103,7 @@ INSERT INTO out SELECT a, b FROM t GROUP BY a, (SELECT MAX(b) FROM t);
     UNSUPPORTED: line 3, column 49: a subquery here is not supported
     hint: Subqueries are allowed in SELECT, ON, WHERE and HAVING. Select it in an inner query, and refer to that column.
 INSERT INTO out SELECT a, b FROM t WHERE (a, b) IN (SELECT a FROM t);
-    INVALID_SQL: line 3, column 43: IN compares 2 values with a subquery of 1 columns
+    INVALID_SQL: line 3, column 43: IN compares 2 values with a subquery of 1 column
 INSERT INTO out SELECT (SELECT SUM(t.a) FROM t AS u), b FROM t;
     UNSUPPORTED: line 3, column 25: an aggregate over only outer columns in a correlated subquery is not supported
     hint: Compute the aggregate in a derived table of the outer query, and refer to its column.

@@ -81,12 +81,12 @@ fn rows_of_the_script_and_of_each_row() {
         r#"INSERT INTO out SELECT c.a, d.b FROM (SELECT a, COUNT(*) AS n FROM t GROUP BY a) AS c JOIN t FOR SYSTEM_TIME AS OF PROCTIME() AS d ON c.n = d.a;"#,
     ]), @r##"
 INSERT INTO out VALUES (1, 'a'), (2);
-    INVALID_SQL: line 3, column 34: a row of VALUES has 1 values, but the first row has 2
+    INVALID_SQL: line 3, column 34: a row of VALUES has 1 value, but the first row has 2
 INSERT INTO out VALUES (1, 'a'), (TRUE, 'b');
     INVALID_SQL: line 3, column 24: column 1 of VALUES has incompatible types: (INT, BOOLEAN)
     hint: CAST them to a common type.
 INSERT INTO out VALUES (1);
-    INVALID_SQL: line 3, column 13: the query has 1 columns, but 2 are written to out (The query has (EXPR$0 INT NOT NULL), the table (a INT, b STRING).)
+    INVALID_SQL: line 3, column 13: the query has 1 column, but 2 are written to out (The query has (EXPR$0 INT NOT NULL), the table (a INT, b STRING).)
 INSERT INTO out SELECT a, 'x';
     INVALID_SQL: line 3, column 24: column a does not exist
     hint: Column references are not allowed here.
@@ -94,7 +94,7 @@ INSERT INTO out SELECT x, b FROM t CROSS JOIN UNNEST(a) AS u (x);
     INVALID_SQL: line 3, column 54: UNNEST takes an ARRAY or MAP, not INT
     hint: Write FROM t CROSS JOIN UNNEST(t.elements) AS e (element).
 INSERT INTO out SELECT x, b FROM t CROSS JOIN UNNEST(ARRAY[1]) AS u (x, y);
-    INVALID_SQL: line 3, column 67: 2 names specified for the 1 columns of UNNEST
+    INVALID_SQL: line 3, column 67: 2 names specified for the 1 column of UNNEST
     hint: Its columns are f0.
 INSERT INTO out SELECT x, b FROM t RIGHT JOIN UNNEST(ARRAY[1]) AS u (x) ON TRUE;
     UNSUPPORTED: line 3, column 60: this join type with a lookup table or UNNEST is not supported
