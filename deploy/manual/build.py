@@ -28,7 +28,9 @@ IMAGES = (".png", ".svg", ".jpg")
 
 LINK = re.compile(r"\[([^\]]+)\]\(([^)\s]+)\)")
 # Code and escaped characters are matched too, so that they are left alone.
-MARKUP = re.compile(r"^ *```.*?^ *```|\\.|`[^`]+`|<(?!https?:)|\]\((?P<target>[^)\s]+)\)", re.DOTALL | re.MULTILINE)
+MARKUP = re.compile(
+    r"^ *```.*?^ *```|\\.|(?P<ticks>`+).+?(?P=ticks)|<(?!https?:|!--)|\]\((?P<target>[^)\s]+)\)", re.DOTALL | re.MULTILINE
+)
 
 
 @dataclass(frozen=True)
@@ -96,7 +98,7 @@ def stage_page(page: str, pages: set[str], sources: Path) -> None:
 
     def convert(found: re.Match[str]) -> str:
         if found["target"] is None:
-            # The pages contain no HTML, but they name types such as ARRAY<INT>.
+            # The pages contain no HTML elements, but they name types such as ARRAY<INT>.
             return "&lt;" if found[0] == "<" else found[0]
         link = urlsplit(found["target"])
         if link.scheme or not link.path:
