@@ -95,6 +95,7 @@ pub(crate) enum Request {
     Suspend(pb::JobRequest, Answer<pb::JobDetail>),
     Resume(Box<pb::ResumeJobRequest>, UpdateCaller, Answer<pb::SubmitReply>),
     Versions(pb::JobRequest, Answer<pb::ListJobVersionsReply>),
+    Log(pb::JobRequest, Answer<pb::JobLog>),
     ImportJobs(pb::ImportJobsRequest, Answer<pb::ImportJobsReply>),
     Trigger(pb::TriggerSnapshotRequest, Answer<pb::Snapshot>),
     Stop(pb::StopJobRequest, Answer<pb::Snapshot>),

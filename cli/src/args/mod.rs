@@ -450,6 +450,14 @@ pub(crate) enum JobCommand {
         #[command(flatten)]
         namespace: NamespaceArgs,
     },
+    /// Print a job's latest log events, from the JobManager and the TaskManagers
+    #[command(alias = "logs", after_help = examples(&["weir job log clicks"]))]
+    Log {
+        /// Job name, id, or id prefix of at least 8 digits
+        job: String,
+        #[command(flatten)]
+        namespace: NamespaceArgs,
+    },
     /// Print a job's script, with its secrets masked
     #[command(after_help = examples(&["weir job script clicks", "weir job script clicks 1"]))]
     Script {

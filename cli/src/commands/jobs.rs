@@ -46,6 +46,7 @@ pub(crate) async fn list(global: &Global, running: bool, scheduled: bool, all: b
 pub(crate) async fn job(global: &Global, command: JobCommand) -> Result<()> {
     match command {
         JobCommand::Show { job, namespace } => show_job(global, job, &namespace).await,
+        JobCommand::Log { job, namespace } => super::job_log::log(global, job, &namespace).await,
         JobCommand::History { job, namespace } => job_history::history(global, job, &namespace).await,
         JobCommand::Script { job, number, namespace } => job_history::script(global, job, number, &namespace).await,
         JobCommand::Import { directories, dry_run } => job_history::import(global, &directories, dry_run).await,

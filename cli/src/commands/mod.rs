@@ -8,6 +8,7 @@ mod cluster;
 pub(crate) mod diagnosis;
 mod group;
 mod job_history;
+mod job_log;
 mod jobs;
 mod policy;
 mod quota;

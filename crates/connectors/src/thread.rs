@@ -16,6 +16,9 @@ const STACK_BYTES: usize = 32 << 20;
 /// # Errors
 /// `IO` if the thread cannot be started.
 pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<()> {
+    // The reader's events belong to the log of the job that starts it.
+    let span = tracing::Span::current();
+    let work = move || span.in_scope(work);
     let started = std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(work);
     started.map(drop).map_err(|error| Error::io(format!("could not start a thread for {name}"), &error))
 }

@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
+use tracing::Instrument;
 use weir_dataflow::write_lease::WriteLease;
 use weir_types::debloat::{DebloatTarget, Debloater};
 use weir_types::ids::BarrierId;
@@ -193,13 +194,14 @@ impl<P: Send + 'static> Writer<P> {
         let (commands, mut queue) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared { debloater: Mutex::new(debloat.for_batches()), ..Shared::default() });
         let theirs = Arc::clone(&shared);
-        let task = io.spawn(async move {
+        let write = async move {
             if let Err(error) = drive(&mut queue, output, &theirs).await {
                 *theirs.failure.lock() = Some(error);
                 theirs.failure_waker.wake();
             }
             theirs.room.notify_one();
-        });
+        };
+        let task = io.spawn(write.in_current_span());
         Self { commands, shared, task: task.abort_handle() }
     }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use tracing::{info, warn};
+use tracing::{Span, info, warn};
 use weir_types::Error;
 use weir_types::load::BadRows;
 
@@ -17,10 +17,18 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const WARNINGS_MAX: usize = 16;
 
 /// The current warnings of one source subtask, and its counts of bad rows. Clones share them.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct SourceWarnings {
     warnings: Arc<Mutex<BTreeMap<String, Warning>>>,
     bad_rows: Arc<Mutex<BadRows>>,
+    /// Assigns the warnings to the log of their job, even if a task that several jobs share raises them.
+    span: Span,
+}
+
+impl Default for SourceWarnings {
+    fn default() -> Self {
+        Self { warnings: Arc::default(), bad_rows: Arc::default(), span: Span::current() }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -41,7 +49,7 @@ impl SourceWarnings {
         let logged_at = match warnings.remove(key) {
             Some(earlier) if now < earlier.logged_at + LOG_INTERVAL => earlier.logged_at,
             _ => {
-                warn!(warning = %problem, "a connector has a problem");
+                warn!(parent: &self.span, warning = %problem, "a connector has a problem");
                 now
             }
         };
@@ -67,7 +75,7 @@ impl SourceWarnings {
 
     /// Returns a handle for one operator, which shares the warnings but has its own counts.
     pub(crate) fn with_own_counts(&self) -> Self {
-        Self { warnings: Arc::clone(&self.warnings), bad_rows: Arc::default() }
+        Self { bad_rows: Arc::default(), ..self.clone() }
     }
 
     /// Counts further bad rows.
@@ -95,7 +103,7 @@ impl SourceWarnings {
     /// Clears the warning with this key, if there is one.
     pub fn clear(&self, key: &str) {
         if let Some(warning) = self.lock().remove(key) {
-            info!(warning = warning.problem.message, "a connector has recovered");
+            info!(parent: &self.span, warning = warning.problem.message, "a connector has recovered");
         }
     }
 

@@ -15,10 +15,10 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::{FilterFn, LevelFilter, filter_fn};
 use tracing_subscriber::layer::Context;
-use weir_types::event::{LogEvent, Recollection};
+use weir_types::event::{LogEvent, Recollection, Topic};
 use weir_types::ids::SnapshotId;
 
-use crate::recall;
+use crate::{job_log, recall};
 
 /// The name of the event field that holds the snapshot id.
 pub(crate) const SNAPSHOT: &str = "snapshot";
@@ -53,8 +53,16 @@ fn about_snapshots() -> FilterFn<fn(&Metadata<'_>) -> bool> {
     filter_fn(wanted).with_max_level_hint(LevelFilter::DEBUG)
 }
 
+/// Returns this process's events about a snapshot or a job.
+pub fn recall(topic: &Topic) -> Recollection {
+    match topic {
+        Topic::Snapshot(snapshot) => recall_snapshot(snapshot),
+        Topic::Job(job) => job_log::recall(job),
+    }
+}
+
 /// Returns this process's events about a snapshot. Events older than the ring buffer are read from the log files.
-pub fn recall(snapshot: &SnapshotId) -> Recollection {
+fn recall_snapshot(snapshot: &SnapshotId) -> Recollection {
     let now_us = now_us();
     let Some(recorded) = RECORDED.get() else {
         return Recollection { now_us, complete_since_us: now_us, events: Vec::new() };
@@ -72,7 +80,7 @@ pub fn recall(snapshot: &SnapshotId) -> Recollection {
     Recollection { now_us, complete_since_us: since_us, events: older }
 }
 
-fn now_us() -> u64 {
+pub(crate) fn now_us() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
 }
@@ -81,52 +89,52 @@ struct Recorder;
 
 impl<S: Subscriber> Layer<S> for Recorder {
     fn on_event(&self, event: &Event<'_>, _context: Context<'_, S>) {
-        let mut said = Said::default();
-        event.record(&mut said);
-        let (Some(snapshot), Some(recorded)) = (said.snapshot, RECORDED.get()) else { return };
+        let mut fields = Fields::default();
+        event.record(&mut fields);
+        let (Some(snapshot), Some(recorded)) = (fields.remove(SNAPSHOT), RECORDED.get()) else { return };
         let mut ring = recorded.ring.lock().unwrap_or_else(PoisonError::into_inner);
         // The time is taken under the lock, so that the ring is in order of time.
-        ring.push(
-            snapshot,
-            LogEvent {
-                at_us: now_us(),
-                level: event.metadata().level().to_string(),
-                message: said.message,
-                fields: said.fields,
-            },
-        );
+        ring.push(snapshot, fields.into_event(event.metadata()));
     }
 }
 
+/// The fields of an event or a span as strings of a bounded length.
 #[derive(Default)]
-struct Said {
-    snapshot: Option<String>,
-    message: String,
-    fields: Vec<(String, String)>,
-}
+pub(crate) struct Fields(Vec<(String, String)>);
 
-impl Said {
-    fn note(&mut self, field: &Field, mut value: String) {
+impl Fields {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(found, _)| found == name).map(|(_, value)| value.as_str())
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) -> Option<String> {
+        let index = self.0.iter().position(|(found, _)| found == name)?;
+        Some(self.0.remove(index).1)
+    }
+
+    /// Returns an event with these fields and the current time.
+    pub(crate) fn into_event(mut self, metadata: &Metadata<'_>) -> LogEvent {
+        let message = self.remove("message").unwrap_or_default();
+        LogEvent { at_us: now_us(), level: metadata.level().to_string(), message, fields: self.0 }
+    }
+
+    fn push(&mut self, field: &Field, mut value: String) {
         if value.len() > VALUE_BYTES_MAX {
             let end = (0..=VALUE_BYTES_MAX).rev().find(|at| value.is_char_boundary(*at)).unwrap_or(0);
-            value.truncate(end);
-            value.push('…');
+            // A copy, because truncation would keep the memory of the whole value.
+            value = format!("{}…", &value[..end]);
         }
-        match field.name() {
-            SNAPSHOT => self.snapshot = Some(value),
-            "message" => self.message = value,
-            name => self.fields.push((name.to_owned(), value)),
-        }
+        self.0.push((field.name().to_owned(), value));
     }
 }
 
-impl Visit for Said {
+impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        self.note(field, format!("{value:?}"));
+        self.push(field, format!("{value:?}"));
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.note(field, value.to_owned());
+        self.push(field, value.to_owned());
     }
 }
 
@@ -188,15 +196,15 @@ mod tests {
             tracing::info!(snapshot = Option::<&str>::None, "about no snapshot");
             tracing::warn!(snapshot = %"chk-events-2", error = %"x".repeat(VALUE_BYTES_MAX + 1), "failed");
         });
-        let recalled = recall(&id("chk-events-1"));
+        let recalled = recall_snapshot(&id("chk-events-1"));
         let [event] = recalled.events.as_slice() else { panic!("{recalled:?}") };
         assert_eq!((event.level.as_str(), event.message.as_str()), ("DEBUG", "written"));
         let fields = [("subtask", "a/1"), ("bytes", "7"), ("text", "b c")];
         assert_eq!(event.fields, fields.map(|(name, value)| (name.to_owned(), value.to_owned())));
         assert!(recalled.complete_since_us <= event.at_us && event.at_us <= recalled.now_us);
-        let long = recall(&id("chk-events-2")).events;
+        let long = recall_snapshot(&id("chk-events-2")).events;
         assert_eq!(long[0].field("error").map(str::len), Some(VALUE_BYTES_MAX + "…".len()));
-        assert_eq!(recall(&id("chk-events-3")).events, []);
+        assert_eq!(recall_snapshot(&id("chk-events-3")).events, []);
     }
 
     #[test]

@@ -29,6 +29,7 @@ pub mod escape;
 pub mod events;
 pub mod failpoint;
 pub mod http;
+pub mod job_log;
 pub mod log;
 pub mod log_throttle;
 pub mod metrics;

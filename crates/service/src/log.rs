@@ -18,7 +18,7 @@ use crate::config::Program;
 use crate::quiet::Quiet;
 use crate::rotate::RotatingFile;
 use crate::units::{ByteSize, Refusal};
-use crate::{escape, events};
+use crate::{escape, events, job_log};
 
 /// Overrides `log.level` in every Weir process that inherits it.
 pub const FILTER_VARIABLE: &str = "WEIR_LOG";
@@ -130,9 +130,15 @@ pub fn init(program: Program, config: &LogConfig) -> Result<()> {
         }
         (None, LogFormat::Json) => layer.json().flatten_event(true).with_writer(std::io::stderr).boxed(),
     };
-    // Snapshot events are recorded regardless of the log level.
+    // The events of snapshots and jobs are recorded regardless of the log level.
     let events = events::layer(path(program, config), snapshot_events_max);
-    if tracing_subscriber::registry().with(layer.with_filter(filter)).with(events).try_init().is_ok() {
+    if tracing_subscriber::registry()
+        .with(layer.with_filter(filter))
+        .with(events)
+        .with(job_log::layer())
+        .try_init()
+        .is_ok()
+    {
         // Libraries that use the `log` crate compute the arguments of every enabled level. At the trace level,
         // DataFusion also prints users' rows to the standard output, which in a query server is a socket.
         ::log::set_max_level(if is_verbose { ::log::LevelFilter::Debug } else { ::log::LevelFilter::Info });

@@ -12,25 +12,26 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::layer::{Context, Filter};
 
 use crate::events::SNAPSHOT;
+use crate::job_log;
 
 /// The prefix of checkpoint ids.
-const CHECKPOINT: &str = "chk-";
+pub(crate) const CHECKPOINT: &str = "chk-";
 /// The checkpoint steps that are still logged, by the process that coordinates the checkpoint.
 const TOLD: [&str; 2] = ["reserving", "completed"];
 
-/// A log filter that suppresses routine checkpoint events.
+/// A log filter that suppresses routine checkpoint events, and the spans that only serve the logs of jobs.
 pub(crate) struct Quiet {
     /// Whether suppression is disabled.
     pub(crate) is_whole: bool,
 }
 
 impl<S: Subscriber> Filter<S> for Quiet {
-    fn enabled(&self, _metadata: &Metadata<'_>, _context: &Context<'_, S>) -> bool {
-        true
+    fn enabled(&self, metadata: &Metadata<'_>, _context: &Context<'_, S>) -> bool {
+        !job_log::is_job_span(metadata)
     }
 
-    fn callsite_enabled(&self, _metadata: &'static Metadata<'static>) -> Interest {
-        Interest::always()
+    fn callsite_enabled(&self, metadata: &'static Metadata<'static>) -> Interest {
+        if job_log::is_job_span(metadata) { Interest::never() } else { Interest::always() }
     }
 
     /// Without a hint, the combination with another filter would have none either, and every level would be enabled.

@@ -1,8 +1,19 @@
-//! Structured log events about snapshots.
+//! Structured log events about snapshots and jobs.
 
 use serde::{Deserialize, Serialize};
 
-/// One log event that a process recorded about a snapshot.
+use crate::ids::{JobId, SnapshotId};
+
+/// The object whose log events are requested.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Topic {
+    /// A checkpoint or a savepoint.
+    Snapshot(SnapshotId),
+    /// A job, with all of its attempts.
+    Job(JobId),
+}
+
+/// One log event that a process recorded about a snapshot or a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEvent {
     /// The event's time in microseconds since the Unix epoch, on the process's own clock.
@@ -11,7 +22,7 @@ pub struct LogEvent {
     pub level: String,
     /// The log message.
     pub message: String,
-    /// The event's fields in logging order, excluding the snapshot id.
+    /// The event's fields in logging order, excluding the id of that snapshot or job.
     pub fields: Vec<(String, String)>,
 }
 
@@ -22,7 +33,7 @@ impl LogEvent {
     }
 }
 
-/// The log events that one process has retained for a snapshot.
+/// The log events that one process has retained for a snapshot or a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recollection {
     /// The process's clock at the time of the response, in microseconds since the Unix epoch.

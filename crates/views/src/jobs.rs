@@ -6,10 +6,20 @@ use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::common::v1 as common;
 
 use crate::diagnosis::{JobActivity, JobDiagnosis, Measurements};
-use crate::snapshots::Snapshot;
+use crate::snapshots::{ExplainedNode, Snapshot, TimelineEvent};
 use crate::{ErrorInfo, list, optional};
 
 views! {
+    /// The latest log events of a job.
+    JobLog(log: &pb::JobLog) {
+        job: String = log.job.clone(),
+        /// The events of all processes, oldest first.
+        events: Vec<TimelineEvent> = list(&log.events),
+        nodes: Vec<ExplainedNode> = list(&log.nodes),
+        /// Whether fields were removed because the caller may not read the job's input.
+        redacted: bool = log.redacted,
+    }
+
     /// The summary of a job.
     Job(job: &pb::JobSummary) {
         id: String = job.id.clone(),

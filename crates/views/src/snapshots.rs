@@ -162,7 +162,7 @@ views! {
         took_us: u64 = step.took_us,
     }
 
-    /// A log event about a snapshot.
+    /// A log event about a snapshot or a job.
     TimelineEvent(event: &pb::TimelineEvent) {
         node: String = event.node.clone(),
         at_us: u64 = event.at_us,

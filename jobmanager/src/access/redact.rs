@@ -1,6 +1,6 @@
 //! Removes the parts of a reply that its caller may not see.
 //!
-//! Invariant: a job's errors show record data only to callers who could read the job's input themselves.
+//! Invariant: a job's errors and its log show record data only to callers who could read the job's input themselves.
 
 use weir_coordination::metadata::State;
 use weir_proto::pb::client::v1 as pb;
@@ -11,6 +11,21 @@ use weir_types::ids::{JobId, SnapshotId};
 
 use super::requests::Made;
 use super::scope::{stream, tables};
+
+/// The fields of log events that never contain data. Any other field might, such as an error or a function's output.
+const FIELDS_WITHOUT_DATA: [&str; 10] =
+    ["attempt", "code", "function", "skipped", "snapshot", "step", "subtask", "table", "task_manager", "total"];
+
+impl Made for pb::JobLog {
+    fn redact(&mut self, rights: &Rights, state: &State) {
+        self.redacted = !may_read_input(rights, state, &self.job);
+        if self.redacted {
+            for event in &mut self.events {
+                event.fields.retain(|field| FIELDS_WITHOUT_DATA.contains(&field.name.as_str()));
+            }
+        }
+    }
+}
 
 impl Made for pb::JobUpdate {
     fn made(&self) -> String {

@@ -6,6 +6,7 @@
 
 mod delay;
 mod diagnosis;
+pub(crate) mod job_log;
 mod timeline;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -16,7 +17,7 @@ use weir_coordination::checkpoint::SubtaskKey;
 use weir_coordination::metadata::{JobRecord, SnapshotEntry};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::deployment::Placement;
-use weir_types::event::Recollection;
+use weir_types::event::{LogEvent, Recollection, Topic};
 use weir_types::ids::{JobId, SnapshotId, TaskManagerId};
 use weir_types::{Error, Result};
 
@@ -71,9 +72,9 @@ pub(crate) struct Subject {
 /// # Errors
 /// `NOT_FOUND` if neither the catalogue nor any node knows the snapshot.
 pub(crate) async fn explain(subject: Subject) -> Result<pb::SnapshotExplanation> {
-    let (own, others) = tokio::join!(recall_own(&subject.id), ask_all(&subject));
-    let mut said = vec![own];
-    said.extend(others);
+    let task_managers = subject.hosts.iter().map(|(id, address)| (id.to_string(), address.clone()));
+    let nodes = task_managers.chain([(STORE.to_owned(), subject.store_address.clone())]).collect();
+    let said = ask_all(nodes, &Topic::Snapshot(subject.id.clone())).await;
     let unanswered = |said: &Said| said.recalled.is_err();
     if subject.entry.is_none() && said.iter().all(|said| said.events() == 0) {
         let error =
@@ -90,23 +91,24 @@ pub(crate) async fn explain(subject: Subject) -> Result<pb::SnapshotExplanation>
     Ok(assemble(subject, timeline, nodes))
 }
 
-async fn recall_own(snapshot: &SnapshotId) -> Said {
-    let snapshot = snapshot.clone();
-    let recalled = tokio::task::spawn_blocking(move || weir_service::events::recall(&snapshot)).await;
+async fn recall_own(topic: &Topic) -> Said {
+    let topic = topic.clone();
+    let recalled = tokio::task::spawn_blocking(move || weir_service::events::recall(&topic)).await;
     let recalled =
         recalled.map_err(|error| Error::internal("the log search was interrupted").with_detail(error.to_string()));
     Said { name: JOBMANAGER.to_owned(), address: String::new(), ahead_us: 0, recalled }
 }
 
-async fn ask_all(subject: &Subject) -> Vec<Said> {
-    let task_managers = subject.hosts.iter().map(|(id, address)| (id.to_string(), address.clone()));
-    let nodes = task_managers.chain([(STORE.to_owned(), subject.store_address.clone())]);
-    join_all(nodes.map(|(name, address)| ask(name, address, &subject.id))).await
+/// Returns the events of this process, followed by those of the nodes with these names and addresses.
+async fn ask_all(nodes: Vec<(String, String)>, topic: &Topic) -> Vec<Said> {
+    let others = join_all(nodes.into_iter().map(|(name, address)| ask(name, address, topic)));
+    let (own, others) = tokio::join!(recall_own(topic), others);
+    std::iter::once(own).chain(others).collect()
 }
 
-async fn ask(name: String, address: String, snapshot: &SnapshotId) -> Said {
+async fn ask(name: String, address: String, topic: &Topic) -> Said {
     let asked_us = now_us();
-    let recalled = weir_proto::diagnostics::ask(&address, snapshot, ANSWER_TIMEOUT).await;
+    let recalled = weir_proto::diagnostics::ask(&address, topic, ANSWER_TIMEOUT).await;
     let answered_us = now_us();
     let ahead_us = recalled.as_ref().map_or(0, |recalled| timeline::clock_ahead_us(asked_us, answered_us, recalled));
     Said { name, address, ahead_us, recalled }
@@ -127,15 +129,18 @@ fn node(said: &Said) -> pb::ExplainedNode {
     }
 }
 
-fn assemble(subject: Subject, timeline: Timeline, nodes: Vec<pb::ExplainedNode>) -> pb::SnapshotExplanation {
-    let diagnosis = diagnosis::diagnose(&subject, &timeline);
-    let event = |(node, event): (String, weir_types::event::LogEvent)| pb::TimelineEvent {
+fn event((node, event): (String, LogEvent)) -> pb::TimelineEvent {
+    pb::TimelineEvent {
         node,
         at_us: event.at_us,
         level: event.level,
         message: event.message,
         fields: event.fields.into_iter().map(|(name, value)| pb::TimelineField { name, value }).collect(),
-    };
+    }
+}
+
+fn assemble(subject: Subject, timeline: Timeline, nodes: Vec<pb::ExplainedNode>) -> pb::SnapshotExplanation {
+    let diagnosis = diagnosis::diagnose(&subject, &timeline);
     pb::SnapshotExplanation {
         id: subject.id.to_string(),
         snapshot: subject.entry.map(|(_, view)| view),

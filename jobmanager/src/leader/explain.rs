@@ -1,4 +1,5 @@
-//! Collects the leader's information for a snapshot explanation. A background task does the remaining work.
+//! Collects the leader's information for a snapshot explanation or a job's log. A background task does the remaining
+//! work.
 
 use weir_proto::pb::client::v1 as pb;
 use weir_types::Error;
@@ -7,7 +8,7 @@ use weir_types::ids::SnapshotId;
 use super::context::Context;
 use super::pending::answer;
 use super::sessions::Sessions;
-use super::views;
+use super::{jobs, views};
 use crate::event::Answer;
 use crate::explain::{self, Subject};
 
@@ -23,6 +24,15 @@ pub(super) fn explain(
     };
     // Nodes can be slow to respond, and only the client should wait for them.
     tokio::spawn(async move { answer(to, explain::explain(subject).await) });
+}
+
+pub(super) fn job_log(cx: &mut Context, sessions: &Sessions, wanted: &pb::JobRequest, to: Answer<pb::JobLog>) {
+    let job = match jobs::requested_job(cx, wanted) {
+        Ok(job) => job,
+        Err(error) => return answer(to, Err(error)),
+    };
+    let hosts = sessions.hosts().of(Some(&job));
+    tokio::spawn(async move { answer(to, Ok(explain::job_log::read(job, hosts).await)) });
 }
 
 fn subject(cx: &Context, sessions: &Sessions, snapshot: &str, namespace: Option<&str>) -> Result<Subject, Error> {

@@ -35,6 +35,7 @@ impl Leader {
                 to,
                 jobs::requested_job(&mut self.cx, &wanted).and_then(|job| updates::versions_view(&self.cx, &job)),
             ),
+            Request::Log(wanted, to) => explain::job_log(&mut self.cx, &self.sessions, &wanted, to),
             Request::ImportJobs(request, to) => imports::import_jobs(&self.cx, request, to),
             Request::Trigger(request, to) => self.snapshot_requests.trigger(&mut self.cx, request, to),
             Request::Stop(request, to) => self.snapshot_requests.stop(&mut self.cx, request, to),

@@ -233,6 +233,10 @@ impl Client for Service {
         self.ask(request, Asked::Versions).await
     }
 
+    async fn read_job_log(&self, request: Request<pb::JobRequest>) -> Result<Response<pb::JobLog>, Status> {
+        self.ask(request, Asked::Log).await
+    }
+
     async fn import_jobs(
         &self,
         request: Request<pb::ImportJobsRequest>,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 use weir_dataflow::ConnectorFactory;
 use weir_dataflow::channel::{ChannelReceiver, ChannelSender, DeferredWakes, debloated_channel};
 use weir_dataflow::grants::SnapshotGrants;
@@ -154,7 +155,9 @@ impl Host {
         cancelled: CancellationToken,
     ) -> Result<Launched> {
         let (control, inbox) = mpsc::channel(CONTROLS_MAX);
-        let metrics = Arc::new(SubtaskMetrics::default());
+        let span = weir_service::job_log::span(&plan.id.job);
+        // The metrics hold warnings, which are logged in the span in which they were created.
+        let metrics = Arc::new(span.in_scope(SubtaskMetrics::default));
         let operators = || plan.chain.operators.iter().filter_map(|id| plan.graph.operator(*id));
         let source = operators().find(|operator| matches!(operator.spec, OperatorSpec::Source(_)));
         let source = source.and_then(|operator| operator.uid.clone());
@@ -185,7 +188,7 @@ impl Host {
         let left = events.clone();
         let (here, gone) = oneshot::channel::<()>();
         let start = move || {
-            let task = tokio::task::spawn_local(run(parts, connectors, events.clone(), cancelled));
+            let task = tokio::task::spawn_local(run(parts, connectors, events.clone(), cancelled).instrument(span));
             let watch = async move {
                 let outcome = task.await.unwrap_or_else(|error| Err(panicked(error)));
                 report(&end, outcome, &events).await;

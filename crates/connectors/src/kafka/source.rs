@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use metrics::{Gauge, gauge};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
-use tracing::warn;
+use tracing::{Instrument, warn};
 use weir_connector_kinds::kafka as kind;
 use weir_connector_kinds::kafka::positions::parse_split;
 use weir_dataflow::batch_size::BatchSize;
@@ -173,12 +173,13 @@ impl KafkaSource {
         let (pauses, withheld) = PartitionPauses::new();
         let confirmations = watch::Sender::new(());
         let requests = Requests { assignments: assigned, withheld, confirmations: confirmations.subscribe() };
-        io.spawn(async move {
+        let fetch = async move {
             if let Err(error) = feed.run(requests, &sender).await {
                 // The receiver is gone if the subtask has been cancelled.
                 let _ = sender.send(Err(error)).await;
             }
-        });
+        };
+        io.spawn(fetch.in_current_span());
         Ok(Self {
             rows,
             batch_size,

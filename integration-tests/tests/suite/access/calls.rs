@@ -44,7 +44,9 @@ fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
     let reader = store::ReaderActor { reader: "nobody".to_owned(), epoch: 9 };
     let by = store::Actor { kind: Some(store::actor::Kind::Reader(reader)) };
     match call.name {
-        "Exchange" | "Session" | "Deliver" | "SnapshotEvents" | "SetKeyring" | "SyncQuotas" => (Node, Vec::new()),
+        "Exchange" | "Session" | "Deliver" | "SnapshotEvents" | "JobEvents" | "SetKeyring" | "SyncQuotas" => {
+            (Node, Vec::new())
+        }
         "WhoAmI" | "ClusterStatus" | "ListMembers" | "ListJobs" | "ListSnapshots" | "StreamSnapshots" => {
             (Viewer, Vec::new())
         }
@@ -53,7 +55,9 @@ fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
         "Explain" => (Viewer, message!(client::SubmitRequest, namespace: "shop", sql: IDLE)),
         "ForecastQuotas" => (Viewer, message!(client::ForecastQuotasRequest, namespace: "shop")),
         "Execute" => (Viewer, message!(client::ExecuteRequest, namespace: "shop", statement: "SHOW TABLES")),
-        "DescribeJob" | "ListJobVersions" | "WatchJob" => (Viewer, message!(client::JobRequest, job: job)),
+        "DescribeJob" | "ListJobVersions" | "ReadJobLog" | "WatchJob" => {
+            (Viewer, message!(client::JobRequest, job: job))
+        }
         "DescribeSnapshot" | "ExplainSnapshot" => (Viewer, message!(client::SnapshotRequest, snapshot: snapshot)),
         "DescribeRequest" => (Viewer, message!(client::RequestRef, request_id: "tonight")),
         "TriggerSnapshot" => (Operator, message!(client::TriggerSnapshotRequest, job: job)),

@@ -19,6 +19,10 @@ fn a_failure_shows_its_record_only_to_readers_of_the_input_and_never_its_control
     site.refused(&ada, &["run", &site.script(READS_BANK), "--namespace", "shop"], 5);
     let shown = site.ok(&ada, &["job", "show", "job"]);
     assert!(shown.contains("card-4711") && !shown.contains('\x1b') && !shown.contains("\nFORGED"), "{shown}");
+    let log = site.ok(&ada, &["job", "log", "job"]);
+    assert!(log.contains("card-4711") && !log.contains('\x1b') && !log.contains("\nFORGED"), "{log}");
+    let stranger = site.token("mallory", &["developer:bank"]);
+    site.refused(&stranger, &["job", "log", "job", "--namespace", "shop"], DENIED);
     let files = site.files_with("\nFORGED");
     assert!(!files.iter().any(|file| file.starts_with("log/")), "{files:?}");
 
@@ -28,6 +32,9 @@ fn a_failure_shows_its_record_only_to_readers_of_the_input_and_never_its_control
             let shown = site.json(&eve, command).to_string();
             assert!(shown.contains("could not be decoded") && !shown.contains("card-4711"), "{shown}");
         }
+        let log = site.json(&eve, &["job", "log", "job"]);
+        assert_eq!(log["redacted"], json!(true));
+        assert!(log.to_string().contains("subtask failed") && !log.to_string().contains("card-4711"), "{log}");
     }
 }
 

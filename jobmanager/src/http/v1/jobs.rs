@@ -9,7 +9,7 @@ use utoipa::{IntoParams, ToSchema};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Error, Result};
 use weir_views::diagnosis::JobDiagnosis;
-use weir_views::jobs::{Job, JobDetail, JobImport, JobUpdate, JobVersion, Rescaling, SubmittedJob};
+use weir_views::jobs::{Job, JobDetail, JobImport, JobLog, JobUpdate, JobVersion, Rescaling, SubmittedJob};
 use weir_views::snapshots::Snapshot;
 
 use super::{NameScope, comma_separated};
@@ -31,6 +31,7 @@ pub(super) fn register(routes: &mut Routes) {
         "List a job's scripts, newest first",
         list_versions,
     );
+    routes.add(Method::GET, "/jobs/{job}/log", "ReadJobLog", "Show a job's latest log events", get_log);
     routes.add(Method::POST, "/job-imports", "ImportJobs", "Import the jobs of a lost cluster", import_jobs);
     routes.add(Method::POST, "/jobs/{job}/cancel", "CancelJob", "Stop a job without a savepoint", cancel_job);
     routes.add(Method::POST, "/jobs/{job}/suspend", "SuspendJob", "End a job and retain its checkpoint", suspend_job);
@@ -173,6 +174,11 @@ async fn get_diagnosis(call: ApiCall, parameters: JobParameters, _: Empty) -> Re
 async fn describe(call: &ApiCall, parameters: JobParameters) -> Result<pb::JobDetail> {
     let JobParameters { namespace, history_since_ms } = parameters;
     rpc!(call.describe_job(pb::JobRequest { job: call.path("job"), namespace, history_since_ms, ..Default::default() }))
+}
+
+async fn get_log(call: ApiCall, scope: NameScope, _: Empty) -> Result<Json<JobLog>> {
+    let request = pb::JobRequest { job: call.path("job"), namespace: scope.namespace, ..Default::default() };
+    Ok(Json(JobLog::from(&rpc!(call.read_job_log(request))?)))
 }
 
 async fn list_versions(call: ApiCall, scope: NameScope, _: Empty) -> Result<Page<JobVersion>> {
