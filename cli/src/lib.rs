@@ -6,6 +6,7 @@ mod artifacts;
 mod cluster;
 mod commands;
 mod connect;
+mod corrections;
 mod identity;
 mod login;
 mod output;
@@ -43,8 +44,10 @@ pub fn command() -> clap::Command {
 /// syntax.
 fn usage(error: &clap::Error) -> ExitCode {
     let cause = error.source().and_then(|cause| cause.downcast_ref::<Error>());
+    let arguments: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    let correction = corrections::hint(error, &arguments);
     // Parsing failed, so look for `--json` in the raw arguments.
-    if error.use_stderr() && std::env::args_os().any(|argument| argument == "--json") {
+    if error.use_stderr() && arguments.iter().any(|argument| argument == "--json") {
         let rendered = error.render().to_string();
         let (message, detail) = rendered.trim().split_once("\n").unwrap_or((rendered.trim(), ""));
         let message = message.trim_start_matches("error: ");
@@ -53,9 +56,16 @@ fn usage(error: &clap::Error) -> ExitCode {
                 let message = message.replace(&cause.to_string(), &cause.message);
                 Error { message, ..cause.clone() }
             }
+            None if correction.is_some() => Error { hint: correction, ..Error::invalid(message) },
             None => Error::invalid(message).with_detail(detail.trim()),
         };
         return report::exit_in_json(Err(refused));
+    }
+    if let Some(hint) = correction {
+        // Clap's own tips are omitted, because they go by spelling and would point elsewhere.
+        let rendered = error.render().to_string();
+        report::say(&format!("{}\nhint: {hint}\n", rendered.lines().next().unwrap_or_default()));
+        return ExitCode::from(2);
     }
     if error.kind() == ErrorKind::MissingSubcommand {
         return help();

@@ -357,7 +357,9 @@ pub(crate) fn read_script(path: &Path) -> Result<String> {
     let bytes = read.map_err(|error| {
         let message = format!("could not read the script {}", path.display());
         if error.kind() == std::io::ErrorKind::NotFound {
-            return Error::not_found(message).with_detail(error.to_string());
+            let is_statement = path.to_string_lossy().contains(' ') && path.extension().is_none_or(|end| end != "sql");
+            let hint = is_statement.then(|| "The argument must be a file. `weir sql -e` runs a statement.".to_owned());
+            return Error { hint, ..Error::not_found(message).with_detail(error.to_string()) };
         }
         Error::io(message, &error)
     })?;

@@ -32,8 +32,8 @@ fn parts(text: &str) -> Vec<(TokenClass, &str)> {
         let until = |end: Option<usize>| end.unwrap_or(rest.len());
         let (part, length) = if rest.starts_with("--") || rest.starts_with("//") {
             (TokenClass::Comment, until(rest.find('\n')))
-        } else if let Some(inner) = rest.strip_prefix("/*") {
-            (TokenClass::Comment, until(inner.find("*/").map(|end| end + 4)))
+        } else if rest.starts_with("/*") {
+            (TokenClass::Comment, weir_sql::block_comment_length(rest))
         } else if matches!(first, '\'' | '"' | '`') {
             (TokenClass::Text, until(rest[1..].find(first).map(|end| end + 2)))
         } else if is_letter(first) {

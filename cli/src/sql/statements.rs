@@ -157,7 +157,7 @@ fn blank(text: &str) -> usize {
         rest = rest.trim_start();
         rest = match rest.get(..2) {
             Some("--" | "//") => rest.find('\n').map_or("", |end| &rest[end..]),
-            Some("/*") => rest[2..].find("*/").map_or("", |end| &rest[end + 4..]),
+            Some("/*") => &rest[weir_sql::block_comment_length(rest)..],
             _ => return text.len() - rest.len(),
         };
     }
@@ -177,6 +177,7 @@ mod tests {
             texts("SELECT 1; SELECT ';'';' -- ; \n;\n/* ; */ SELECT `;`"),
             ["SELECT 1", "SELECT ';'';' -- ;", "SELECT `;`"]
         );
+        assert_eq!(texts("t /*+ OPTIONS('path' = 'a/*/b') */; u"), ["t /*+ OPTIONS('path' = 'a/*/b') */", "u"]);
         assert_eq!(texts(" ;; -- nothing\n ; /* open"), [""; 0]);
         assert_eq!(texts("// it's; one\nSET a = file:///x; SELECT 1 // ;\n;"), ["SET a = file:///x", "SELECT 1 // ;"]);
         let set = "EXECUTE STATEMENT SET BEGIN INSERT INTO a SELECT 1; INSERT INTO b SELECT 2; END";

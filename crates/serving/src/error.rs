@@ -1,7 +1,7 @@
 //! The errors of statements, which carry PostgreSQL's SQLSTATE in addition to Weir's code.
 
 use arrow::error::ArrowError;
-use datafusion::common::DataFusionError;
+use datafusion::common::{Column, DataFusionError, SchemaError};
 use weir_types::{Code, Error};
 
 /// The SQLSTATEs that no error code implies.
@@ -72,6 +72,19 @@ impl From<ArrowError> for StatementError {
     }
 }
 
+/// Returns the error for an unknown column. Its hint omits the names that the planner has generated for expressions.
+fn unknown_column(name: &str, columns: &[Column]) -> Error {
+    let named = columns.iter().filter(|column| !column.name.starts_with("EXPR$"));
+    let mut names: Vec<_> = named.map(|column| datafusion::common::utils::quote_identifier(&column.name)).collect();
+    let has_unnamed = names.len() < columns.len();
+    names.sort();
+    names.dedup();
+    let list = (!names.is_empty()).then(|| format!("Columns are {}.", names.join(", ")));
+    let unnamed = has_unnamed.then(|| "An expression needs a name from AS in the table's definition.".to_owned());
+    let hint = list.into_iter().chain(unnamed).reduce(|first, second| format!("{first} {second}"));
+    Error { hint, ..Error::new(Code::InvalidSql, format!("column {name} does not exist")) }
+}
+
 impl From<DataFusionError> for StatementError {
     fn from(error: DataFusionError) -> Self {
         if let Some(own) = weir_inspect::query::own_error(&error) {
@@ -86,7 +99,12 @@ impl From<DataFusionError> for StatementError {
                 Self::new("53200", error.with_detail(detail.clone()).with_hint(hint))
             }
             DataFusionError::IoError(error) => Error::io("the query could not use its temporary files", error).into(),
-            DataFusionError::SchemaError(error, _) => of_sql(state::UNDEFINED_COLUMN, error.to_string()),
+            DataFusionError::SchemaError(error, _) => match &**error {
+                SchemaError::FieldNotFound { field, valid_fields } => {
+                    Self::new(state::UNDEFINED_COLUMN, unknown_column(&field.flat_name(), valid_fields))
+                }
+                other => of_sql(state::UNDEFINED_COLUMN, other.to_string()),
+            },
             DataFusionError::NotImplemented(message) => Error::new(Code::Unsupported, message.clone()).into(),
             DataFusionError::Plan(message) if message.starts_with("Invalid function") => {
                 of_sql(state::UNDEFINED_FUNCTION, message.clone())

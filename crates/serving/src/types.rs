@@ -155,6 +155,9 @@ impl PgType {
             "decimal" => Scalar::Numeric,
             "char" | "string" | "unknown" => Scalar::Text,
             "jsonb" => Scalar::Json,
+            // The HTTP API casts its parameters to these types of Flink.
+            "timestamp_ltz" => Scalar::TimestampTz,
+            "bytes" => Scalar::Bytea,
             bare => SCALARS.iter().find(|entry| entry.name == bare || entry.standard_name == bare)?.scalar,
         };
         Some(Self { scalar, is_array: name.ends_with("[]") })

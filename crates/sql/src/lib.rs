@@ -11,6 +11,9 @@
 
 mod error;
 
+// Hints for unknown names and for the habits of other dialects.
+mod advice;
+
 // The documentation of the built-in functions.
 pub mod reference;
 
@@ -62,6 +65,7 @@ pub use settings::{
     RestoreOptions, TEMPORAL_FILTERS, UPSERT_TABLES, WINDOW_ASSIGNER, WORKING_DIRECTORY,
 };
 pub use syntax::assignments::{assigned_settings, check_tokens};
+pub use syntax::comments::block_comment_length;
 pub use syntax::jobs::JobStatement;
 pub use syntax::masking::without_secrets;
 pub use syntax::materialized::{DefinitionText, TableAction, TableStatement};

@@ -522,7 +522,7 @@ impl Settings {
             return Ok(());
         }
         let error = Error::invalid(format!("unknown option '{key}'"));
-        Err(match near {
+        Err(match crate::advice::for_setting(key).or(near) {
             Some(near) => error.with_hint(format!("Did you mean '{near}'?")),
             None => error.with_hint("docs/sql/options.md lists the options."),
         })

@@ -126,10 +126,18 @@ fn sink_effect(sink: &Operator, effect: SinkEffect, sinks: &SinkPlan) -> (&'stat
             return ("filled", format!("receives all results so far, ordered by {}", sink.schema.field(column).name()));
         }
         SinkEffect::Resumed => ("filled", "receives the results that it has missed since its statement was removed"),
+        SinkEffect::Continued if is_materialized(sink) => {
+            ("replaced", "the table has the new version's rows after the switch")
+        }
         SinkEffect::Continued => ("continued", "append-only: the rows written before the switch stay as they are"),
         SinkEffect::Partial => ("partial", sinks.partial_detail(sink.id)),
     };
     (action, detail.to_owned())
+}
+
+/// Returns whether a sink stands for a materialized table, whose rows are those of the state before it.
+fn is_materialized(sink: &Operator) -> bool {
+    matches!(&sink.spec, OperatorSpec::Sink(spec) if spec.connector.kind.descriptor().is_materialized)
 }
 
 fn source_effect(

@@ -229,6 +229,9 @@ fn rewrite_cast(operand: &Expr, target: &mut ast::DataType) -> StatementResult<O
                     Some(0) if name.starts_with("timestamp") && !kind.is_array => {
                         call(&format!("date_trunc('second', {value} + INTERVAL '500 milliseconds')"))
                     }
+                    Some(3) if name.starts_with("timestamp") && !kind.is_array => {
+                        call(&format!("date_trunc('millisecond', {value} + INTERVAL '500 microseconds')"))
+                    }
                     Some(..6) if name.starts_with("time") => {
                         Err(unsupported(&format!("a cast to {name}"), "Omit the precision, or use date_trunc."))
                     }

@@ -12,6 +12,7 @@ use super::aggregates::{Aggregate, Arguments};
 use super::context::{Context, Value};
 use super::group_window::border_function;
 use super::over::needs_over;
+use crate::advice::equivalents;
 use crate::error::{invalid, refuse_if, unsupported};
 use crate::relations::Role;
 
@@ -115,6 +116,9 @@ impl Context<'_> {
     fn scalar(self, name: &str, args: &[&ast::Expr]) -> Result<Value> {
         if let ("$LEGACY", [expr]) = (name, args) {
             return self.legacy(expr);
+        }
+        if let Some(hint) = equivalents::for_function(name, args) {
+            return Err(invalid(self.at, format!("function {name} does not exist")).with_hint(hint));
         }
         self.check_pattern(name, args)?;
         if let Some(value) = self.timed(name, args)? {

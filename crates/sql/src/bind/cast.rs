@@ -11,6 +11,7 @@ use weir_types::Result;
 
 use super::context::{Context, Value};
 use super::lengths;
+use crate::advice;
 use crate::error::{invalid, refuse_if, unsupported};
 use crate::relations::Column;
 use crate::syntax::data_type;
@@ -210,16 +211,16 @@ impl Context<'_> {
         let Assignment { value, name, target } = assignment;
         if !types::casts_implicitly(&value.data_type, &target.data_type) {
             let wanted = types::name(&target.data_type);
+            let (subject, operand) = match advice::is_generated(name) {
+                true => ("the expression".to_owned(), "…".to_owned()),
+                false => (format!("column {name} of the query"), advice::written(name)),
+            };
             let error = invalid(
                 self.at,
-                format!(
-                    "column {name} of the query is {} but column {} of the table is {wanted}",
-                    value.type_name(),
-                    target.name,
-                ),
+                format!("{subject} is {} but column {} of the table is {wanted}", value.type_name(), target.name,),
             );
             return Err(if castable(&value.data_type, &target.data_type) {
-                error.with_hint(format!("Write CAST({name} AS {wanted})."))
+                error.with_hint(format!("Write CAST({operand} AS {wanted})."))
             } else {
                 error
             });

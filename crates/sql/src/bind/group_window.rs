@@ -54,7 +54,7 @@ impl Context<'_> {
         let bound = self.bind(time)?;
         let no_column = || invalid(place, format!("{time} is not a time attribute")).with_hint(example(name));
         let index = column_index(&bound.expr).ok_or_else(no_column)?;
-        check_time(&self.scope.columns[index], place)?;
+        check_time(&self.scope.columns[index], place, false)?;
         let offset = |expr: Option<&&ast::Expr>| match expr {
             Some(expr) => interval_ms(expr, start(expr.span(), self.at)),
             None => Ok(0),
@@ -100,16 +100,26 @@ impl Context<'_> {
     }
 }
 
-/// Rejects a column that is not a time attribute.
-pub(crate) fn check_time(time: &Column, place: Location) -> Result<()> {
-    if !time.role.is_event_time() && !time.role.is_processing_time() {
-        return Err(invalid(place, format!("column {} is not a time attribute", time.name))
-            .with_detail(format!("It is {}, but has no watermark.", types::name(&time.data_type)))
-            .with_hint(
-                "Declare a WATERMARK FOR it on the table and select it unmodified, or use a column AS PROCTIME().",
-            ));
+/// Rejects a column that is not a time attribute. `is_bounded` says whether batch mode could read its table.
+pub(crate) fn check_time(time: &Column, place: Location, is_bounded: bool) -> Result<()> {
+    if time.role.is_event_time() || time.role.is_processing_time() {
+        return Ok(());
     }
-    Ok(())
+    let error = invalid(place, format!("column {} is not a time attribute", time.name));
+    let type_name = types::name(&time.data_type);
+    if !matches!(time.data_type, arrow::datatypes::DataType::Timestamp(..)) {
+        return Err(error.with_detail(format!("It is {type_name}, but must be a timestamp.")).with_hint(
+            "Compute a timestamp with CAST(… AS TIMESTAMP(3)), or with TO_TIMESTAMP_LTZ(…, 3) from epoch milliseconds. \
+             Outside batch mode, do so in a computed column of the table, and declare a WATERMARK FOR it.",
+        ));
+    }
+    let hint = match is_bounded {
+        true => {
+            "The input is bounded, so SET 'execution.runtime-mode' = 'batch' first. Otherwise, declare a WATERMARK FOR the column on the table."
+        }
+        false => "Declare a WATERMARK FOR it on the table and select it unmodified, or use a column AS PROCTIME().",
+    };
+    Err(error.with_detail(format!("It is {type_name}, but has no watermark.")).with_hint(hint))
 }
 
 /// Returns the length of an interval in milliseconds, which must be positive.

@@ -29,6 +29,7 @@ mod scope;
 mod special;
 mod user_calls;
 
+use crate::advice;
 use crate::error::{invalid, nearest, refuse_if, start, unsupported};
 use crate::relations::{column, internal, substitute};
 use crate::syntax::places::{CATALOG, DATABASE};
@@ -246,11 +247,7 @@ impl<'a> Context<'a> {
                 names.push(name);
             }
         }
-        match nearest(name, names.iter().copied()) {
-            Some(near) => error.with_hint(format!("Did you mean {near}? Names are case-sensitive.")),
-            None if names.is_empty() => error.with_hint("Column references are not allowed here."),
-            None => error.with_hint(format!("Columns are {}.", names.join(", "))),
-        }
+        error.with_hint(advice::for_column(name, &names))
     }
 
     /// Looks up a relation in scope by name.
@@ -315,8 +312,11 @@ impl<'a> Context<'a> {
         };
         let Some(field) = fields.iter().find(|field| field.name() == name) else {
             let error = invalid(self.at, format!("field {name} does not exist in {}", value.type_name()));
-            return Err(match nearest(name, fields.iter().map(|field| field.name().as_str())) {
-                Some(near) => error.with_hint(format!("Did you mean {near}? Names are case-sensitive.")),
+            let named = fields.iter().map(|field| field.name().as_str()).filter(|name| !advice::is_generated(name));
+            return Err(match nearest(name, named) {
+                Some(near) => {
+                    error.with_hint(format!("Did you mean {}? Names are case-sensitive.", advice::written(near)))
+                }
                 None => error,
             });
         };
@@ -373,8 +373,11 @@ impl<'a> Context<'a> {
         let given: Vec<DataType> = arguments.iter().map(|argument| argument.data_type.clone()).collect();
         let Some((wanted, data_type)) = definition.signature.resolve(&given) else {
             let name = definition.name.trim_start_matches('$').to_uppercase();
-            return Err(invalid(self.at, format!("{name} does not take {}", types::list(&given)))
-                .with_hint(format!("It takes {}.", definition.signature.describe())));
+            let mut hint = format!("It takes {}.", definition.signature.describe());
+            if name == "TO_TIMESTAMP" && given.first().is_some_and(DataType::is_numeric) {
+                hint += " For seconds since the epoch, write TO_TIMESTAMP_LTZ(x, 0).";
+            }
+            return Err(invalid(self.at, format!("{name} does not take {}", types::list(&given))).with_hint(hint));
         };
         let nullable = match definition.nulls {
             Nulls::Propagate => arguments.iter().any(|argument| argument.nullable),

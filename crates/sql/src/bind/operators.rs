@@ -11,6 +11,7 @@ use weir_functions::types::{self, Arithmetic};
 use weir_types::Result;
 
 use super::context::{Context, Value};
+use crate::advice::equivalents;
 use crate::error::{invalid, unsupported};
 
 /// The number of operands in a chain of ANDs or ORs that count as one level of nesting. A job evaluates a long chain in
@@ -39,7 +40,9 @@ impl Context<'_> {
             | BinaryOperator::Gt
             | BinaryOperator::GtEq => self.comparison(left, op, right),
             other => {
-                Err(unsupported(self.at, format!("the operator {other}"), "See docs/sql/functions.md for operators."))
+                let hint = equivalents::for_operator(left, other, right);
+                let hint = hint.as_deref().unwrap_or("See docs/sql/functions.md for operators.");
+                Err(unsupported(self.at, format!("the operator {other}"), hint))
             }
         }
     }
@@ -198,6 +201,11 @@ impl Context<'_> {
                     (Arithmetic::Subtract, true) => error.with_hint("Use TIMESTAMPDIFF(SECOND, earlier, later)."),
                     _ if left.data_type == DataType::Utf8 || right.data_type == DataType::Utf8 => {
                         error.with_hint("CAST the STRING to a number, or concatenate strings with ||.")
+                    }
+                    (Arithmetic::Add | Arithmetic::Subtract, _)
+                        if types::is_temporal(&left.data_type) && right.data_type.is_numeric() =>
+                    {
+                        error.with_hint("Give the number a unit, as in INTERVAL '1' DAY.")
                     }
                     _ => error,
                 })

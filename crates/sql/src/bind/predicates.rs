@@ -10,18 +10,31 @@ use weir_types::spelling::plural;
 
 use super::context::{Context, Value};
 use super::json::plain;
+use crate::advice::time_patterns;
 use crate::error::{invalid, start, unsupported};
 use crate::syntax::clauses::arguments;
 
-/// Returns a warning if a call has a malformed literal regular expression. As in Flink, this is not an error.
+/// The functions whose second argument is a date and time pattern.
+const TIME_PATTERN_FUNCTIONS: [&str; 6] =
+    ["DATE_FORMAT", "FROM_UNIXTIME", "TO_DATE", "TO_TIMESTAMP", "TO_TIMESTAMP_LTZ", "UNIX_TIMESTAMP"];
+
+/// Returns a warning about a call that Flink accepts, but whose literal pattern cannot be what its author means: a
+/// malformed regular expression, or the date and time pattern of another system.
 pub(crate) fn malformed_pattern(expr: &ast::Expr) -> Option<String> {
     let ast::Expr::Function(call) = expr else { return None };
     let name = call.name.to_string().to_uppercase();
-    let ast::Expr::Value(pattern) = *arguments(call).get(1).filter(|_| name.starts_with("REGEXP"))? else {
-        return None;
-    };
+    let ast::Expr::Value(pattern) = *arguments(call).get(1)? else { return None };
     let ast::Value::SingleQuotedString(text) = &pattern.value else { return None };
     let line = pattern.span.start.line;
+    if TIME_PATTERN_FUNCTIONS.contains(&name.as_str()) && time_patterns::is_foreign(text) {
+        let remedy = time_patterns::remedy(text);
+        return Some(format!(
+            "line {line}: {name} reads '{text}' as a Java pattern, in which its letters mean other fields. {remedy}"
+        ));
+    }
+    if !name.starts_with("REGEXP") {
+        return None;
+    }
     let result = if name == "REGEXP" { "FALSE" } else { "NULL" };
     let is_malformed = !weir_functions::check_regex(text).ok()?;
     is_malformed.then(|| {
@@ -62,10 +75,10 @@ impl Context<'_> {
         let Some(ast::Expr::Value(pattern)) = args.get(1) else { return Ok(()) };
         let ast::Value::SingleQuotedString(text) = &pattern.value else { return Ok(()) };
         let (checked, hint) = if name.starts_with("REGEXP") {
-            (weir_functions::check_regex(text).map(drop), "Rewrite the pattern without the unsupported construct.")
+            let hint = "Rewrite the pattern without the unsupported construct.";
+            (weir_functions::check_regex(text).map(drop), hint.to_owned())
         } else {
-            let hint = "Use a Java date-time pattern: 'yyyy-MM-dd HH:mm:ss'.";
-            (weir_functions::check_time_pattern(name, text), hint)
+            (weir_functions::check_time_pattern(name, text), time_patterns::remedy(text))
         };
         checked.map_err(|error| invalid(start(pattern.span, self.at), plain(&error)).with_hint(hint))
     }

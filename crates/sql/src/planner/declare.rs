@@ -86,7 +86,9 @@ impl Planner<'_> {
             table => table?,
         };
         if let Some(error) = &table.unusable {
-            self.catalog.remark(format!("table {} is declared, but no job can use it: {}", table.name, error.message));
+            let hint = error.hint.as_ref().map(|hint| format!(". {hint}")).unwrap_or_default();
+            self.catalog
+                .remark(format!("table {} is declared, but no job can use it: {}{hint}", table.name, error.message));
         }
         if let Some(warning) = options::overridden_format(&definition.options) {
             self.catalog.remark(format!("table {}: {warning}", table.name));

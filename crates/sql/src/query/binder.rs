@@ -11,8 +11,9 @@ use weir_types::graph::JoinKind;
 use weir_types::spelling::plural;
 use weir_types::{Error, Result};
 
+use crate::advice;
 use crate::bind::{Context, Outer, Relation, Scope};
-use crate::error::{invalid, nearest, refuse_if, start, unsupported};
+use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::join::join;
 use crate::relations::outer::OuterRow;
 use crate::relations::{Column, Kind, Rel, column};
@@ -110,7 +111,11 @@ impl<'a> Binder<'a> {
             }
             None => match self.catalog.file_table(names, at, self.time_zone)? {
                 Some(file) => Ok(file.rows),
-                None => Err(self.no_table(&ident.value, at)),
+                None => {
+                    let error = self.no_table(&ident.value, at);
+                    let hint = names.last().and_then(|name| advice::for_file_name(&name.value));
+                    Err(Error { hint: hint.or(error.hint), ..error })
+                }
             },
         }
     }
@@ -130,8 +135,9 @@ impl<'a> Binder<'a> {
 
     pub(crate) fn no_table(&self, name: &str, at: Location) -> Error {
         let error = invalid(at, format!("table {name} does not exist"));
-        let names = self.catalog.entries.keys().chain(self.ctes.keys()).map(String::as_str);
-        match nearest(name, names) {
+        let names = self.catalog.entries.keys().chain(self.catalog.materialized.keys()).chain(self.ctes.keys());
+        let names = names.map(String::as_str).filter(|known| *known != name);
+        match advice::similar(name, names) {
             Some(near) => error.with_hint(format!("Did you mean {near}? Names are case-sensitive.")),
             None => error.with_hint("Declare it first, with CREATE TABLE or CREATE VIEW."),
         }

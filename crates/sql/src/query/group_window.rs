@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Location;
 use weir_types::Result;
 
 use super::binder::{Binder, Source};
-use crate::bind::group_window::{example, group_function};
+use crate::bind::group_window::{check_time, example, group_function};
 use crate::bind::{Context, GroupWindow};
 use crate::error::{invalid, start, unsupported};
 use crate::relations::deduplicated::timed;
@@ -50,6 +50,7 @@ impl Binder<'_> {
             } else if self.catalog.is_batch {
                 source.rel = former_time::for_batch_window(source.rel, index)?;
             }
+            check_time(&source.rel.columns[index], start(time.span(), place), source.rel.is_bounded())?;
         }
         let cx = Context::new(source.scope(), place, self.time_zone);
         let (window, time) = cx.window_of(name, &arguments)?;

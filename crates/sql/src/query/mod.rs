@@ -159,7 +159,9 @@ impl<'a> Binder<'a> {
         refuse_exotic(select, at)?;
         let Select { distinct, projection, from, selection, group_by, having, .. } = select;
         let distinct = matches!(distinct, Some(ast::Distinct::Distinct));
-        let (mut source, asking) = self.filter(self.from(from, at)?, selection.as_ref(), at)?;
+        let (mut source, asking) = self
+            .filter(self.from(from, at)?, selection.as_ref(), at)
+            .map_err(|error| with_alias_hint(error, projection))?;
         source.rel = hints::in_hinted_order(&source, &select.optimizer_hints, at)?;
         source.rel = self.filter_by_subqueries(&source, &asking, at)?;
         ttls.give_joins(&mut source);
@@ -317,4 +319,17 @@ fn table_function(name: &ast::ObjectName, args: &ast::TableFunctionArgs, at: Loc
         over: None,
         within_group: Vec::new(),
     }))
+}
+
+/// Explains an unknown column in WHERE that is the alias of a selected expression.
+fn with_alias_hint(error: weir_types::Error, items: &[ast::SelectItem]) -> weir_types::Error {
+    let hint = items.iter().find_map(|item| match item {
+        ast::SelectItem::ExprWithAlias { expr, alias }
+            if error.message.ends_with(&format!(": column {} does not exist", alias.value)) =>
+        {
+            Some(format!("Write ({expr}), because WHERE cannot refer to an alias of its SELECT."))
+        }
+        _ => None,
+    });
+    weir_types::Error { hint: hint.or(error.hint), ..error }
 }

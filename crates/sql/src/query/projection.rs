@@ -253,13 +253,15 @@ pub(crate) fn refuse_exotic(select: &Select, at: Location) -> Result<()> {
         value_table_mode,
         flavor,
     } = select;
-    refuse_if(matches!(distinct, Some(ast::Distinct::On(_))), at, "DISTINCT ON", "Write SELECT DISTINCT.")?;
-    refuse_if(
-        select_modifiers.is_some() || top.is_some() || exclude.is_some(),
-        at,
-        "TOP or a similar modifier",
-        "Remove it.",
-    )?;
+    if let Some(ast::Distinct::On(keys)) = distinct {
+        let keys = keys.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let hint = format!(
+            "To keep one row for each key, end the SELECT with QUALIFY ROW_NUMBER() OVER (PARTITION BY {keys} ORDER BY …) = 1."
+        );
+        return Err(unsupported(at, "DISTINCT ON", hint));
+    }
+    refuse_if(top.is_some(), at, "TOP", "End the query with LIMIT and the number of rows.")?;
+    refuse_if(select_modifiers.is_some() || exclude.is_some(), at, "this modifier of SELECT", "Remove it.")?;
     refuse_if(into.is_some(), at, "SELECT INTO", "Write INSERT INTO t SELECT ….")?;
     refuse_if(
         !lateral_views.is_empty() || prewhere.is_some() || !connect_by.is_empty(),

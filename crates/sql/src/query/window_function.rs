@@ -10,12 +10,14 @@ use weir_types::Result;
 use weir_types::graph::WindowSpec;
 
 use super::binder::Binder;
+use crate::advice::equivalents;
 use crate::bind::Context;
 use crate::bind::group_window::{check_time, multiple, positive, without_gaps};
 use crate::bind::literal::interval_ms;
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::deduplicated::timed;
 use crate::relations::{Column, Kind, Rel, Role, column_index, former_time};
+use crate::syntax::clauses;
 use crate::syntax::dialect::{PARTITIONED_PREFIX, TABLE_PREFIX};
 
 /// The window functions, each with its parameter names in order.
@@ -62,8 +64,8 @@ impl Binder<'_> {
         };
         let name = function.name.to_string().to_uppercase();
         let Some((name, order)) = FUNCTIONS.into_iter().find(|(known, _)| *known == name) else {
-            let known = "Use TUMBLE, HOP, CUMULATE or SESSION.";
-            return Err(unsupported(at, format!("the table function {name}"), known));
+            let hint = equivalents::for_table_function(&name, &clauses::arguments(function));
+            return Err(unsupported(at, format!("the table function {name}"), hint));
         };
         let arguments = arguments(name, order, function, at)?;
         let (rel, partition) = self.window_data(name, arguments.data, at)?;
@@ -150,7 +152,7 @@ impl Binder<'_> {
             true => former_time::for_batch_window(rel, index)?,
             false => former_time::of_window_rank(former_time::of_upsert_table(rel, index), index),
         };
-        check_time(&rel.columns[index], start(column_name.span(), at))?;
+        check_time(&rel.columns[index], start(column_name.span(), at), rel.is_bounded())?;
         Ok((rel, index))
     }
 }

@@ -13,7 +13,8 @@ use crate::error::{invalid, lower_first};
 pub(crate) fn tokens(script: &str) -> Result<Vec<TokenWithSpan>> {
     let mut tokens = Vec::new();
     let tokenized =
-        Tokenizer::new(&FlinkDialect, &comments::with_dashes(script)).tokenize_with_location_into_buf(&mut tokens);
+        Tokenizer::new(&FlinkDialect, &comments::for_tokenizer(script)).tokenize_with_location_into_buf(&mut tokens);
+    comments::restore_hints(&mut tokens);
     // Report stray characters first, because a typographic quote can be the cause of an unterminated string.
     let tokens = rewrite_tokens(tokens)?;
     tokenized.map_err(|TokenizerError { message, location }| invalid(location, lower_first(&message)))?;

@@ -10,6 +10,7 @@ use sqlparser::tokenizer::Location;
 use weir_types::Result;
 
 use super::jdbc_catalog::JdbcCatalog;
+use crate::advice;
 use crate::error::{invalid, nearest, refuse_if, unsupported};
 
 /// The default catalog, which always exists.
@@ -65,6 +66,17 @@ impl Places {
 
     /// Resolves `[[catalog.]database.]table` to the planner's name for the table.
     pub(crate) fn table(&self, names: &[Ident], at: Location) -> Result<Ident> {
+        self.qualified_table(names, at).map_err(|error| {
+            let parts: Vec<&str> = names.iter().map(|name| name.value.as_str()).collect();
+            let hint = advice::for_file_name(&parts.join(".")).or_else(|| match parts[..] {
+                [database, table] => advice::for_qualifier(database, table),
+                _ => None,
+            });
+            weir_types::Error { hint: hint.or(error.hint), ..error }
+        })
+    }
+
+    fn qualified_table(&self, names: &[Ident], at: Location) -> Result<Ident> {
         let (database, table) = match names {
             [] => return Err(invalid(at, "expected a table name")),
             [table] => (self.current.clone(), table),
@@ -208,7 +220,7 @@ impl Places {
         let error = invalid(at, format!("database {database} does not exist"));
         Err(match nearest(database, self.databases.iter().map(String::as_str)) {
             Some(near) => error.with_hint(format!("Did you mean {near}?")),
-            None => error.with_hint("CREATE DATABASE makes one."),
+            None => error.with_hint("SHOW DATABASES lists the databases, and CREATE DATABASE creates one."),
         })
     }
 

@@ -9,7 +9,7 @@ use super::dialect::FlinkDialect;
 use super::places::Places;
 use super::reader::{Reader, is_word, slice};
 use super::statement::{CreateTable, CreateView, Insert, Statement, StatementKind};
-use super::{characters, masking, match_recognize, table_hints, whole_table};
+use super::{characters, masking, match_recognize, mistakes, table_hints, whole_table};
 use crate::error::{invalid, unsupported};
 
 /// The maximum number of tokens in a statement, including whitespace. It bounds the depth of a chain of operators.
@@ -26,7 +26,8 @@ pub(crate) fn parse(script: &str, places: Places) -> Result<Vec<Statement>> {
     // Convert CR-only line endings, or a line comment would extend to the end of the script.
     let with_breaks = (!script.contains('\n')).then(|| script.replace('\r', "\n"));
     let script = with_breaks.as_deref().unwrap_or(script);
-    parse_statements(script, places).map_err(|error| masking::masked_syntax_error(script, error))
+    parse_statements(script, places)
+        .map_err(|error| mistakes::with_advice(script, masking::masked_syntax_error(script, error)))
 }
 
 fn parse_statements(script: &str, places: Places) -> Result<Vec<Statement>> {
@@ -388,8 +389,8 @@ impl Reader<'_> {
     }
 }
 
-const SUPPORTED_STATEMENTS: &str = "Statements are CREATE TABLE, CREATE VIEW, CREATE FUNCTION, ALTER TABLE, DROP, SET, RESET, INSERT \
-    INTO, EXECUTE STATEMENT SET, REPLICATE DATABASE, SELECT, EXPLAIN, DESCRIBE and SHOW.";
+const SUPPORTED_STATEMENTS: &str = "Statements are CREATE TABLE, CREATE MATERIALIZED TABLE, CREATE VIEW, CREATE FUNCTION, ALTER TABLE, \
+    DROP, SET, RESET, INSERT INTO, EXECUTE STATEMENT SET, REPLICATE DATABASE, SELECT, EXPLAIN, DESCRIBE and SHOW.";
 
 #[cfg(test)]
 mod tests {

@@ -48,7 +48,7 @@ INSERT INTO out SELECT a, b FROM t;"#,
     ]), @r##"
 SELEC a FROM t;
     INVALID_SQL: line 3, column 1: expected a statement, found SELEC
-    hint: Statements are CREATE TABLE, CREATE VIEW, CREATE FUNCTION, ALTER TABLE, DROP, SET, RESET, INSERT INTO, EXECUTE STATEMENT SET, REPLICATE DATABASE, SELECT, EXPLAIN, DESCRIBE and SHOW.
+    hint: Statements are CREATE TABLE, CREATE MATERIALIZED TABLE, CREATE VIEW, CREATE FUNCTION, ALTER TABLE, DROP, SET, RESET, INSERT INTO, EXECUTE STATEMENT SET, REPLICATE DATABASE, SELECT, EXPLAIN, DESCRIBE and SHOW.
 (SELECT a FROM t) UNION;
     INVALID_SQL: line 3, column 24: expected: SELECT, VALUES, or a subquery in the query body, found: ;
 USE CATALOG c;
@@ -142,8 +142,8 @@ INSERT INTO out SELECT b, a FROM t;
     INVALID_SQL: line 3, column 24: column b of the query is STRING but column a of the table is INT
     hint: Write CAST(b AS INT).
 INSERT INTO out SELECT CAST(a AS BIGINT), b FROM t;
-    INVALID_SQL: line 3, column 29: column EXPR$0 of the query is BIGINT but column a of the table is INT
-    hint: Write CAST(EXPR$0 AS INT).
+    INVALID_SQL: line 3, column 29: the expression is BIGINT but column a of the table is INT
+    hint: Write CAST(… AS INT).
 INSERT INTO out SELECT a, b FROM t WHERE a;
     INVALID_SQL: line 3, column 42: expected a BOOLEAN condition, found INT
 INSERT INTO out SELECT a, b FROM t WHERE a > TRUE;
@@ -230,7 +230,7 @@ INSERT INTO stream SELECT DISTINCT CAST(n AS INT) FROM totals;
 CREATE VIEW totals AS SELECT a, COUNT(*) AS n, MAX(ts) AS ts FROM t GROUP BY a;
 INSERT INTO out SELECT a, 'x' FROM TABLE(TUMBLE(TABLE totals, DESCRIPTOR(ts), INTERVAL '1' SECOND));
     INVALID_SQL: line 4, column 74: column ts is not a time attribute (It is TIMESTAMP(3), but has no watermark.)
-    hint: Declare a WATERMARK FOR it on the table and select it unmodified, or use a column AS PROCTIME().
+    hint: The input is bounded, so SET 'execution.runtime-mode' = 'batch' first. Otherwise, declare a WATERMARK FOR the column on the table.
 CREATE TABLE u (a INT, ts TIMESTAMP(3), WATERMARK FOR ts AS ts) WITH ('connector' = 'stream-store', 'stream' = 's/t', 'format' = 'debezium-json');
 INSERT INTO out SELECT a, 'x' FROM TABLE(SESSION(TABLE u PARTITION BY a, DESCRIPTOR(ts), INTERVAL '1' SECOND)) GROUP BY a, window_start, window_end;
     UNSUPPORTED: line 3, column 14: this kind of window over table u, whose rows are updated and deleted, is not supported
@@ -242,7 +242,7 @@ INSERT INTO out SELECT a, MAX(r) FROM t GROUP BY a;
     INVALID_SQL: line 3, column 27: MAX does not take ROW<x INT>
 INSERT INTO out SELECT DISTINCT ON (a) a, b FROM t;
     UNSUPPORTED: line 3, column 17: DISTINCT ON is not supported
-    hint: Write SELECT DISTINCT.
+    hint: To keep one row for each key, end the SELECT with QUALIFY ROW_NUMBER() OVER (PARTITION BY a ORDER BY …) = 1.
 INSERT INTO out SELECT a, 'x' FROM t GROUP BY a, NULL;
     UNSUPPORTED: line 3, column 50: grouping by NULL is not supported
     hint: CAST it to a type.
@@ -265,8 +265,8 @@ INSERT INTO out SELECT a, b FROM t WHERE COUNT(*) > 1;
     INVALID_SQL: line 3, column 42: the aggregate COUNT cannot be used here
     hint: Aggregates are allowed in SELECT and HAVING, and cannot be nested.
 INSERT INTO out SELECT a, b FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(a), INTERVAL '1' SECOND));
-    INVALID_SQL: line 3, column 67: column a is not a time attribute (It is INT, but has no watermark.)
-    hint: Declare a WATERMARK FOR it on the table and select it unmodified, or use a column AS PROCTIME().
+    INVALID_SQL: line 3, column 67: column a is not a time attribute (It is INT, but must be a timestamp.)
+    hint: Compute a timestamp with CAST(… AS TIMESTAMP(3)), or with TO_TIMESTAMP_LTZ(…, 3) from epoch milliseconds. Outside batch mode, do so in a computed column of the table, and declare a WATERMARK FOR it.
 INSERT INTO out SELECT a, b FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts)));
     INVALID_SQL: line 3, column 40: TUMBLE has no size
     hint: Write TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '10' SECOND) or HOP(TABLE t, DESCRIPTOR(ts), INTERVAL '5' SECOND, INTERVAL '10' SECOND): slide, then size.
@@ -281,7 +281,7 @@ INSERT INTO out SELECT a, b FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL 
     hint: Add it to GROUP BY, or aggregate it: MAX(…).
 INSERT INTO out SELECT a, b FROM EXPLODE(a);
     UNSUPPORTED: line 3, column 34: the table function EXPLODE is not supported
-    hint: Use TUMBLE, HOP, CUMULATE or SESSION.
+    hint: Use TUMBLE, HOP, CUMULATE, SESSION or UNNEST, or declare the function with CREATE FUNCTION.
 INSERT INTO out SELECT a, MAX(MAX(b)) FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' SECOND)) GROUP BY window_start, window_end, a;
     INVALID_SQL: line 3, column 31: the aggregate MAX cannot be used here
     hint: Aggregates are allowed in SELECT and HAVING, and cannot be nested.

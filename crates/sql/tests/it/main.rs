@@ -1,6 +1,8 @@
 //! Tests of the planner through its public interface: scripts in, job graphs and errors out.
 
 #[cfg(test)]
+mod advice;
+#[cfg(test)]
 mod costs;
 #[cfg(test)]
 mod declarations;

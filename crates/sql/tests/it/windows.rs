@@ -337,7 +337,7 @@ SELECT COUNT(*) FROM TABLE(SESSION(TABLE t, DESCRIPTOR(ts))) GROUP BY window_sta
     hint: Write SESSION(TABLE t PARTITION BY key, DESCRIPTOR(ts), INTERVAL '10' MINUTE).
 SELECT COUNT(*) FROM TABLE(HOPS(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR)) GROUP BY window_start, window_end
     UNSUPPORTED: line 3, column 44: the table function HOPS is not supported
-    hint: Use TUMBLE, HOP, CUMULATE or SESSION.
+    hint: Use TUMBLE, HOP, CUMULATE, SESSION or UNNEST, or declare the function with CREATE FUNCTION.
 SELECT MAX(n) FROM (SELECT COUNT(*) AS n, window_start AS a, window_end AS b FROM TABLE(SESSION(TABLE t PARTITION BY k, DESCRIPTOR(ts), INTERVAL '1' HOUR))
     GROUP BY k, window_start, window_end) GROUP BY a, b
     UNSUPPORTED: line 3, column 105: regrouping SESSION windows is not supported
@@ -359,8 +359,8 @@ fn invalid_legacy_group_windows_are_rejected() {
         "SELECT TUMBLE(ts, INTERVAL '1' HOUR) FROM t",
     ]), @r##"
 SELECT COUNT(*) FROM t GROUP BY TUMBLE(v, INTERVAL '1' HOUR)
-    INVALID_SQL: line 3, column 56: column v is not a time attribute (It is BIGINT, but has no watermark.)
-    hint: Declare a WATERMARK FOR it on the table and select it unmodified, or use a column AS PROCTIME().
+    INVALID_SQL: line 3, column 56: column v is not a time attribute (It is BIGINT, but must be a timestamp.)
+    hint: Compute a timestamp with CAST(… AS TIMESTAMP(3)), or with TO_TIMESTAMP_LTZ(…, 3) from epoch milliseconds. Outside batch mode, do so in a computed column of the table, and declare a WATERMARK FOR it.
 SELECT COUNT(*) FROM t GROUP BY TUMBLE(ts)
     INVALID_SQL: line 3, column 49: TUMBLE takes a time attribute and intervals, not 1 argument
     hint: Write TUMBLE(ts, INTERVAL '10' SECOND).

@@ -32,12 +32,17 @@ fn a_query_returns_the_result_of_postgresql_or_is_rejected() {
         ("SELECT d > '9.5' FROM t", "t, f"),
         ("SELECT extract(second FROM TIMESTAMP '2024-03-10 01:02:03.5') = 3.5", "t"),
         ("SELECT 'abcdef'::varchar(3), '2024-03-10 01:02:03.6'::timestamp(0)", "abc|2024-03-10 01:02:04"),
+        ("SELECT '2024-03-10 01:02:03.4567'::timestamp(3)", "2024-03-10 01:02:03.457"),
+        // The HTTP API writes its parameters with these types.
+        ("SELECT id FROM t WHERE instant > CAST('2024-03-11T00:00:00Z' AS TIMESTAMP_LTZ(6))", "2"),
+        ("SELECT CAST(X'00ff' AS BYTES)", "\\x00ff"),
         ("SELECT day::timestamp::text FROM t", "2024-03-10 00:00:00, 2024-03-11 00:00:00"),
     ];
     for (select, expected) in results {
         assert_eq!(psql.rows(&query(select)).join(", "), expected, "{select}");
     }
     psql.fails(&query("SELECT i + i FROM t"), "22003");
+    psql.fails(&query("SELECT nope FROM u"), "Columns are v.");
     let rejected = [
         "SELECT i FROM t EXCEPT ALL SELECT v FROM u",
         "SELECT id FROM t a FULL JOIN t b USING (id)",

@@ -30,6 +30,10 @@ fn a_reader_follows_its_table_through_changes_of_the_query() {
     order(&cluster, [(3, -1), (2, 1)]);
     becomes(["2|23"], overall);
 
+    let edited = cluster.write("edited.sql", &format!("{TOTALS} HAVING SUM(amount) > 1"));
+    let plan = cluster.weir(&["update", "totals", &edited, "--plan"]).stdout;
+    assert!(plan.contains("replaced  the table has the new version's rows after the switch"), "{plan}");
+
     let batch = "SET 'execution.runtime-mode' = 'batch';
         SELECT customer, total * factor FROM totals, (VALUES (2)) AS t (factor) ORDER BY customer";
     let ran = cluster.weir(&["sql", "--format", "csv", "-e", batch]);

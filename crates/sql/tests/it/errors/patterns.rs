@@ -141,7 +141,7 @@ INSERT INTO out SELECT x, 'b' FROM t MATCH_RECOGNIZE (ORDER BY ts MEASURES A.nop
     hint: Columns are a, b, ts, r.
 INSERT INTO out SELECT x, 'b' FROM t MATCH_RECOGNIZE (ORDER BY ts MEASURES C.a AS x PATTERN (A B) DEFINE B AS a > 1);
     INVALID_SQL: line 3, column 76: there is no table or column C
-    hint: Did you mean a? Names are case-sensitive.
+    hint: Columns are a, b, ts, r.
 INSERT INTO out SELECT x, 'b' FROM t MATCH_RECOGNIZE (ORDER BY PROCTIME() MEASURES MATCH_ROWTIME() AS x PATTERN (A B) DEFINE B AS a > 1);
     INVALID_SQL: line 3, column 84: MATCH_ROWTIME requires rows ordered by event time
     hint: Write MATCH_PROCTIME().

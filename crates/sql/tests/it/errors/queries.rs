@@ -41,14 +41,14 @@ INSERT INTO out SELECT a, STRING_AGG(DISTINCT b ORDER BY ts) FROM t GROUP BY a;
     INVALID_SQL: line 3, column 27: STRING_AGG with DISTINCT can only be ordered by its argument
     hint: Write STRING_AGG(DISTINCT x ORDER BY x), or group the rows by the value first.
 INSERT INTO out SELECT a, COLLECT(b) FROM t GROUP BY a;
-    INVALID_SQL: line 3, column 27: column EXPR$1 of the query is MAP<STRING, INT> but column b of the table is STRING
-    hint: Write CAST(EXPR$1 AS STRING).
+    INVALID_SQL: line 3, column 27: the expression is MAP<STRING, INT> but column b of the table is STRING
+    hint: Write CAST(… AS STRING).
 INSERT INTO out SELECT a, MAX(DISTINCT b, 1) FROM t GROUP BY a;
     UNSUPPORTED: line 3, column 27: MAX with 2 arguments is not supported
     hint: It takes one argument.
 INSERT INTO out SELECT a, PERCENTILE(a, 0.5) FROM t GROUP BY a;
-    INVALID_SQL: line 3, column 27: column EXPR$1 of the query is DOUBLE but column b of the table is STRING
-    hint: Write CAST(EXPR$1 AS STRING).
+    INVALID_SQL: line 3, column 27: the expression is DOUBLE but column b of the table is STRING
+    hint: Write CAST(… AS STRING).
 "#);
 }
 
@@ -94,8 +94,8 @@ INSERT INTO out SELECT a, b FROM t WHERE a > (SELECT a, b FROM t);
     INVALID_SQL: line 3, column 47: a scalar subquery must return one column, not 2
     hint: Select one.
 INSERT INTO out SELECT a, (SELECT r FROM t) FROM t;
-    INVALID_SQL: line 3, column 28: column EXPR$1 of the query is ROW<x INT> but column b of the table is STRING
-    hint: Write CAST(EXPR$1 AS STRING).
+    INVALID_SQL: line 3, column 28: the expression is ROW<x INT> but column b of the table is STRING
+    hint: Write CAST(… AS STRING).
 INSERT INTO out VALUES ((SELECT MAX(a) FROM t), 'x');
     UNSUPPORTED: line 3, column 26: a subquery here is not supported
     hint: Subqueries are allowed in SELECT, ON, WHERE and HAVING. Select it in an inner query, and refer to that column.
@@ -142,10 +142,10 @@ INSERT INTO out SELECT a, u.b FROM t JOIN t AS u ON t.a = u.a;
     hint: Qualify it with the table name, as in t.a.
 INSERT INTO out SELECT t.a, u.b FROM t JOIN t AS u ON t.a = u.c;
     INVALID_SQL: line 3, column 61: column c does not exist
-    hint: Did you mean a? Names are case-sensitive.
+    hint: Columns are a, b, ts, r.
 INSERT INTO out SELECT t.a, u.b FROM t JOIN t AS u USING (c);
     INVALID_SQL: line 3, column 59: column c does not exist
-    hint: Did you mean a? Names are case-sensitive.
+    hint: Columns are a, b, ts, r.
 INSERT INTO out SELECT t.a, u.b FROM t LEFT SEMI JOIN t AS u ON t.a = u.a;
     UNSUPPORTED: line 3, column 55: SEMI JOIN is not supported
     hint: Write WHERE x IN (SELECT …) or WHERE EXISTS (SELECT …).

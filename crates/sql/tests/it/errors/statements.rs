@@ -109,7 +109,7 @@ INSERT INTO out SELECT t.a, out.b FROM t JOIN out FOR SYSTEM_TIME AS OF PROCTIME
     INVALID_SQL: line 3, column 47: table out cannot be read (Connector 'print' is a sink only.)
 INSERT INTO out SELECT t.a, d.b FROM t JOIN d FOR SYSTEM_TIME AS OF PROCTIME() ON t.a = d.a;
     INVALID_SQL: line 3, column 45: table d does not exist
-    hint: Did you mean t? Names are case-sensitive.
+    hint: Declare it first, with CREATE TABLE or CREATE VIEW.
 INSERT INTO out SELECT c.a, d.b FROM (SELECT a, COUNT(*) AS n FROM t GROUP BY a) AS c JOIN t FOR SYSTEM_TIME AS OF PROCTIME() AS d ON c.n = d.a;
     UNSUPPORTED: line 1, column 14: a lookup join with table t for rows that are updated or deleted is not supported
     hint: Do the lookup before aggregating, or join the table without FOR SYSTEM_TIME AS OF.
