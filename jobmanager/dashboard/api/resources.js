@@ -41,6 +41,8 @@ export const jobs = (filter) => get(NORMAL_MS, ["jobs"], filter);
 export const jobOnce = (id) => get(ONCE, ["jobs", id]);
 /** @type {(id: string) => Resource<Api.List<Api.JobVersion>>} */
 export const jobVersions = (id) => get(NORMAL_MS, ["jobs", id, "versions"]);
+/** @type {(id: string) => Resource<Api.JobLog>} */
+export const jobLog = (id) => get(NORMAL_MS, ["jobs", id, "log"]);
 /** @type {(id: string) => Resource<Api.JobUpdate>} */
 export const jobUpdate = (id) => get(FAST_MS, ["jobs", id, "update"]);
 /** @type {(filter: Parameters) => Resource<Api.List<Api.Snapshot>>} */
@@ -61,14 +63,20 @@ export const pins = (name) => get(SLOW_MS, ["streams", ...name.split("/"), "pins
 export const groups = (filter) => get(NORMAL_MS, ["groups"], filter);
 
 /**
- * Lists the declared tables, again whenever `version` changes.
- * @param {Parameters} filter
+ * Returns the rows of a SHOW or DESCRIBE statement, again whenever `version` changes. Unlike the routes for tables, a
+ * statement also sees the temporary tables of its session.
+ * @param {{sql: string, namespace: string, session: Api.Completion["session"] | undefined}} statement
  * @param {number} version
- * @returns {Resource<Api.List<{name: string}>>}
+ * @returns {Resource<Api.Completion["objects"]>}
  */
-export function tables(filter, version) {
-  const url = encodePath(["tables"], filter);
-  return poll(`${url} ${version}`, ONCE, (signal) => request(url, { signal }));
+export function shown(statement, version) {
+  return poll(`statement ${statement.namespace} ${version} ${statement.sql}`, ONCE, async (signal) => {
+    const objects = [];
+    for await (const event of requestEvents("statements", { body: statement, signal })) {
+      if (event.type === "done") objects.push(...event.objects);
+    }
+    return objects;
+  });
 }
 
 /**

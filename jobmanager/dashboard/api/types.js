@@ -44,6 +44,8 @@
  *   fallback: {to: string, passed_over: {snapshot: string, reason: string}[]}?, remedy: string?,
  *   output_error: ErrorInfo?, recommendation: {parallelism: number, message: string, automatic: boolean}?}} JobDetail
  * @typedef {{number: number, cause: string, since_ms: number, sql: string, options: Record<string, string>}} JobVersion
+ * @typedef {{node: string, at_us: number, level: string, message: string, fields: Record<string, string>}} LogEvent
+ * @typedef {{events: LogEvent[], nodes: {name: string, failure: ErrorInfo?}[], redacted: boolean}} JobLog
  * @typedef {{number: number, state: string, steps: {operator: string, action: string, detail: string}[],
  *   records_read: number, records_total: number, failure: ErrorInfo?, warnings: string[]}} JobUpdate
  */
@@ -59,7 +61,7 @@
  *   claim: {job: string, job_name: string}?, origin: {cluster: string, snapshot: string}?,
  *   timings: Timings[]}} Snapshot
  * @typedef {{summary: string, hints: string[], steps: {name: string, took_us: number}[],
- *   timeline: {node: string, at_us: number, message: string, fields: Record<string, string>}[],
+ *   timeline: LogEvent[],
  *   nodes: {name: string, failure: ErrorInfo?}[]}} Explanation
  * @typedef {{whole: boolean, files: number, files_whole: number, bytes_read: number,
  *   damage: {file: string, error: ErrorInfo}[]}} Verification
@@ -91,7 +93,8 @@
  * @typedef {{id: string, name: string, is_query: boolean, has_changes: boolean, hidden_columns: number,
  *   order: {column: number, descending: boolean, nulls_first: boolean}[], volatile_columns: number[],
  *   is_endless: boolean, warnings: string[]}} StatementJob
- * @typedef {{session: {database: string}?, text: string, warnings: string[], truncated: boolean}} Completion
+ * @typedef {{session: {database: string}?, text: string, objects: Record<string, string>[], warnings: string[],
+ *   truncated: boolean}} Completion
  * @typedef {({type: "job"} & StatementJob) | ({type: "done"} & Completion) | {type: "heartbeat"}
  *   | {type: "schema", columns: ResultColumn[]} | {type: "rows", rows: unknown[][], changes: string[]?}
  *   | {type: "records", records: StreamRecord[]} | {type: "error", error: ErrorInfo}} ResultEvent

@@ -5,81 +5,22 @@
  */
 
 import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
 
-import { apiClient, launchBrowser } from "./browser.js";
-import { startProxy } from "./proxy.js";
+import { act, api, browser, button, closeDialog, dialog, logIn, logOut, open, page, problems } from "./driver.js";
+import { proxy, refresh, region, runSql, see, seeRow } from "./driver.js";
 
-const { WEIR_TEST_ORIGIN, WEIR_TEST_TOKEN, WEIR_TEST_VIEWER_TOKEN, WEIR_TEST_PLAYWRIGHT } = process.env;
+const { WEIR_TEST_ORIGIN, WEIR_TEST_TOKEN, WEIR_TEST_VIEWER_TOKEN } = process.env;
 const MARKUP = "<img src=x><b>bold";
 const SOURCE =
   "CREATE TEMPORARY TABLE words (word STRING) WITH ('connector' = 'stream-store', 'stream' = 'default/words');";
 const SINK = "CREATE TEMPORARY TABLE totals (word STRING, n BIGINT) WITH ('connector' = 'blackhole');";
 const COUNT = "SELECT word, COUNT(*) AS n FROM words GROUP BY word";
 
-const api = apiClient(WEIR_TEST_ORIGIN, WEIR_TEST_TOKEN);
-const proxy = await startProxy(WEIR_TEST_ORIGIN);
-const browser = await launchBrowser(WEIR_TEST_PLAYWRIGHT);
-const page = await browser.newPage({ viewport: { width: 360, height: 640 } });
-page.setDefaultTimeout(90_000);
-const problems = [];
-page.on("pageerror", (error) => problems.push(error.stack));
-page.on("console", (message) => /Content Security|Trusted/.test(message.text()) && problems.push(message.text()));
-page.on("request", (request) => request.url().startsWith(proxy.url) || problems.push(request.url()));
-
-const dialog = page.getByRole("dialog");
-const region = (name) => page.getByRole("region", { name });
-const button = (name, within = page) => within.getByRole("button", { name, exact: true });
-const see = (text, within = page) => within.getByText(text).first().waitFor();
-const seeRow = (name, hasText) => region(name).locator("tbody tr").filter({ hasText }).first().waitFor();
-const refresh = () => page.evaluate(() => document.dispatchEvent(new Event("visibilitychange")));
 const append = (...words) =>
   api("POST", "streams/default/words/records", { records: words.map((word) => ({ value: JSON.stringify({ word }) })) });
 const savepoints = async () => (await api("GET", "snapshots?kind=savepoint")).items;
 let job;
-
-/** Checks the current page for overflow and injected markup, and opens another one. */
-async function open(path) {
-  assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${page.url()} is too wide`);
-  assert.equal(await page.locator("main img, main b").count(), 0);
-  await page.evaluate(
-    (hash) =>
-      new Promise((resolve) => {
-        addEventListener("hashchange", () => requestAnimationFrame(resolve), { once: true });
-        location.hash = hash;
-      }),
-    `#/${path}`,
-  );
-}
-
-async function logIn(token) {
-  await page.getByLabel("Access token").fill(token);
-  await page.keyboard.press("Enter");
-}
-
-/** Waits for the reload, because the old document can show the login form before it is replaced. */
-async function logOut() {
-  await Promise.all([page.waitForEvent("load"), button("Log out").press("Enter")]);
-}
-
-async function closeDialog() {
-  await button("Close", dialog).press("Enter");
-  await dialog.waitFor({ state: "detached" });
-}
-
-/** Performs an action with the keyboard, and checks its command and its outcome. */
-async function act(title, command, outcome, input) {
-  await button(title).press("Enter");
-  if (input) await dialog.locator("input").first().fill(input);
-  await see(command, dialog);
-  await button(title, dialog).press("Enter");
-  await see(outcome, dialog);
-  await closeDialog();
-}
-
-async function runSql(sql) {
-  await page.getByRole("textbox", { name: "SQL" }).fill(sql);
-  await page.keyboard.press("Control+Enter");
-}
 
 async function loginRequiresAValidToken() {
   const headers = (await page.goto(proxy.url)).headers();
@@ -199,6 +140,14 @@ async function failuresShowTheirCause() {
   await see(MARKUP, region("1 failure with this cause"));
 }
 
+async function logHasTheEventsOfAllProcesses() {
+  await page.getByRole("link", { name: "Log", exact: true }).press("Enter");
+  await seeRow("Log", /jobmanagerjob accepted/);
+  await page.getByLabel("Level").selectOption("warn");
+  await region("Log").getByText("job accepted").waitFor({ state: "detached" });
+  await seeRow("Log", new RegExp(`Warntm-\\dsubtask failed.*${MARKUP}`));
+}
+
 async function failedJobIsRepairedUpdatedAndRolledBack() {
   const edit = async (from, to) => {
     const editor = page.getByRole("textbox", { name: "SQL" });
@@ -220,6 +169,27 @@ async function failedJobIsRepairedUpdatedAndRolledBack() {
   await seeRow("Versions", /^4.*Rollback/);
   await act("Suspend job", `weir suspend ${id}`, "The job is suspended");
   await act("Plan resume", `weir resume ${id} --plan job.sql`, "The resume would be accepted");
+}
+
+async function editorCompletesNamesAndDownloadsResults() {
+  const editor = page.getByRole("textbox", { name: "SQL" });
+  await open("sql");
+  await runSql("CREATE TEMPORARY VIEW prices AS SELECT '=1+1' AS formula, -5 AS `net change`");
+  await see("net change", region("Tables"));
+  await editor.fill("");
+  await page.keyboard.type("SELECT * FROM pri");
+  await page.getByRole("option", { name: "prices" }).waitFor();
+  await page.keyboard.press("Tab");
+  await page.keyboard.type(" p WHERE p.");
+  await page.getByRole("option", { name: "net change" }).waitFor();
+  await page.keyboard.press("ArrowDown");
+  await page.keyboard.press("Enter");
+  await page.keyboard.type(" < 0");
+  assert.equal(await editor.inputValue(), "SELECT * FROM prices p WHERE p.`net change` < 0");
+  await page.keyboard.press("Control+Enter");
+  await seeRow("Result", "=1+1");
+  const [download] = await Promise.all([page.waitForEvent("download"), button("Download CSV").press("Enter")]);
+  assert.equal(await readFile(await download.path(), "utf8"), "\ufeffformula,net change\r\n'=1+1,-5\r\n");
 }
 
 async function refreshKeepsFocusSelectionAndScrollPosition() {
@@ -277,7 +247,9 @@ try {
     streamsShowTheLagOfGroups,
     snapshotsCanBeExaminedAndDeleted,
     failuresShowTheirCause,
+    logHasTheEventsOfAllProcesses,
     failedJobIsRepairedUpdatedAndRolledBack,
+    editorCompletesNamesAndDownloadsResults,
     refreshKeepsFocusSelectionAndScrollPosition,
     outageShowsOneNoticeAndKeepsTheData,
     actionsRequireTheirRole,

@@ -7,6 +7,8 @@ import { test } from "node:test";
 import { poll, refreshAll } from "../api/polling.js";
 import { quote } from "../core/format.js";
 import { layOut } from "../pages/job/graph-layout.js";
+import { complete } from "../pages/sql/completion.js";
+import { spreadsheetCsv } from "../pages/sql/csv.js";
 import { ResultSet } from "../pages/sql/result-set.js";
 
 test("a shell reads quoted words unchanged", () => {
@@ -71,4 +73,51 @@ test("polling waits for each response and pauses in a hidden tab", async (contex
   document.hidden = false;
   refreshAll();
   assert.equal(requests.length, 2);
+});
+
+test("no value of a download is a formula, and numbers stay numbers", () => {
+  for (const [type, value, field] of [
+    ["STRING", "=1+1", "'=1+1"],
+    ["STRING", " @a", "' @a"],
+    ["STRING", "-5", "'-5"],
+    ["STRING", '+"a",\nb', `"'+""a"",\nb"`],
+    ["STRING", "a;=1", '"a;=1"'],
+    ["STRING", "", '""'],
+    ["STRING", null, ""],
+    ["INT", -5, "-5"],
+    ["BIGINT", "-9007199254740993", "-9007199254740993"],
+    ["DECIMAL(3, 2)", "-1.50", "-1.50"],
+    ["DOUBLE", "-Infinity", "'-Infinity"],
+    ["ARRAY<INT>", [1, 2], '"[1,2]"'],
+  ]) {
+    assert.equal(spreadsheetCsv([{ name: "=a", type }], [[value, "hidden"]]), `\ufeff'=a\r\n${field}\r\n`);
+  }
+});
+
+test("completion offers the names that fit at the cursor", () => {
+  const named = (name) => ({ name, text: name.includes(" ") ? `\`${name}\`` : name });
+  const tables = [
+    { ...named("orders"), columns: ["id", "owner", "unit price"].map(named) },
+    { ...named("users"), columns: ["id", "origin"].map(named) },
+  ];
+  for (const [text, expected] of [
+    ["SELECT * FROM O|", ["orders"]],
+    ["SELECT o| FROM orders; SELECT * FROM users", ["owner", "orders"]],
+    ["SELECT un| FROM `orders`", ["`unit price`"]],
+    ["SELECT i| FROM orders, users", ["id"]],
+    ["SELECT u.| FROM orders JOIN users AS u", ["id", "origin"]],
+    ["SELECT orders.o| FROM orders, users u", ["owner"]],
+    ["SELECT * FROM orders /*+ OPTIONS('path' = 'a/*/b') */ WHERE ow|", ["owner"]],
+    ["SELECT * FROM orders|", []],
+    ["SELECT * FROM orders WHERE id = 1 OR|", []],
+    ["SELECT 'o| FROM orders", []],
+    ["-- FROM o|", []],
+  ]) {
+    const { suggestions } = complete(text.replace("|", ""), text.indexOf("|"), tables);
+    assert.deepEqual(
+      suggestions.map((name) => name.text),
+      expected,
+      text,
+    );
+  }
 });

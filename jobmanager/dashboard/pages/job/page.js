@@ -13,6 +13,7 @@ import { snapshotTable } from "../snapshot/catalogue.js";
 import { phaseTimeline } from "../snapshot/phases.js";
 import { jobActions } from "./actions.js";
 import { dataflowTab } from "./dataflow.js";
+import { logTab } from "./log.js";
 import { scriptTab } from "./script.js";
 
 /** @param {string} id */
@@ -24,6 +25,7 @@ export function jobPage(id, tabName = "dataflow") {
       { name: "script", title: "Script", view: scriptTab },
       { name: "checkpoints", title: "Checkpoints", view: checkpointsTab },
       { name: "failures", title: `Failures (${count(detail.failures_total)})`, view: failuresTab },
+      { name: "log", title: "Log", view: logTab },
       { name: "plan", title: "Plan", view: planTab },
     ];
     const current = views.find(({ name }) => name === tabName) ?? views[0];

@@ -10,7 +10,7 @@ import { card, facts, link, stack } from "../../components/layout.js";
 import { badge, errorNotice, loaded, notice, stateBadge } from "../../components/status.js";
 import { table } from "../../components/table.js";
 import { h } from "../../core/dom.js";
-import { count, label, timestamp, weir } from "../../core/format.js";
+import { count, label, plural, timestamp, weir } from "../../core/format.js";
 import { redraw } from "../../core/redraw.js";
 import { editor } from "../sql/editor.js";
 
@@ -66,7 +66,7 @@ function updateCard(job) {
   if (!latest) return null;
   const isActive = ["SAVING", "REBUILDING", "SWITCHING"].includes(latest.state);
   const progress =
-    latest.records_total > 0 && `${count(latest.records_read)} of ${count(latest.records_total)} records`;
+    latest.records_total > 0 && `${count(latest.records_read)} of ${plural(latest.records_total, "record")}`;
   const tools = [h("small", {}, progress), stateBadge(latest.state), isActive && actionButton(cancelUpdate(job))];
   return card(`Update ${latest.number}`, tools, updateReport(latest));
 }

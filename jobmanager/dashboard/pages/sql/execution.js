@@ -11,6 +11,7 @@ import { pager, pageRange, table } from "../../components/table.js";
 import { h } from "../../core/dom.js";
 import { count, plural } from "../../core/format.js";
 import { redraw } from "../../core/redraw.js";
+import { spreadsheetCsv } from "./csv.js";
 import { cellText, isNumeric, ResultSet } from "./result-set.js";
 
 /** A query is stopped when its result has more rows than this. */
@@ -99,11 +100,29 @@ export function resultCard({ state, job, result, completion, error, isTruncated 
   ];
   return card(
     "Result",
-    [h("small", {}, notes.filter(Boolean).join(" · ")), h("span", { role: "status" }, stateBadge(state))],
+    [
+      h("small", {}, notes.filter(Boolean).join(" · ")),
+      h("span", { role: "status" }, stateBadge(state)),
+      result && h("button", { onclick: () => download(result) }, "Download CSV"),
+    ],
     messages.some(Boolean) && h("div.padded.stack", {}, messages),
     result && resultTable(result, isNewestFirst),
     result && pager(result.size),
   );
+}
+
+/**
+ * Saves all rows that the result has now, with their whole values.
+ * @param {ResultSet} result
+ */
+function download(result) {
+  const file = new Blob([spreadsheetCsv(result.visibleColumns, result.rows())], { type: "text/csv" });
+  const anchor = Object.assign(document.createElement("a"), {
+    href: URL.createObjectURL(file),
+    download: "result.csv",
+  });
+  anchor.click();
+  URL.revokeObjectURL(anchor.href);
 }
 
 /**

@@ -1,17 +1,18 @@
 /** @file The SQL editor, for the cluster or for a snapshot. SQL can contain secrets, so it is kept in memory only. */
 
 /** @import {Completion} from "../../api/types.js" */
+/** @import {Table} from "./completion.js" */
 
 import { isTransient, newKey } from "../../api/client.js";
 import * as api from "../../api/resources.js";
-import { card, command, empty, link, pageHeader, stack } from "../../components/layout.js";
-import { loaded } from "../../components/status.js";
+import { card, command, link, pageHeader, stack } from "../../components/layout.js";
 import { h } from "../../core/dom.js";
-import { plural, weir } from "../../core/format.js";
+import { weir } from "../../core/format.js";
 import { redraw } from "../../core/redraw.js";
 import { href, setParameters } from "../../core/route.js";
 import { editor } from "./editor.js";
 import { CHANGES_PER_SECOND_MAX, Execution, RESULT_ROWS_MAX, resultCard } from "./execution.js";
+import { tablesCard, worksheetTables } from "./tables.js";
 
 const CLUSTER_EXAMPLE = `CREATE TEMPORARY TABLE IF NOT EXISTS rolls (face INT) WITH (
   'connector' = 'datagen', 'rows-per-second' = '50',
@@ -27,6 +28,7 @@ const SNAPSHOT_EXAMPLE = "SELECT * FROM snapshot.tables";
  * @property {string} namespace
  * @property {string} key The idempotency key of the next run.
  * @property {number} runs
+ * @property {Map<string, boolean>} expanded The tables whose columns the user has shown or hidden.
  * @property {Completion["session"]} [session]
  * @property {Execution} [execution]
  */
@@ -40,24 +42,27 @@ export function stopStatement() {
 }
 
 export function sqlPage(snapshot = "") {
+  /** @type {Worksheet} */
   const sheet = worksheets.get(snapshot) ?? {
     snapshot,
     sql: snapshot ? SNAPSHOT_EXAMPLE : CLUSTER_EXAMPLE,
     namespace: "",
     key: newKey(),
     runs: 0,
+    expanded: new Map(),
   };
   worksheets.set(snapshot, sheet);
   const subtitle = snapshot
     ? ["Read-only queries on the state in ", link(["snapshots", snapshot]), ", in DataFusion's dialect."]
     : "A query shows its result as it changes. An INSERT submits a job.";
+  const tables = worksheetTables(sheet);
   return stack(
     pageHeader("SQL", { subtitle, actions: [!snapshot && namespaceField(sheet), targetField(snapshot)] }),
     h(
       "div.workbench",
       {},
-      stack(editorCard(sheet), sheet.execution && resultCard(sheet.execution)),
-      h("aside", {}, card("Tables", null, snapshot ? stateTables(sheet) : declaredTables(sheet))),
+      stack(editorCard(sheet, tables.data ?? []), sheet.execution && resultCard(sheet.execution)),
+      h("aside", {}, tablesCard(sheet, tables)),
     ),
   );
 }
@@ -90,8 +95,11 @@ async function run(sheet) {
   redraw();
 }
 
-/** @param {Worksheet} sheet */
-function editorCard(sheet) {
+/**
+ * @param {Worksheet} sheet
+ * @param {Table[]} tables
+ */
+function editorCard(sheet, tables) {
   const { snapshot, sql, namespace, execution } = sheet;
   const tools = [
     h("small", {}, "Ctrl+Enter"),
@@ -106,7 +114,7 @@ function editorCard(sheet) {
   return card(
     "Editor",
     tools,
-    editor(sql, { onChange: (text) => edit(sheet, { sql: text }), onRun: () => run(sheet) }),
+    editor(sql, { onChange: (text) => edit(sheet, { sql: text }), onRun: () => run(sheet), tables }),
     h("footer", {}, command(equivalent)),
   );
 }
@@ -133,52 +141,4 @@ function targetField(snapshot) {
     },
     [...targets].map(([value, text]) => h("option", { key: value, value }, text)),
   );
-}
-
-/** @param {Worksheet} sheet */
-function declaredTables(sheet) {
-  return loaded(
-    api.tables({ namespace: sheet.namespace, database: sheet.session?.database, limit: 1000 }, sheet.runs),
-    ({ items }) => {
-      if (items.length === 0) return empty("No permanent tables are declared.");
-      return h(
-        "div.padded",
-        {},
-        items.map(({ name }) => tableButton(name, `\`${name.replaceAll("`", "``")}\``)),
-      );
-    },
-  );
-}
-
-/** @param {Worksheet} sheet */
-function stateTables({ snapshot }) {
-  return loaded(api.stateTables(snapshot), ({ items }) =>
-    h(
-      "div.padded.stack",
-      {},
-      items.map(({ table, rows, columns }) =>
-        h(
-          "div",
-          {},
-          tableButton(table, table),
-          h("small", {}, rows !== null && `${plural(rows, "row")}: `, columns.map(([name]) => name).join(", ")),
-        ),
-      ),
-    ),
-  );
-}
-
-/**
- * A button that inserts a table's identifier at the editor's cursor.
- * @param {string} name
- * @param {string} identifier
- */
-function tableButton(name, identifier) {
-  const onclick = () => {
-    const area = document.querySelector("textarea");
-    area?.setRangeText(identifier, area.selectionStart, area.selectionEnd, "end");
-    area?.dispatchEvent(new Event("input"));
-    area?.focus();
-  };
-  return h("button.quiet", { title: "Insert into the editor", onclick }, name);
 }
