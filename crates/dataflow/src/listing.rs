@@ -3,12 +3,15 @@
 //! The connector does the I/O. The source reader remembers the files, decides which one is read next, and passes it to
 //! [`Source::assign_file`](crate::source::Source::assign_file).
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 use weir_types::Result;
 use weir_types::key_range::KeyRange;
+use weir_types::listing::FileKey;
 use weir_types::snapshot::SplitPosition;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -39,6 +42,17 @@ impl FileVersion {
     }
 }
 
+/// Recognises a file under another path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileIdentity {
+    /// The part of the file that the fingerprint covers.
+    pub key: FileKey,
+    /// The hash of that part. Different files can have the same one.
+    pub fingerprint: u64,
+    /// Tells the file from its copies.
+    pub inode: u64,
+}
+
 /// A file of a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedFile {
@@ -46,6 +60,8 @@ pub struct ListedFile {
     pub path: String,
     /// The file's version.
     pub version: FileVersion,
+    /// `None` if the key of the file is its path.
+    pub identity: Option<FileIdentity>,
 }
 
 /// The files of one subtask.
@@ -55,11 +71,13 @@ pub struct Listing {
     pub started_at: Instant,
     /// The files, in any order.
     pub files: Vec<ListedFile>,
+    /// The inode at each path of the whole table, for the files that have a fingerprint.
+    pub inodes: Arc<BTreeMap<String, u64>>,
     /// Whether the whole table has no files, in which case its storage may not be mounted.
     pub is_table_empty: bool,
 }
 
-/// The relation of a file to the one that was read under its path.
+/// The relation of a file to the one that was read and that it may continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileChange {
     /// The file has not been read.
@@ -75,8 +93,14 @@ pub trait FileLister {
     /// Returns the interval between listings, or `None` if the table is listed once.
     fn interval(&self) -> Option<Duration>;
 
-    /// Lists the files whose [`path_hash`] is in `range`, as they are at some time after `since`.
-    fn list(&self, range: KeyRange, since: Instant) -> BoxFuture<'static, Result<Listing>>;
+    /// Returns the key by which a new job distributes the files.
+    fn key(&self) -> FileKey;
+
+    /// Lists the files whose [`key_hash`] is in `range`, as they are at some time after `since`.
+    fn list(&self, key: FileKey, range: KeyRange, since: Instant) -> BoxFuture<'static, Result<Listing>>;
+
+    /// Returns the identity of the file at each path, if it exists and has one.
+    fn identify(&self, key: FileKey, paths: Vec<String>) -> BoxFuture<'static, Result<Vec<Option<FileIdentity>>>>;
 
     /// Compares files with the versions in which they were read, if any. Returns those that still exist and can
     /// be read now, in the order in which they must be read.
@@ -98,7 +122,14 @@ pub trait FileLister {
     fn file_of(&self, split: &SplitPosition) -> Result<ListedFile>;
 }
 
-/// Returns the key hash of a path, which determines the subtask that reads the file.
-pub fn path_hash(path: &str) -> u64 {
-    xxh3_64(path.as_bytes())
+/// Returns the hash that determines the subtask of a file.
+pub fn key_hash(path: &str, identity: Option<FileIdentity>) -> u64 {
+    identity.map_or_else(|| xxh3_64(path.as_bytes()), |identity| identity.fingerprint)
+}
+
+/// Returns the paths from which `path` may have been derived by rotation or compression, such as `a.log.1` and `a.log` for
+/// `a.log.1.gz`.
+pub fn unrotated_paths(path: &str) -> impl Iterator<Item = &str> {
+    let name_start = path.rfind('/').map_or(0, |slash| slash + 1);
+    path.rmatch_indices(['.', '-']).take_while(move |(end, _)| *end > name_start).map(|(end, _)| &path[..end])
 }

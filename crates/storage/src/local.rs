@@ -50,7 +50,11 @@ impl FileInfo {
     pub fn from_metadata(name: String, metadata: &Metadata) -> Self {
         let modified = metadata.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
         let modified_ms = i64::try_from(modified.unwrap_or_default().as_millis()).unwrap_or(i64::MAX);
-        Self { name, bytes: metadata.len(), modified_ms }
+        let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        // The multiplication spreads the time over all bits. The device is omitted, because it differs between machines.
+        let creation = (created.unwrap_or_default().as_nanos() as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let inode = std::os::unix::fs::MetadataExt::ino(metadata) ^ creation;
+        Self { name, bytes: metadata.len(), modified_ms, inode: Some(inode) }
     }
 }
 

@@ -182,7 +182,7 @@ pub(crate) fn not_found(url: &ObjectUrl) -> Error {
 }
 
 pub(crate) fn file_info(name: String, meta: &ObjectMeta) -> FileInfo {
-    FileInfo { name, bytes: meta.size, modified_ms: meta.last_modified.timestamp_millis() }
+    FileInfo { name, bytes: meta.size, modified_ms: meta.last_modified.timestamp_millis(), inode: None }
 }
 
 /// Checks that two ranges are from the same version of an object.

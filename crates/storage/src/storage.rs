@@ -37,6 +37,9 @@ pub struct FileInfo {
     pub bytes: u64,
     /// The time of the last change, in milliseconds since the epoch.
     pub modified_ms: i64,
+    /// Identifies a local file across renames. It combines the inode number, which is reused, with the time of creation if
+    /// the file system has one.
+    pub inode: Option<u64>,
 }
 
 /// The direct children of a directory.

@@ -1,6 +1,6 @@
 //! The listing split, which stands for all files that the subtasks of a source find themselves.
 //!
-//! Every subtask of the source has this split. It reads the files whose paths hash into its key range, and remembers
+//! Every subtask of the source has this split. It reads the files whose [keys](FileKey) are in its range, and remembers
 //! them in the state table [`FILES_TABLE`]. The split's position only summarises that table for the JobManager: its
 //! offset is the sum of the files' offsets, and its watermark is the greatest one of a finished file.
 
@@ -25,6 +25,8 @@ pub struct ListingState {
     pub root: String,
     /// Whether the state table exists. It then also has the files that the source reads as splits of their own.
     pub has_table: bool,
+    /// The rule by which the records in that table are distributed.
+    pub key: FileKey,
     /// Identifies the job and the selection of files for which the state table has a complete listing.
     pub listed_for: Option<u64>,
     /// Whether there has been a moment at which all known files had been read.
@@ -43,6 +45,30 @@ pub struct ListingState {
     pub resumed_at: Option<u64>,
     /// The files that the replay of an update does not need.
     pub skipped: Option<Skipped>,
+}
+
+/// The part of a file whose hash determines the subtask that reads it. A hash of the contents is a *fingerprint*. It is
+/// final before the first record can be read, so it is the same after the file is renamed, extended or copied.
+///
+/// Snapshots store fingerprints, so the meaning of a variant must never change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FileKey {
+    /// The path relative to the table.
+    #[default]
+    Path,
+    /// The first line.
+    Line,
+    /// The header and the line after it.
+    TwoLines,
+    /// The text up to the first closing brace.
+    Object,
+    /// The first length-prefixed record.
+    Delimited,
+    /// The header of an Avro file, which has a random marker.
+    AvroHeader,
+    /// The end of a Parquet file, which cannot be extended.
+    ParquetFooter,
 }
 
 /// The point at which a source finished a file.
@@ -167,6 +193,7 @@ mod tests {
     fn the_state_fits_into_a_split_whatever_the_root() {
         let end = Some(FileEnd { watermark_ms: i64::MIN, barrier: u64::MAX });
         let extreme = ListingState {
+            key: FileKey::ParquetFooter,
             listed_for: Some(u64::MAX),
             barrier: u64::MAX,
             job: Some((u64::MAX, u64::MAX)),

@@ -4,6 +4,7 @@
 //! been read. Both kinds share one column of the state, so a comparison tries both. They are equal for a small file.
 
 use std::fmt;
+use std::io::Read;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -26,6 +27,24 @@ pub fn of_ends(file: &FileReader, bytes: u64) -> Result<u64> {
         return Ok(xxh3_64(&file.read_range(0..bytes)?));
     }
     Ok(xxh3_64(&[file.read_range(0..END_BYTES)?, file.read_range(bytes - END_BYTES..bytes)?].concat()))
+}
+
+/// Returns whether a file is compressed, and `checksum` is that of the first `bytes` of its decompressed contents.
+///
+/// # Errors
+/// If the file cannot be read.
+pub fn is_of_decompressed(file: &FileReader, bytes: u64, checksum: Option<u64>) -> Result<bool> {
+    if checksum.is_none() || !super::input::is_compressed(&file.read_range(0..16)?) {
+        return Ok(false);
+    }
+    let mut contents = super::input::unpacked(file.clone())?.take(bytes);
+    let mut hasher = Xxh3::new();
+    let mut buffer = vec![0; 64 << 10];
+    // An invalid or incomplete file merely has another checksum. Its reader reports the error.
+    while let Ok(length @ 1..) = contents.read(&mut buffer) {
+        hasher.update(&buffer[..length]);
+    }
+    Ok(checksum == Some(hasher.digest()))
 }
 
 /// The hash of a growing prefix of one file.

@@ -17,7 +17,7 @@ pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const READ_BYTES: usize = 64 << 10;
 
 /// The contents of a file.
-pub type Input = Box<dyn Read>;
+pub type Input = Box<dyn Read + Send>;
 
 /// Opens a text file as a decompressed UTF-8 stream.
 ///
@@ -68,13 +68,7 @@ pub fn unpacked(file: FileReader) -> Result<Input> {
     let failed = |error: io::Error| io_error(format!("cannot open {path}"), &error);
     let (signature, input) = begin(file.starting_at(0).into_stream().map_err(failed)?).map_err(failed)?;
     Ok(match signature.as_slice() {
-        [0x1f, 0x8b, 8, ..] => Box::new(MultiGzDecoder::new(input)),
-        [b'B', b'Z', b'h', b'1'..=b'9', 0x31, 0x41, 0x59, 0x26, 0x53, 0x59] => Box::new(MultiBzDecoder::new(input)),
-        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
-            Box::new(zstd::Decoder::new(input).map_err(failed)?)
-        }
-        // An empty bzip2 stream.
-        [b'B', b'Z', b'h', b'1'..=b'9', 0x17, 0x72, 0x45, 0x38, 0x50, 0x90] => Box::new(MultiBzDecoder::new(input)),
+        signature if is_compressed(signature) => decompressed(signature, input).map_err(failed)?,
         [b'P', b'A', b'R', b'1', ..] if has_parquet_footer(&file)? => {
             return Err(Error::new(Code::Unsupported, format!("file {path} is in Parquet format"))
                 .with_hint("Set 'format' = 'parquet'."));
@@ -86,6 +80,38 @@ pub fn unpacked(file: FileReader) -> Result<Input> {
             }
             None => input,
         },
+    })
+}
+
+/// The supported kinds of compression.
+enum Compression {
+    Gzip,
+    Bzip2,
+    Zstd,
+}
+
+fn compression(signature: &[u8]) -> Option<Compression> {
+    match signature {
+        [0x1f, 0x8b, 8, ..] => Some(Compression::Gzip),
+        // The second pattern is that of an empty stream.
+        [b'B', b'Z', b'h', b'1'..=b'9', 0x31, 0x41, 0x59, 0x26, 0x53, 0x59, ..]
+        | [b'B', b'Z', b'h', b'1'..=b'9', 0x17, 0x72, 0x45, 0x38, 0x50, 0x90, ..] => Some(Compression::Bzip2),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Some(Compression::Zstd),
+        _ => None,
+    }
+}
+
+/// Returns whether the first bytes of a file show a supported compression.
+pub fn is_compressed(signature: &[u8]) -> bool {
+    compression(signature).is_some()
+}
+
+fn decompressed(signature: &[u8], input: Input) -> io::Result<Input> {
+    Ok(match compression(signature) {
+        Some(Compression::Gzip) => Box::new(MultiGzDecoder::new(input)),
+        Some(Compression::Bzip2) => Box::new(MultiBzDecoder::new(input)),
+        Some(Compression::Zstd) => Box::new(zstd::Decoder::new(input)?),
+        None => input,
     })
 }
 

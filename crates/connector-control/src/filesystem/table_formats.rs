@@ -233,7 +233,7 @@ mod tests {
     #[test]
     fn a_table_in_a_bucket_is_recognised_by_its_keys() {
         let root = Location::Local("/lake".into());
-        let file = |name: &str| [FileInfo { name: name.to_owned(), bytes: 1, modified_ms: 0 }];
+        let file = |name: &str| [FileInfo { name: name.to_owned(), bytes: 1, modified_ms: 0, inode: None }];
         for (metadata, format) in METADATA {
             for table in ["", "db/t/"] {
                 let mut tables = FoundTables::default();

@@ -17,8 +17,8 @@ pub(super) const FILES_MAX: usize = 32;
 /// The number of names after which a listing may stop.
 const NAMES_MAX: u64 = 100_000;
 /// The size of the sample of text files, which the files share equally.
-const TEXT_BYTES: u64 = 4 << 20;
-const TEXT_RECORDS: usize = 20_480;
+pub(super) const TEXT_BYTES: u64 = 4 << 20;
+pub(super) const TEXT_RECORDS: usize = 20_480;
 /// The maximum number of bytes that are read beyond a file's share to complete its last line.
 const LINE_BYTES_MAX: u64 = 16 << 20;
 /// The number of leading bytes from which the format is detected.
@@ -113,7 +113,7 @@ impl Sample {
 
 impl SampledFile {
     /// Opens the file as decompressed UTF-8 text.
-    pub(super) fn open_text(&self) -> Result<Box<dyn Read>> {
+    pub(super) fn open_text(&self) -> Result<input::Input> {
         input::open(self.reader.clone())
     }
 

@@ -16,16 +16,18 @@ use weir_connector_control::filesystem::checksum::{self, ContentHash};
 use weir_connector_control::filesystem::listing::{Descent, FoundFiles, TableFiles};
 use weir_connector_control::filesystem::{input, order, version};
 use weir_connector_kinds::filesystem as kind;
-use weir_dataflow::listing::{FileChange, FileLister, FileVersion, ListedFile, Listing, path_hash};
+use weir_dataflow::listing::{FileChange, FileIdentity, FileLister, FileVersion, ListedFile, Listing, key_hash};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_storage::{FileInfo, FileReader, concurrently};
 use weir_types::graph::ConnectorSpec;
 use weir_types::key_range::KeyRange;
+use weir_types::listing::FileKey;
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
 
 use super::metadata::Metadata;
-use super::uploads;
+use super::renames::IdentifiedFiles;
+use super::{Reading, fingerprint, uploads};
 use crate::thread;
 
 /// The amount of seemingly unchanged files that one listing reads for their checksums. The others wait for later listings,
@@ -36,10 +38,14 @@ const UNCHANGED_BYTES_MAX: u64 = 256 << 20;
 /// several requests for each of them.
 const ENCLOSING_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-type LastListing = tokio::sync::Mutex<Option<SharedListing>>;
-
 /// The last listing of a scan.
-pub(super) struct SharedListing {
+#[derive(Default)]
+pub(super) struct LastListing {
+    found: tokio::sync::Mutex<Option<SharedListing>>,
+    pub(super) identified: Mutex<Arc<IdentifiedFiles>>,
+}
+
+struct SharedListing {
     started_at: Instant,
     found: Arc<FoundFiles>,
     /// When the directories above the table were last checked.
@@ -55,8 +61,7 @@ pub(super) struct Lister {
     pub(super) files: Arc<TableFiles>,
     pub(super) metadata: Arc<Metadata>,
     pub(super) connector: ConnectorSpec,
-    /// Whether the format has a record per line.
-    pub(super) is_text: bool,
+    pub(super) reading: Reading,
     pub(super) warnings: SourceWarnings,
     pub(super) last: Arc<LastListing>,
 }
@@ -72,8 +77,8 @@ pub(super) fn shared_listing(scan: &str) -> Arc<LastListing> {
 
 impl Lister {
     /// Returns a listing that began after `since`. Blocks.
-    fn list_all(&self, since: Instant) -> Result<(Instant, Arc<FoundFiles>)> {
-        let mut last = self.last.blocking_lock();
+    pub(super) fn list_all(&self, since: Instant) -> Result<(Instant, Arc<FoundFiles>)> {
+        let mut last = self.last.found.blocking_lock();
         if let Some(recent) = last.as_ref().filter(|recent| recent.started_at > since) {
             return Ok((recent.started_at, Arc::clone(&recent.found)));
         }
@@ -104,7 +109,16 @@ impl Lister {
             Err(error) if error.code == Code::NotFound => return Ok(None),
             file => file?,
         };
+        if listed.identity.is_some_and(|identity| file.info().inode != Some(identity.inode)) {
+            return Ok(None);
+        }
         let current = opened_version(&file, listed.version);
+        if listed.identity.is_some() && checksum::is_of_decompressed(&file, read.bytes, read.checksum)? {
+            let checksum = Some(ContentHash::new(&file).up_to(&file, current.bytes)?);
+            // Positions count records, so they also apply to the compressed file, which may have further ones.
+            let version = FileVersion { checksum, ..current };
+            return Ok(Some((ListedFile { version, ..listed.clone() }, FileChange::Modified)));
+        }
         let hash = ContentHash::new(&file);
         let mut has_unchecked_bytes = false;
         let has_read_part = match read.checksum {
@@ -120,7 +134,7 @@ impl Lister {
             None => true,
         };
         if !has_read_part {
-            return Ok(Some((ListedFile { path: listed.path.clone(), version: current }, FileChange::New)));
+            return Ok(Some((ListedFile { version: current, ..listed.clone() }, FileChange::New)));
         }
         let is_only_touched = (current.bytes == read.bytes && !read.is_growing()) || read == FileVersion::default();
         let change = if is_only_touched { FileChange::Unchanged } else { FileChange::Modified };
@@ -131,14 +145,14 @@ impl Lister {
             self.check_last_record(&file, read.bytes)?;
         }
         let version = FileVersion { checksum: Some(hash.up_to(&file, current.bytes)?), ..current };
-        Ok(Some((ListedFile { path: listed.path.clone(), version }, change)))
+        Ok(Some((ListedFile { version, ..listed.clone() }, change)))
     }
 
     /// Warns if a file has been extended within the line at which it ended when it was read. Blocks.
     fn check_last_record(&self, file: &FileReader, read_bytes: u64) -> Result<()> {
         let boundary = file.read_range(read_bytes.saturating_sub(1)..read_bytes + 1)?;
         let is_within_line = !boundary.iter().any(|byte| matches!(byte, b'\n' | b'\r'));
-        if self.is_text && is_within_line && input::is_divisible(file)? {
+        if matches!(self.reading, Reading::Texts(..)) && is_within_line && input::is_divisible(file)? {
             let option = kind::QUIET_PERIOD;
             let warning =
                 Error::new(Code::FailedPrecondition, "the last line of a file was extended after it had been read")
@@ -150,7 +164,7 @@ impl Lister {
     }
 
     /// Returns whether a local file of a monitored table is within its quiet period.
-    fn is_recent(&self, version: FileVersion) -> bool {
+    pub(super) fn is_recent(&self, version: FileVersion) -> bool {
         let is_within = |period| !uploads::remaining_quiet_time(version.modified_ms, period).is_zero();
         self.files.root.is_local() && kind::quiet_period(&self.connector).is_some_and(is_within)
     }
@@ -195,14 +209,47 @@ impl FileLister for Lister {
         kind::monitor_interval(&self.connector)
     }
 
-    fn list(&self, range: KeyRange, since: Instant) -> BoxFuture<'static, Result<Listing>> {
+    fn key(&self) -> FileKey {
+        // An object store has no rename, and a bounded table is listed only once.
+        let follows_renames = self.files.root.is_local() && self.interval().is_some();
+        if follows_renames { fingerprint::key_of(&self.connector, self.reading) } else { FileKey::Path }
+    }
+
+    fn list(&self, key: FileKey, range: KeyRange, since: Instant) -> BoxFuture<'static, Result<Listing>> {
         let lister = self.clone();
         in_background(move || {
             let (started_at, found) = lister.list_all(since)?;
-            let own = found.files.iter().filter(|file| range.contains(path_hash(&file.name)));
-            let files = own.map(|file| ListedFile { path: file.name.clone(), version: listed_version(file) }).collect();
-            Ok(Listing { started_at, files, is_table_empty: found.is_empty() })
+            let is_table_empty = found.is_empty();
+            if key == FileKey::Path {
+                let own = found.files.iter().filter(|file| range.contains(key_hash(&file.name, None)));
+                let listed = |file: &FileInfo| ListedFile {
+                    path: file.name.clone(),
+                    version: listed_version(file),
+                    identity: None,
+                };
+                return Ok(Listing {
+                    started_at,
+                    files: own.map(listed).collect(),
+                    inodes: Arc::default(),
+                    is_table_empty,
+                });
+            }
+            let all = lister.identify_all(key, started_at, &found);
+            let own = all.files.iter().filter(|file| range.contains(key_hash(&file.path, file.identity)));
+            Ok(Listing { started_at, files: own.cloned().collect(), inodes: Arc::clone(&all.inodes), is_table_empty })
         })
+    }
+
+    fn identify(&self, key: FileKey, paths: Vec<String>) -> BoxFuture<'static, Result<Vec<Option<FileIdentity>>>> {
+        if key == FileKey::Path || paths.is_empty() {
+            return std::future::ready(Ok(vec![None; paths.len()])).boxed();
+        }
+        let lister = self.clone();
+        let identify = move |path: &String| match lister.files.open(path) {
+            Err(error) if error.code == Code::NotFound => Ok(None),
+            file => Ok(lister.identity_of(&file?, key)),
+        };
+        in_background(move || paths.iter().map(identify).collect())
     }
 
     fn examine(
@@ -231,11 +278,12 @@ impl FileLister for Lister {
         Ok(ListedFile {
             path: kind::parse_file(&split.split)?,
             version: FileVersion { bytes, modified_ms, checksum: None },
+            identity: None,
         })
     }
 }
 
-fn listed_version(file: &FileInfo) -> FileVersion {
+pub(super) fn listed_version(file: &FileInfo) -> FileVersion {
     FileVersion { bytes: file.bytes, modified_ms: file.modified_ms, checksum: None }
 }
 
@@ -248,6 +296,9 @@ fn opened_version(file: &FileReader, listed: FileVersion) -> FileVersion {
 /// Returns whether a file begins with the contents of an earlier version. Blocks.
 pub(super) fn begins_with(file: &FileReader, earlier: FileVersion) -> Result<bool> {
     let Some(stored) = earlier.checksum else { return Ok(false) };
+    if checksum::is_of_decompressed(file, earlier.bytes, earlier.checksum)? {
+        return Ok(true);
+    }
     Ok(file.info().bytes >= earlier.bytes
         && (checksum::of_ends(file, earlier.bytes)? == stored
             || ContentHash::new(file).up_to(file, earlier.bytes)? == stored))

@@ -4,6 +4,7 @@
 mod binary;
 mod deferred;
 mod due_times;
+mod fingerprint;
 mod folders;
 #[cfg(test)]
 mod forms;
@@ -17,6 +18,7 @@ mod part_files;
 mod partition_tests;
 mod partitions;
 mod ranges;
+mod renames;
 #[cfg(test)]
 mod rolling_tests;
 mod sink;

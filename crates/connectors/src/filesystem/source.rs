@@ -30,7 +30,7 @@ use weir_connector_kinds::filesystem as kind;
 use weir_connector_kinds::formats::{JSON_MULTI_LINE, PARQUET_STRICT};
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::dead_letters::DeadLetter;
-use weir_dataflow::listing::{FileLister, FileVersion, ListedFile};
+use weir_dataflow::listing::{FileIdentity, FileLister, FileVersion, ListedFile};
 use weir_dataflow::source::{REPLAY_OPTION, Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_storage::{FileReader, Location};
@@ -77,8 +77,7 @@ pub(super) struct FilesystemSource {
     connector: ConnectorSpec,
     io: Handle,
     metadata: Arc<Metadata>,
-    /// Identifies the scan, whose subtasks list the same files.
-    scan: String,
+    lister: Lister,
     layout: Layout,
     batch_size: BatchSize,
     /// Whether new files may be discovered.
@@ -87,7 +86,7 @@ pub(super) struct FilesystemSource {
     /// The splits before this index are finished.
     first_unfinished: usize,
     /// The lookup of the next file, which may need a request.
-    locating: Option<(usize, JoinHandle<Result<LocatedFile>>)>,
+    locating: Option<(usize, JoinHandle<Result<Located>>)>,
     /// The files that are being read, by split.
     open: BTreeMap<usize, Open>,
     /// The split that watermark alignment wants next.
@@ -102,6 +101,9 @@ pub(super) struct FilesystemSource {
     dead_letters: Vec<DeadLetter>,
 }
 
+/// A file, and the outcome of opening it if that was necessary to find it.
+type Located = (LocatedFile, Option<Result<FileReader>>);
+
 struct SplitFile {
     relative: String,
     position: u64,
@@ -112,6 +114,7 @@ struct SplitFile {
     version: SplitState,
     /// The version of a file that the subtask has listed, and whether it is that of the opened file.
     listed: Option<(FileVersion, bool)>,
+    identity: Option<FileIdentity>,
 }
 
 impl SplitFile {
@@ -125,10 +128,11 @@ impl SplitFile {
             finished: split.finished,
             version: split.context.state.clone(),
             listed: None,
+            identity: None,
         })
     }
 
-    fn listed(ListedFile { path, version }: ListedFile, position: u64) -> Self {
+    fn listed(ListedFile { path, version, identity }: ListedFile, position: u64) -> Self {
         Self {
             relative: path,
             position,
@@ -137,6 +141,7 @@ impl SplitFile {
             finished: false,
             version: version::encode(version.bytes, version.modified_ms),
             listed: Some((version, false)),
+            identity,
         }
     }
 
@@ -221,11 +226,21 @@ impl FilesystemSource {
             Reading::RowGroups => None,
             _ => Some(format::file_decoder(&spec.connector, Arc::clone(&layout.physical), &io)?),
         };
-        Ok(Self {
-            table_files: Arc::new(TableFiles::of(&spec.connector)?),
-            row_group_filter: RowGroupFilter::of(&spec),
+        let filter = spec.split_filter.as_ref().map_or("", |filter| &filter.text);
+        let lister = Lister {
+            files: Arc::new(TableFiles::of(&spec.connector)?),
             metadata: Arc::new(Metadata::new(&spec)?),
-            scan: format!("{source} {}", spec.split_filter.as_ref().map_or("", |filter| &filter.text)),
+            connector: spec.connector.clone(),
+            reading,
+            warnings: SourceWarnings::default(),
+            last: lister::shared_listing(&format!("{source} {filter}")),
+        };
+        Ok(Self {
+            table_files: Arc::clone(&lister.files),
+            row_group_filter: RowGroupFilter::of(&spec),
+            metadata: Arc::clone(&lister.metadata),
+            warnings: lister.warnings.clone(),
+            lister,
             first_unfinished: 0,
             reading,
             decoder,
@@ -243,22 +258,35 @@ impl FilesystemSource {
             unsampled: VecDeque::new(),
             sampling: VecDeque::new(),
             skipped: 0,
-            warnings: SourceWarnings::default(),
             dead_letters: Vec::new(),
         })
     }
 
     /// Looks up the file of the next split. If the future is dropped, the next call continues the same lookup.
-    async fn locate(&mut self, split: usize) -> Result<LocatedFile> {
+    async fn locate(&mut self, split: usize) -> Result<Located> {
         self.locating.take_if(|(located, _)| *located != split);
         let (_, lookup) = self.locating.get_or_insert_with(|| {
             let files = Arc::clone(&self.table_files);
-            let relative = self.files[split].relative.clone();
+            let file = &self.files[split];
+            let mut relative = file.relative.clone();
+            let identified = file.identity.zip(file.listed).map(|(identity, (version, _))| {
+                (
+                    self.lister.clone(),
+                    ListedFile { path: relative.clone(), version, identity: Some(identity) },
+                    identity,
+                )
+            });
+            let is_required = file.position > 0 || self.connector.options.contains_key(REPLAY_OPTION);
             let needs_info = self.metadata.needs_info();
             let lookup = self.io.spawn_blocking(move || {
+                let opened = identified.map(|(lister, listed, identity)| {
+                    let (path, file) = lister.reopen(&listed, identity, is_required)?;
+                    relative = path;
+                    Ok(file)
+                });
                 let location = files.location(&relative)?;
                 let info = if needs_info { files.storage.stat(&location)? } else { None };
-                Ok(LocatedFile { location, relative, info })
+                Ok((LocatedFile { location, relative, info }, opened))
             });
             (split, lookup)
         });
@@ -271,7 +299,8 @@ impl FilesystemSource {
     async fn open(&mut self, split: usize, is_sample: bool) -> Result<Open> {
         let is_full_size = !is_sample && self.open.len() < FULL_SIZE_FILES_MAX;
         let batch_size = if is_full_size { self.batch_size.clone() } else { BatchSize::fixed(SAMPLE_ROWS) };
-        let located = Arc::new(self.locate(split).await?);
+        let (located, opened) = self.locate(split).await?;
+        let located = Arc::new(located);
         let file = &self.files[split];
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
         if !self.metadata.is_wanted(&located) {
@@ -361,7 +390,8 @@ impl FilesystemSource {
                 }
                 Ok(())
             };
-            let read = match files.storage.open(&path) {
+            let is_identified = opened.is_some();
+            let read = match opened.unwrap_or_else(|| files.storage.open(&path)) {
                 Ok(file) if is_replay => version::check(&file, &listed).and_then(|()| read(&file)),
                 Ok(file) if checks_version => version::check_partial_read(&file, &listed)
                     .or_else(|changed| match read_version {
@@ -375,8 +405,12 @@ impl FilesystemSource {
                 }
                 Err(missing) if missing.code == Code::NotFound => {
                     let missing = missing.with_hint(missing_file_hint(is_monitored && checks_version));
-                    let skipped =
-                        if may_be_gone { pass_over(&table, &files.root, &path, missing) } else { Err(missing) };
+                    let is_replaced = is_identified && path.as_local().is_some_and(Path::exists);
+                    let skipped = match may_be_gone {
+                        true if is_replaced => Ok(()),
+                        true => pass_over(&table, &files.root, &path, missing),
+                        false => Err(missing),
+                    };
                     if skipped.is_ok() && expected.is_some() {
                         // Without a version, the file counts as new if a later listing has it again.
                         let _cancelled = sender.blocking_send(Ok(Read::Opened(FileVersion::default())));
@@ -526,14 +560,7 @@ impl Source for FilesystemSource {
     }
 
     fn lister(&self) -> Result<Box<dyn FileLister>> {
-        Ok(Box::new(Lister {
-            files: Arc::clone(&self.table_files),
-            metadata: Arc::clone(&self.metadata),
-            connector: self.connector.clone(),
-            is_text: matches!(self.reading, Reading::Texts(..)),
-            warnings: self.warnings.clone(),
-            last: lister::shared_listing(&self.scan),
-        }))
+        Ok(Box::new(self.lister.clone()))
     }
 
     fn assign_file(&mut self, split: usize, file: Option<(ListedFile, u64)>) {

@@ -121,7 +121,7 @@ impl Texts<'_> {
         is_complete
     }
 
-    fn open_whole(&self, file: &FileReader) -> Result<Box<dyn Read>> {
+    fn open_whole(&self, file: &FileReader) -> Result<input::Input> {
         let text = input::open(file.clone())?;
         Ok(if self.is_multi_line { Box::new(ObjectLines::new(text)) } else { text })
     }

@@ -53,7 +53,7 @@ pub(crate) use calls::SourceCalls;
 use discovery_guard::DiscoveryGuard;
 use event_time::TimeSummary;
 use files::ListingEvent;
-pub(crate) use files::{FileTable, Files};
+pub(crate) use files::{FileTable, Files, all_parts};
 pub(crate) use following::Pairing;
 pub use following::SourceMarks;
 use idle_guard::{Activations, IdleGuard};

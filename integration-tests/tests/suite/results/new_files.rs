@@ -179,6 +179,41 @@ async fn an_upload_is_read_whole_and_once_wherever_it_pauses() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_file_counts_once_however_it_is_renamed_or_rotated() {
+    let cluster = Cluster::start(3, 1);
+    let path = |name: &str| cluster.path(&format!("in/{name}"));
+    let rename = |from: &str, to: &str| std::fs::rename(path(from), path(to)).unwrap();
+    let script = copy_script(&cluster, ", 'source.monitor-interval' = '100 ms', 'source.quiet-period' = '1 s'");
+    (0..8).for_each(|id| upload(&cluster, &format!("{id}.csv"), format!("{id}\n").as_bytes()));
+    upload(&cluster, "equal.csv", b"0\n");
+    upload(&cluster, "app.log", b"10\n");
+    let job = submit(&cluster, &script, &["-p", "3"]);
+    covering(&cluster, &job, 10).await;
+
+    std::fs::create_dir(path("done")).unwrap();
+    (0..8).for_each(|id| rename(&format!("{id}.csv"), &format!("done/{id}.csv")));
+    rename("app.log", "app.log.1");
+    upload(&cluster, "app.log.1", b"11\n");
+    upload(&cluster, "app.log", b"12\n");
+    covering(&cluster, &job, 12).await;
+    let savepoint = cluster.weir_json(&["stop", &job]);
+
+    // While no job runs, the log is rotated by a copy, and a moved file is replaced as rsync does it.
+    rename("app.log.1", "app.log.2");
+    upload(&cluster, "app.log", b"13\n");
+    let mut compressed = GzEncoder::new(Vec::new(), Compression::fast());
+    compressed.write_all(&std::fs::read(path("app.log")).unwrap()).unwrap();
+    upload(&cluster, "app.log.1.gz", &compressed.finish().unwrap());
+    std::fs::write(path("app.log"), "14\n").unwrap();
+    replace(&cluster, "done/1.csv", "1\n15\n");
+    rename("done/2.csv", "two.csv");
+    let job = submit(&cluster, &script, &["-p", "2", "-s", savepoint["id"].as_str().expect("an id")]);
+    covering(&cluster, &job, 15).await;
+    cluster.weir_json(&["stop", &job]);
+    assert_eq!(copied_ids(&cluster), [0, 0, 1, 2, 3, 4, 5, 6, 7, 10, 11, 12, 13, 14, 15]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_last_line_without_a_line_break_is_read_after_the_quiet_period() {
     let cluster = Cluster::start(1, 1);
     let script = copy_script(&cluster, ", 'source.monitor-interval' = '100 ms', 'source.quiet-period' = '1 s'");

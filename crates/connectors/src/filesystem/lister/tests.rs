@@ -14,8 +14,8 @@ fn lister(directory: &Path, options: &[(&str, &str)]) -> Lister {
     Lister {
         files: Arc::new(TableFiles::of(&table.connector).unwrap()),
         metadata: Arc::new(Metadata::new(&table.spec()).unwrap()),
+        reading: Reading::new(&table.connector, 1).unwrap(),
         connector: table.connector,
-        is_text: true,
         warnings: SourceWarnings::default(),
         last: shared_listing(&path),
     }
@@ -25,7 +25,7 @@ fn lister(directory: &Path, options: &[(&str, &str)]) -> Lister {
 fn a_file_is_new_unless_it_still_has_the_bytes_that_were_read() {
     let directory = tempfile::tempdir().unwrap();
     let lister = lister(directory.path(), &[]);
-    let listed = ListedFile { path: "a".to_owned(), version: FileVersion::default() };
+    let listed = ListedFile { path: "a".to_owned(), version: FileVersion::default(), identity: None };
     let write = |text: &str| std::fs::write(directory.path().join("a"), text).unwrap();
     write("1\n2\n");
     let read = VersionTracker::start(&lister.files.open("a").unwrap(), listed.version, true).unwrap().opened;
@@ -58,7 +58,7 @@ fn a_file_waits_while_its_writer_may_rename_fill_or_restore_it() {
     let candidates = files.map(|(name, text)| {
         write(name, text);
         let version = listed_version(waiting.files.open(name).unwrap().info());
-        (ListedFile { path: name.to_owned(), version }, (name == "overwritten").then_some(read.opened))
+        (ListedFile { path: name.to_owned(), version, identity: None }, (name == "overwritten").then_some(read.opened))
     });
     let examined = |lister: &Lister| {
         Vec::from_iter(lister.examine_all(candidates.to_vec()).unwrap().into_iter().map(|(file, _)| file.path))
@@ -70,7 +70,7 @@ fn a_file_waits_while_its_writer_may_rename_fill_or_restore_it() {
 #[test]
 fn an_extended_line_causes_a_warning_unless_it_was_withheld() {
     let directory = tempfile::tempdir().unwrap();
-    let listed = ListedFile { path: "a".to_owned(), version: FileVersion::default() };
+    let listed = ListedFile { path: "a".to_owned(), version: FileVersion::default(), identity: None };
     let write = |text: &str| std::fs::write(directory.path().join("a"), text).unwrap();
     for (is_growing, text, warnings) in
         [(true, "1\n2", 0), (true, "1\n23\n", 0), (false, "1\n2\n3\n", 0), (false, "1\n23\n", 1)]
@@ -89,7 +89,7 @@ fn an_extended_line_causes_a_warning_unless_it_was_withheld() {
 fn a_large_file_is_new_if_only_its_middle_differs() {
     let directory = tempfile::tempdir().unwrap();
     let lister = lister(directory.path(), &[]);
-    let listed = ListedFile { path: "a".to_owned(), version: FileVersion::default() };
+    let listed = ListedFile { path: "a".to_owned(), version: FileVersion::default(), identity: None };
     let end = "0\n".repeat(40_000);
     let write = |middle: &str| std::fs::write(directory.path().join("a"), format!("{end}{middle}\n{end}")).unwrap();
     write("1");
@@ -116,12 +116,12 @@ async fn subtasks_share_a_listing_that_is_recent_enough() {
     let write = |name: &str| std::fs::write(directory.path().join(name), "1\n").unwrap();
     let before = Instant::now();
     ["a.csv", "a.txt"].into_iter().for_each(write);
-    let first = one.list(KeyRange::FULL, before).await.unwrap();
+    let first = one.list(FileKey::Path, KeyRange::FULL, before).await.unwrap();
     write("b.csv");
-    let shared = other.list(KeyRange::FULL, before).await.unwrap();
+    let shared = other.list(FileKey::Path, KeyRange::FULL, before).await.unwrap();
     assert_eq!((shared.started_at, shared.files.len()), (first.started_at, 1));
-    let hash = path_hash("b.csv");
-    let own = other.list(KeyRange::new(hash, hash).unwrap(), first.started_at).await.unwrap();
+    let hash = key_hash("b.csv", None);
+    let own = other.list(FileKey::Path, KeyRange::new(hash, hash).unwrap(), first.started_at).await.unwrap();
     assert_eq!(own.files.iter().map(|file| file.path.as_str()).collect::<Vec<_>>(), ["b.csv"]);
 }
 
@@ -136,12 +136,58 @@ async fn a_table_format_is_rejected_when_it_appears_below_or_above_the_path() {
         };
         write("lake/in/a");
         let lister = lister(&directory.path().join("lake/in"), &[]);
-        let first = lister.list(KeyRange::FULL, Instant::now()).await.unwrap();
+        let first = lister.list(FileKey::Path, KeyRange::FULL, Instant::now()).await.unwrap();
         write(&format!("{table}/_delta_log/0.json"));
         write("lake/in/t/b");
         for _ in 0..2 {
-            let error = lister.list(KeyRange::FULL, first.started_at).await.unwrap_err();
+            let error = lister.list(FileKey::Path, KeyRange::FULL, first.started_at).await.unwrap_err();
             assert!(error.message.contains(&format!("/{table} is a table in Delta Lake format")), "{error}");
         }
     }
+}
+
+#[test]
+fn a_fingerprint_is_final_once_a_record_can_be_read() {
+    use fingerprint::Fingerprint::{Absent, Final, Provisional};
+    let directory = tempfile::tempdir().unwrap();
+    let lister = lister(directory.path(), &[("format", "json")]);
+    for (key, text, first_record, complete) in [
+        (FileKey::Line, &b"1,a\r\n2,b\n"[..], 1, 4),
+        (FileKey::Line, b"{\"a\": {}} \n{}", 1, 9),
+        (FileKey::TwoLines, b"n,s\r\n1,a\r\n2,b", 6, 9),
+        (FileKey::Object, b"[\n{\n\"a\": 1\n},\n{}]", 1, 12),
+        (FileKey::Delimited, b"\x02ab\x01c", 1, 3),
+    ] {
+        let of = |length: usize| {
+            std::fs::write(directory.path().join("a"), &text[..length]).unwrap();
+            fingerprint::of(&lister.files.open("a").unwrap(), key, &lister.connector).unwrap()
+        };
+        let whole = of(text.len());
+        assert!(matches!(whole, Final(_)));
+        assert!((0..first_record).all(|length| of(length) == Absent), "{key:?}");
+        assert!((first_record..complete).all(|length| matches!(of(length), Provisional(_))), "{key:?}");
+        assert!((complete..text.len()).all(|length| of(length) == whole), "{key:?}");
+    }
+}
+
+#[test]
+fn a_file_is_opened_under_its_new_path_and_never_confused_with_its_successor() {
+    let directory = tempfile::tempdir().unwrap();
+    let lister = lister(directory.path(), &[]);
+    let at = |name: &str| directory.path().join(name);
+    std::fs::write(at("log"), "1\n2\n").unwrap();
+    let file = lister.files.open("log").unwrap();
+    let identity = lister.identity_of(&file, FileKey::Line).unwrap();
+    let version = VersionTracker::start(&file, FileVersion::default(), true).unwrap().opened;
+    let listed = ListedFile { path: "log".to_owned(), version, identity: Some(identity) };
+    let path = || lister.reopen(&listed, identity, true).map(|(path, _)| path).map_err(|error| error.code);
+    std::fs::rename(at("log"), at("old")).unwrap();
+    std::fs::write(at("log"), "1\n33\n").unwrap();
+    assert_eq!(path(), Ok("old".to_owned()));
+    std::fs::copy(at("old"), at("log.1")).unwrap();
+    std::fs::remove_file(at("old")).unwrap();
+    assert_eq!(path(), Ok("log.1".to_owned()));
+    std::fs::remove_file(at("log.1")).unwrap();
+    std::fs::write(at("log"), "3\n").unwrap();
+    assert_eq!(path(), Err(Code::NotFound));
 }

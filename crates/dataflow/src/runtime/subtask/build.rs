@@ -17,6 +17,7 @@ use weir_types::debloat::DebloatTarget;
 use weir_types::deployment::ChannelId;
 use weir_types::graph::{Exchange, Operator, OperatorSpec, Output, SinkSpec, SourceSpec};
 use weir_types::ids::{OperatorId, OperatorUid};
+use weir_types::key_range::KeyRange;
 use weir_types::snapshot::{IN_FLIGHT_UID, SplitPosition};
 use weir_types::{Error, Result};
 
@@ -58,7 +59,7 @@ use crate::runtime::memory::{MemoryBudget, SnapshotAccount};
 use crate::runtime::migration::StateConverter;
 use crate::runtime::overtaking::OvertakingGate;
 use crate::runtime::plan::{Endpoint, SubtaskPlan};
-use crate::runtime::source_reader::{FileTable, Files, Pairing, ReaderRules, SourceCalls, SourceReader};
+use crate::runtime::source_reader::{FileTable, Files, Pairing, ReaderRules, SourceCalls, SourceReader, all_parts};
 use crate::runtime::spill::{Make, Spilling, StoredState};
 use crate::runtime::undo_log::{self, ObsoleteRows};
 use crate::runtime::written_keys::WrittenKeys;
@@ -534,18 +535,20 @@ impl<'a> Builder<'a> {
     }
 
     /// Reads the records of the files that a source had found.
-    async fn file_table(&self, operator: &Operator, node: &Node) -> Result<FileTable> {
+    async fn file_table(&self, operator: &Operator, range: KeyRange, node: &Node) -> Result<FileTable> {
         let Some(stored) = self.stored(operator.uid.clone()).await? else { return Ok(FileTable::default()) };
         let copies = Arc::clone(self.copies);
         let memory = node.memory();
         let reading = tokio::task::spawn_blocking(move || {
+            let all_parts = (range != stored.range).then(|| all_parts(&copies, &stored.directory, &stored.parts));
+            let parts = all_parts.transpose()?.unwrap_or_else(|| stored.parts.clone());
             let mut table = FileTable::default();
             let mut restored = Ok(());
             let take = |rows| {
                 restored = table.restore(&rows);
                 restored.is_ok()
             };
-            let read = read_state(&copies, &stored.directory, &stored.parts, stored.range, &memory, take);
+            let read = read_state(&copies, &stored.directory, &parts, range, &memory, take);
             read.and(restored).map(|()| table).map_err(|error| stored.blame(error))
         });
         reading.await.unwrap_or_else(|error| Err(cut_short(&error))).map_err(|error| named(&operator.name, error))
@@ -587,8 +590,10 @@ impl<'a> Builder<'a> {
         source.warnings().cloned().into_iter().chain([warnings]).for_each(|handle| node.report_bad_rows_of(handle));
         let files = match listing.first() {
             Some(position) => {
-                let table = self.file_table(operator, node).await?;
-                Some(Files::new(plan, operator, spec, position, table, source.lister()?)?)
+                let lister = source.lister()?;
+                let range = Files::restored_range(plan, position, lister.as_ref());
+                let table = self.file_table(operator, range, node).await?;
+                Some(Files::new(plan, operator, spec, position, table, lister).await?)
             }
             None => None,
         };

@@ -2,15 +2,16 @@
 //!
 //! Invariant: the table has a record of every file that has been read and has been listed within [`RETENTION_MS`].
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use weir_types::listing::{FileEnd, ListingState};
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
 
+use super::matching;
 use super::table::{FileId, FileRecord, FileTable, Status};
-use crate::listing::{FileChange, FileVersion, ListedFile, Listing};
+use crate::listing::{FileChange, FileIdentity, FileVersion, ListedFile, Listing};
 
 /// A file is forgotten after it has been absent for this long. A volume that is unmounted, or a file that is moved away
 /// for a while, therefore causes no duplicates.
@@ -43,10 +44,12 @@ pub(super) struct Inventory {
     sampled: BTreeSet<(i64, i64, FileId)>,
     /// The number of files that have been queued in this attempt.
     pub(super) found: u64,
-    /// Set during a rebuild. Each path must then stand for one file, so none is replaced or forgotten.
+    /// Set during a rebuild. Each path must then stand for one file, so none is renamed, replaced or forgotten.
     pub(super) journal: Option<Journal>,
     /// Whether the last listing had a file that must wait for the end of the rebuild.
     has_deferred: bool,
+    /// The records of the files that are being examined, by their current paths.
+    examined: BTreeMap<String, FileId>,
 }
 
 impl Inventory {
@@ -61,6 +64,7 @@ impl Inventory {
             found: 0,
             journal: None,
             has_deferred: false,
+            examined: BTreeMap::new(),
         }
     }
 
@@ -72,7 +76,7 @@ impl Inventory {
 
     /// Records a file that the job reads through ordinary splits, so that a listing does not queue it.
     pub(super) fn exclude(&mut self, file: &ListedFile) -> Result<()> {
-        self.table.put(&file.path, self.table.new_record(Status::HasSplits, file.version)).map(drop)
+        self.table.put(&file.path, self.table.new_record(Status::HasSplits, file)).map(drop)
     }
 
     /// Queues the unread files of a restored table, and returns those that were partly read.
@@ -121,39 +125,82 @@ impl Inventory {
         let mut candidates = Vec::new();
         let mut present = Vec::with_capacity(listing.files.len());
         self.has_deferred = false;
-        for file in listing.files {
-            let Some(id) = self.table.find(&file.path) else {
+        self.examined.clear();
+        let records = matching::pair(&self.table, &listing.files);
+        for (file, id) in listing.files.into_iter().zip(records) {
+            let Some(id) = id else {
                 candidates.push((file, None));
                 continue;
             };
-            present.push(id);
             let known = *self.table.get(id);
+            let has_same_inode = known.identity.is_some() && known.identity == file.identity;
+            let has_same_path = self.table.path(id) == file.path;
             let is_same = FileVersion { checksum: None, ..known.version } == file.version;
             // Archives and `cp -p` give different files the same time, so the checksum decides about one that returns.
-            let needs_check = known.missing_since_ms.is_some() && known.version.checksum.is_some();
+            let is_doubtful = known.missing_since_ms.is_some() || !(has_same_inode || has_same_path);
+            let needs_check = is_doubtful && known.version.checksum.is_some();
             if is_same && known.missing_since_ms.is_some() && !needs_check {
                 self.table.get_mut(id).missing_since_ms = None;
             }
             let has_no_rows = known.status == Status::Finished && known.offset == 0;
             // The splits of the earliest releases have no version, so their files cannot be told from new ones.
             let was_deleted = known.missing_since_ms.is_some() && known.version != FileVersion::default();
+            let is_recreated = was_deleted && has_same_path && !has_same_inode;
             let may_be_copy = known.version.checksum.is_some() && known.version.bytes == file.version.bytes;
-            match known.status {
-                // A file that is replaced while it is being read is compared again afterwards.
-                Status::Unfinished => {}
-                _ if !is_same && (has_no_rows || (was_deleted && !may_be_copy)) => candidates.push((file, None)),
-                Status::Finished if is_same && !needs_check => {}
-                Status::HasSplits if is_same && known.version.checksum.is_some() && !needs_check => {}
-                Status::Finished | Status::HasSplits => candidates.push((file, Some(known.version))),
-            }
+            let read = match known.status {
+                // A file that is renamed or replaced while it is being read is compared again afterwards.
+                Status::Unfinished => {
+                    present.push(id);
+                    continue;
+                }
+                _ if !is_same && (has_no_rows || (is_recreated && !may_be_copy)) => None,
+                status
+                    if is_same && !needs_check && (status == Status::Finished || known.version.checksum.is_some()) =>
+                {
+                    present.push(self.relocate(id, &file)?);
+                    continue;
+                }
+                Status::Finished | Status::HasSplits => Some(known.version),
+            };
+            present.push(id);
+            self.examined.insert(file.path.clone(), id);
+            candidates.push((file, read));
         }
         present.sort_unstable();
         let finished = self.table.files().filter(|(_, file)| file.status != Status::Unfinished);
         let absent = finished.filter(|(id, _)| present.binary_search(id).is_err());
         let absent = absent.filter(|(id, file)| file.missing_since_ms.is_some() || selects(self.table.path(*id)));
         let absent: Vec<_> = absent.map(|(id, _)| id).collect();
+        for &id in &absent {
+            if let Some(&inode) = listing.inodes.get(self.table.path(id)) {
+                self.mark_replaced(id, inode);
+            }
+        }
         self.on_absent(&absent, !listing.is_table_empty && self.journal.is_none(), now_ms)?;
         Ok(candidates)
+    }
+
+    /// Gives a record that is not queued the path and the identity of its file. Returns its new id.
+    fn relocate(&mut self, id: FileId, file: &ListedFile) -> Result<FileId> {
+        let known = *self.table.get(id);
+        let record = FileRecord { identity: file.identity, is_replaced: false, ..known };
+        if self.journal.is_some() || (record == known && self.table.path(id) == file.path) {
+            return Ok(id);
+        }
+        self.table.remove(id)?;
+        self.table.put(&file.path, record)
+    }
+
+    /// Notes that the file with `inode` has taken the place of a record's file.
+    fn mark_replaced(&mut self, id: FileId, inode: u64) {
+        let known = *self.table.get(id);
+        // A file that was overwritten in place has lost its inode too.
+        let is_overwritten = |identity: &FileIdentity| identity.inode == inode;
+        let overwritten = known.identity.filter(is_overwritten).map(|identity| FileIdentity { inode: 0, ..identity });
+        let record = FileRecord { identity: overwritten.or(known.identity), is_replaced: true, ..known };
+        if record != known {
+            *self.table.get_mut(id) = record;
+        }
     }
 
     fn on_absent(&mut self, absent: &[FileId], may_forget: bool, now_ms: i64) -> Result<()> {
@@ -178,34 +225,39 @@ impl Inventory {
     pub(super) fn on_examined(&mut self, files: Vec<(ListedFile, FileChange)>) -> Result<GrownFiles> {
         let mut grown = GrownFiles::default();
         for (file, change) in files {
-            if let Some(id) = self.table.find(&file.path) {
+            if let Some(id) = self.examined.remove(&file.path) {
                 let known = *self.table.get(id);
                 let can_resume = known.status == Status::Finished && known.version.checksum.is_some();
-                match change {
-                    FileChange::Unchanged => {}
-                    _ if self.journal.is_some() => {
-                        self.has_deferred |= change == FileChange::New || can_resume;
-                        continue;
-                    }
-                    FileChange::Modified if can_resume => {
-                        *self.table.get_mut(id) = FileRecord { status: Status::Unfinished, barrier: None, ..known };
-                        self.state.resumed_at = Some(self.state.barrier);
-                        self.found += 1;
-                        grown.resumed.push(id);
-                    }
-                    FileChange::Modified | FileChange::New => {
-                        self.state.lost = FileEnd::latest(self.state.lost, known.end_of_records());
-                        grown.unread.extend((change == FileChange::Modified).then(|| file.path.clone()));
-                    }
+                if self.journal.is_some() && change != FileChange::Unchanged {
+                    self.has_deferred |= change == FileChange::New || can_resume;
+                    continue;
                 }
                 if change != FileChange::New {
+                    let id = self.relocate(id, &file)?;
                     let record = self.table.get_mut(id);
                     record.version = file.version;
                     record.missing_since_ms = None;
+                    if change == FileChange::Modified && can_resume {
+                        record.status = Status::Unfinished;
+                        record.barrier = None;
+                        self.state.resumed_at = Some(self.state.barrier);
+                        self.found += 1;
+                        grown.resumed.push(id);
+                    } else if change == FileChange::Modified {
+                        self.state.lost = FileEnd::latest(self.state.lost, known.end_of_records());
+                        grown.unread.push(file.path);
+                    }
                     continue;
                 }
+                self.state.lost = FileEnd::latest(self.state.lost, known.end_of_records());
+                match known.identity.and(file.identity) {
+                    Some(new) if known.offset > 0 || known.status == Status::HasSplits => {
+                        self.mark_replaced(id, new.inode)
+                    }
+                    _ => self.table.remove(id)?,
+                }
             }
-            let id = self.table.put(&file.path, self.table.new_record(Status::Unfinished, file.version))?;
+            let id = self.table.put(&file.path, self.table.new_record(Status::Unfinished, &file))?;
             self.queue(id);
         }
         Ok(grown)
@@ -213,7 +265,7 @@ impl Inventory {
 
     /// Queues a file that the old version has finished, unless this shadow has it already or does not need it.
     pub(super) fn follow(&mut self, path: &str, old: &FileRecord) -> Result<()> {
-        let own = self.table.find(path).map(|id| *self.table.get(id));
+        let own = self.table.find_like(path, old).map(|id| *self.table.get(id));
         if own.is_some_and(|own| own.status != Status::Unfinished) {
             return Ok(());
         }

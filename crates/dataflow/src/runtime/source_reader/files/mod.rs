@@ -10,6 +10,8 @@
 //! - The state table has the position of every temporary split.
 
 mod inventory;
+mod matching;
+mod rekey;
 mod schedule;
 mod table;
 
@@ -26,6 +28,7 @@ use weir_types::event_time::{Alignment, EventClock, PeerTime};
 use weir_types::graph::{Operator, SourceSpec};
 use weir_types::ids::BarrierId;
 use weir_types::key_range::KeyRange;
+use weir_types::listing::ListingState;
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Error, Result};
 use xxhash_rust::xxh3::xxh3_64;
@@ -33,12 +36,13 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::SourceReader;
 use super::split::{Split, Supply};
 use crate::clock::Clock;
-use crate::listing::{FileChange, FileLister, ListedFile, Listing, path_hash};
+use crate::listing::{FileChange, FileLister, ListedFile, Listing};
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::plausibility::plausible_until_ms;
 use crate::runtime::subtask::Work;
 use crate::source::SourceEvent;
 use inventory::{Inventory, Journal};
+pub(crate) use rekey::all_parts;
 use schedule::Schedule;
 use table::FileId;
 pub(crate) use table::FileTable;
@@ -112,8 +116,14 @@ struct ActiveFile {
 }
 
 impl Files {
+    /// Returns the range of the records that [`Files::new`] needs.
+    pub(crate) fn restored_range(plan: &SubtaskPlan, position: &SplitPosition, lister: &dyn FileLister) -> KeyRange {
+        let state = ListingState::of(position).unwrap_or_default();
+        if rekey::key_for(&plan.id.job, &state, lister) == state.key { plan.key_range } else { KeyRange::FULL }
+    }
+
     /// Continues the listing split at `position` with the restored `table`.
-    pub(crate) fn new(
+    pub(crate) async fn new(
         plan: &SubtaskPlan,
         source: &Operator,
         spec: &SourceSpec,
@@ -124,18 +134,20 @@ impl Files {
         let splits = source.uid.as_ref().and_then(|uid| plan.source_splits.get(uid));
         let clock = EventClock::of(&plan.graph, source);
         let mut inventory = Inventory::new(table, position);
+        let key = rekey::key_for(&plan.id.job, &inventory.state, lister.as_ref());
         if !inventory.state.has_table {
             for split in splits.into_iter().flatten().filter(|split| !split.is_listing()) {
-                let file = lister.file_of(split)?;
-                if plan.key_range.contains(path_hash(&file.path)) {
-                    inventory.exclude(&file)?;
-                }
+                inventory.exclude(&lister.file_of(split)?)?;
             }
+        }
+        if !inventory.state.has_table || key != inventory.state.key {
+            inventory.table = rekey::own_records(&inventory.table, key, plan.key_range, lister.as_ref()).await?;
+            inventory.state.key = key;
         }
         if let Some((ahead_ms, clock)) = plan.graph.options.event_time.reset_ahead_ms.zip(clock) {
             inventory.reset_watermarks_after(clock.time_ms(Clock::Machine.now_ms().saturating_add_unsigned(ahead_ms)));
         }
-        let job = xxh3_64(plan.id.job.as_str().as_bytes());
+        let job = rekey::job_hash(&plan.id.job);
         if inventory.state.job.is_none_or(|(known, _)| known != job) {
             inventory.state.job = Some((job, inventory.state.barrier));
         }
@@ -189,7 +201,8 @@ impl Files {
             self.schedule.on_requested(Instant::now());
             self.overdue_at = Some(Instant::now() + OVERDUE_AFTER);
         }
-        let list = || lister.list(self.range, self.schedule.since()).map_ok(ListingEvent::Listed).boxed();
+        let key = self.inventory.state.key;
+        let list = || lister.list(key, self.range, self.schedule.since()).map_ok(ListingEvent::Listed).boxed();
         let running = step.get_or_insert_with(list);
         let event = match self.overdue_at {
             Some(at) => timeout_at(at, running).await,
@@ -337,6 +350,8 @@ impl Files {
         if is_replay {
             self.inventory.check_replay(&new.position)?;
         }
+        // The shadow's records come from the old version, so they are distributed by its key.
+        self.inventory.state.key = ListingState::of(&new.position).unwrap_or_default().key;
         let journal = new.journal.lock().unwrap_or_else(PoisonError::into_inner);
         for (path, record) in &journal[mark.as_ref().map_or(0, |mark| mark.finished)..new.finished] {
             self.inventory.follow(path, record)?;
@@ -490,7 +505,8 @@ impl SourceReader {
             Some(index) => self.splits[index] = split,
             None => self.splits.push(split),
         }
-        self.source.assign_file(index, Some((ListedFile { path, version: record.version }, record.offset)));
+        let listed = ListedFile { path, version: record.version, identity: record.identity };
+        self.source.assign_file(index, Some((listed, record.offset)));
         if file.is_sampling {
             self.source.sample(index);
         }

@@ -1,6 +1,7 @@
-//! The state table in which a subtask remembers its files. Its key is the path, so a restore at any parallelism gives
-//! each file's record to the subtask that lists the file.
+//! The state table in which a subtask remembers its files. A record is stored under the [`key_hash`] of its file, so a
+//! restore at any parallelism gives it to the subtask that lists the file.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use arrow::array::{Array, AsArray, Int64Array, StringArray};
@@ -12,10 +13,23 @@ use weir_state::memory::Memory;
 use weir_state::pages::{Cell, Pages};
 use weir_state::values::{BytesArray, Data, Form, Values};
 use weir_state::{FrozenTable, RestoredRows, Since};
-use weir_types::listing::{FILES_TABLE, FileEnd};
+use weir_types::listing::{FILES_TABLE, FileEnd, FileKey};
 use weir_types::{Code, Error, Result};
 
-use crate::listing::{FileVersion, path_hash};
+use crate::listing::{FileIdentity, FileVersion, ListedFile, key_hash};
+
+/// Separates the path in a key from the suffix that tells successive files with this path apart. No path contains it.
+const KEY_SEPARATOR: &str = "//";
+/// The keys of files, in the order of their stored numbers.
+const FILE_KEYS: [FileKey; 7] = [
+    FileKey::Path,
+    FileKey::Line,
+    FileKey::TwoLines,
+    FileKey::Object,
+    FileKey::Delimited,
+    FileKey::AvroHeader,
+    FileKey::ParquetFooter,
+];
 
 /// The progress of a file. The numbers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +56,9 @@ pub(super) struct FileRecord {
     pub(super) missing_since_ms: Option<i64>,
     /// The last barrier before the file was finished.
     pub(super) barrier: Option<u64>,
+    pub(super) identity: Option<FileIdentity>,
+    /// Whether another file has taken the path. The record remains, because its file may appear under another path.
+    pub(super) is_replaced: bool,
 }
 
 impl Cell for FileRecord {}
@@ -49,7 +66,7 @@ impl Cell for FileRecord {}
 type Getter = fn(&FileRecord) -> Option<i64>;
 
 /// The value columns, in the order in which [`FileRecord::from_columns`] takes them.
-const COLUMNS: [(&str, Getter); 9] = [
+const COLUMNS: [(&str, Getter); 13] = [
     ("status", |file| Some(file.status as i64)),
     ("number", |file| Some(file.number)),
     ("next_offset", |file| Some(file.offset.cast_signed())),
@@ -59,11 +76,25 @@ const COLUMNS: [(&str, Getter); 9] = [
     ("checksum", |file| file.version.checksum.map(u64::cast_signed)),
     ("missing_since_ms", |file| file.missing_since_ms),
     ("barrier", |file| file.barrier.map(u64::cast_signed)),
+    ("key", |file| (0..).zip(FILE_KEYS).find_map(|(number, key)| (file.identity?.key == key).then_some(number))),
+    ("fingerprint", |file| Some(file.identity?.fingerprint.cast_signed())),
+    ("inode", |file| Some(file.identity?.inode.cast_signed())),
+    ("replaced", |file| file.is_replaced.then_some(1)),
 ];
 
 impl FileRecord {
     fn from_columns(values: [Option<i64>; COLUMNS.len()]) -> Option<Self> {
-        let [status, number, offset, watermark_ms, bytes, modified_ms, checksum, missing_since_ms, barrier] = values;
+        let [status, number, offset, watermark_ms, bytes, modified_ms, checksum, missing_since_ms, barrier, ..] =
+            values;
+        let [.., key, fingerprint, inode, replaced] = values;
+        let identity = match key {
+            Some(key) => Some(FileIdentity {
+                key: *FILE_KEYS.get(usize::try_from(key).ok()?)?,
+                fingerprint: fingerprint?.cast_unsigned(),
+                inode: inode?.cast_unsigned(),
+            }),
+            None => None,
+        };
         let statuses = [Status::Unfinished, Status::Finished, Status::HasSplits];
         Some(Self {
             status: statuses.into_iter().find(|known| Some(*known as i64) == status)?,
@@ -77,7 +108,16 @@ impl FileRecord {
             },
             missing_since_ms,
             barrier: barrier.map(i64::cast_unsigned),
+            identity,
+            is_replaced: replaced.is_some(),
         })
+    }
+
+    fn key<'p>(&self, path: &'p str) -> Cow<'p, str> {
+        match self.identity {
+            Some(identity) => format!("{path}{KEY_SEPARATOR}{:x}-{}", identity.fingerprint, self.number).into(),
+            None => path.into(),
+        }
     }
 
     /// Returns the end of a finished file.
@@ -95,7 +135,7 @@ impl FileRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FileId(u32);
 
-/// The records of a subtask's files, by path.
+/// The records of a subtask's files.
 #[derive(Debug)]
 pub(crate) struct FileTable {
     paths: KeyTable,
@@ -110,13 +150,19 @@ impl Default for FileTable {
 }
 
 impl FileTable {
+    /// Finds a file that has no identity.
     pub(super) fn find(&self, path: &str) -> Option<FileId> {
-        self.paths.find(path_hash(path), &key(path), 0).map(FileId)
+        self.paths.find(key_hash(path, None), &key(path), 0).map(FileId)
+    }
+
+    /// Finds the file whose record [`FileTable::put`] would replace.
+    pub(super) fn find_like(&self, path: &str, record: &FileRecord) -> Option<FileId> {
+        self.paths.find(key_hash(path, record.identity), &key(&record.key(path)), 0).map(FileId)
     }
 
     pub(super) fn path(&self, file: FileId) -> &str {
         match self.paths.key(0, file.0) {
-            KeyValue::Bytes(bytes) => std::str::from_utf8(bytes).unwrap_or_default(),
+            KeyValue::Bytes(bytes) => path_in(std::str::from_utf8(bytes).unwrap_or_default(), self.get(file)),
             _ => "",
         }
     }
@@ -132,14 +178,23 @@ impl FileTable {
     }
 
     /// Returns the record of a file that has just been found.
-    pub(super) fn new_record(&self, status: Status, version: FileVersion) -> FileRecord {
-        let number = self.next_number;
-        FileRecord { status, number, offset: 0, watermark_ms: i64::MIN, version, missing_since_ms: None, barrier: None }
+    pub(super) fn new_record(&self, status: Status, file: &ListedFile) -> FileRecord {
+        FileRecord {
+            status,
+            number: self.next_number,
+            offset: 0,
+            watermark_ms: i64::MIN,
+            version: file.version,
+            missing_since_ms: None,
+            barrier: None,
+            identity: file.identity,
+            is_replaced: false,
+        }
     }
 
     /// Adds or replaces a record.
     pub(super) fn put(&mut self, path: &str, record: FileRecord) -> Result<FileId> {
-        let file = FileId(self.paths.find_or_insert(path_hash(path), &key(path), 0)?);
+        let file = FileId(self.paths.find_or_insert(key_hash(path, record.identity), &key(&record.key(path)), 0)?);
         self.records.grow(self.paths.slots(), &record);
         *self.get_mut(file) = record;
         self.next_number = self.next_number.max(record.number.saturating_add(1));
@@ -189,10 +244,14 @@ impl FileTable {
         for (row, path) in paths.iter().enumerate() {
             let values = values.map(|column| column.and_then(|column| column.is_valid(row).then(|| column.value(row))));
             let (path, record) = path.zip(FileRecord::from_columns(values)).ok_or_else(corrupt)?;
-            self.put(path, record)?;
+            self.put(path_in(path, &record), record)?;
         }
         Ok(())
     }
+}
+
+fn path_in<'k>(key: &'k str, record: &FileRecord) -> &'k str {
+    record.identity.and_then(|_| key.rsplit_once(KEY_SEPARATOR)).map_or(key, |(path, _)| path)
 }
 
 fn key(path: &str) -> [Values; 1] {

@@ -1,12 +1,16 @@
 //! Tests which files the inventory queues, remembers and forgets.
 
 use tokio::time::Instant;
-use weir_types::listing::Skipped;
+use weir_types::listing::{FileKey, Skipped};
 
 use super::*;
 
 fn file(path: &str, modified_ms: i64) -> ListedFile {
-    ListedFile { path: path.to_owned(), version: FileVersion { bytes: 10, modified_ms, checksum: None } }
+    ListedFile {
+        path: path.to_owned(),
+        version: FileVersion { bytes: 10, modified_ms, checksum: None },
+        identity: None,
+    }
 }
 
 fn end_ms(end: Option<FileEnd>) -> Option<i64> {
@@ -19,7 +23,9 @@ fn empty() -> Inventory {
 
 /// Applies a listing in which every file that is compared with an earlier one has the relation `change` to it.
 fn list(inventory: &mut Inventory, files: &[ListedFile], change: FileChange, now_ms: i64) {
-    let listing = Listing { started_at: Instant::now(), files: files.to_vec(), is_table_empty: files.is_empty() };
+    let inodes = Arc::new(files.iter().filter_map(|file| Some((file.path.clone(), file.identity?.inode))).collect());
+    let listing =
+        Listing { started_at: Instant::now(), files: files.to_vec(), inodes, is_table_empty: files.is_empty() };
     let candidates = inventory.compare(listing, |path| !path.starts_with("pruned"), now_ms).unwrap();
     let examined = candidates.into_iter().map(|(file, read)| (file, read.map_or(FileChange::New, |_| change)));
     inventory.on_examined(examined.collect()).unwrap();
@@ -87,6 +93,7 @@ fn a_file_that_has_grown_is_resumed_if_its_checksum_is_known() {
         let end = SplitPosition { finished: true, ..SplitPosition::new(String::new(), 3, None) };
         inventory.on_progress(id, &end, Some(FileVersion { checksum, ..file("a", 1).version }));
         inventory.state.barrier = 4;
+        inventory.examined.insert("a".to_owned(), id);
         let grown = inventory.on_examined(vec![(file("a", 2), FileChange::Modified)]).unwrap();
         let can_replay = [None, Some(Skipped::BeforeBarrier(4)), Some(Skipped::BeforeBarrier(5))].map(|skipped| {
             let start = ListingState { skipped, ..ListingState::default() }.into_position();
@@ -161,4 +168,38 @@ fn a_replay_reads_the_journal_without_the_files_that_it_skips_or_has_splits_for(
         ListingState { lost: Some(FileEnd { watermark_ms, barrier: 0 }), ..ListingState::default() }.into_position()
     };
     assert_eq!([5, 6].map(|lost_ms| shadow.check_replay(&lost(lost_ms)).is_ok()), [true, false]);
+}
+
+#[test]
+fn a_file_counts_once_under_any_path_and_a_copy_counts_again() {
+    // Each step lists paths with their fingerprints and inodes. Files with one fingerprint have equal contents.
+    type Step<'a> = (&'a [(&'a str, u64, u64)], &'a [&'a str]);
+    let steps: [Step<'_>; 11] = [
+        (&[("a", 1, 1), ("b", 1, 2)], &["a", "b"]),
+        (&[("sub/a", 1, 1), ("b", 1, 2)], &[]),
+        (&[("sub/a", 1, 2), ("b", 1, 1)], &[]),
+        // Rotation, with a listing that misses the renamed file.
+        (&[("sub/a", 1, 2), ("b", 2, 3)], &["b"]),
+        (&[("sub/a", 1, 2), ("b", 2, 3), ("c", 1, 1)], &[]),
+        // A replacement, and then a copy that is followed by a truncation.
+        (&[("b", 2, 4)], &[]),
+        (&[("b.1", 2, 5), ("b", 3, 4)], &["b"]),
+        // Earlier contents are new when they overwrite other ones.
+        (&[("b.1", 2, 5), ("b", 4, 4)], &["b"]),
+        (&[("b.1", 2, 5), ("b", 3, 4)], &["b"]),
+        (&[("b", 3, 4)], &[]),
+        (&[("b", 3, 4), ("d", 2, 6)], &["d"]),
+    ];
+    let mut inventory = empty();
+    for (files, expected) in steps {
+        let listed = |&(path, fingerprint, inode): &(&str, u64, u64)| ListedFile {
+            identity: Some(FileIdentity { key: FileKey::Line, fingerprint, inode }),
+            ..file(path, 1)
+        };
+        list(&mut inventory, &Vec::from_iter(files.iter().map(listed)), FileChange::Unchanged, 0);
+        assert_eq!(read(&mut inventory), expected, "{files:?}");
+        for id in inventory.in_order(|_| true) {
+            inventory.table.get_mut(id).version.checksum = Some(7);
+        }
+    }
 }
