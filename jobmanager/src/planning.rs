@@ -82,7 +82,7 @@ impl Planner {
     pub(crate) fn new(node: Node<Machine>, store: StoreClient, config: &Config, exposure: Exposure) -> Result<Self> {
         Ok(Self {
             turns: PlanningQueue::new(),
-            sampler: FileSampler::new(),
+            sampler: FileSampler::new(store.clone()),
             slots: SlotReservations::default(),
             changelogs: None,
             node,

@@ -14,7 +14,7 @@ pub(crate) struct SqlArgs {
     /// Run the statements in this file and exit; `-` reads standard input
     #[arg(short = 'f', long, value_name = "FILE", conflicts_with = "execute", value_hint = ValueHint::FilePath)]
     pub file: Option<PathBuf>,
-    /// Output format; `json` prints one object per line
+    /// Output format; `json` prints one object per line, and `spreadsheet` prints CSV in which no string is a formula
     #[arg(long, value_enum, value_name = "FORMAT")]
     pub format: Option<Format>,
     /// Print every change of the result: +I (insert), -U (before an update), +U (after an update), -D (delete)
@@ -43,5 +43,6 @@ pub(crate) struct SqlArgs {
 pub(crate) enum Format {
     Table,
     Csv,
+    Spreadsheet,
     Json,
 }

@@ -62,9 +62,10 @@ pub(crate) enum StreamCommand {
         #[arg(required = true, value_name = "HOLDER")]
         holders: Vec<String>,
     },
-    /// Append records from a file or standard input, one per line
+    /// Append the records of a file or standard input, as JSON objects
     #[command(after_help = examples(&[
         "weir stream append demo/clicks clicks.jsonl --create 4 --key page",
+        "weir stream append demo/orders orders.csv --option fields.zip.type=STRING",
         "weir stream append demo/logs app.jsonl --producer app --follow",
     ]))]
     Append(AppendArgs),
@@ -123,11 +124,11 @@ pub(crate) enum TransactionCommand {
     },
 }
 
-#[derive(Debug, ClapArgs)]
+#[derive(Debug, Default, ClapArgs)]
 pub(crate) struct AppendArgs {
     /// Stream name, as `NAMESPACE/NAME`
     pub stream: String,
-    /// Input file, optionally compressed with gzip or bzip2; default: `-`, standard input
+    /// Input file in JSON, CSV, Parquet or Avro, as a query reads it; default: `-`, standard input
     #[arg(value_hint = ValueHint::FilePath)]
     pub file: Option<PathBuf>,
     /// JSON field to use as the record key, which determines the partition
@@ -139,6 +140,9 @@ pub(crate) struct AppendArgs {
     /// Append lines unchanged, without checking that they are JSON objects; empty lines are skipped
     #[arg(long, conflicts_with = "key")]
     pub raw: bool,
+    /// Set an option of the file, such as `format=csv` or `csv.charset=windows-1252`; may be repeated
+    #[arg(short, long = "option", value_name = "KEY=VALUE", conflicts_with_all = ["raw", "follow"])]
+    pub options: Vec<String>,
     /// Skip and report lines that are not JSON objects or lack the key field
     #[arg(long)]
     pub skip_malformed: bool,

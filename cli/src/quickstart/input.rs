@@ -1,6 +1,6 @@
 //! The quickstart's input and script: the built-in ones, or the user's.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use weir_types::Result;
 
@@ -43,7 +43,7 @@ impl Input {
         }
     }
 
-    fn of_user(input: &PathBuf, script: &Path, key: Option<String>) -> Result<Self> {
+    fn of_user(input: &Path, script: &Path, key: Option<String>) -> Result<Self> {
         let text = read_script(script)?;
         Ok(Self { script: text, lines: read_lines(input)?, key, own_script: true })
     }

@@ -7,6 +7,7 @@ mod paint;
 mod prompt;
 pub(crate) mod rows;
 mod session;
+mod spreadsheet;
 mod stall;
 pub(crate) mod statements;
 mod table;

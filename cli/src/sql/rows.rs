@@ -14,6 +14,7 @@ use weir_service::report;
 use weir_types::spelling::plural;
 use weir_types::{Error, Result};
 
+use super::spreadsheet;
 use super::table::FinalTable;
 use crate::args::sql::Format;
 use crate::output::{self, Stdout};
@@ -205,12 +206,15 @@ impl Shown {
     fn write(&mut self, rows: &RecordBatch) -> Result<bool> {
         let wanted = self.left.map_or(rows.num_rows(), |left| left.min(rows.num_rows()));
         let rows = self.visible(&rows.slice(0, wanted))?;
+        let rows = if self.format == Format::Spreadsheet { spreadsheet::without_formulas(&rows)? } else { rows };
         if self.out.is_none() {
             self.out = Some(match self.format {
                 Format::Table => {
                     Out::Table(Aligned::new(rows.schema_ref()).within(self.screen.map(|(width, _)| width)))
                 }
-                Format::Csv => Out::Lines(Box::new(RowWriter::new(Written::Csv, rows.schema_ref(), Stdout::new())?)),
+                Format::Csv | Format::Spreadsheet => {
+                    Out::Lines(Box::new(RowWriter::new(Written::Csv, rows.schema_ref(), Stdout::new())?))
+                }
                 Format::Json => Out::Lines(Box::new(RowWriter::new(Written::Jsonl, rows.schema_ref(), Stdout::new())?)),
             });
         }

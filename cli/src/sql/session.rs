@@ -224,10 +224,10 @@ impl Session {
         self.separate()?;
         match self.format {
             Format::Json => output::print(&format!("{}\n", said(&text, &rows))),
-            Format::Table | Format::Csv if is_definition(&rows) => {
+            Format::Table | Format::Csv | Format::Spreadsheet if is_definition(&rows) => {
                 output::print_bytes(format!("{}\n", text.trim_end()).as_bytes())
             }
-            Format::Table | Format::Csv => output::print(&format!("{}\n", text.trim_end())),
+            Format::Table | Format::Csv | Format::Spreadsheet => output::print(&format!("{}\n", text.trim_end())),
         }
     }
 

@@ -22,6 +22,7 @@ use weir_types::time::Millis;
 use weir_types::transaction::PreparedTransaction;
 use weir_types::{Code, Error, Result};
 
+use crate::inference::RecordSample;
 use crate::overwrites::Overwrite;
 use crate::{Assignment, Catalogue, DiscoveredSplits, JobSources, Loss, NewSource, Reads};
 
@@ -106,6 +107,12 @@ pub trait SplitEnumerator: Send + Sync {
     /// Estimates the number of rows in a table, or returns `None` if it is unknown.
     async fn rows(&self, _table: &ConnectorSpec) -> Option<u64> {
         None
+    }
+
+    /// Reads the oldest records of a table that [infers its columns](weir_types::connector::Descriptor::infers_columns) and
+    /// has no files.
+    async fn sample(&self, table: &ConnectorSpec) -> Result<RecordSample> {
+        Err(Error::internal(format!("connector {} has no records to sample", table.kind)))
     }
 
     /// Returns the splits that have appeared while a job runs, each at its beginning. The result may include known splits,

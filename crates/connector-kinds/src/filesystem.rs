@@ -78,6 +78,7 @@ static FILES: Descriptor = Descriptor {
     upsert_formats: &[DEBEZIUM_JSON, "debezium-avro-confluent", "canal-json", "maxwell-json", "ogg-json"],
     partitions: Partitions::Folders,
     has_files: true,
+    infers_columns: true,
     ..Descriptor::new("filesystem", OPTIONS, &["path"])
 };
 

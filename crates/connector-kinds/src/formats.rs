@@ -26,6 +26,10 @@ pub const CSV_STRICT: &str = "csv.strict";
 pub const CSV_DATE_ORDER: &str = "csv.date-order";
 /// Like [`CSV_DATE_ORDER`], for JSON.
 pub const JSON_DATE_ORDER: &str = "json.date-order";
+/// The option that lists further strings for NULL in CSV columns that are not strings.
+pub const CSV_NULL_MARKERS: &str = "csv.null-markers";
+/// The option that lets CSV numbers have separators between thousands, and gives their decimal separator.
+pub const CSV_DECIMAL_SEPARATOR: &str = "csv.decimal-separator";
 /// The option for the character set of CSV records.
 pub const CSV_CHARSET: &str = "csv.charset";
 /// The option that rejects JSON values which would lose information, and fields that the table lacks.
@@ -37,7 +41,8 @@ pub const AVRO_STRICT: &str = "avro.strict";
 /// The option for files in which line breaks do not separate the JSON objects.
 pub const JSON_MULTI_LINE: &str = "json.multi-line";
 /// The internal option in which the planner lists all columns of a strict JSON table, including those that the query
-/// does not read. It is a JSON object with a member for each column, whose value lists the fields of a ROW likewise.
+/// does not read. It is a JSON object with a member for each column, whose value lists the fields of a ROW likewise,
+/// or is `false` if the column is not stored in the records.
 pub const DECLARED_FIELDS: &str = "$declared-fields";
 
 /// Returns whether a table sets [`CSV_STRICT`] or its counterpart for another format.
@@ -219,6 +224,16 @@ pub static CSV: Format = Format {
                 "csv.null-literal",
                 OptionKind::Text,
                 "the string that represents NULL; by default an empty field is NULL, except in a STRING column",
+            ),
+            OptionSpec::optional(
+                CSV_NULL_MARKERS,
+                OptionKind::Text,
+                "source: strings such as NA, separated by ';', that are NULL in columns which cannot hold them; default none",
+            ),
+            OptionSpec::optional(
+                CSV_DECIMAL_SEPARATOR,
+                OptionKind::Choice(&[".", ","]),
+                "source: '.' also reads numbers such as 1,234.5, and ',' reads 1.234,5; default plain numbers only",
             ),
             OptionSpec::optional(
                 "csv.empty-string-as-null",

@@ -13,6 +13,7 @@ mod client;
 mod datagen;
 mod deferred_deletes;
 mod faker;
+pub mod file_records;
 mod filesystem;
 mod format;
 mod former_decoding;

@@ -1,7 +1,59 @@
-//! Decides which numeric types can hold a decimal literal without changing it.
+//! Decides which numeric types can hold a decimal literal without changing it, and reads regional notations.
+
+use weir_types::graph::ConnectorSpec;
 
 /// A DOUBLE preserves every number with this many significant digits.
 const DOUBLE_DIGITS: usize = 15;
+
+/// The character before the fraction of a number. The other one separates thousands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DecimalSeparator {
+    /// As in `1,234.5`.
+    Point,
+    /// As in `1.234,5`.
+    Comma,
+}
+
+impl DecimalSeparator {
+    /// Both separators, in the order of their discriminants.
+    pub const ALL: [Self; 2] = [Self::Point, Self::Comma];
+
+    /// Returns the separator that a table sets with `option`.
+    pub fn of(table: &ConnectorSpec, option: &str) -> Option<Self> {
+        let text = table.text(option)?;
+        Self::ALL.into_iter().find(|separator| text.starts_with(separator.symbol()))
+    }
+
+    /// Returns the character.
+    pub fn symbol(self) -> char {
+        if self == Self::Point { '.' } else { ',' }
+    }
+
+    /// Returns a number without its separators between thousands and with a decimal point, or `None` if `text` is not a
+    /// number in this notation.
+    pub fn to_plain(self, text: &str) -> Option<String> {
+        let text = text.trim();
+        // Accounting programs put a negative number in parentheses, or its sign at the end.
+        let in_parentheses = text.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
+        let negated = text.strip_prefix(['-', '\u{2212}']).or(text.strip_suffix('-')).or(in_parentheses);
+        let unsigned = negated.unwrap_or(text);
+        let (whole, fraction) =
+            unsigned.split_once(self.symbol()).map_or((unsigned, None), |(whole, rest)| (whole, Some(rest)));
+        let is_digits = |digits: &str| !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+        // Groups with ordinary spaces between them are more often telephone numbers.
+        let marks = [if self == Self::Point { ',' } else { '.' }, '\'', '\u{a0}', '\u{202f}'];
+        let mut groups =
+            whole.split(|character| marks.contains(&character) || (character == ' ' && fraction.is_some()));
+        let first = groups.next().filter(|first| is_digits(first) && fraction.is_none_or(is_digits))?;
+        let mut plain = if negated.is_some() { format!("-{first}") } else { first.to_owned() };
+        for group in groups {
+            let is_thousands = group.len() == 3 && is_digits(group) && first.len() <= 3 && !first.starts_with('0');
+            plain += is_thousands.then_some(group)?;
+        }
+        plain.extend(fraction.into_iter().flat_map(|fraction| [".", fraction]));
+        Some(plain)
+    }
+}
 
 /// The digits that a DECIMAL needs for a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +109,24 @@ mod tests {
         }
         for literal in ["12345678901234567.89", "0.1234567890123456789", "9007199254740993", "1e-400"] {
             assert!(!fits_double(literal), "{literal}");
+        }
+    }
+
+    #[test]
+    fn separators_between_thousands_need_groups_of_three_digits() {
+        for (text, expected) in [
+            ("-1,234.5", [Some("-1234.5"), None]),
+            ("1.234", [Some("1.234"), Some("1234")]),
+            ("0.123", [Some("0.123"), None]),
+            ("1 234,5", [None, Some("1234.5")]),
+            ("1,23,456", [None, None]),
+            ("555 123 456", [None, None]),
+            ("(7.75)", [Some("-7.75"), None]),
+            ("7,75-", [None, Some("-7.75")]),
+            ("1,", [None, None]),
+        ] {
+            let plain = DecimalSeparator::ALL.map(|separator| separator.to_plain(text));
+            assert_eq!(plain.each_ref().map(Option::as_deref), expected, "{text}");
         }
     }
 

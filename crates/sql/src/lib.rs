@@ -71,4 +71,4 @@ pub use syntax::masking::without_secrets;
 pub use syntax::materialized::{DefinitionText, TableAction, TableStatement};
 pub use syntax::normal_form::significant_tokens;
 pub use syntax::parameters::bind_parameters;
-pub use tables::inferred::FileSchemas;
+pub use tables::inferred::{FileSchemas, inferred_type};

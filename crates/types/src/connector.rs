@@ -299,8 +299,10 @@ pub struct Descriptor {
     pub lookup: bool,
     /// Whether scans and lookups are queries to a database, which can evaluate conditions and describe its tables.
     pub queries_database: bool,
-    /// Whether a table is a set of files, whose columns can be inferred, and which a batch job can replace as a whole.
+    /// Whether a table is a set of files, which a batch job can replace as a whole.
     pub has_files: bool,
+    /// Whether a table that is declared without columns gets those of a sample of its data.
+    pub infers_columns: bool,
     /// The hint for a sink that is given updates and accepts only inserts, if the general one does not apply.
     pub upsert_hint: Option<&'static str>,
     /// The internal option in which a sink needs the session's time zone.
@@ -361,6 +363,7 @@ impl Descriptor {
             lookup: false,
             queries_database: false,
             has_files: false,
+            infers_columns: false,
             upsert_hint: None,
             time_zone_option: None,
             projection_push_down: false,

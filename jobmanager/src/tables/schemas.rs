@@ -1,4 +1,4 @@
-//! Reads samples of files during planning, to infer schemas and to find columns that the files lack.
+//! Reads samples of files and streams during planning, to infer schemas and to find columns that the files lack.
 //!
 //! Invariant: only a few samples are read at once, and no caller waits indefinitely for slow storage. The caller must
 //! have confined each table to its user's rights.
@@ -12,6 +12,7 @@ use weir_connector_control::jdbc::catalog;
 use weir_connector_control::replication::discover;
 use weir_connector_kinds::file_schema::FileSchema;
 use weir_connector_kinds::replication::Discovery;
+use weir_store_client::StoreClient;
 use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec};
 use weir_types::{Code, Error, Result};
 
@@ -28,11 +29,12 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub(crate) struct FileSampler {
     permits: Arc<Semaphore>,
+    store: StoreClient,
 }
 
 impl FileSampler {
-    pub(crate) fn new() -> Self {
-        Self { permits: Arc::new(Semaphore::new(SAMPLES_MAX)) }
+    pub(crate) fn new(store: StoreClient) -> Self {
+        Self { permits: Arc::new(Semaphore::new(SAMPLES_MAX)), store }
     }
 
     /// See [`inference::infer`], [`discover`] and [`catalog::read`].
@@ -45,6 +47,19 @@ impl FileSampler {
         if table.kind.descriptor().queries_database {
             let read = tokio::time::timeout_at(deadline.into(), Box::pin(catalog::read(&table))).await;
             return read.map_err(is_late)?.map(Arc::new);
+        }
+        if !table.kind.descriptor().has_files
+            && let Some(source) = weir_connector_control::of(&self.store, table.kind).splits
+        {
+            let read = async {
+                let _permit = self.permits.acquire().await;
+                source.sample(&table).await
+            };
+            let sample = tokio::time::timeout_at(deadline.into(), read).await.map_err(|_| {
+                Error::new(Code::Timeout, "the records could not be sampled in time")
+                    .with_hint("Check that the server responds, or declare the table with its columns.")
+            })??;
+            return self.run(deadline, move || inference::infer_from_records(&table, &sample).map(Arc::new)).await;
         }
         self.run(deadline, move || inference::infer(&table, deadline).map(Arc::new)).await
     }

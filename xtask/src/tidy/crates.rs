@@ -140,9 +140,14 @@ const MAY_LINK: [(&str, &[&str]); 42] = [
         ],
     ),
     // The quickstart plans a user's script and computes it as a batch query, to verify the job's output.
+    // `weir stream append` reads files with the code of the filesystem connector.
     (
         "weir-cli",
         &[
+            "weir-connector-control",
+            "weir-connectors",
+            "weir-formats",
+            "weir-storage",
             "weir-types",
             "weir-access",
             "weir-net",

@@ -4,8 +4,11 @@
 use std::time::Instant;
 
 use serde_json::json;
+use weir_connector_control::filesystem::input::BYTE_ORDER_MARK;
+use weir_formats::DecodeError;
+use weir_formats::json_text::Cursor;
 use weir_service::report;
-use weir_store_client::{MAX_BLOCK_BYTES, Producer, ProducerOptions, StoreClient, json_member};
+use weir_store_client::{MAX_BLOCK_BYTES, Producer, ProducerOptions, StoreClient};
 use weir_types::spelling::plural;
 use weir_types::store::StreamOptions;
 use weir_types::stream::StreamName;
@@ -18,8 +21,6 @@ use crate::output::{self, Progress, count};
 
 /// The number of records between progress updates.
 const PROGRESS_RECORDS: u64 = 10_000;
-/// The UTF-8 byte order mark, which some editors write at the start of a file. It is not part of the content.
-pub(super) const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Appends all input lines and prints the record count.
 pub(super) async fn append(global: &Global, store: &StoreClient, args: &AppendArgs) -> Result<()> {
@@ -121,12 +122,8 @@ impl Record {
     /// # Errors
     /// `MALFORMED_RECORD`, citing `number` as the line number.
     pub(crate) fn of_object(line: Vec<u8>, key: Option<&str>, number: u64) -> Result<Self> {
-        let found = json_member(&line, key).map_err(|error| {
-            // The parser sees a single line, so only its column number is meaningful.
-            let text = error.to_string();
-            let why = text.split(" at line ").next().unwrap_or(&text);
-            malformed(number, &format!("column {}: {why}", error.column()))
-        })?;
+        let text = std::str::from_utf8(&line).map_err(|_| malformed(number, "it is not valid UTF-8"))?;
+        let found = field_of(text, key).map_err(|error| malformed(number, &error.to_string()))?;
         let text = |field: &str| -> Result<String> {
             let value = found.ok_or_else(|| malformed(number, &format!("it has no field {field:?}")))?;
             // Use non-string values verbatim, because parsing a number could lose digits or trailing zeros.
@@ -136,6 +133,24 @@ impl Record {
         let key = key.map(text).transpose()?;
         Ok(Self { key, line })
     }
+}
+
+/// Checks that `text` is a JSON object as a query reads it, and returns the text of the last field with this name.
+fn field_of<'t>(text: &'t str, name: Option<&str>) -> Result<Option<&'t str>, DecodeError> {
+    let mut cursor = Cursor::new(text);
+    if cursor.peek() != Some(b'{') {
+        return Err(DecodeError::of("it does not begin with '{'"));
+    }
+    cursor.pass();
+    let mut found = None;
+    let mut unescaped = String::new();
+    while let Some(field) = cursor.name(&mut unescaped)? {
+        let value = cursor.skip()?;
+        if name == Some(field) {
+            found = Some(value);
+        }
+    }
+    if cursor.peek().is_some() { Err(DecodeError::of("more text follows the object")) } else { Ok(found) }
 }
 
 /// A validator that converts input lines to records according to the command's arguments.
@@ -150,7 +165,7 @@ impl<'a> LineCheck<'a> {
         Self { args, malformed: 0 }
     }
 
-    /// Converts line `number` to a record. Returns `None` if the line is malformed and `--skip-malformed` is set.
+    /// Converts line `number` to a record. Returns `None` if the line is blank, or is malformed and `--skip-malformed` is set.
     ///
     /// # Errors
     /// `MALFORMED_RECORD`.
@@ -164,6 +179,11 @@ impl<'a> LineCheck<'a> {
         if number == 1 && line.starts_with(BYTE_ORDER_MARK) {
             line.drain(..BYTE_ORDER_MARK.len());
         }
+        if line.trim_ascii().is_empty() {
+            return Ok(None);
+        }
+        // The elements of an array have had its indentation.
+        line.drain(..line.len() - line.trim_ascii_start().len());
         Record::of_object(line, self.args.key.as_deref(), number).map(Some).or_else(|error| self.leave_out(error))
     }
 
@@ -195,7 +215,7 @@ fn malformed(number: u64, why: &str) -> Error {
         .with_detail(why.to_owned())
         .with_hint(
             "Earlier lines may already have been appended; --skip-malformed skips such lines, and --raw appends \
-             lines without parsing them.",
+             lines without parsing them. For CSV from a pipe, add --option format=csv.",
         )
 }
 
@@ -219,14 +239,14 @@ mod tests {
         check(r#"{"k\u0031": 1}"#, "k1", Ok("1"));
         check(r#"{"n": 1}"#, "k", Err(r#"it has no field "k""#));
         check(r#"{"k": 1, "n": {"k": 3}, "k": 2}"#, "k", Ok("2"));
-        check(r#"{"k": 1} x"#, "k", Err("column 10: trailing characters"));
+        check(r#"{"k": 1} x"#, "k", Err("more text follows the object"));
+        check(r#"{"k": NaN}"#, "k", Ok("NaN"));
         assert!(Record::of_object(b"{\"n\": \"\xff\"}".into(), None, 3).is_err(), "it is not in UTF-8");
-        check("[1]", "k", Err("column 0: invalid type: sequence, expected a map"));
+        check("[1]", "k", Err("it does not begin with '{'"));
     }
 
     fn args(raw: bool, skip_malformed: bool) -> AppendArgs {
-        let stream = "test/in".to_owned();
-        AppendArgs { stream, file: None, key: None, create: None, raw, skip_malformed, producer: None, follow: false }
+        AppendArgs { raw, skip_malformed, ..AppendArgs::default() }
     }
 
     #[test]

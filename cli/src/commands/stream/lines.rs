@@ -3,27 +3,20 @@
 //! No line is repeated or lost. `docs/operations/stream-store.md` describes the limits of this guarantee for rotated
 //! files.
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader};
-use std::path::{Path, PathBuf};
+use std::io::{self, BufRead};
+use std::path::Path;
 
-use bzip2::read::MultiBzDecoder;
-use flate2::read::MultiGzDecoder;
 use tokio::sync::mpsc;
+use weir_connector_control::filesystem::input::BYTE_ORDER_MARK;
 use weir_service::report;
 use weir_store_client::MAX_BLOCK_BYTES;
 use weir_types::{Code, Error, Result};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::append::BYTE_ORDER_MARK;
 use super::follow::{FOLLOW_INTERVAL, Followed, in_background};
+use super::input::{self, STANDARD_INPUT, is_compressed, open_file, unreadable};
 use crate::args::AppendArgs;
 
-/// The file name that means standard input.
-const STANDARD_INPUT: &str = "-";
-/// The magic bytes of compressed files.
-const GZIP: &[u8] = &[0x1f, 0x8b];
-const BZIP2: &[u8] = b"BZh";
 /// The maximum number of lines that are read ahead of the producer.
 const LINES_AHEAD: usize = 256;
 /// The number of leading lines in a file's fingerprint. It is large enough to reach past a header, and small enough
@@ -100,15 +93,9 @@ impl Lines {
     pub(super) fn open(args: &AppendArgs) -> Result<Self> {
         let lines = match args.file.as_deref().filter(|_| args.follow) {
             Some(path) => Self::follow(path)?,
-            None => Self::of(args.file.as_ref(), args.raw)?,
+            None => input::open(args).map(|(reader, name)| Self::new(reader, name, None))?,
         };
         Ok(Self { is_raw: args.raw, ..lines })
-    }
-
-    /// Opens a file or standard input without following it.
-    fn of(file: Option<&PathBuf>, is_raw: bool) -> Result<Self> {
-        let (reader, name) = open_reader(file, is_raw)?;
-        Ok(Self::new(reader, name, None))
     }
 
     fn follow(path: &Path) -> Result<Self> {
@@ -138,11 +125,21 @@ impl Lines {
     /// See [`Lines::next`].
     pub(super) fn resume(&mut self, appended: Position) -> Result<Position> {
         let mut is_known = false;
+        // A file's byte order mark has been part of the fingerprint in earlier releases, and is only if the file is followed.
+        let mut other = Position::default();
         loop {
-            is_known |= self.position.print == appended.print;
-            if self.position.lines == appended.lines || self.next()?.is_none() {
+            is_known |= self.position.print == appended.print || other.print == appended.print;
+            if self.position.lines == appended.lines {
                 break;
             }
+            let before = self.position;
+            let Some(Next::Line(mut line, end)) = self.next()? else { break };
+            if before.lines == 0 {
+                line = line
+                    .strip_prefix(BYTE_ORDER_MARK)
+                    .map_or_else(|| [BYTE_ORDER_MARK, &line].concat(), <[u8]>::to_vec);
+            }
+            other = other.behind(&line, end.print != before.print);
         }
         // An earlier run without `--follow` may have appended the unterminated last line.
         let is_begun = self.position.lines + 1 == appended.lines && !self.partial.is_empty();
@@ -279,16 +276,10 @@ impl Lines {
 ///
 /// # Errors
 /// `NOT_FOUND` or `IO` if the file cannot be read; `MALFORMED_RECORD` if a line is not UTF-8.
-pub(crate) fn read_lines(file: &PathBuf) -> Result<Vec<String>> {
-    let mut lines = Lines::of(Some(file), false)?;
+pub(crate) fn read_lines(file: &Path) -> Result<Vec<String>> {
+    let mut lines = Lines::new(input::open_text(file)?, file.display().to_string(), None);
     let mut texts = Vec::new();
-    while let Some(Next::Line(mut line, end)) = lines.next()? {
-        if end.lines == 1 && line.starts_with(BYTE_ORDER_MARK) {
-            line.drain(..BYTE_ORDER_MARK.len());
-            if line.trim_ascii().is_empty() {
-                continue;
-            }
-        }
+    while let Some(Next::Line(line, end)) = lines.next()? {
         texts.push(String::from_utf8(line).map_err(|_| {
             let what = format!("line {} of {} is not UTF-8", end.lines, file.display());
             Error::new(Code::MalformedRecord, what)
@@ -297,54 +288,11 @@ pub(crate) fn read_lines(file: &PathBuf) -> Result<Vec<String>> {
     Ok(texts)
 }
 
-/// Opens a file or standard input, and returns the reader and a display name.
-///
-/// A file is decompressed if it starts with the magic bytes of gzip or bzip2. Raw lines may contain any bytes, so in
-/// raw mode the file's extension must indicate compression as well.
-fn open_reader(file: Option<&PathBuf>, is_raw: bool) -> Result<(Box<dyn BufRead + Send>, String)> {
-    let Some(path) = file.filter(|path| *path != Path::new(STANDARD_INPUT)) else {
-        return Ok((Box::new(BufReader::with_capacity(1 << 16, io::stdin())), "standard input".to_owned()));
-    };
-    let name = path.display().to_string();
-    let mut opened = BufReader::with_capacity(1 << 16, open_file(path)?);
-    let begin: &[u8] = match is_raw && !is_compressed(path) {
-        true => &[],
-        false => opened.fill_buf().map_err(|error| unreadable(&name, &error))?,
-    };
-    let reader: Box<dyn BufRead + Send> = if begin.starts_with(GZIP) {
-        Box::new(BufReader::with_capacity(1 << 16, MultiGzDecoder::new(opened)))
-    } else if begin.starts_with(BZIP2) {
-        Box::new(BufReader::with_capacity(1 << 16, MultiBzDecoder::new(opened)))
-    } else {
-        Box::new(opened)
-    };
-    Ok((reader, name))
-}
-
-/// Returns whether the file's extension indicates compression.
-fn is_compressed(path: &Path) -> bool {
-    let extension = path.extension().and_then(|extension| extension.to_str());
-    extension.is_some_and(|extension| {
-        ["gz", "gzip", "bz2", "bzip2"].iter().any(|known| extension.eq_ignore_ascii_case(known))
-    })
-}
-
-/// Opens a user-specified file.
-fn open_file(path: &Path) -> Result<File> {
-    File::open(path).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => Error::not_found(format!("the file {} does not exist", path.display())),
-        _ => Error::io(format!("could not open {}", path.display()), &error),
-    })
-}
-
-fn unreadable(name: &str, error: &io::Error) -> Error {
-    Error::io(format!("could not read {name}"), error)
-}
-
 #[cfg(test)]
 mod tests {
-    use std::fs;
+    use std::fs::{self, File};
     use std::io::{Seek, SeekFrom, Write};
+    use std::path::PathBuf;
 
     use super::*;
     use crate::commands::stream::follow::{LAST_LOOKS, Name};
@@ -541,6 +489,15 @@ mod tests {
         let appended = log.lines.position;
         assert_eq!((appended.lines, log.restart(appended)), (3, appended));
         log.check(&[]);
+    }
+
+    #[test]
+    fn a_position_holds_with_and_without_the_byte_order_mark() {
+        let lines = |text: &'static str| Lines::new(Box::new(text.as_bytes()), "a file".to_owned(), None);
+        let mut marked = lines("\u{feff}a\nb\n");
+        while marked.next().unwrap().is_some() {}
+        assert_eq!(lines("a\nb\nc\n").resume(marked.position).unwrap(), marked.position);
+        assert_ne!(lines("a\nc\n").resume(marked.position).unwrap(), marked.position);
     }
 
     fn raw(text: &'static [u8]) -> Lines {

@@ -2,6 +2,7 @@
 
 pub(crate) mod append;
 mod follow;
+mod input;
 pub(crate) mod lines;
 mod read;
 mod resume;

@@ -344,6 +344,7 @@ mod tests {
             skip_malformed: false,
             producer: None,
             follow: true,
+            options: Vec::new(),
         }
     }
 

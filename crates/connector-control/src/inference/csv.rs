@@ -2,19 +2,21 @@
 //! and the names, and the other files must have the same names in any order. Options that the table sets are never overridden.
 
 mod dialect;
-mod string_numbers;
+mod notation;
+
+use std::collections::BTreeSet;
 
 use weir_connector_kinds::file_schema::{FileSchema, csv_column_names, csv_field_order, overridden_types};
-use weir_connector_kinds::formats::{CSV_CHARSET, CSV_DATE_ORDER};
+use weir_connector_kinds::formats::{CSV_CHARSET, CSV_DATE_ORDER, CSV_NULL_MARKERS};
 use weir_formats::charset::Charset;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
 use self::dialect::{Dialect, Record};
-use self::string_numbers::StringNumbers;
+use self::notation::{Notation, NullMarkers};
 use super::column_type::{ColumnType, Fields, OnConflict};
 use super::dates::{self, Candidates};
-use super::sample::Sample;
+use super::sample::{Sample, TextPrefix};
 
 const HAS_HEADER: &str = "csv.ignore-first-line";
 const IGNORE_ERRORS: &str = "csv.ignore-parse-errors";
@@ -23,7 +25,7 @@ const NULL_LITERAL: &str = "csv.null-literal";
 /// Returns the columns, and adds the detected options and warnings to `schema`.
 pub(super) fn fields(sample: &Sample, table: &ConnectorSpec, schema: &mut FileSchema) -> Result<Fields> {
     let mut dialect = None;
-    let mut columns = ColumnTypes { table, first_records: Vec::new(), types: Vec::new(), numbers: Vec::new() };
+    let mut columns = ColumnTypes::new(table);
     sample.each_file(|file| {
         let unicode = crate::filesystem::input::without_contradicted_charset(table, &file.reader)?;
         let charset = Charset::of(unicode.as_ref().unwrap_or(table), CSV_CHARSET)?;
@@ -43,10 +45,21 @@ pub(super) fn fields(sample: &Sample, table: &ConnectorSpec, schema: &mut FileSc
         }
         columns.add_file(file.reader.location().to_string(), dialect.records(&prefix).take(file.records_max))
     })?;
-    if table.text(NULL_LITERAL).is_none() {
-        schema.options.insert("csv.empty-string-as-null".to_owned(), "true".to_owned());
-    }
     columns.finish(schema)
+}
+
+/// Like [`fields`], for the records of a stream, which have no header.
+pub(super) fn fields_of_records(records: &[Vec<u8>], table: &ConnectorSpec, schema: &mut FileSchema) -> Result<Fields> {
+    let mut table = table.clone();
+    table.options.insert(HAS_HEADER.to_owned(), "false".to_owned());
+    let bytes = records.join(&b'\n');
+    let text = Charset::of(&table, CSV_CHARSET)?.decode(&bytes).unwrap_or_else(|| String::from_utf8_lossy(&bytes));
+    let prefix = TextPrefix { text: text.into_owned(), is_whole_file: false, is_valid: true };
+    let mut columns = ColumnTypes::new(&table);
+    columns.add_file(String::new(), Dialect::detect(&prefix, 1, &table, schema)?.records(&prefix))?;
+    let fields = columns.finish(schema)?;
+    schema.options.remove(HAS_HEADER);
+    Ok(fields)
 }
 
 /// The types of the records seen so far.
@@ -55,18 +68,24 @@ struct ColumnTypes<'t> {
     /// The location and the first record of each file. These may be headers, so `types` does not cover them.
     first_records: Vec<(String, Vec<String>)>,
     types: Vec<Candidates>,
-    numbers: Vec<StringNumbers>,
+    notations: Vec<Notation>,
+    null_markers: NullMarkers<'t>,
 }
 
-impl ColumnTypes<'_> {
+impl<'t> ColumnTypes<'t> {
+    fn new(table: &'t ConnectorSpec) -> Self {
+        let null_markers = NullMarkers::of(table);
+        Self { table, first_records: Vec::new(), types: Vec::new(), notations: Vec::new(), null_markers }
+    }
+
     fn add_file(&mut self, location: String, mut records: impl Iterator<Item = Result<Record>>) -> Result<()> {
         let ignores_errors = self.table.boolean(IGNORE_ERRORS, false)?;
         let Some(first) = records.next().transpose()? else { return Ok(()) };
         if self.types.is_empty() {
             self.types.resize(first.fields.len(), Candidates::default());
-            self.numbers.resize(first.fields.len(), StringNumbers::default());
+            self.notations.resize(first.fields.len(), Notation::default());
         }
-        let first = first.into_fields(self.types.len())?;
+        let first = first.into_fields(self.types.len(), false)?;
         let order = self.field_order(&first)?;
         let in_table_order = |mut fields: Vec<String>| {
             if let Some(order) = &order {
@@ -77,8 +96,8 @@ impl ColumnTypes<'_> {
             fields
         };
         self.first_records.push((location, in_table_order(first)));
-        for record in records {
-            match record.and_then(|record| record.into_fields(self.types.len())) {
+        for (index, record) in records.enumerate() {
+            match record.and_then(|record| record.into_fields(self.types.len(), index > 0)) {
                 Ok(fields) => self.add_values(&in_table_order(fields))?,
                 Err(_) if ignores_errors => {}
                 Err(error) => return Err(error),
@@ -97,14 +116,31 @@ impl ColumnTypes<'_> {
 
     fn add_values(&mut self, values: &[String]) -> Result<()> {
         let null_literal = self.table.text(NULL_LITERAL);
-        let present = self.numbers.iter_mut().zip(values).filter(|(_, value)| null_literal != Some(value.trim()));
-        present.for_each(|(column, value)| column.add(value));
-        widen(&mut self.types, values, self.table)
+        for ((column, notation), value) in self.types.iter_mut().zip(&mut self.notations).zip(values) {
+            let value = value.trim();
+            if value.is_empty() || null_literal == Some(value) {
+                continue;
+            }
+            if self.null_markers.contains(value) {
+                notation.null_markers.insert(value.to_owned());
+            } else {
+                notation.add(value)?;
+                column.add(value)?;
+            }
+        }
+        Ok(())
     }
 
+    /// Returns the types of a record that may be a header, in which a null marker is a possible name.
     fn types_of(&self, values: &[String]) -> Result<Vec<Candidates>> {
+        let null_literal = self.table.text(NULL_LITERAL);
         let mut types = vec![Candidates::default(); values.len()];
-        widen(&mut types, values, self.table).map(|()| types)
+        let is_null =
+            |value: &str| null_literal == Some(value) || (values.len() > 1 && self.null_markers.contains(value));
+        for (column, value) in types.iter_mut().zip(values).filter(|(_, value)| !is_null(value.trim())) {
+            column.add(notation::as_plain_number(value).as_deref().unwrap_or(value))?;
+        }
+        Ok(types)
     }
 
     fn finish(mut self, schema: &mut FileSchema) -> Result<Fields> {
@@ -133,12 +169,22 @@ impl ColumnTypes<'_> {
             }
         }
         schema.options.insert(HAS_HEADER.to_owned(), has_header.to_string());
-        let types = dates::choose_types(&self.types, &names, self.table, CSV_DATE_ORDER, schema);
-        for ((name, numbers), column) in names.iter().zip(&self.numbers).zip(&types) {
+        if self.table.text(NULL_LITERAL).is_none() {
+            schema.options.insert("csv.empty-string-as-null".to_owned(), "true".to_owned());
+        }
+        let mut types = dates::choose_types(&self.types, &names, self.table, CSV_DATE_ORDER, schema);
+        notation::choose_types(&self.notations, &names, &mut types, self.table, schema);
+        let mut null_markers = BTreeSet::new();
+        for ((name, notation), column) in names.iter().zip(&self.notations).zip(&types) {
             let is_declared = overridden_types(self.table).any(|(declared, _)| declared == name);
-            if *column == ColumnType::String && !is_declared {
-                schema.warnings.extend(numbers.warning(name));
+            if is_declared || !matches!(column, ColumnType::String | ColumnType::Unknown) {
+                null_markers.extend(notation.null_markers.iter().map(String::as_str));
+            } else {
+                schema.warnings.extend(notation.warning(name));
             }
+        }
+        if !null_markers.is_empty() {
+            schema.options.insert(CSV_NULL_MARKERS.to_owned(), Vec::from_iter(null_markers).join(";"));
         }
         names.iter().zip(types).try_for_each(|(name, column)| fields.add(name, column, OnConflict::UseString))?;
         Ok(fields)
@@ -149,7 +195,9 @@ impl ColumnTypes<'_> {
         let own = self.types_of(first)?;
         let is_name = |own: &Candidates| !own.is_typed() && *own.standard() == ColumnType::String;
         let has_values = own.iter().any(Candidates::is_typed);
-        let has_names = own.iter().zip(&self.types).any(|(own, column)| is_name(own) && column.is_typed());
+        let are_typed =
+            self.types.iter().zip(&self.notations).map(|(column, notation)| column.is_typed() || notation.is_numeric());
+        let has_names = own.iter().zip(are_typed).any(|(own, is_typed)| is_name(own) && is_typed);
         if has_values == has_names {
             warnings.push(format!(
                 "the first line is read as a header, but may be data; set '{HAS_HEADER}' to 'true' or 'false' to decide"
@@ -175,10 +223,4 @@ fn are_periods<'v>(values: impl Iterator<Item = (&'v String, &'v Candidates)>) -
         (is_year || *column.standard() == ColumnType::Date).then_some(value.trim())
     });
     periods.collect::<Option<Vec<_>>>().is_some_and(|periods| periods.is_sorted() || periods.iter().rev().is_sorted())
-}
-
-fn widen(types: &mut [Candidates], values: &[String], table: &ConnectorSpec) -> Result<()> {
-    let null_literal = table.text(NULL_LITERAL);
-    let mut present = types.iter_mut().zip(values).filter(|(_, value)| null_literal != Some(value.trim()));
-    present.try_for_each(|(column, value)| column.add(value))
 }

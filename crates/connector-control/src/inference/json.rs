@@ -1,6 +1,8 @@
 //! Infers the fields of JSON records, and detects files whose objects are not on lines of their own.
 
-use weir_connector_kinds::file_schema::FileSchema;
+use std::collections::{BTreeMap, BTreeSet};
+
+use weir_connector_kinds::file_schema::{FileSchema, overridden_types};
 use weir_connector_kinds::formats::{JSON_DATE_ORDER, JSON_MULTI_LINE};
 use weir_formats::DecodeError;
 use weir_formats::charset::Charset;
@@ -26,6 +28,10 @@ pub(super) struct RecordTypes {
     pub(super) is_multi_line: bool,
     ignores_errors: bool,
     unchecked_values: usize,
+    /// The top-level fields that have had a number.
+    numeric: BTreeSet<String>,
+    /// A string such as `"NA"` for each top-level field that has had one.
+    null_markers: BTreeMap<String, String>,
 }
 
 impl RecordTypes {
@@ -35,6 +41,8 @@ impl RecordTypes {
             is_multi_line: table.boolean(JSON_MULTI_LINE, false)?,
             ignores_errors: table.boolean("json.ignore-parse-errors", false)?,
             unchecked_values: 0,
+            numeric: BTreeSet::new(),
+            null_markers: BTreeMap::new(),
         })
     }
 
@@ -46,25 +54,59 @@ impl RecordTypes {
         for (column, chosen) in columns.into_iter().zip(types) {
             *column = chosen;
         }
+        for (name, marker) in &self.null_markers {
+            if self.numeric.contains(name) && overridden_types(table).all(|(declared, _)| declared != name) {
+                schema.warnings.push(format!(
+                    "column {name} is read as STRING because of the value '{marker}', so its numbers are compared as strings; \
+                     convert them with TRY_CAST"
+                ));
+            }
+        }
         self.fields
+    }
+
+    /// Returns whether a file that begins with `text` requires [`JSON_MULTI_LINE`].
+    pub(super) fn needs_multi_line(&self, text: &str) -> bool {
+        let first = text.trim_start().lines().next().unwrap_or("{}").trim_end();
+        // A line of a log can begin with a bracket too.
+        let is_array =
+            first.strip_prefix('[').is_some_and(|rest| rest.trim().is_empty() || rest.trim().starts_with(['{', ']']));
+        is_array || first == "{" || (!self.ignores_errors && Scanner::new(first).record().is_err())
     }
 
     /// Adds the first records of a file, and stops early once `is_enough` accepts the fields.
     pub(super) fn add_file(&mut self, file: &SampledFile, is_enough: impl Fn(&Fields) -> bool) -> Result<()> {
         let mut text = file.read_prefix(file.open_text()?, Charset::Utf8)?.text;
-        let first = text.trim_start().lines().next().unwrap_or("{}").trim_end();
-        self.is_multi_line |=
-            first.starts_with('[') || first == "{" || (!self.ignores_errors && Scanner::new(first).record().is_err());
+        self.is_multi_line |= self.needs_multi_line(&text);
         if self.is_multi_line {
             text = file.read_prefix(ObjectLines::new(file.open_text()?), Charset::Utf8)?.text;
         }
         let records = (1_u64..).zip(text.lines()).filter(|(_, line)| !line.trim_ascii().is_empty());
-        for (number, line) in records.take(file.records_max) {
+        self.add_records(records.take(file.records_max), "line", is_enough)
+    }
+
+    /// Adds numbered records, and stops early once `is_enough` accepts the fields. `unit` is what the numbers count.
+    pub(super) fn add_records<'t>(
+        &mut self,
+        records: impl Iterator<Item = (u64, &'t str)>,
+        unit: &str,
+        is_enough: impl Fn(&Fields) -> bool,
+    ) -> Result<()> {
+        for (number, line) in records {
             let mut scanner = Scanner::new(line);
             match scanner.record() {
-                Ok(fields) => self.fields.merge(fields, OnConflict::UseString)?,
+                Ok(fields) => {
+                    for (name, column) in fields.iter() {
+                        let is_number = matches!(column, ColumnType::Integer { .. } | ColumnType::Fraction { .. });
+                        if is_number && !self.numeric.contains(name.as_str()) {
+                            self.numeric.insert(name.clone());
+                        }
+                    }
+                    self.null_markers.append(&mut scanner.null_markers);
+                    self.fields.merge(fields, OnConflict::UseString)?;
+                }
                 Err(error) if self.ignores_errors && error.code == Code::MalformedRecord => {}
-                Err(error) => return Err(Error { message: format!("line {number}: {}", error.message), ..error }),
+                Err(error) => return Err(Error { message: format!("{unit} {number}: {}", error.message), ..error }),
             }
             self.unchecked_values += scanner.values;
             if self.unchecked_values > CHECK_INTERVAL {
@@ -84,11 +126,13 @@ struct Scanner<'t> {
     cursor: Cursor<'t>,
     /// The number of fields and arrays so far.
     values: usize,
+    /// See [`RecordTypes::null_markers`].
+    null_markers: BTreeMap<String, String>,
 }
 
 impl<'t> Scanner<'t> {
     fn new(record: &'t str) -> Self {
-        Self { cursor: Cursor::new(record), values: 0 }
+        Self { cursor: Cursor::new(record), values: 0, null_markers: BTreeMap::new() }
     }
 
     /// Parses a whole record, which is an object or an array of objects.
@@ -111,7 +155,13 @@ impl<'t> Scanner<'t> {
         let mut unescaped = String::new();
         while let Some(name) = self.cursor.name(&mut unescaped).map_err(malformed)? {
             self.count_value()?;
+            let start = self.cursor;
             fields.add(name, self.value(depth)?, OnConflict::UseString)?;
+            let string = self.cursor.since(start).trim().strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+            if let Some(marker) = string.filter(|text| depth == 1 && (text.is_empty() || scalars::is_null_marker(text)))
+            {
+                self.null_markers.insert(name.to_owned(), marker.to_owned());
+            }
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Infers the columns, partitions and format options of a `filesystem` table from a sample of its files.
+//! Infers the columns, partitions and format options of a table from a sample of its files or records.
 //!
 //! Invariant: the bytes that are read, the memory and the depth of recursion are bounded for any file, because this
 //! code runs in the JobManager. For that reason, it reads only the schemas of Parquet and Avro files, never their data.
@@ -9,6 +9,7 @@ mod csv;
 mod dates;
 mod json;
 mod parquet;
+mod records;
 mod sample;
 mod scalars;
 #[cfg(test)]
@@ -18,11 +19,13 @@ use std::time::Instant;
 
 use weir_connector_kinds::file_schema::{FileSchema, overridden_types};
 use weir_connector_kinds::formats::{AVRO_STRICT, CSV_STRICT, JSON_MULTI_LINE, JSON_STRICT, PARQUET_STRICT};
+use weir_formats::charset::Charset;
 use weir_types::graph::ConnectorSpec;
 use weir_types::spelling::nearest;
 use weir_types::{Code, Error, Result};
 
 use self::column_type::{ColumnType, Fields, OnConflict};
+pub use self::records::{RecordSample, infer_from_records};
 use self::sample::{Sample, SampledFile};
 use crate::filesystem::partition_names::{DEFAULT_NAME, is_null_partition, unescape};
 
@@ -77,6 +80,30 @@ pub fn infer(table: &ConnectorSpec, deadline: Instant) -> Result<FileSchema> {
     schema.options.retain(|key, _| !table.options.contains_key(key));
     override_types(table, format, &mut schema)?;
     Ok(schema)
+}
+
+/// Returns the table with the options that divide its files into records: the format, and [`JSON_MULTI_LINE`]. Unlike [`infer`],
+/// it accepts files with invalid records. This call blocks.
+///
+/// # Errors
+/// `NOT_FOUND` if the table has no files with data.
+pub fn with_layout(table: &ConnectorSpec, deadline: Instant) -> Result<ConnectorSpec> {
+    let sample = Sample::of(table, deadline)?;
+    let format = table
+        .text("format")
+        .map_or_else(|| sample.detect_format().map(str::to_owned), |format| Ok(format.to_owned()))?;
+    let mut table = table.clone();
+    if format == "json" && table.text(JSON_MULTI_LINE).is_none() {
+        let records = json::RecordTypes::new(&table)?;
+        let mut is_multi_line = false;
+        sample.each_file(|file| {
+            is_multi_line |= records.needs_multi_line(&file.read_prefix(file.open_text()?, Charset::Utf8)?.text);
+            Ok(())
+        })?;
+        table.options.insert(JSON_MULTI_LINE.to_owned(), is_multi_line.to_string());
+    }
+    table.options.insert("format".to_owned(), format);
+    Ok(table)
 }
 
 /// Applies the types that the table sets. A format that matches columns by name can gain a column in this way.

@@ -7,6 +7,12 @@ use weir_formats::numbers::{decimal_digits, fits_double};
 
 use super::column_type::{ColumnType, DOUBLE_BITS};
 
+/// Returns whether `text` is one of the strings that R, spreadsheets and databases write for a missing value.
+pub(super) fn is_null_marker(text: &str) -> bool {
+    const MARKERS: [&str; 12] = ["NA", "N/A", "#N/A", "n.a.", "NULL", "None", "nil", "\\N", "-", "--", "?", "."];
+    MARKERS.iter().any(|marker| marker.eq_ignore_ascii_case(text))
+}
+
 /// Returns the type of a CSV field or a partition value.
 pub(super) fn of_text(text: &str) -> ColumnType {
     let text = text.trim();

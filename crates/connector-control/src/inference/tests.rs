@@ -68,24 +68,68 @@ fn csv_columns_get_a_type_only_if_it_preserves_all_values() {
 }
 
 #[test]
-fn numbers_that_are_read_as_strings_cause_a_warning() {
-    let prefix = "column v is read as STRING because of the value";
-    for (values, expected) in [
+fn null_markers_and_decimal_separators_are_inferred_unless_they_are_ambiguous() {
+    for (values, sql_type, markers, separator, warning) in [
+        (["99", "NA"], "BIGINT", Some("NA"), None, None),
+        (["n/a", "2026-01-31"], "DATE", Some("n/a"), None, None),
+        (["DE", "NA"], "STRING", None, None, None),
+        (["99", "1.2.3"], "STRING", None, None, None),
+        (["-", "1,5"], "DOUBLE", Some("-"), Some(","), None),
+        (["1.500", "1.234.567"], "BIGINT", None, Some(","), None),
+        (["1,500", "1,234.5"], "DOUBLE", None, Some("."), None),
+        (["1.500", "2.250"], "DOUBLE", None, None, None),
         (
-            ["99", "NA"],
-            Some(
-                "'NA', so its numbers are compared as strings; set 'csv.null-literal' = 'NA' to read that value as NULL",
-            ),
+            ["99", "1,500"],
+            "STRING",
+            None,
+            None,
+            Some("set 'csv.decimal-separator' to '.' or ',' to decide what it means"),
         ),
-        (["NA", "$1.50"], Some("'$1.50', so its numbers are compared as strings; convert them with REPLACE and CAST")),
-        (["99", "1,5"], Some("'1,5', so its numbers are compared as strings; convert them with REPLACE and CAST")),
-        (["DE", "NA"], None),
-        (["99", "1.2.3"], None),
+        (["1.5", "1,5"], "STRING", None, None, Some("convert them with REPLACE and CAST")),
+        (["NA", "$1.50"], "STRING", None, None, Some("convert them with REPLACE and CAST")),
     ] {
         let text = format!("id;v\n1;{}\n2;{}\n", values[0], values[1]);
-        let expected = Vec::from_iter(expected.map(|rest| format!("{prefix} {rest}")));
-        assert_eq!(schema_of(&[("a.csv", text.as_bytes())]).unwrap().warnings, expected);
+        let schema = schema_of(&[("a.csv", text.as_bytes())]).unwrap();
+        let option = |key: &str| schema.options.get(key).map(String::as_str);
+        assert_eq!(listed(&schema.columns), format!("id BIGINT, v {sql_type}"), "{values:?}");
+        assert_eq!([option("csv.null-markers"), option("csv.decimal-separator")], [markers, separator], "{values:?}");
+        let remedies = Vec::from_iter(schema.warnings.iter().filter_map(|warning| warning.rsplit("; ").next()));
+        assert_eq!(remedies, Vec::from_iter(warning), "{values:?}");
     }
+}
+
+#[test]
+fn a_string_among_numbers_causes_a_warning() {
+    for (name, text, value) in [
+        ("a.csv", "id,v\n1,99\n2,980\n3,#DIV/0!\n", Some("#DIV/0!")),
+        ("a.csv", "id,v\n1,99\n2,980\n3,981\n4,007\n", None),
+        ("a.json", "{\"v\": 99}\n{\"v\": \"NA\", \"country\": \"NA\"}", Some("NA")),
+    ] {
+        let expected = value.map(|value| {
+            format!(
+                "column v is read as STRING because of the value '{value}', so its numbers are compared as strings; convert \
+                 them with TRY_CAST"
+            )
+        });
+        assert_eq!(schema_of(&[(name, text.as_bytes())]).unwrap().warnings, Vec::from_iter(expected));
+    }
+}
+
+#[test]
+fn the_records_of_a_topic_give_columns_and_options_with_the_prefix_of_their_format() {
+    let schema_of = |format: (&str, &str), values: &[&str]| {
+        let options = [(format.0.to_owned(), format.1.to_owned())].into();
+        let mut sample = RecordSample::of(&mut vec![0]);
+        sample.extend(values.iter().map(|value| value.as_bytes()));
+        infer_from_records(&ConnectorSpec { kind: weir_connector_kinds::kafka::KIND, options }, &sample)
+    };
+    let json = schema_of(("value.format", "json"), &["{\n\"n\": 1}", "", r#"{"n": 0.5, "s": "x"}"#]).unwrap();
+    assert_eq!(listed(&json.columns), "n DOUBLE, s STRING");
+    assert_eq!(Vec::from_iter(json.options.keys()), ["value.json.strict"]);
+    let csv = schema_of(("format", "csv"), &["a;1", "b;NA"]).unwrap();
+    assert_eq!(listed(&csv.columns), "column0 STRING, column1 BIGINT");
+    assert_eq!(schema_of(("format", "json"), &[""]).unwrap_err().code, Code::NotFound);
+    assert_eq!(schema_of(("format", "avro"), &["x"]).unwrap_err().code, Code::Unsupported);
 }
 
 #[test]

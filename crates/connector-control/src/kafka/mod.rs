@@ -7,6 +7,7 @@ mod expiry;
 mod identity;
 mod offsets;
 mod output;
+mod sample;
 pub(crate) mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +19,7 @@ use weir_connector_kinds::kafka::positions::parse_split;
 use weir_coordination::metadata::{JobRecord, SnapshotEntry};
 use weir_coordination::restore::Extent;
 use weir_coordination::update::Compaction;
+use weir_types::graph::ConnectorSpec;
 use weir_types::ids::OperatorUid;
 use weir_types::input::InputStatus;
 use weir_types::output::{CommittedSink, Settlement};
@@ -26,6 +28,7 @@ use weir_types::transaction::PreparedTransaction;
 use weir_types::{Error, Result};
 
 use self::clients::get as client;
+use crate::inference::RecordSample;
 use crate::{
     Capabilities, DiscoveredSplits, JobSources, NewSource, OutputCommitter, PositionCommitter, Reads, Registration,
     RetentionInspector, SplitEnumerator,
@@ -50,6 +53,10 @@ struct Kafka;
 impl SplitEnumerator for Kafka {
     async fn splits(&self, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
         offsets::begin(&client(&source.spec.connector)?, source).await
+    }
+
+    async fn sample(&self, table: &ConnectorSpec) -> Result<RecordSample> {
+        sample::read(&client(table)?, table).await
     }
 
     async fn new_splits(&self, source: &Reads<'_>) -> Result<Vec<SplitPosition>> {

@@ -5,6 +5,7 @@ mod extents;
 mod groups;
 mod losses;
 mod output;
+mod sample;
 mod splits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,7 @@ use weir_types::transaction::PreparedTransaction;
 use weir_types::{Code, Error, Result};
 
 pub use self::output::TransactionHandle;
+use crate::inference::RecordSample;
 use crate::{
     Assignment, Capabilities, Catalogue, DiscoveredSplits, InputPinner, JobSources, Loss, NewSource, OutputCommitter,
     PositionCommitter, Reads, Registration, RetentionInspector, SplitEnumerator, TELLING_ROWS, TableIdentifier,
@@ -57,6 +59,10 @@ struct Streams {
 impl SplitEnumerator for Streams {
     async fn splits(&self, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
         splits::find(&self.store, source).await
+    }
+
+    async fn sample(&self, table: &ConnectorSpec) -> Result<RecordSample> {
+        sample::read(&self.store, &stream(table)?).await
     }
 
     async fn rows(&self, table: &ConnectorSpec) -> Option<u64> {

@@ -2,6 +2,7 @@
 //! The planner passes them in an internal table option.
 //!
 //! The decoder still validates and emits every row, so errors, positions and watermarks do not depend on this filter.
+//! The exception is a strict CSV table, whose types come from a sample: a value in a column that is not read cannot fail it.
 
 use serde::{Deserialize, Serialize};
 use weir_types::graph::ConnectorSpec;
@@ -21,7 +22,7 @@ pub struct RowFilter {
     pub ranges: Vec<FieldRange>,
     /// The strings that the query reads only in the rows that it keeps.
     pub filtered: Vec<FieldPath>,
-    /// The strings that the query never reads. Only the scans of positional formats have such fields.
+    /// The strings that the query never reads, and such columns of other types in a strict CSV table. Only the scans of positional formats have such fields.
     pub unread: Vec<FieldPath>,
 }
 

@@ -101,6 +101,7 @@ const fn descriptor(name: &'static str, options: &'static [OptionSpec]) -> Descr
         source: true,
         replay: Replay::ToOffset,
         sink: true,
+        infers_columns: true,
         projection_push_down: true,
         legacy_options: LegacyOptions::None,
         format_prefixes: &["", KEY, VALUE],

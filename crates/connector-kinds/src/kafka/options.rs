@@ -4,6 +4,7 @@ use weir_types::connector::OptionEffect::{Address, Key, Location, Operation, Ran
 use weir_types::connector::{OptionKind, OptionSpec};
 use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE};
 
+use crate::file_schema::COLUMN_TYPE;
 use crate::formats::UPSERTS as CHANGELOG;
 
 /// Flink's older name of the delivery guarantee.
@@ -181,6 +182,7 @@ pub(super) const RECORDS: &[OptionSpec] = &[
     .affects(Operation),
     PREFIX,
     NAMING,
+    COLUMN_TYPE,
 ];
 
 pub(super) const UPSERTS: &[OptionSpec] = &[
@@ -221,4 +223,5 @@ pub(super) const UPSERTS: &[OptionSpec] = &[
     GUARANTEE,
     PREFIX,
     NAMING,
+    COLUMN_TYPE,
 ];

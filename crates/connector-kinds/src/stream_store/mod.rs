@@ -55,6 +55,7 @@ static STREAMS: Descriptor = Descriptor {
     ],
     upsert_formats: &["json", DEBEZIUM_JSON, "debezium-avro-confluent", "canal-json", "maxwell-json", "ogg-json"],
     in_store: true,
+    infers_columns: true,
     ..Descriptor::new("stream-store", OPTIONS, &["stream"])
 };
 
@@ -111,6 +112,7 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::optional("group", OptionKind::Text, "reader group; by default each job gets its own")
         .affects(Operation),
     UPSERTS,
+    crate::file_schema::COLUMN_TYPE,
     OptionSpec::optional(
         KEY_FIELDS,
         OptionKind::Text,

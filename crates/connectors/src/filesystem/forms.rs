@@ -116,7 +116,7 @@ async fn csv_that_may_mean_something_else_is_refused_with_what_to_do() {
             "1;2,50;true;;;Ann",
             &[SEMICOLON],
             "column price: 2,50 is not a valid DECIMAL(10, 2)",
-            "columns",
+            "'csv.decimal-separator' to ','",
         ),
         ("a fraction of an INT", "1.5,2,true,,,Ann", &[], "column id: 1.5 is not a valid INT", "columns"),
         (

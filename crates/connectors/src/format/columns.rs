@@ -408,6 +408,9 @@ impl Column {
         let what = format!("{shown}{cut} is not a valid {}", types::name(self.field.data_type()));
         let error = DecodeError::of(what).within(self.name());
         match &self.table_column {
+            Some(column) if **column == *self.name() => {
+                error.with_hint(strict::hint_for_value(column, self.data_type(), value))
+            }
             Some(column) => error.with_hint(strict::hint(column)),
             None => error,
         }

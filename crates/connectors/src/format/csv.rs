@@ -12,10 +12,13 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, RecordBatch, StringArray};
 use arrow_schema::{DataType, SchemaRef};
-use weir_connector_kinds::formats::{CSV_CHARSET, CSV_DATE_ORDER, CSV_STRICT, csv_character};
+use weir_connector_kinds::formats::{
+    CSV_CHARSET, CSV_DATE_ORDER, CSV_DECIMAL_SEPARATOR, CSV_NULL_MARKERS, CSV_STRICT, csv_character,
+};
 use weir_dataflow::element::RowOp;
 use weir_formats::charset::Charset;
 use weir_formats::dates::DateOrder;
+use weir_formats::numbers::DecimalSeparator;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
 
@@ -24,7 +27,7 @@ use self::header::HeaderCheck;
 use self::null_literal::{NullLiteral, NullMatch};
 use super::columns::Values;
 use super::csv_fields::Marks;
-use super::row_filter::Verdict;
+use super::row_filter::{Demand, Verdict};
 use super::rows::{Decoder, Misfits, Read, Rows};
 use super::{Column, DecodeError, Encode, Records, check_types, csv_lines, is_scalar, strict, written};
 
@@ -42,6 +45,10 @@ pub(crate) struct CsvOptions {
     element_delimiter: u8,
     /// The string that represents NULL. Without one, an empty field is NULL, except in a STRING column.
     null_literal: Option<NullLiteral>,
+    /// The strings that are NULL in the columns that cannot hold them.
+    null_markers: Vec<String>,
+    /// Set if numbers may have regional notations.
+    decimal_separator: Option<DecimalSeparator>,
     /// An empty field is NULL in a STRING column too, even in quotes.
     empty_string_as_null: bool,
     /// Records whose fields are all empty are skipped.
@@ -69,6 +76,13 @@ impl CsvOptions {
             marks,
             element_delimiter: csv_character(spec, "csv.array-element-delimiter")?.unwrap_or(b';'),
             null_literal: null_literal.map(|text| NullLiteral::new(text, marks)),
+            null_markers: spec
+                .text(CSV_NULL_MARKERS)
+                .into_iter()
+                .flat_map(|all| all.split(';'))
+                .map(str::to_owned)
+                .collect(),
+            decimal_separator: DecimalSeparator::of(spec, CSV_DECIMAL_SEPARATOR),
             empty_string_as_null: spec.boolean("csv.empty-string-as-null", false)?,
             ignore_empty_rows: Ambiguity::EmptyRow.is_enabled(spec)?,
             postgresql_arrays: Ambiguity::Braces.is_enabled(spec)?,
@@ -128,6 +142,21 @@ impl CsvOptions {
     #[cold]
     fn push_regional(&self, column: &mut Column, text: &str) -> bool {
         column.push_regional_date(text, self.date_order)
+    }
+
+    /// Appends a value that is in its column's standard notation, or is a number with the table's decimal separator.
+    #[inline(always)]
+    fn push_text(&self, column: &mut Column, text: &str) -> bool {
+        match self.decimal_separator.filter(|_| column.data_type().is_numeric()) {
+            Some(separator) => column.push_text(separator.to_plain(text).as_deref().unwrap_or(text)),
+            None => column.push_text(text),
+        }
+    }
+
+    /// Returns whether a value that does not fit its column is NULL: it is a null marker, or the query does not read it.
+    fn is_null_misfit(&self, column: &Column, text: &str) -> bool {
+        (column.demand == Demand::Never && column.is_nullable())
+            || self.null_markers.iter().any(|marker| marker == text.trim())
     }
 
     /// Determines whether a field represents NULL. Only strings and arrays can be empty, and spaces are significant
@@ -285,7 +314,7 @@ impl Lines {
                     NullMatch::Null | NullMatch::Quoted => return column.push_null(),
                 }
                 if column.push_utf8(text.as_bytes(), text.len(), rows.misfits.verdict)
-                    || column.push_text(text)
+                    || self.options.push_text(column, text)
                     || self.options.push_regional(column, text)
                 {
                     column.apply_filter(&mut rows.misfits.verdict);
@@ -411,12 +440,17 @@ fn push_parts(column: &mut Column, text: &str, options: &CsvOptions, misfits: &m
     let mut push = |column: &mut Column, part: &str| {
         if options.match_null(column, part, part) != NullMatch::Value {
             column.push_null()
-        } else if column.push_text(part) || options.push_regional(column, part) {
+        } else if options.push_text(column, part) || options.push_regional(column, part) {
             Ok(())
+        } else if options.is_null_misfit(column, part) {
+            column.push_null()
         } else {
             misfits.handle(column, part)
         }
     };
+    if options.is_null_misfit(column, text) && !column.data_type().is_nested() {
+        return column.push_null();
+    }
     let row = column.len();
     let pushed = match &mut column.values {
         Values::Lists(..) if text.is_empty() => Ok(()),
@@ -460,7 +494,24 @@ fn explained(flaw: DecodeError, column: &Column, text: &str, options: &CsvOption
     const NULLS: [&str; 8] = ["null", "\\n", "na", "n/a", "none", "nan", "nil", "-"];
     let text = text.trim();
     if NULLS.contains(&text.to_ascii_lowercase().as_str()) {
-        return flaw.with_hint(format!("If '{text}' stands for NULL, set 'csv.null-literal' = '{text}'."));
+        // Unlike the literal, a marker leaves the other NULLs and the strings of an inferred table as they are.
+        let setting = match options.is_strict || options.null_literal.is_some() || !options.null_markers.is_empty() {
+            true => format!(
+                "'{CSV_NULL_MARKERS}' = '{}'",
+                [&options.null_markers[..], &[text.to_owned()]].concat().join(";")
+            ),
+            false => format!("'csv.null-literal' = '{text}'"),
+        };
+        return flaw.with_hint(format!("If '{text}' stands for NULL, set {setting}."));
+    }
+    if column.data_type().is_numeric() && options.decimal_separator.is_none() && text.parse::<f64>().is_err() {
+        let fitting = DecimalSeparator::ALL.into_iter().filter(|separator| separator.to_plain(text).is_some());
+        let symbols: Vec<_> = fitting.map(|separator| format!("'{}'", separator.symbol())).collect();
+        if !symbols.is_empty() {
+            let symbols = symbols.join(" or ");
+            return flaw
+                .with_hint(format!("To read numbers in this notation, set '{CSV_DECIMAL_SEPARATOR}' to {symbols}."));
+        }
     }
     if column.is_temporal()
         && options.date_order.is_none()
@@ -496,6 +547,16 @@ fn count_differs(record: &str, fields: usize, (origin, columns): (&str, usize), 
             "If its fields are separated by '{0}', set 'csv.field-delimiter' = '{0}'.",
             other.escape_default()
         )),
+        // The general hint, to skip such records, would skip all of them if the table lacks a column.
+        _ if fields > columns && origin == "table" => flaw.with_hint(
+            "Declare a column for each field, or quote a value that contains the delimiter. If the file has a header that \
+             names all columns of the table, 'csv.ignore-first-line' = 'true' matches them by name.",
+        ),
+        _ if fields > columns => flaw.with_hint("Quote a value that contains the delimiter, or add its name to the header."),
+        _ if origin == "table" => flaw.with_hint(
+            "Declare only the columns that the records have, or set 'csv.ignore-parse-errors' = 'true' to read the \
+             missing fields as NULL.",
+        ),
         _ => flaw,
     }
 }

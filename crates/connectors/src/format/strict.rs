@@ -3,7 +3,7 @@
 //! An inferred schema sets these options, because the records after its sample may need other types or more columns.
 
 use arrow_schema::DataType;
-use serde_json::Value;
+use serde_json::{Map, Value};
 use weir_formats::numbers::{decimal_digits, fits_double};
 use weir_functions::time::per_second;
 
@@ -12,9 +12,31 @@ use super::{Column, Columns};
 
 /// Returns the hint for a value that a strict table rejects. `column` is the top-level column that contains it.
 pub(crate) fn hint(column: &str) -> String {
+    hint_with_type(column, "STRING")
+}
+
+/// Like [`hint`], for a value of the column itself, which has `data_type`.
+pub(super) fn hint_for_value(column: &str, data_type: &DataType, value: &str) -> String {
+    let value = value.trim().trim_matches('"');
+    let is_number = !is_code(value.as_bytes()) && value.parse::<f64>().is_ok();
+    let has_time =
+        value.get(DATE_BYTES..).is_some_and(|time| time.contains(':') && !time.contains(['+', '-', 'Z', 'z']));
+    let digits = decimal_digits(value);
+    let wider = match data_type {
+        _ if is_number && data_type.is_integer() && fits_double(value) => "DOUBLE".to_owned(),
+        _ if is_number && data_type.is_numeric() && u16::from(digits.whole) + u16::from(digits.scale) <= 38 => {
+            format!("DECIMAL(38, {})", digits.scale)
+        }
+        DataType::Date32 if has_time => "TIMESTAMP(6)".to_owned(),
+        _ => "STRING".to_owned(),
+    };
+    hint_with_type(column, &wider)
+}
+
+fn hint_with_type(column: &str, sql_type: &str) -> String {
     format!(
         "If the schema was inferred, its sample had no such value. Set 'fields.{column}.type' to a type that holds it, such \
-         as 'STRING', or declare the table."
+         as '{sql_type}', or declare the table."
     )
 }
 
@@ -38,7 +60,10 @@ pub(super) fn enable(columns: &mut Columns, declared: &Value) {
 }
 
 fn enable_fields(columns: &mut Columns, declared: &Value, outer_column: Option<&str>) {
-    columns.declared = declared.as_object().map(|fields| fields.keys().cloned().collect());
+    // A query that picks some fields has the same result whichever others exist.
+    let reads_all =
+        |fields: &&Map<String, Value>| fields.values().filter(|field| !field.is_boolean()).count() <= columns.all.len();
+    columns.declared = declared.as_object().filter(reads_all).map(|fields| fields.keys().cloned().collect());
     for column in &mut columns.all {
         let nested = &declared[column.name()];
         let table_column = outer_column.unwrap_or(column.name()).to_owned();

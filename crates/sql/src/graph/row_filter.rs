@@ -9,8 +9,10 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, Tr
 use datafusion::logical_expr::lit;
 use datafusion::prelude::Expr;
 use datafusion::scalar::ScalarValue;
+use weir_connector_kinds::formats::CSV_STRICT;
 use weir_connector_kinds::formats::row_filter::{FieldPath, FieldRange, RowFilter};
 use weir_types::Result;
+use weir_types::dead_letters::ErrorMode;
 
 use super::row_groups::{Ranges, either, implied};
 use super::scan::Scan;
@@ -49,14 +51,17 @@ pub(super) fn of<'n>(table: &Table, scan: &Scan, readers: impl Iterator<Item = &
     }
     let mut ranges = of_readers.into_iter().reduce(either).unwrap_or_default();
     ranges.retain(|_, range| range.lower.is_some() || range.upper.is_some());
+    // An update would otherwise have to tell which of its dead letters the old version has had.
+    let is_strict_csv = connector.boolean(CSV_STRICT, false)? && connector.error_mode() == ErrorMode::Fail;
     let mut filter = RowFilter::default();
     for (leaf, field) in leaves.fields.iter().enumerate() {
-        if *field.data_type() != DataType::Utf8 || required.contains(&leaf) {
+        let is_string = *field.data_type() == DataType::Utf8;
+        if !(is_string || is_strict_csv) || required.contains(&leaf) {
             continue;
         }
         if !emitted.contains(&leaf) {
             filter.unread.push(leaves.paths[leaf].1.clone());
-        } else if !ranges.is_empty() {
+        } else if is_string && !ranges.is_empty() {
             filter.filtered.push(leaves.paths[leaf].1.clone());
         }
     }

@@ -45,7 +45,10 @@ pub(crate) fn check<'c>(table: &Table, columns: impl IntoIterator<Item = &'c Col
 
 /// Returns the value of [`weir_connector_kinds::formats::DECLARED_FIELDS`] for a table.
 pub(crate) fn declared_fields(table: &Table) -> String {
-    let columns = table.columns.iter().map(|column| (column.name.clone(), nested_fields(&column.data_type)));
+    let columns = table.columns.iter().zip(&table.origins).map(|(column, origin)| {
+        let fields = if *origin == Origin::Physical { nested_fields(&column.data_type) } else { Value::Bool(false) };
+        (column.name.clone(), fields)
+    });
     Value::Object(columns.collect()).to_string()
 }
 

@@ -1,4 +1,4 @@
-//! Tables whose columns are inferred from files: `FROM 'file'`, and `CREATE TABLE` without physical columns.
+//! Tables whose columns are inferred from their data: `FROM 'file'`, and `CREATE TABLE` without physical columns.
 //!
 //! The planner reads no files. If it lacks a schema, it records a request and fails. The caller infers the schema and
 //! plans the script again.
@@ -9,6 +9,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use arrow::datatypes::DataType;
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::{Location, Span};
 use weir_connector_kinds::file_schema::FileSchema;
@@ -62,13 +63,13 @@ pub(crate) struct FileTable {
     pub(crate) rows: Arc<Rel>,
 }
 
-/// Returns whether a definition describes files, but none of the columns in them.
+/// Returns whether a definition has no physical columns, and a connector that can infer them.
 pub(crate) fn lacks_file_columns(definition: &CreateTable) -> bool {
-    let has_files = |(option, value): &(TableOption, Secret)| {
+    let can_infer = |(option, value): &(TableOption, Secret)| {
         option.key == "connector"
-            && weir_connector_kinds::find(value.reveal()).is_some_and(|kind| kind.descriptor().has_files)
+            && weir_connector_kinds::find(value.reveal()).is_some_and(|kind| kind.descriptor().infers_columns)
     };
-    definition.options.iter().any(has_files)
+    definition.options.iter().any(can_infer)
         && !definition.columns.iter().any(|column| matches!(column.kind, ColumnKind::Physical(_)))
 }
 
@@ -145,10 +146,18 @@ impl Catalog {
     }
 }
 
+/// Returns the type that a column of a [`FileSchema`] has in a scan.
+///
+/// # Errors
+/// If `sql_type` is not a type.
+pub fn inferred_type(sql_type: &str) -> Result<DataType> {
+    Ok(parse_type(sql_type, Location::new(1, 1))?.data_type)
+}
+
 /// Validates the options of a definition, which may omit the format.
 fn schema_request(definition: &CreateTable) -> Result<SchemaRequest> {
     let mut given = definition.options.clone();
-    let has_format = given.iter().any(|(option, _)| option.key == "format");
+    let has_format = given.iter().any(|(option, _)| matches!(option.key.as_str(), "format" | "value.format"));
     if !has_format {
         // The options of a format are valid only together with that format.
         let implied =

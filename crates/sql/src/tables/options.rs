@@ -61,7 +61,7 @@ pub(super) fn connector(options: &[(TableOption, Secret)], end: Location) -> Res
             }
             let error = invalid(option.location, format!("connector '{kind}' has no option '{}'", option.key));
             let keys = || descriptor.options().map(|spec| spec.key);
-            return Err(match nearest(&option.key, keys()) {
+            return Err(match usual_name(&option.key, descriptor).or_else(|| nearest(&option.key, keys())) {
                 Some(near) => error.with_hint(format!("Did you mean '{near}'?")),
                 None if keys().next().is_none() => error.with_hint("It has no options."),
                 None => error.with_hint(format!("Its options are {}.", keys().collect::<Vec<_>>().join(", "))),
@@ -87,6 +87,22 @@ pub(super) fn connector(options: &[(TableOption, Secret)], end: Location) -> Res
     let connector = ConnectorSpec { kind, options: values };
     connector.needs_all_fields().map_err(|error| placed(end, error))?;
     Ok(connector)
+}
+
+/// Returns the option that does what `key` does in other programs that read CSV.
+fn usual_name(key: &str, descriptor: &Descriptor) -> Option<&'static str> {
+    let own = match key.trim_start_matches("csv.").replace('_', "-").to_ascii_lowercase().as_str() {
+        "header" | "headers" | "has-header" | "with-header" | "skip-header" | "ignore-header" => {
+            "csv.ignore-first-line"
+        }
+        "delimiter" | "delim" | "separator" | "sep" => "csv.field-delimiter",
+        "null" | "nullstr" | "null-value" => "csv.null-literal",
+        "na" | "na-values" => "csv.null-markers",
+        "decimal" | "thousands" => "csv.decimal-separator",
+        "encoding" => "csv.charset",
+        _ => return None,
+    };
+    descriptor.option(own).map(|_| own)
 }
 
 /// Removes each option `value.x` for which `x` is given with the same value.

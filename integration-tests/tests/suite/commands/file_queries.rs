@@ -202,3 +202,26 @@ fn a_compacted_table_has_one_file_for_each_partition_at_any_parallelism() {
     let ran = cluster.weir(&["sql", "--format", "csv", "-e", &script]);
     assert_eq!(ran.stdout, "files,total\n2,1830\n", "{}", ran.stderr);
 }
+
+#[test]
+fn an_untidy_file_is_queried_and_appended_to_a_stream_whose_columns_are_inferred() {
+    let cluster = Cluster::start(1, 1);
+    let sql = |script: &str| cluster.weir(&["sql", "--format", "spreadsheet", "-e", script]);
+    let path = cluster.write("a.csv", "name;level;price\n=1+1;99;1,5\nNA;980;NA\nx;-;1.000,25\n");
+    assert_eq!(cluster.weir_json(&["stream", "append", "test/in", &path, "--create", "2"])["records"], 3);
+    let stream =
+        "CREATE TABLE ins WITH ('connector' = 'stream-store', 'stream' = 'test/in', 'scan.bounded.mode' = 'latest');";
+    for (declaration, table) in [("", format!("'{path}'")), (stream, "ins".to_owned())] {
+        let ran =
+            sql(&format!("{declaration} SELECT MIN(name) a, COUNT(name) b, MAX(level) c, SUM(price) d FROM {table}"));
+        assert_eq!((&*ran.stdout, &*ran.stderr), ("a,b,c,d\n'=1+1,3,980,1001.75\n", ""));
+    }
+
+    // The last record is not in the sample.
+    let path = cluster.write("b.csv", &("n,late\n".to_owned() + &"1,1\n".repeat(21_000) + "1,0.5\n"));
+    assert_eq!(sql(&format!("SELECT SUM(n) s FROM '{path}'")).stdout, "s\n21001\n");
+    assert!(sql(&format!("SELECT SUM(late) FROM '{path}'")).stderr.contains("such as 'DOUBLE'"));
+    assert!(cluster.weir(&["stream", "append", "test/in", &path]).stderr.contains("--option KEY=VALUE"));
+    cluster.weir_json(&["stream", "append", "test/in", &path, "--option", "fields.late.type=DOUBLE"]);
+    assert_eq!(sql("SELECT COUNT(*) n FROM ins").stdout, "n\n21004\n");
+}

@@ -216,3 +216,18 @@ async fn a_record_that_is_skipped_for_its_malformed_key_raises_a_warning() {
     ];
     job_until(&cluster, &job, "both warnings are shown", |job| warnings(job) == expected).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_without_columns_gets_those_of_the_records_in_all_partitions() {
+    let Some(topics) = Topics::start(&[("in", 3)]).await else { return };
+    let cluster = Cluster::start(1, 1);
+    append(&topics, "in", 0, 1..3).await;
+    topics.append("in", Some(2), &[json!({"id": 0.5, "note": "x"})]).await;
+    let script = format!(
+        "CREATE TABLE ins WITH ({}, 'topic' = 'in', 'value.format' = 'json', {EARLIEST}, 'scan.bounded.mode' = 'latest-offset');
+         SELECT SUM(id) AS total, MAX(note) AS note FROM ins",
+        topics.connector()
+    );
+    let ran = cluster.weir(&["sql", "--format", "csv", "-e", &script]);
+    assert_eq!(ran.stdout, "total,note\n3.5,x\n", "{}", ran.stderr);
+}

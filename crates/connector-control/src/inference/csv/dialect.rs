@@ -12,7 +12,7 @@ use weir_types::{Code, Error, Result};
 use crate::inference::column_type::{FIELDS_MAX, too_many_fields};
 use crate::inference::sample::TextPrefix;
 
-const DELIMITER: &str = "csv.field-delimiter";
+pub(super) const DELIMITER: &str = "csv.field-delimiter";
 const ESCAPE: &str = "csv.escape-character";
 const NO_QUOTES: &str = "csv.disable-quote-character";
 const COMMENTS: &str = "csv.allow-comments";
@@ -58,8 +58,8 @@ impl Record {
         self.fields.len() == width || (self.fields.len() == width + 1 && self.fields[width].is_empty())
     }
 
-    /// Returns the fields if there are `width` of them.
-    pub(super) fn into_fields(self, width: usize) -> Result<Vec<String>> {
+    /// Returns the fields if there are `width` of them. `is_exception` tells whether several records have had that width.
+    pub(super) fn into_fields(self, width: usize, is_exception: bool) -> Result<Vec<String>> {
         if self.has_width(width) {
             return Ok(self.fields);
         }
@@ -68,9 +68,12 @@ impl Record {
             self.fields.len(),
             self.line
         );
-        Err(Error::new(Code::MalformedRecord, message).with_hint(format!(
-            "Remove any title above the header, set '{DELIMITER}', or tolerate such records with 'csv.ignore-parse-errors'."
-        )))
+        // Below a title, every record has the wrong width, so none would be tolerated.
+        let hint = match is_exception && width > 1 {
+            true => "Correct the record, or tolerate such records with 'csv.ignore-parse-errors'.".to_owned(),
+            false => format!("Remove any title above the header, or set '{DELIMITER}'."),
+        };
+        Err(Error::new(Code::MalformedRecord, message).with_hint(hint))
     }
 
     fn is_empty_row(&self) -> bool {
