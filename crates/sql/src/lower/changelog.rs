@@ -30,6 +30,7 @@ use volatile::VolatileColumns;
 
 pub(super) use final_rows::{versioned_nodes, with_final_rows};
 pub(super) use identity::add_identity_columns;
+pub(super) use volatile::necessary_stores;
 
 /// The changelog properties of a node's output.
 #[derive(Clone, Debug, Default)]

@@ -132,6 +132,26 @@ fn a_condition_on_arrival_is_tested_with_the_stored_time_of_an_updating_row() {
 }
 
 #[test]
+fn a_time_of_an_updating_row_is_stored_only_if_a_later_operator_needs_it_again() {
+    let tables = "CREATE TABLE a (k INT, t TIMESTAMP(3), age AS TIMESTAMPDIFF(SECOND, t, LOCALTIMESTAMP))
+        WITH ('connector' = 'stream-store', 'stream' = 's/a', 'format' = 'debezium-json');
+        CREATE VIEW aged AS SELECT k, t, TIMESTAMPDIFF(SECOND, t, LOCALTIMESTAMP) AS age FROM a;";
+    for (query, stores) in [
+        ("SELECT k, MAX(age) FROM aged GROUP BY k", 1),
+        ("SELECT k, MAX(age) FROM a GROUP BY k", 1),
+        ("SELECT SUM(k) FROM a WHERE age > 0", 1),
+        ("SELECT age, COUNT(*) FROM aged GROUP BY age", 1),
+        ("SELECT SUM(age) FROM (SELECT age FROM aged WHERE k = 1 UNION ALL SELECT age + 1 FROM aged WHERE k = 2)", 2),
+        ("SELECT k, age FROM aged", 0),
+        ("SELECT k, COUNT(*), NOW() FROM a GROUP BY k", 0),
+    ] {
+        let planned = plan(&format!("{tables} EXPLAIN {query};"), &PlanContext::default()).unwrap();
+        assert_eq!(planned.warnings, [""; 0], "{query}");
+        assert_eq!(planned.explain.matches("] Rank").count(), stores, "{}", planned.explain);
+    }
+}
+
+#[test]
 fn a_comparison_in_a_table_follows_the_clock_or_has_a_warning() {
     let not_steady = "it is not a comparison of one table's row with a steadily advancing time";
     for (definition, expected) in [

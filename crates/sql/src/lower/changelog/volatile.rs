@@ -10,7 +10,7 @@ use weir_types::connector::KEY_FIELDS;
 use weir_types::graph::{AggregateFunction, AggregateSpec, Output};
 use weir_types::partition;
 
-use super::{Produced, keys, name};
+use super::{Produced, keys, name, produced_by};
 use crate::lower::node::{EachKind, Input, Node, NodeKind};
 use crate::relations::{Origin, Table, columns_of};
 
@@ -35,11 +35,45 @@ impl Operands {
 /// The volatile output columns of every node. A node that emits only inserts has none.
 pub(super) struct VolatileColumns(Vec<BTreeMap<usize, Operands>>);
 
+/// Adds those `candidates` to the `stored` nodes whose volatile values would otherwise mislead a later operator.
+///
+/// Sinks do not count. A table that is keyed by `CURRENT_DATE`, for example, is meant to keep the rows of earlier days.
+pub(crate) fn necessary_stores(
+    nodes: &[Node],
+    mut stored: BTreeSet<usize>,
+    candidates: &BTreeSet<usize>,
+) -> BTreeSet<usize> {
+    if candidates.is_empty() {
+        return stored;
+    }
+    let produced = produced_by(nodes, keys::distinct);
+    let count_hazards = |stored: &BTreeSet<usize>| {
+        let volatile = VolatileColumns::with_stores(nodes, &produced, stored);
+        let operators = (0..nodes.len()).filter(|index| !matches!(nodes[*index].kind, NodeKind::Sink(_)));
+        operators.map(|index| volatile.warnings_of(nodes, index, &produced).len()).sum::<usize>()
+    };
+    // Several candidates can feed one hazard, so each is judged while all others are stored.
+    stored.extend(candidates);
+    let unavoidable = count_hazards(&stored);
+    for candidate in candidates {
+        stored.remove(candidate);
+        if count_hazards(&stored) > unavoidable {
+            stored.insert(*candidate);
+        }
+    }
+    stored
+}
+
 impl VolatileColumns {
     pub(super) fn of(nodes: &[Node], produced: &[Produced]) -> Self {
+        Self::with_stores(nodes, produced, &BTreeSet::new())
+    }
+
+    /// Like [`VolatileColumns::of`], as if the nodes in `stored` retracted rows from state.
+    fn with_stores(nodes: &[Node], produced: &[Produced], stored: &BTreeSet<usize>) -> Self {
         let mut all = Self(Vec::with_capacity(nodes.len()));
-        for (node, produced) in nodes.iter().zip(produced) {
-            let width = if produced.is_inserts() { 0 } else { node.columns.len() };
+        for (index, (node, produced)) in nodes.iter().zip(produced).enumerate() {
+            let width = if produced.is_inserts() || stored.contains(&index) { 0 } else { node.columns.len() };
             let columns = (0..width).filter_map(|column| Some((column, all.leaving(nodes, node, column)?))).collect();
             all.0.push(columns);
         }
@@ -127,24 +161,26 @@ impl VolatileColumns {
 
     /// Returns warnings for each place where a retraction may miss its row or fail to undo that row's effect.
     pub(super) fn warnings(&self, nodes: &[Node], produced: &[Produced]) -> Vec<String> {
-        let mut warnings = Vec::new();
-        for (index, node) in nodes.iter().enumerate() {
-            warnings.extend(moving_rows_warning(node, produced));
-            for input in node.inputs.iter().filter(|input| input.output == Output::Main) {
-                if let NodeKind::Calc { predicate: Some(predicate), .. } = &node.kind
-                    && !produced[input.from].is_inserts()
-                    && self.operands(predicate, input.from).is_some()
-                {
-                    warnings.push(VOLATILE_FILTER.to_owned());
-                }
-                for (column, role, result) in self.hazards(node, input, produced) {
-                    warnings.push(format!(
-                        "column {} is {role} {}, but is non-deterministic: its value differs when its row is \
-                         updated or deleted; {result}",
-                        nodes[input.from].columns[column].name,
-                        name(nodes, index)
-                    ));
-                }
+        (0..nodes.len()).flat_map(|index| self.warnings_of(nodes, index, produced)).collect()
+    }
+
+    fn warnings_of(&self, nodes: &[Node], index: usize, produced: &[Produced]) -> Vec<String> {
+        let node = &nodes[index];
+        let mut warnings = Vec::from_iter(moving_rows_warning(node, produced));
+        for input in node.inputs.iter().filter(|input| input.output == Output::Main) {
+            if let NodeKind::Calc { predicate: Some(predicate), .. } = &node.kind
+                && !produced[input.from].is_inserts()
+                && self.operands(predicate, input.from).is_some()
+            {
+                warnings.push(VOLATILE_FILTER.to_owned());
+            }
+            for (column, role, result) in self.hazards(node, input, produced) {
+                warnings.push(format!(
+                    "column {} is {role} {}, but is non-deterministic: its value differs when its row is \
+                     updated or deleted; {result}",
+                    nodes[input.from].columns[column].name,
+                    name(nodes, index)
+                ));
             }
         }
         warnings

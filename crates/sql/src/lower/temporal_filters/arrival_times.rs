@@ -1,6 +1,8 @@
-//! Keeps the time of arrival with each row of an updating input whose condition on the clock cannot follow that clock.
+//! Keeps the time of arrival with each row of an updating input, if a result depends on that time and cannot follow the clock.
 //!
-//! The retraction of a row is then tested at the same time as the row itself, so it passes if and only if the row has passed.
+//! The retraction of a row is then computed for the same time as the row itself, so it undoes exactly that row's effect.
+
+use std::collections::BTreeSet;
 
 use datafusion::logical_expr::Expr;
 use weir_types::Result;
@@ -8,18 +10,41 @@ use weir_types::Result;
 use super::conditions::{clock, compares_clock, reads_clock, with_clock_column};
 use super::split::columns_for;
 use crate::lower::calls::result_store;
-use crate::lower::changelog::RowIdentity;
+use crate::lower::changelog::{RowIdentity, necessary_stores};
 use crate::lower::node::{Input, Node, NodeKind};
 use crate::lower::uid::Uids;
-use crate::relations::column;
+use crate::relations::{Origin, column, columns_of};
 
-/// Does nothing unless the node at `index` is a calc that tests the clock for updating rows.
-pub(super) fn store_arrival_times(nodes: &mut Vec<Node>, index: usize, uids: &mut Uids) -> Result<()> {
+/// Adds a store wherever the clock is tested for updating rows, or gives them a value that a later operator must see again.
+pub(super) fn store_arrival_times(nodes: &mut Vec<Node>, uids: &mut Uids) -> Result<()> {
+    let mut tests = BTreeSet::new();
+    let mut values = BTreeSet::new();
+    for (index, node) in nodes.iter().enumerate() {
+        let NodeKind::Calc { predicate, exprs } = &node.kind else { continue };
+        let reads_time = |expr: &Expr| reads_clock(expr) || reads_time_column(nodes, node, expr);
+        let is_test = predicate.iter().any(reads_time) || exprs.iter().any(compares_clock);
+        if (is_test || exprs.iter().any(reads_time)) && RowIdentity::of(nodes, index).is_updating {
+            (if is_test { &mut tests } else { &mut values }).insert(index);
+        }
+    }
+    let stored = necessary_stores(nodes, tests, &values);
+    stored.into_iter().rev().try_for_each(|index| store_before_calc(nodes, index, uids))
+}
+
+/// Returns whether an expression of `calc` reads a column that a table computes from the clock.
+fn reads_time_column(nodes: &[Node], calc: &Node, expr: &Expr) -> bool {
+    let Some(NodeKind::Source(table)) = calc.inputs.first().map(|input| &nodes[input.from].kind) else { return false };
+    let mut is_read = false;
+    columns_of(expr, &mut |column| {
+        is_read |= matches!(&table.origins[column], Origin::Computed(computed) if reads_clock(computed));
+    });
+    is_read
+}
+
+/// Splits a calc into one that adds the time to its input, the store, and one that reads the stored time.
+fn store_before_calc(nodes: &mut Vec<Node>, index: usize, uids: &mut Uids) -> Result<()> {
     let Node { kind: NodeKind::Calc { predicate, exprs }, inputs, .. } = &nodes[index] else { return Ok(()) };
-    let tests_clock = predicate.iter().any(reads_clock) || exprs.iter().any(compares_clock);
-    let Some(first) = inputs.first().filter(|_| tests_clock && RowIdentity::of(nodes, index).is_updating) else {
-        return Ok(());
-    };
+    let Some(first) = inputs.first() else { return Ok(()) };
     let input = &nodes[first.from].columns;
     let width = input.len();
     let at_arrival = |expr: &Expr| with_clock_column(expr.clone(), width);
@@ -32,9 +57,9 @@ pub(super) fn store_arrival_times(nodes: &mut Vec<Node>, index: usize, uids: &mu
     let output = std::mem::replace(&mut nodes[index].columns, columns);
     nodes[index].kind = NodeKind::Calc { predicate: None, exprs: stored };
     let store = result_store(&nodes[..=index], index, width, uids);
+    let calc = Node { kind, columns: output, inputs: vec![Input::only(index + 1)], uid: None };
     let inputs = nodes.iter_mut().flat_map(|node| &mut node.inputs);
     inputs.filter(|input| input.from >= index).for_each(|input| input.from += 2);
-    let test = Node { kind, columns: output, inputs: vec![Input::only(index + 1)], uid: None };
-    nodes.splice(index + 1..index + 1, [store, test]);
+    nodes.splice(index + 1..index + 1, [store, calc]);
     Ok(())
 }

@@ -73,9 +73,7 @@ pub(super) fn add_temporal_filters(
             next = split.replace(nodes, index, uids, observer.is_some())? + 1;
         }
     }
-    for index in (0..nodes.len()).rev() {
-        arrival_times::store_arrival_times(nodes, index, uids)?;
-    }
+    arrival_times::store_arrival_times(nodes, uids)?;
     let warnings: Vec<String> = obstacles.iter().map(|obstacle| format!("{ON_ARRIVAL}: {obstacle}")).collect();
     match warnings.first().filter(|_| mode == TemporalFilters::Always) {
         Some(warning) => Err(Error::new(Code::Unsupported, warning)
