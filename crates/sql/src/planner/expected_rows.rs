@@ -66,9 +66,12 @@ impl Planner<'_> {
     pub(super) fn copy_expected_rows(&mut self) -> Result<()> {
         let Some(fixtures) = self.settings.fixtures.clone() else { return Ok(()) };
         if self.writes.is_empty() {
-            return Err(Error::invalid("the script has no INSERT").with_hint("A test compares the rows of sinks."));
+            return Err(Error::invalid("the script has no INSERT")
+                .with_hint("A test compares the rows of sinks and materialized tables."));
         }
-        let mut names = fixtures.inputs.iter().chain(&fixtures.expected);
+        let is_materialized = |name: &String| matches!(self.catalog.materialized.get(name), Some(Entry::View(_)));
+        let mut names =
+            fixtures.inputs.iter().chain(fixtures.expected.iter().filter(|(name, _)| !is_materialized(name)));
         if let Some((name, path)) = names.find(|(name, _)| !self.catalog.written.contains_key(*name)) {
             let error = Error::invalid(format!("the script declares no table {name} for the file {path}"));
             return Err(match nearest(name, self.catalog.written.keys().map(String::as_str)) {
@@ -77,7 +80,13 @@ impl Planner<'_> {
             });
         }
         for (name, path) in &fixtures.expected {
-            let Some(Entry::Table(table, _)) = self.catalog.entries.get(name) else {
+            let table = match self.catalog.entries.get(name) {
+                Some(Entry::Table(table, _)) => Some(table),
+                Some(_) => None,
+                // Only a materialized table is written without a declaration.
+                None => self.writes.iter().map(|write| &write.table).find(|table| table.name == *name),
+            };
+            let Some(table) = table else {
                 return Err(Error::invalid(format!("{name} has expected rows, but is a view or has been dropped")));
             };
             if fixtures.inputs.contains_key(name) && self.writes.iter().all(|write| write.table.name != *name) {

@@ -99,15 +99,26 @@ impl Planner<'_> {
         let rows = if table.primary_key.is_empty() { Arc::clone(&rel) } else { stored_rows(&table, Arc::clone(&rel))? };
         self.catalog.materialized.insert(name.value.clone(), Entry::View(rows));
         self.freshness.insert(name.value.clone(), freshness);
-        // A test compares the files of sinks, and must end with its input.
-        if self.settings.fixtures.is_some() {
-            self.catalog.remark(format!("in a test, materialized table {} is only a view", name.value));
-            return Ok(());
-        }
+        let table = self.catalog.replacements.sink(&Arc::new(table))?;
+        // The replacement in a test may have other types.
+        let rel = self.converted_for(&table, rel, at)?;
         let restore = self.settings.restore.clone();
-        let write = Write { table: Arc::new(table), rel, at: name.span.start, is_batch: false, restore };
+        let write = Write { table, rel, at: name.span.start, is_batch: false, restore };
         self.add_write(write, statement.statement_set);
         Ok(())
+    }
+
+    /// Converts the columns whose types differ from those of `table`.
+    fn converted_for(&self, table: &Table, rel: Arc<Rel>, at: Location) -> Result<Arc<Rel>> {
+        if table.columns.iter().zip(&rel.columns).all(|(target, own)| target.data_type == own.data_type) {
+            return Ok(rel);
+        }
+        let cx = Context::new(Scope::nameless(&rel.columns), at, self.time_zone());
+        let convert = |(index, target): (usize, &Column)| {
+            Ok((cx.cast(cx.column(index), &target.data_type)?.expr, target.clone()))
+        };
+        let columns = table.columns.iter().enumerate().map(convert).collect::<Result<Vec<_>>>()?;
+        Ok(rel.project(columns))
     }
 
     /// Fills each table that later statements read from the relation that they read. If rows share a declared key, the

@@ -54,6 +54,24 @@ fn the_example_passes() {
 }
 
 #[test]
+fn materialized_tables_are_compared_like_sinks() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let script = "CREATE TABLE visits (page STRING, n INT) WITH ('connector' = 'stream-store', 'stream' = 'test/in');
+        CREATE MATERIALIZED TABLE latest (PRIMARY KEY (page) NOT ENFORCED) AS SELECT *, MAP[n, n] AS m FROM visits;
+        CREATE MATERIALIZED TABLE total AS SELECT SUM(n) AS n FROM latest;";
+    fs::write(directory.join("pages.sql"), script).unwrap();
+    let case = directory.join("pages.test/one");
+    fs::create_dir_all(&case).unwrap();
+    fs::write(case.join("visits.jsonl"), "{\"page\": \"a\", \"n\": 1}\n{\"page\": \"a\", \"n\": 2}").unwrap();
+    fs::write(case.join("latest.expected.jsonl"), r#"{"page": "a", "n": 2, "m": {"2": 2}}"#).unwrap();
+    fs::write(case.join("total.expected.jsonl"), r#"{"n": 3}"#).unwrap();
+    let expected =
+        "FAIL pages.test/one\n  table total: 1 missing (-), 1 unexpected (+)\n  - {\"n\": 3}\n  + {\"n\": 2}\n";
+    assert_eq!(weir_test(directory, &["pages.sql"]), (Some(8), expected.to_owned()));
+}
+
+#[test]
 fn cases_run_without_the_systems_of_their_tables_and_show_their_differences() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
