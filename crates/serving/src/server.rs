@@ -147,16 +147,16 @@ impl QueryServer for Service {
 
     async fn query(&self, request: Request<pb::QueryRequest>) -> Result<Response<Replies>, Status> {
         let rows = Box::pin(self.start(request.into_inner())).await.map_err(|failure| to_status(&failure.error))?;
-        let Some(rows) = rows else { return Ok(Response::new(stream::empty().boxed())) };
-        let job = client::StatementJob { is_query: true, is_endless: rows.is_endless(), ..Default::default() };
+        let Some((rows, warnings)) = rows else { return Ok(Response::new(stream::empty().boxed())) };
+        let mut job = client::StatementJob { is_query: true, is_endless: rows.is_endless(), ..Default::default() };
+        let mut done = client::StatementDone::default();
+        *(if job.is_endless { &mut job.warnings } else { &mut done.warnings }) = warnings;
         // An empty batch gives the client the columns even if there are no rows.
         let header = RecordBatch::new_empty(Arc::clone(rows.schema()));
         let batches =
             stream::try_unfold(rows, |mut rows| async move { Ok(rows.next().await?.map(|batch| (batch, rows))) });
         let events = stream::iter([Ok(header)]).chain(batches).and_then(|batch| std::future::ready(encode(&batch)));
-        let events = stream::iter([Ok(Event::Job(job))])
-            .chain(events)
-            .chain(stream::iter([Ok(Event::Done(Default::default()))]));
+        let events = stream::iter([Ok(Event::Job(job))]).chain(events).chain(stream::iter([Ok(Event::Done(done))]));
         let replies = events.map_ok(|event| client::ExecuteReply { event: Some(event) });
         Ok(Response::new(replies.map_err(|failure| to_status(&failure.error)).boxed()))
     }
@@ -173,8 +173,8 @@ impl QueryServer for Service {
 }
 
 impl Service {
-    /// Starts the query in `request`, unless the statement is for the planner of jobs.
-    async fn start(&self, request: pb::QueryRequest) -> StatementResult<Option<Rows>> {
+    /// Starts the query in `request`, unless the statement is for the planner of jobs. Returns its rows and warnings.
+    async fn start(&self, request: pb::QueryRequest) -> StatementResult<Option<(Rows, Vec<String>)>> {
         let pb::QueryRequest { statement, namespace, database, time_zone, user, log_index, shadowed_tables, grants } =
             request;
         let mut scope =
@@ -191,7 +191,9 @@ impl Service {
         if !self.engine.reads_only(&scope, &read, is_materialized) {
             return Ok(None);
         }
-        Ok(Some(self.engine.plan(&scope, &Arc::new(read), &[]).await?.start(&self.engine, &scope)))
+        let mut plan = self.engine.plan(&scope, &Arc::new(read), &[]).await?;
+        let warnings = std::mem::take(&mut plan.stale_tables);
+        Ok(Some((plan.start(&self.engine, &scope), warnings)))
     }
 }
 

@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SinkSpec, SourceSpec};
 use crate::ids::{JobId, OperatorUid, SnapshotId};
+use crate::job::JobState;
 use crate::stream::StreamName;
+use crate::time::Millis;
 use crate::update::ShadowRole;
 
 /// The checkpoint interval of a job whose tables specify no freshness.
@@ -135,8 +137,12 @@ pub struct TableJob {
     pub tables: Vec<MaterializedTable>,
     /// The snapshot from which the tables are read, if there is one yet.
     pub snapshot: Option<TableSnapshot>,
-    /// The final state of a job that has ended, and therefore takes no further snapshots.
-    pub ended_as: Option<String>,
+    /// When the job's newest snapshot was triggered.
+    pub refreshed_at: Option<Millis>,
+    /// The state of the job.
+    pub state: JobState,
+    /// The tables of other jobs that the job follows.
+    pub inputs: Vec<TableChangelog>,
 }
 
 /// A completed snapshot that has the rows of materialized tables.

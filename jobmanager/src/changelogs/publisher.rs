@@ -157,7 +157,7 @@ impl Publisher {
         if version.is_copy {
             writer.delete_unwritten_keys(&self.changelog.layout, held).await?;
         }
-        let problem = job.ended_as.as_ref().map(|state| format!("its job {} is {state}", job.id));
+        let problem = job.state.is_terminal().then(|| format!("its job {} is {}", job.id, job.state));
         let copy_offset = if version.is_copy { writer.version_offset() } else { writer.status().copy_offset };
         writer
             .end_version(ChangelogStatus {

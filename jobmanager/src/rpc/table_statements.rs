@@ -73,6 +73,18 @@ impl Holder {
         }
     }
 
+    fn resume_request(&self, edit: Option<ScriptEdit>, submission: &pb::SubmitRequest) -> pb::ResumeJobRequest {
+        pb::ResumeJobRequest {
+            request_id: submission.request_id.clone(),
+            job: self.job.to_string(),
+            options: if edit.is_some() { self.settings.clone() } else { BTreeMap::new() },
+            allow_non_restored_state: edit.as_ref().is_some_and(|edit| edit.drops_table),
+            sql: edit.map(|edit| edit.sql),
+            owner: submission.owner.clone(),
+            ..Default::default()
+        }
+    }
+
     /// Returns the script with a table altered, or without it. Parsing needs the stack of a planning thread.
     fn altered_script(
         &self,
@@ -203,6 +215,9 @@ impl Statements {
             TableAction::Suspend => {
                 drop(self.authorizer.ask(&as_call(context, "SuspendJob")?, request, Request::Suspend).await?)
             }
+            TableAction::Resume if holder.state == JobState::Failed => {
+                self.resume_with_current_declarations(context, &holder, submission, done).await?
+            }
             TableAction::Resume if holder.state.is_terminal() => {
                 self.resume(context, &holder, None, submission, done).await?
             }
@@ -320,6 +335,23 @@ impl Statements {
         }
     }
 
+    /// Plans the script of a failed job again, because its repair may be an edit of a table or view in the catalogue.
+    async fn resume_with_current_declarations(
+        &self,
+        context: &CallContext,
+        holder: &Holder,
+        submission: &pb::SubmitRequest,
+        done: &mut pb::StatementDone,
+    ) -> Result<()> {
+        let edit = || Some(ScriptEdit { sql: holder.script.clone(), drops_table: false });
+        let plan = pb::ResumeJobRequest { plan_only: true, ..holder.resume_request(edit(), submission) };
+        let Err(error) = self.ask_to_resume(context, plan).await else {
+            return self.resume(context, holder, edit(), submission, done).await;
+        };
+        done.warnings.push(format!("the job keeps its earlier definitions of tables and views: {}", error.message));
+        self.resume(context, holder, None, submission, done).await
+    }
+
     async fn resume(
         &self,
         context: &CallContext,
@@ -328,21 +360,16 @@ impl Statements {
         submission: &pb::SubmitRequest,
         done: &mut pb::StatementDone,
     ) -> Result<()> {
-        let request = pb::ResumeJobRequest {
-            request_id: submission.request_id.clone(),
-            job: holder.job.to_string(),
-            options: if edit.is_some() { holder.settings.clone() } else { BTreeMap::new() },
-            allow_non_restored_state: edit.as_ref().is_some_and(|edit| edit.drops_table),
-            sql: edit.map(|edit| edit.sql),
-            owner: submission.owner.clone(),
-            ..Default::default()
-        };
-        let (_connected, disconnect) = disconnect::signal();
-        let caller = UpdateCaller { caller: context.caller.clone(), disconnect };
-        let resume = move |request, answer| Request::Resume(Box::new(request), caller, answer);
-        let resumed: pb::SubmitReply = self.authorizer.ask(&as_call(context, "ResumeJob")?, request, resume).await?;
+        let resumed = self.ask_to_resume(context, holder.resume_request(edit, submission)).await?;
         done.text = format!("Job {} continues job {}\n", resumed.job_id, holder.job);
         done.warnings.extend(resumed.warnings);
         Ok(())
+    }
+
+    async fn ask_to_resume(&self, context: &CallContext, request: pb::ResumeJobRequest) -> Result<pb::SubmitReply> {
+        let (_connected, disconnect) = disconnect::signal();
+        let caller = UpdateCaller { caller: context.caller.clone(), disconnect };
+        let resume = move |request, answer| Request::Resume(Box::new(request), caller, answer);
+        self.authorizer.ask(&as_call(context, "ResumeJob")?, request, resume).await
     }
 }

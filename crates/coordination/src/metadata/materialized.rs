@@ -141,7 +141,9 @@ impl State {
             owner: job.owner.clone(),
             tables: MaterializedTable::all(&job.graph),
             snapshot,
-            ended_as: job.state.is_terminal().then(|| job.state.to_string()),
+            refreshed_at: self.newest_readable_snapshot(job).map(|entry| entry.triggered_at),
+            state: job.state,
+            inputs: TableChangelog::all(&job.graph).map(|(changelog, _)| changelog).collect(),
         }
     }
 

@@ -205,6 +205,10 @@ impl<'a> Session<'a> {
         let plan =
             output::interruptible(self.wire, &self.cancellation, self.engine.plan(&self.scope, read, parameters))
                 .await?;
+        if let Some(message) = plan.stale_tables.first().filter(|_| settings::rejects_stale_tables(&self.scope)) {
+            return Err(Error::new(Code::FailedPrecondition, message).into());
+        }
+        plan.stale_tables.iter().for_each(|message| self.wire.send_warning(message));
         Ok(plan.start(&self.engine, &self.scope))
     }
 

@@ -1,7 +1,7 @@
 //! The run-time parameters of a session.
 //!
-//! Only the time zone, the search path, the statement timeout and the isolation level have an effect. Clients set many
-//! others routinely, so these are stored. A value that would change the format of results is rejected.
+//! Only the time zone, the search path, the statement timeout, the isolation level and `weir_stale_tables` have an effect.
+//! Clients set many others routinely, so these are stored. A value that would change the format of results is rejected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +19,8 @@ const VALUE_BYTES_MAX: usize = 1024;
 pub(super) const ISOLATION: &str = "transaction_isolation";
 pub(super) const DEFAULT_ISOLATION: &str = "default_transaction_isolation";
 pub(super) const SEARCH_PATH: &str = "search_path";
+/// Whether reading a table that is not being refreshed causes a `warning` or an `error`.
+const STALE_TABLES: &str = "weir_stale_tables";
 pub(super) const READ_COMMITTED: &str = "read committed";
 
 /// The parameters whose changes the server reports, in the spelling that clients expect.
@@ -55,7 +57,7 @@ const FIXED: [(&str, &str, &[&str]); 13] = [
     ("standard_conforming_strings", "on", &[]),
 ];
 
-const DEFAULTS: [(&str, &str); 10] = [
+const DEFAULTS: [(&str, &str); 11] = [
     ("application_name", ""),
     (DEFAULT_ISOLATION, READ_COMMITTED),
     ("default_transaction_read_only", "off"),
@@ -66,6 +68,7 @@ const DEFAULTS: [(&str, &str); 10] = [
     ("timezone", "UTC"),
     (ISOLATION, READ_COMMITTED),
     ("transaction_read_only", "off"),
+    (STALE_TABLES, "warning"),
 ];
 
 /// Gives a session its defaults and then the `parameters` of its startup message.
@@ -127,10 +130,18 @@ pub(super) fn set(scope: &mut Scope, name: &str, value: &str, timeout_max: Durat
             let timeout = duration(value).ok_or_else(invalid)?;
             scope.timeout = if timeout.is_zero() { timeout_max } else { timeout.min(timeout_max) };
         }
+        STALE_TABLES if !["warning", "error"].iter().any(|known| known.eq_ignore_ascii_case(value)) => {
+            return Err(invalid().with_hint("Use warning or error."));
+        }
         _ => {}
     }
     Arc::make_mut(&mut scope.settings).insert(name.to_owned(), value.to_owned());
     Ok(())
+}
+
+/// Returns whether the session has asked for an error in place of stale rows.
+pub(super) fn rejects_stale_tables(scope: &Scope) -> bool {
+    scope.settings.get(STALE_TABLES).is_some_and(|value| value.eq_ignore_ascii_case("error"))
 }
 
 /// Parses a duration whose unit is milliseconds unless it has another.

@@ -6,6 +6,7 @@
 mod codec;
 mod merge;
 mod run;
+mod stalls;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ use weir_types::ids::JobId;
 use weir_types::materialized::{MaterializedTable, TableJob, TableSnapshot};
 use weir_types::{Code, Error, Result};
 
+use stalls::Stall;
 pub(crate) use store::RunStore;
 use store::Versions;
 pub(crate) use version::{Change, ChangeBatch, RowReader, TableVersion};
@@ -68,6 +70,8 @@ pub(crate) struct Table {
     version: Option<(Arc<TableVersion>, Arc<Announcement>)>,
     /// The reason why no newer version will arrive without a change.
     obstacle: Option<Error>,
+    /// Set if the table is not being refreshed.
+    pub(crate) stall: Option<Stall>,
 }
 
 impl Table {
@@ -124,19 +128,19 @@ struct FollowedJob {
 
 impl FollowedJob {
     fn table(&self, index: usize) -> Table {
-        let TableJob { id, tables, snapshot, ended_as, .. } = &*self.job;
+        let TableJob { id, tables, snapshot, state, .. } = &*self.job;
         let name = &tables[index].name;
         let version = self.loaded.as_ref().and_then(|(all, from)| Some((Arc::clone(all.get(name)?), Arc::clone(from))));
         let is_loading =
             snapshot.is_some() && snapshot.as_ref() != self.loaded.as_ref().map(|(_, from)| &from.snapshot);
-        let ended = ended_as.as_ref().filter(|_| !is_loading).map(|state| {
+        let ended = (state.is_terminal() && !is_loading).then(|| {
             Error::new(
                 Code::FailedPrecondition,
                 format!("materialized table {name} has no snapshot, and its job is {state}"),
             )
             .with_hint(format!("See `weir job show {id}`, and continue with ALTER MATERIALIZED TABLE {name} RESUME."))
         });
-        Table { job: Arc::clone(&self.job), index, version, obstacle: self.failure.clone().or(ended) }
+        Table { job: Arc::clone(&self.job), index, version, obstacle: self.failure.clone().or(ended), stall: None }
     }
 }
 
@@ -283,8 +287,9 @@ impl Replica {
 
 fn publish(published: &mut Published, jobs: &BTreeMap<JobId, FollowedJob>, name: &str) {
     let jobs = jobs.values().filter(|followed| followed.job.namespace == name);
-    let namespace =
+    let mut namespace =
         Namespace::of(jobs.flat_map(|followed| (0..followed.job.tables.len()).map(|index| followed.table(index))));
+    stalls::mark(&mut namespace.tables);
     if namespace.tables.is_empty() {
         published.namespaces.remove(name);
     } else {

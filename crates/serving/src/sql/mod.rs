@@ -35,6 +35,7 @@ use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 use weir_inspect::{engine, restrictions};
 use weir_types::access::Role;
+use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
 use lookup::BoundLookup;
@@ -69,14 +70,24 @@ pub(crate) struct Engine {
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(crate) schema: SchemaRef,
+    /// A message for each table of the statement that is not being refreshed.
+    pub(crate) stale_tables: Vec<String>,
     kind: PlanKind,
 }
 
 #[derive(Debug)]
 enum PlanKind {
     Lookup(BoundLookup),
-    Query(Box<(SessionState, LogicalPlan)>),
+    Query(Box<PlannedQuery>),
     Subscription(Box<Subscription>),
+}
+
+/// A query that DataFusion runs.
+#[derive(Debug)]
+struct PlannedQuery {
+    state: SessionState,
+    plan: LogicalPlan,
+    stale_tables: Vec<String>,
 }
 
 /// The object that a table name in a query refers to.
@@ -167,6 +178,7 @@ impl Engine {
                 let subscription = Subscription::new(&self.replica, &scope.namespace, current, after.as_deref())?;
                 return Ok(Plan {
                     schema: Arc::clone(&subscription.schema),
+                    stale_tables: stale_tables(&tables, &names),
                     kind: PlanKind::Subscription(Box::new(subscription)),
                 });
             }
@@ -174,7 +186,8 @@ impl Engine {
                 let names = [scope.table_name(&lookup.table)];
                 let tables = self.tables(scope, &names).await?;
                 if let Some(bound) = lookup.bind(version(scope, &tables, &names[0])?, parameters) {
-                    return Ok(Plan { schema: Arc::clone(&bound.schema), kind: PlanKind::Lookup(bound) });
+                    let stale_tables = stale_tables(&tables, &names);
+                    return Ok(Plan { schema: Arc::clone(&bound.schema), stale_tables, kind: PlanKind::Lookup(bound) });
                 }
             }
             Read::Query(_) => {}
@@ -182,8 +195,8 @@ impl Engine {
         let planned = self.plan_query(scope, read, parameters).await?;
         let field =
             |field: &Arc<Field>| Field::new(rewrite::display_name(field.name()), field.data_type().clone(), true);
-        let schema = Arc::new(Schema::new(planned.1.schema().fields().iter().map(field).collect::<Vec<_>>()));
-        Ok(Plan { schema, kind: PlanKind::Query(planned) })
+        let schema = Arc::new(Schema::new(planned.plan.schema().fields().iter().map(field).collect::<Vec<_>>()));
+        Ok(Plan { schema, stale_tables: planned.stale_tables.clone(), kind: PlanKind::Query(planned) })
     }
 
     /// Returns the types of a statement's parameters. Those that the client has not `declared` follow from their use.
@@ -211,7 +224,7 @@ impl Engine {
             if types.contains(&None)
                 && let Ok(planned) = self.plan_query(scope, read, &[]).await
             {
-                let inferred = planned.1.get_parameter_types().unwrap_or_default();
+                let inferred = planned.plan.get_parameter_types().unwrap_or_default();
                 for (index, kind) in types.iter_mut().enumerate().filter(|(_, kind)| kind.is_none()) {
                     *kind = inferred.get(&format!("${}", index + 1)).and_then(Option::as_ref).map(PgType::of);
                     if rewrite::is_list_of_values(statement, index) {
@@ -228,7 +241,7 @@ impl Engine {
         scope: &Scope,
         read: &Arc<Read>,
         parameters: &[Parameter],
-    ) -> StatementResult<Box<(SessionState, LogicalPlan)>> {
+    ) -> StatementResult<Box<PlannedQuery>> {
         let engine = Arc::clone(self);
         let read = Arc::clone(read);
         let own_scope = scope.clone();
@@ -236,25 +249,31 @@ impl Engine {
         let planning = AbortOnDropHandle::new(self.runtime.spawn(async move {
             let Read::Query(query) = &*read else { return Err(Error::internal("a subscription has no plan").into()) };
             let statement = Statement::Statement(Box::new(rewrite::rewrite(&query.statement, &parameters)?));
-            let state = engine.state_with_tables(&own_scope, &statement).await?;
+            let (state, stale_tables) = engine.state_with_tables(&own_scope, &statement).await?;
             let plan = engine::plan(&state, statement).await?;
             let options = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
             options.verify_plan(&plan).map_err(|_| Error::new(Code::Unsupported, "a query cannot change tables"))?;
             let plan = semantics::apply(plan, state.config_options())?;
-            Ok(Box::new((state, plan)))
+            Ok(Box::new(PlannedQuery { state, plan, stale_tables }))
         }));
         // The margin lets a wait for a table end with its own error.
         let planned = tokio::time::timeout(scope.timeout + Duration::from_secs(1), planning).await;
         planned.map_err(|_| rows::timed_out(scope.timeout))?.map_err(rows::crashed)?
     }
 
-    /// Returns a state of DataFusion that has the session's functions and the tables that `statement` names.
-    async fn state_with_tables(&self, scope: &Scope, statement: &Statement) -> StatementResult<SessionState> {
+    /// Returns a state of DataFusion that has the session's functions and the tables that `statement` names, and the
+    /// messages about those that are stale.
+    async fn state_with_tables(
+        &self,
+        scope: &Scope,
+        statement: &Statement,
+    ) -> StatementResult<(SessionState, Vec<String>)> {
         let relations = relations(&self.template, scope, statement)?;
         let current = relations
             .iter()
             .filter_map(|(_, relation)| if let Relation::Current(name) = relation { Some(name.clone()) } else { None });
-        let tables = self.tables(scope, &current.collect::<Vec<_>>()).await?;
+        let current: Vec<String> = current.collect();
+        let tables = self.tables(scope, &current).await?;
         let catalog = Arc::new(SystemCatalog::new(scope.clone(), Arc::clone(&tables)));
         let time_zone = scope.time_zone();
         let mut state = self.template.clone();
@@ -283,7 +302,7 @@ impl Engine {
             };
             engine::register(state.catalog_list().as_ref(), &reference, provider)?;
         }
-        Ok(state)
+        Ok((state, stale_tables(&tables, &current)))
     }
 
     async fn version_at(&self, scope: &Scope, savepoint: &str, table: String) -> StatementResult<Arc<TableVersion>> {
@@ -312,7 +331,7 @@ impl Plan {
             }
             PlanKind::Query(planned) => {
                 Rows::spawn(self.schema, &engine.runtime, Some(scope.timeout), |output| async move {
-                    let (state, plan) = &*planned;
+                    let PlannedQuery { state, plan, .. } = &*planned;
                     let mut batches = engine::execute(state, plan).await?;
                     while let Some(batch) = batches.try_next().await? {
                         output.send(batch).await;
@@ -365,6 +384,20 @@ fn version<'a>(scope: &Scope, tables: &'a Namespace, name: &str) -> StatementRes
         .with_hint("End the transaction, and read the table again.")
     };
     Ok(table.version(scope.log_index).ok_or_else(began_earlier)??)
+}
+
+/// Returns a message for each of the named tables that is not being refreshed.
+fn stale_tables(tables: &Namespace, names: &[String]) -> Vec<String> {
+    let describe = |name: &String| {
+        let stall = tables.tables.get(name)?.stall.as_ref()?;
+        let now = Millis(u64::try_from(chrono::Utc::now().timestamp_millis()).ok()?);
+        stall.is_noticeable(now).then(|| match tables.tables.contains_key(&stall.origin) {
+            true => format!("materialized table {name} is stale: {}", stall.describe(name)),
+            // The session may not know of that table.
+            false => format!("materialized table {name} is stale: one of its inputs is not being refreshed"),
+        })
+    };
+    names.iter().filter_map(describe).collect()
 }
 
 fn not_ready(names: &[String]) -> Error {

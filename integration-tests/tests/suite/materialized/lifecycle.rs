@@ -113,3 +113,33 @@ fn the_tables_of_a_failed_statement_set_can_be_dropped() {
     psql.rows("DROP MATERIALIZED TABLE totals");
     assert_eq!(psql.rows("SHOW MATERIALIZED TABLES"), [""; 0]);
 }
+
+#[test]
+fn readers_are_warned_until_a_failed_table_resumes_with_its_repaired_source() {
+    let cluster = Cluster::start_with(1, 2, &[LISTENER]);
+    let Some(psql) = Psql::of(&cluster, "jobmanager") else { return };
+    order(&cluster, [(1, 10)]);
+    psql.run(&[ORDERS, TOTALS, "CREATE MATERIALIZED TABLE revenue AS SELECT SUM(total) AS total FROM totals"]).unwrap();
+    let strict = |query: &str| psql.run(&["SET weir_stale_tables = error", query]);
+    becomes(Ok(vec!["10".to_owned()]), || strict("SELECT * FROM revenue"));
+    super::append(&cluster, "test/orders", [serde_json::json!({"customer": 1, "amount": "unknown"})]);
+    order(&cluster, [(1, 7)]);
+
+    let upstream = "materialized table revenue is stale: the job of its input totals is FAILED, and the rows are from";
+    becomes(true, || cluster.weir(&["sql", "-e", "SELECT * FROM revenue"]).stderr.contains(upstream));
+    assert!(strict("SELECT * FROM revenue").unwrap_err().contains(upstream));
+    let lookup = psql.command(&["SELECT total FROM totals WHERE customer = 1"]).output().unwrap();
+    assert_eq!(lookup.stdout, b"10\n");
+    assert!(String::from_utf8_lossy(&lookup.stderr).contains("totals is stale: its job is FAILED"), "{lookup:?}");
+
+    psql.rows("ALTER TABLE orders SET ('json.ignore-parse-errors' = 'true')");
+    psql.rows("ALTER MATERIALIZED TABLE totals RESUME");
+    becomes(Ok(vec!["17".to_owned()]), || strict("SELECT * FROM revenue"));
+
+    psql.rows(
+        "ALTER MATERIALIZED TABLE totals AS SELECT customer, SUM(CAST(amount AS BIGINT)) AS total FROM orders GROUP BY customer",
+    );
+    becomes(true, || {
+        strict("SELECT * FROM revenue").is_err_and(|error| error.contains("cannot follow the new columns of totals"))
+    });
+}
