@@ -23,6 +23,7 @@ mod idle_guard;
 mod idleness;
 mod peers;
 mod quiet;
+mod responsiveness;
 mod rules;
 mod split;
 
@@ -57,6 +58,7 @@ pub(crate) use files::{FileTable, Files, all_parts};
 pub(crate) use following::Pairing;
 pub use following::SourceMarks;
 use idle_guard::{Activations, IdleGuard};
+use responsiveness::ResponseMonitor;
 use rules::Lateness;
 pub use rules::ReaderRules;
 use split::{Split, Supply};
@@ -222,7 +224,9 @@ impl SourceReader {
 
     /// Publishes the lag of each split, and which splits hold back the watermark, to `metrics`.
     pub fn report(&mut self, metrics: &SubtaskMetrics) {
-        metrics.load.set_may_have_backlog(!self.pairing.is_shadow && self.splits.iter().any(Split::awaits_records));
+        let is_unresponsive = self.rules.response_monitor.as_ref().is_some_and(ResponseMonitor::is_unresponsive);
+        let awaits_records = is_unresponsive || self.splits.iter().any(Split::awaits_records);
+        metrics.load.set_may_have_backlog(!self.pairing.is_shadow && awaits_records);
         let mut total = None;
         let clock = self.rules.watermark.as_ref().map_or(EventClock::UTC, |generator| generator.clock);
         let stored = self.stored_splits();

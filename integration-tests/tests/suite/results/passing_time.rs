@@ -57,12 +57,20 @@ async fn state_ages_only_while_its_job_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn state_does_not_age_while_its_input_is_unavailable() {
+async fn state_does_not_age_while_its_input_hangs_or_is_unavailable() {
     let (mut cluster, job) = start_join("1 min", &["log.level=info,weir_dataflow=debug"]).await;
+    let path = cluster.path("log/tm-1.log");
+    let log = || std::fs::read_to_string(&path).expect("a log");
+    let pauses = || log().matches("TTL paused").count();
+    let before = pauses();
+    cluster.freeze("store");
+    becomes(true, || pauses() > before);
+    let text = log();
+    let (until_paused, _) = text.match_indices("TTL paused").nth(before).unwrap();
+    assert!(!text[..until_paused].contains("lost the connection to the store"), "{text}");
     cluster.kill("store");
-    let pauses = || std::fs::read_to_string(cluster.path("log/tm-1.log")).expect("a log").matches("TTL paused").count();
     // Each of the three subtasks is paused once per second.
-    becomes(true, || pauses() >= 12);
+    becomes(true, || pauses() >= before + 12);
     cluster.restart("store");
     let manifest = std::fs::read_to_string(manifest_of(&cluster.weir_json(&["savepoint", &job]))).unwrap();
     let digits = manifest
@@ -118,13 +126,17 @@ fn a_row_that_failed_a_condition_on_arrival_is_not_retracted_later() {
     append(&cluster, "test/a", &[json!({"sensor": 20, "ms": 0}), json!({"sensor": 500, "ms": due_ms})]);
     let script = format!(
         "{TABLES} CREATE MATERIALIZED TABLE overdue AS SELECT SUM(sensor) AS total
-        FROM (SELECT sensor, MAX(ts) AS due FROM a GROUP BY sensor) WHERE COALESCE(due, NOW()) < NOW();"
+        FROM (SELECT sensor, MAX(ts) AS due FROM a GROUP BY sensor) WHERE COALESCE(due, NOW()) < NOW();
+        CREATE MATERIALIZED TABLE aged AS SELECT SUM(sensor) AS total FROM (
+          SELECT sensor, MAX(UNIX_TIMESTAMP() - due_ms / 1000) AS age
+          FROM (SELECT sensor, MAX(ms) AS due_ms FROM a GROUP BY sensor) GROUP BY sensor) WHERE age > 0;"
     );
     submit(&cluster, &script, &[]);
-    let total = || cluster.weir(&["sql", "--format", "csv", "-e", "SELECT total FROM overdue"]).stdout;
-    becomes(true, || now_ms() > due_ms && total().ends_with("20\n"));
+    let query = "SELECT total FROM overdue UNION ALL SELECT total FROM aged";
+    let total = || cluster.weir(&["sql", "--format", "csv", "-e", query]).stdout;
+    becomes(true, || now_ms() > due_ms + 1_000 && total().ends_with("20\n"));
     append(&cluster, "test/a", &[json!({"sensor": 500, "ms": 2 * due_ms}), json!({"sensor": 1, "ms": 0})]);
-    becomes("total\n21\n", total);
+    becomes("total\n21\n21\n", total);
 }
 
 #[test]

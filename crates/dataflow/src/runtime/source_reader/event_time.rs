@@ -21,6 +21,7 @@ use super::files::Files;
 use super::idle_guard::WRITE_SKEW;
 use super::idleness::CHECK_INTERVAL;
 use super::peers::PeerLink;
+use super::responsiveness::ResponseMonitor;
 use super::split::Split;
 use crate::element::Watermark;
 use crate::runtime::plausibility::{limited_by_idle, plausible_until_ms};
@@ -291,6 +292,11 @@ impl SourceReader {
 
     /// Returns when [`SourceReader::on_timer`] must next be called.
     pub fn deadline(&self) -> Option<Instant> {
+        let check_at = self.rules.response_monitor.as_ref().filter(|_| !self.ended).and_then(ResponseMonitor::due_at);
+        check_at.into_iter().chain(self.event_time_deadline()).min()
+    }
+
+    fn event_time_deadline(&self) -> Option<Instant> {
         self.rules.watermark.as_ref()?;
         let unfinished = self.splits.iter().filter(|split| !split.position.finished);
         let due_at = self.rules.idle_timeout.and_then(|timeout| {
@@ -306,6 +312,7 @@ impl SourceReader {
         self.checked_at = now;
         self.aligner.on_timer(now);
         self.follow_clock(now);
+        self.check_responsiveness(now);
         let may_jump = self.pairing.may_jump();
         self.splits.iter_mut().for_each(|split| split.on_timer(may_jump, now));
         if let Some(timeout) = self.rules.idle_timeout

@@ -12,6 +12,7 @@ use weir_types::update::ShadowRole;
 
 use super::calls::SourceCalls;
 use super::peers::PeerLink;
+use super::responsiveness::ResponseMonitor;
 use crate::batch_size::BatchSizer;
 use crate::dead_letters::{ErrorHandler, RepetitionCheck};
 use crate::operators::calc::{Calc, FormerCalc};
@@ -50,6 +51,8 @@ pub struct ReaderRules {
     pub(super) alignment: Alignment,
     /// Set if the subtask's event time depends on other subtasks or on the discovery of splits.
     pub(super) peers: Option<PeerLink>,
+    /// Set if the job has a TTL, which must pause while the source's server hangs.
+    pub(super) response_monitor: Option<ResponseMonitor>,
     pub(super) limits: BatchLimits,
     /// Adjusts the source's [batch size](crate::source::SourceContext::batch_size) to the subtask's throughput.
     pub(super) sizer: BatchSizer,
@@ -125,6 +128,7 @@ impl ReaderRules {
             borders: if is_shadow { Borders::NONE } else { output_borders(&plan.graph) },
             alignment: peers.alignment,
             peers: link,
+            response_monitor: ResponseMonitor::of(&plan.graph, Instant::now()).filter(|_| plan.has_job_manager),
             limits,
             sizer,
         })

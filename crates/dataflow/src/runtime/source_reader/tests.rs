@@ -119,6 +119,7 @@ impl Scenario {
 
     fn of(source: impl Source + 'static, splits: Vec<SplitPosition>, idle_timeout_ms: Option<u64>) -> Self {
         let rules = ReaderRules {
+            response_monitor: None,
             calls: None,
             max_lag: None,
             errors: None,
