@@ -94,6 +94,7 @@ async fn write(connector: ConnectorSpec, directory: &Path, rows: RecordBatch) ->
         peers: Vec::new(),
         lease: Default::default(),
         obsolete_rows: Default::default(),
+        position: Default::default(),
         warnings: Default::default(),
         has_checkpoints: true,
         retractions: Default::default(),

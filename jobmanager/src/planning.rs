@@ -4,6 +4,7 @@
 //! Invariant: every problem that can be detected in advance is reported here, before the job starts.
 
 mod captured_tables;
+mod new_streams;
 pub(crate) mod replications;
 mod resumption;
 pub(crate) mod resyncs;
@@ -74,6 +75,7 @@ pub(crate) struct Planner {
     ahead: Arc<Mutex<BTreeMap<String, Planned>>>,
     workers: Arc<WorkerHost>,
     checkpoint_root: String,
+    has_authentication: bool,
     /// The caller's access to Python and Java functions. Without it, a script cannot call them.
     functions: Option<Arc<FunctionAccess>>,
 }
@@ -90,6 +92,7 @@ impl Planner {
             ahead: Arc::default(),
             workers: WorkerHost::new(config.functions.clone(), exposure),
             checkpoint_root: config.snapshot_roots()?.0,
+            has_authentication: config.security.is_on(),
             functions: None,
         })
     }
@@ -453,6 +456,9 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     let hinted = |error, graph: &JobGraph| replications::with_resync_hint(error, graph, predecessor.as_ref());
     planned.warnings.extend(checks::check_tables(store, &graph).await.map_err(|error| hinted(error, &graph))?);
     output::check_new(store, &graph, snapshot.is_some()).await?;
+    if !is_plan_only {
+        Box::pin(planner.check_new_streams(&request.owner, &graph)).await?;
+    }
     let (slots, names) = if is_plan_only {
         (SlotReservation::default(), Names::LookOver(ended))
     } else {
@@ -585,6 +591,7 @@ pub(crate) async fn plan_restore(
     let quotas =
         node.read(|Machine(state)| state.check_job_quotas(&request.namespace, &request.owner, &graph.name, &graph));
     plan.refusals.extend(quotas.err());
+    plan.refusals.extend(Box::pin(planner.check_new_streams(&request.owner, &graph)).await.err());
     Ok(plan)
 }
 

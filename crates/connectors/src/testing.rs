@@ -146,6 +146,7 @@ impl Table {
             peers: Vec::new(),
             lease: Default::default(),
             obsolete_rows: Default::default(),
+            position: Default::default(),
             warnings: Default::default(),
             has_checkpoints: true,
             retractions: Default::default(),

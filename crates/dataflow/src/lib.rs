@@ -16,6 +16,7 @@ mod fixtures;
 pub mod listing;
 pub mod operator;
 mod operators;
+pub mod output_position;
 pub mod partial_keys;
 pub mod read_schedule;
 mod runtime;

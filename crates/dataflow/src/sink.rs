@@ -21,6 +21,7 @@ use weir_types::{Error, Result};
 use crate::dead_letters::Rejections;
 use crate::delivery::Retractions;
 use crate::element::{Batch, Watermark};
+use crate::output_position::OutputPosition;
 pub use crate::runtime::undo_log::ObsoleteRows;
 use crate::warnings::SourceWarnings;
 use crate::write_lease::WriteLease;
@@ -70,6 +71,8 @@ pub struct SinkContext {
     pub lease: WriteLease,
     /// The rows of a failed attempt that the table may still hold.
     pub obsolete_rows: ObsoleteRows,
+    /// How far the sink has written, if it can tell from that whether its destination has lost rows.
+    pub position: OutputPosition,
 }
 
 /// Another sink of the job, whose rows can decide whether a destination rejects those of this one.

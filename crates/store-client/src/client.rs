@@ -167,8 +167,20 @@ impl StoreClient {
     pub async fn sync_quotas(&self, quotas: &Quotas) -> Result<BTreeMap<QuotaLevel, StreamUsage>> {
         let json = serde_json::to_string(quotas)
             .map_err(|error| Error::internal("could not encode the quotas").with_detail(error.to_string()))?;
+        self.exchange_quotas(pb::SyncQuotasRequest { json, is_read_only: false }).await
+    }
+
+    /// Returns the usage of each level that has streams.
+    ///
+    /// # Errors
+    /// `PERMISSION_DENIED` unless the caller is a JobManager; `UNAVAILABLE`.
+    pub async fn quota_usage(&self) -> Result<BTreeMap<QuotaLevel, StreamUsage>> {
+        self.exchange_quotas(pb::SyncQuotasRequest { json: String::new(), is_read_only: true }).await
+    }
+
+    async fn exchange_quotas(&self, request: pb::SyncQuotasRequest) -> Result<BTreeMap<QuotaLevel, StreamUsage>> {
         let mut client = QuotasClient::new(Calls::new(self.channel.clone(), self.authority.clone()));
-        let reply = call(client.sync_quotas(pb::SyncQuotasRequest { json })).await?;
+        let reply = call(client.sync_quotas(request)).await?;
         reply
             .usage
             .into_iter()

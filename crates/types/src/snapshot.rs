@@ -469,6 +469,9 @@ pub struct OperatorSnapshot {
     /// For a sink that a resync can reconcile: a fixed-size summary of the keys that this subtask has written.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub written_keys: Vec<u8>,
+    /// For a sink whose destination can lose rows: how far this subtask has written, in the connector's own form.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub output_position: Option<String>,
 }
 
 /// The uid of the parts of an unaligned checkpoint that hold in-flight rows. No operator can have this uid.

@@ -172,6 +172,14 @@ pub(crate) async fn check_restore(store: &StoreClient, graph: &JobGraph, planned
             positions.push(SourcePositions { uid: source.uid.clone(), splits: source.splits.clone() });
         }
     }
+    // A pin retains input, but cannot keep a log that is restored from a backup from replacing it.
+    for (connector, reads) in
+        sources(store, graph, &planned.sources, |connector| connector.pins.and(connector.retention))
+    {
+        if let Ok(Some(lost)) = with_timeout(connector.lost(&reads, &positions)).await {
+            planned.plan.refusals.push(lost.with_hint("Restore an older snapshot, or start without one."));
+        }
+    }
     let results = inspect(external_sources(store, graph, &planned.sources), &[positions]).await;
     for input in results.into_iter().flatten() {
         match input.state {

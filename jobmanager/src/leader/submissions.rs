@@ -11,6 +11,7 @@ use weir_proto::pb::client::v1 as pb;
 use weir_service::failpoint;
 use weir_types::ids::{JobId, RequestId, SnapshotId};
 use weir_types::quota::or_default;
+use weir_types::spelling::plural;
 use weir_types::{Code, Error, Result};
 
 use super::context::Context;
@@ -367,10 +368,14 @@ fn plan_resume(cx: &Context, order: JobOrder, skips_quotas: bool, disconnect: Di
     cx.work(async move {
         let (calls, _) = WaitingCalls::new(disconnect);
         let reply = match calls.run(Box::pin(planning::new_job(&planner, order))).await {
+            Ok((NewJob { name, graph, .. }, warnings)) if skips_quotas => {
+                Ok(pb::SubmitReply { job_id, name, warnings, new_streams: planner.new_streams_view(&graph).await })
+            }
             Ok((NewJob { namespace, owner, name, graph, .. }, warnings)) => {
                 let checked =
                     planner.node().read(|machine| machine.0.check_job_quotas(&namespace, &owner, &name, &graph));
-                if skips_quotas { Ok(()) } else { checked }.map(|()| pb::SubmitReply { job_id, name, warnings })
+                let checked = checked.and(planner.check_new_streams(&owner, &graph).await);
+                checked.map(|()| pb::SubmitReply { job_id, name, warnings, ..pb::SubmitReply::default() })
             }
             Err(Unprepared::Damaged(error) | Unprepared::CutOff(error) | Unprepared::Failed(error)) => Err(error),
         };
@@ -385,7 +390,10 @@ fn slots_warning(job: &NewJob, slots_total: usize) -> Option<String> {
     let needed = slots_needed(&job.graph, options.parallelism_min.unwrap_or(options.parallelism));
     // After a change of leaders, no TaskManager may have registered yet.
     (slots_total > 0 && needed > slots_total as u64).then(|| {
-        format!("the job needs {needed} slots, but the cluster has {slots_total}, so it waits for more TaskManagers")
+        format!(
+            "the job needs {}, but the cluster has {slots_total}, so it waits for more TaskManagers",
+            plural(needed, "slot")
+        )
     })
 }
 

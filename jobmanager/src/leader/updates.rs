@@ -41,6 +41,10 @@ pub(super) fn update(cx: &mut Context, request: pb::UpdateJobRequest, caller: Up
             }
             Ok((update, warnings))
         });
+        let new_streams = match &planned {
+            Ok((update, _)) if plan_only && !checks_quotas => planner.new_streams_view(&update.plan.new.graph).await,
+            _ => Default::default(),
+        };
         let view = match planned {
             Ok((update, warnings)) if !plan_only => {
                 return Some(Event::UpdatePlanned { update: Box::new(update), warnings, to });
@@ -51,6 +55,7 @@ pub(super) fn update(cx: &mut Context, request: pb::UpdateJobRequest, caller: Up
                 state: "PLANNED".to_owned(),
                 steps: update.steps.iter().map(to_client::update_step).collect(),
                 warnings,
+                new_streams,
                 ..pb::JobUpdate::default()
             }),
         };
@@ -160,6 +165,7 @@ pub(super) fn update_view(cx: &Context, job: &JobId) -> Result<pb::JobUpdate> {
             records_total,
             failure: update.failure.as_ref().map(Into::into),
             warnings,
+            new_streams: Default::default(),
         })
     })
 }

@@ -47,7 +47,7 @@ pub(super) fn submitted_view(cx: &Context, job: Option<&JobId>) -> Result<pb::Su
     let job = job.ok_or_else(|| Error::invalid("the request id was already used for a different request"))?;
     cx.state(|state| {
         let record = state.job(job)?;
-        Ok(pb::SubmitReply { job_id: record.id.to_string(), name: record.name.clone(), warnings: Vec::new() })
+        Ok(pb::SubmitReply { job_id: record.id.to_string(), name: record.name.clone(), ..pb::SubmitReply::default() })
     })
 }
 

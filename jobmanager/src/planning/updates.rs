@@ -23,6 +23,7 @@ use weir_types::graph::{JobGraph, Operator, Output};
 use weir_types::ids::RequestId;
 use weir_types::migration::Tolerance;
 use weir_types::snapshot::OperatorSnapshot;
+use weir_types::spelling::{agreeing, plural};
 use weir_types::update::{OutputHistory, PartialResult};
 use weir_types::version::VersionCause;
 use weir_types::{Code, Error, Result};
@@ -181,6 +182,9 @@ impl Planner {
         warnings.extend(checks::couple_related_sinks(store, &mut script.graph).await);
         warnings.extend(checks::check_tables(store, &script.graph).await?);
         output::check_new(store, &script.graph, true).await?;
+        if !(request.plan_only && request.skips_quotas) {
+            Box::pin(self.check_new_streams(&job.owner, &script.graph)).await?;
+        }
         let design = |tolerance| Box::pin(planner.design(&order, &script, store, tolerance));
         let designed = match design(if request.from_now { Tolerance::FromNow } else { Tolerance::Exact }).await {
             Err(error) if !request.from_now && error.code == Code::FailedPrecondition => {
@@ -518,7 +522,12 @@ fn check_slots(order: &UpdateOrder, graph: &JobGraph) -> Result<()> {
     if needed > slots_needed(&order.job.graph, parallelism).max(order.slots as u64) {
         return Err(Error::new(
             Code::ResourceExhausted,
-            format!("the new script needs {needed} slots, but {} are available", order.slots),
+            format!(
+                "the new script needs {}, but {} {} available",
+                plural(needed, "slot"),
+                order.slots,
+                agreeing(order.slots, "is", "are")
+            ),
         )
         .with_hint("Start more TaskManagers first."));
     }

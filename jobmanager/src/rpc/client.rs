@@ -104,7 +104,12 @@ impl Client for Service {
         let planned = self.authorizer.audit_denial(&call_context, &subject, planned).await.map_err(status)?;
         let similar_jobs =
             |graph| self.planner.node().read(|machine| duplicates::similar_jobs(&machine.0, &request.namespace, graph));
+        let new_streams = match &planned.graph {
+            Some(graph) => self.planner.new_streams_view(graph).await,
+            None => Default::default(),
+        };
         Ok(Response::new(pb::ExplainReply {
+            new_streams,
             similar_jobs: planned.graph.as_ref().map(similar_jobs).unwrap_or_default(),
             text: planned.shown + &planned.explain,
             json: planned.explain_json.to_string(),
@@ -122,8 +127,7 @@ impl Client for Service {
         self.authorizer.admit(&call_context, &mut request).await.map_err(status)?;
         self.leader.events().await.map_err(status)?;
         let owner = request.owner.clone();
-        let forecast =
-            self.planner.node().read(|machine| super::forecast::prepare(&machine.0, &call_context.caller, request));
+        let forecast = super::forecast::prepare(&self.planner, &call_context.caller, request).await;
         self.planner.run(&owner, forecast.map_err(status)?).await.map_err(status)?;
         Ok(Response::new(pb::ForecastQuotasReply {}))
     }

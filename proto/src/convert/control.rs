@@ -263,6 +263,7 @@ impl From<&OperatorSnapshot> for pb::OperatorSnapshot {
             splits,
             prepared,
             written_keys,
+            output_position,
         } = snapshot;
         Self {
             uid: uid.clone(),
@@ -271,6 +272,7 @@ impl From<&OperatorSnapshot> for pb::OperatorSnapshot {
             splits: splits.iter().map(Into::into).collect(),
             prepared: prepared.clone().map(Into::into),
             written_keys: written_keys.clone().into(),
+            output_position: output_position.clone(),
             released: released.iter().map(Into::into).collect(),
             latest_window_end_ms: *latest_window_end_ms,
             expired_before_ms: *expired_before_ms,
@@ -294,6 +296,7 @@ impl TryFrom<pb::OperatorSnapshot> for OperatorSnapshot {
             prepared,
             released,
             written_keys,
+            output_position,
             latest_window_end_ms,
             expired_before_ms,
             ttl,
@@ -312,6 +315,7 @@ impl TryFrom<pb::OperatorSnapshot> for OperatorSnapshot {
             splits: splits.into_iter().map(Into::into).collect(),
             prepared: prepared.map(Into::into),
             written_keys: written_keys.into(),
+            output_position,
         })
     }
 }

@@ -34,17 +34,10 @@ impl QuotasService {
         store.set_quotas(quotas.clone());
         Self { store: store.clone(), file, saved: Mutex::new(Some(quotas)) }
     }
-}
 
-#[tonic::async_trait]
-impl pb::quotas_server::Quotas for QuotasService {
-    async fn sync_quotas(
-        &self,
-        request: Request<pb::SyncQuotasRequest>,
-    ) -> Result<Response<pb::SyncQuotasReply>, Status> {
-        let pb::SyncQuotasRequest { json } = request.into_inner();
+    async fn set_limits(&self, json: String) -> Result<(), Error> {
         let quotas: Quotas = serde_json::from_str(&json)
-            .map_err(|error| status(Error::invalid("invalid quotas").with_detail(error.to_string())))?;
+            .map_err(|error| Error::invalid("invalid quotas").with_detail(error.to_string()))?;
         let mut saved = self.saved.lock().await;
         if saved.as_ref() != Some(&quotas) {
             // Limits and usage must also work on a full disk. The leader's next call repeats a failed write.
@@ -55,6 +48,20 @@ impl pb::quotas_server::Quotas for QuotasService {
                 Err(error) if was_saved => tracing::warn!(%error, "the quotas apply, but could not be saved"),
                 Err(_) => {}
             }
+        }
+        Ok(())
+    }
+}
+
+#[tonic::async_trait]
+impl pb::quotas_server::Quotas for QuotasService {
+    async fn sync_quotas(
+        &self,
+        request: Request<pb::SyncQuotasRequest>,
+    ) -> Result<Response<pb::SyncQuotasReply>, Status> {
+        let pb::SyncQuotasRequest { json, is_read_only } = request.into_inner();
+        if !is_read_only {
+            self.set_limits(json).await.map_err(status)?;
         }
         let usage = self.store.quota_usage().into_iter();
         let usage = usage.map(|(level, StreamUsage { partitions, bytes })| {

@@ -21,7 +21,7 @@ pub(super) struct Deployment<'a> {
     name: &'a str,
     pub(super) script: Script,
     options: Settings,
-    is_from_now: bool,
+    pub(super) is_from_now: bool,
 }
 
 impl<'a> Deployment<'a> {
@@ -52,10 +52,20 @@ impl<'a> Deployment<'a> {
         }
     }
 
+    async fn explain(&self, sql: &str) -> Result<pb::ExplainReply> {
+        let request = pb::SubmitRequest { sql: sql.to_owned(), ..self.submission(String::new()) };
+        let explain = |mut jobmanager: JobManager, request| async move { jobmanager.explain(request).await };
+        Box::pin(connect::ask(self.run.global, request, explain)).await
+    }
+
+    /// Returns the jobs that share a source and a sink with a version of the script. An invalid script has none.
+    pub(super) async fn similar_jobs(&self, sql: &str) -> Vec<String> {
+        self.explain(sql).await.map(|plan| plan.similar_jobs).unwrap_or_default()
+    }
+
     /// Checks the script of a new job, and returns its plan.
     pub(super) async fn check_new(&self) -> Result<pb::ExplainReply> {
-        let explain = |mut jobmanager: JobManager, request| async move { jobmanager.explain(request).await };
-        let plan = connect::ask(self.run.global, self.submission(String::new()), explain).await?;
+        let plan = self.explain(&self.script.text).await?;
         if plan.jobs == 0 {
             return Err(Error::new(Code::InvalidSql, "the script has nothing to run")
                 .with_hint("Each script of the directory needs an INSERT INTO statement."));
@@ -69,12 +79,12 @@ impl<'a> Deployment<'a> {
 
     pub(super) async fn submit(&self, request_id: String, outcome: &mut Outcome) -> Result<()> {
         let snapshot = self.script.named_snapshot();
-        let pb::ExplainReply { warnings, slots, .. } = self.check_new().await?;
+        let pb::ExplainReply { warnings, slots, new_streams, .. } = self.check_new().await?;
         outcome.set(Action::Submit, snapshot.map_or("with empty state".to_owned(), |name| format!("from {name}")));
         if self.run.args.plan {
             outcome.warnings.extend(warnings);
             let job = pb::planned_change::NewJob { name: self.name.to_owned(), slots };
-            return forecast::add(self.run, Change::Submit(job)).await;
+            return forecast::add_with_streams(self.run, Change::Submit(job), new_streams).await;
         }
         let request = self.submission(request_id);
         let submit = |mut jobmanager: JobManager, request| async move { jobmanager.submit(request).await };
@@ -106,7 +116,7 @@ impl<'a> Deployment<'a> {
         outcome.job_id = Some(successor.job_id);
         outcome.warnings.extend(successor.warnings);
         let resumed = forecast::job(&job.summary.id, self.script.edited_parallelism(&job.current));
-        forecast::add(self.run, Change::Resume(resumed)).await
+        forecast::add_with_streams(self.run, Change::Resume(resumed), successor.new_streams).await
     }
 
     /// Starts an update, and returns it unless it is only planned.
@@ -141,7 +151,8 @@ impl<'a> Deployment<'a> {
         let update = connect::ask(global, request, update::start).await?;
         outcome.steps.clone_from(&update.steps);
         outcome.warnings.extend(update.warnings.clone());
-        forecast::add(self.run, Change::Update(forecast::job(&job.summary.id, rescale_to))).await?;
+        let change = Change::Update(forecast::job(&job.summary.id, rescale_to));
+        forecast::add_with_streams(self.run, change, update.new_streams.clone()).await?;
         Ok((!args.plan).then_some(update))
     }
 

@@ -1,5 +1,7 @@
 //! Checks each step of `weir apply --plan` against the quotas, as if the earlier steps had been made.
 
+use std::collections::BTreeMap;
+
 use tokio::sync::Mutex;
 use weir_proto::pb::client::v1 as pb;
 pub(super) use weir_proto::pb::client::v1::planned_change::Change;
@@ -17,11 +19,20 @@ pub(super) struct Forecast(Mutex<Vec<pb::PlannedChange>>);
 /// # Errors
 /// The error with which the real run would be rejected.
 pub(super) async fn add(run: &ApplyRun<'_>, change: Change) -> Result<()> {
+    add_with_streams(run, change, BTreeMap::new()).await
+}
+
+/// Like [`add`], for a job that would create streams.
+pub(super) async fn add_with_streams(
+    run: &ApplyRun<'_>,
+    change: Change,
+    new_streams: BTreeMap<String, u32>,
+) -> Result<()> {
     if !run.args.plan {
         return Ok(());
     }
     let mut accepted = run.forecast.0.lock().await;
-    let changes = [accepted.as_slice(), &[pb::PlannedChange { change: Some(change) }]].concat();
+    let changes = [accepted.as_slice(), &[pb::PlannedChange { change: Some(change), new_streams }]].concat();
     let request = pb::ForecastQuotasRequest {
         namespace: run.namespace.clone(),
         owner: run.owner.clone(),

@@ -8,6 +8,7 @@ mod directory;
 mod forecast;
 mod jobs;
 mod limits;
+mod moves;
 mod observe;
 mod plan;
 mod prune;
@@ -24,7 +25,7 @@ use crate::args::apply::ApplyArgs;
 use crate::identity::Identity;
 use directory::Directory;
 use plan::Pruning;
-use report::Report;
+use report::{Outcome, Report};
 
 /// The parameters that all steps of one run share.
 struct ApplyRun<'a> {
@@ -77,8 +78,10 @@ pub(crate) async fn run(global: &Global, args: ApplyArgs) -> Result<()> {
         report.add(limits::apply_policy(&run, level, policy).await)?;
     }
     let undeclared = plan::undeclared(&listed, |name| run.has_script(name));
+    let mut blocked = Box::pin(moves::blocked_jobs(&run, &listed)).await;
     let pruning = match args.prune {
         false => Pruning::Off,
+        true if !blocked.is_empty() => Pruning::Deferred,
         true if undeclared.is_empty() || Box::pin(jobs::can_start_new_jobs(&run, &listed)).await => Pruning::On,
         true => Pruning::Deferred,
     };
@@ -87,7 +90,10 @@ pub(crate) async fn run(global: &Global, args: ApplyArgs) -> Result<()> {
     }
     let mut lost_jobs = observe::LostJobs::default();
     for (name, text) in &directory.scripts {
-        report.add(Box::pin(jobs::deploy(&run, name, text, &mut lost_jobs)).await)?;
+        report.add(match blocked.remove(name) {
+            Some(error) => Outcome::new("job", name).ended(Err(error)),
+            None => Box::pin(jobs::deploy(&run, name, text, &mut lost_jobs)).await,
+        })?;
     }
     report.finish()
 }

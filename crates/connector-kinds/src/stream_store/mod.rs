@@ -203,6 +203,15 @@ pub fn stream(table: &ConnectorSpec) -> Result<StreamName> {
     table.required("stream")?.parse()
 }
 
+/// Returns the number of partitions with which a sink creates its stream.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` if the option is invalid.
+pub fn partitions(table: &ConnectorSpec) -> Result<u32> {
+    u32::try_from(table.integer("sink.partitions", 1)?)
+        .map_err(|_| Error::invalid("option 'sink.partitions' is too large"))
+}
+
 /// Returns whether a table's output is committed with snapshots.
 pub fn is_exactly_once(table: &ConnectorSpec) -> bool {
     table.text(DELIVERY_GUARANTEE) == Some(EXACTLY_ONCE)

@@ -9,6 +9,7 @@ mod source;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transactions;
+mod written_ends;
 
 use arrow_schema::{Schema, SchemaRef};
 use async_trait::async_trait;

@@ -10,21 +10,26 @@
 //! - At least once: readers see rows immediately, and a restarted job appends the rows after its last checkpoint again.
 //! - Exactly once: rows are appended in transactions, which are prepared at barriers and committed when snapshots
 //!   complete.
+//!
+//! Snapshots store the ends of the written records, so that the job fails if the stream has lost some of them.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt32Array};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::TimestampMillisecondType;
 use arrow_schema::{DataType, SchemaRef, TimeUnit};
 use async_trait::async_trait;
+use tokio::time::{Instant, timeout};
 use tracing::info;
 use weir_connector_kinds::stream_store::producers::{producer, producer_family};
 use weir_connector_kinds::stream_store::{check_compaction, retention_warning};
-use weir_connector_kinds::stream_store::{is_exactly_once, stream};
+use weir_connector_kinds::stream_store::{is_exactly_once, partitions, stream};
 use weir_dataflow::dead_letters::{DeadLetter, Rejections};
 use weir_dataflow::element::Batch;
+use weir_dataflow::output_position::OutputPosition;
 use weir_dataflow::sink::{Prepared, Sink, SinkContext};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_store_client::arrow_block::{encode_batch, encode_schema};
@@ -39,11 +44,17 @@ use weir_types::stream::StreamName;
 use weir_types::{Code, Error, Result};
 
 use super::transactions::Transactions;
+use super::written_ends::WrittenEnds;
 use super::{arrow_schema, check_format, places, stored};
 use crate::changes::{ChangeEncoding, Upserts};
 use crate::format::layout::Layout;
 use crate::format::{self, Encode, Records, json_lines};
 use crate::writer::{Output, Writer};
+
+/// How often a sink without new rows checks that the stream still has its records.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Such a check delays the next barrier, so it does not wait long for the store.
+const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Writes rows to a stream.
 pub(super) struct StreamSink {
@@ -107,13 +118,12 @@ impl StreamSink {
             (None, None) if written != ChangeEncoding::Rows => spec.primary_key.clone(),
             (None, column) => column.into_iter().collect(),
         };
-        let partitions = u32::try_from(spec.connector.integer("sink.partitions", 1)?);
         let output = Appender {
             address: context.store_address.clone(),
             stream,
             format,
             schema: Arc::clone(&layout.physical),
-            partitions: partitions.map_err(|_| Error::invalid("option 'sink.partitions' is too large"))?,
+            partitions: partitions(&spec.connector)?,
             producer: ProducerId::new(producer(&context.job, &context.uid, context.subtask))?,
             family: context
                 .replaces_all
@@ -127,6 +137,7 @@ impl StreamSink {
             rejections: context.rejections.clone(),
             table: spec.connector.clone(),
             warnings: context.warnings.clone(),
+            position: context.position.clone(),
         };
         Ok(Self {
             table: spec.table.clone(),
@@ -237,11 +248,16 @@ struct Appender {
     rejections: Option<Rejections>,
     table: ConnectorSpec,
     warnings: SourceWarnings,
+    position: OutputPosition,
 }
 
 /// The state of an `Appender` whose producer is open.
 struct Opened {
+    client: StoreClient,
     producer: Producer,
+    written: WrittenEnds,
+    /// When `written` was last compared with the stream.
+    checked_at: Instant,
     /// The transaction state, if delivery is exactly-once.
     transactions: Option<Transactions>,
 }
@@ -249,17 +265,23 @@ struct Opened {
 impl Appender {
     async fn open(&self) -> Result<Opened> {
         let client = StoreClient::of(&self.address)?;
-        let producer = patiently(&self.stream, || self.try_open(&client)).await?;
+        let (producer, written) = patiently(&self.stream, || self.try_open(&client)).await?;
         producer.debloat(self.debloat);
-        let new = || Transactions::new(client, self.stream.clone(), self.producer.clone(), self.epoch);
-        Ok(Opened { producer, transactions: self.exactly_once.then(new) })
+        let new = || Transactions::new(client.clone(), self.stream.clone(), self.producer.clone(), self.epoch);
+        let transactions = self.exactly_once.then(new);
+        Ok(Opened { client, producer, written, checked_at: Instant::now(), transactions })
     }
 
-    async fn try_open(&self, client: &StoreClient) -> Result<Producer> {
+    async fn try_open(&self, client: &StoreClient) -> Result<(Producer, WrittenEnds)> {
         let info = match client.describe_stream(&self.stream).await {
             Err(error) if error.code == Code::NotFound => self.create(client).await?,
             found => found?,
         };
+        let written = WrittenEnds::restore(self.position.restored(), &info)?;
+        if WrittenEnds::is_replaced(self.position.restored(), &info) {
+            let message = format!("stream {} was deleted or lost, and lacks the job's earlier output", self.stream);
+            self.warnings.raise(&format!("{} replaced", self.stream), Error::not_found(message));
+        }
         check_format(&info, self.format)?;
         check_compaction(&self.table, &info)?;
         if let Some(warning) = retention_warning(&self.table, &info) {
@@ -279,7 +301,7 @@ impl Appender {
             family: self.family.clone(),
             ..ProducerOptions::default()
         };
-        Producer::open(client, &self.stream, options).await
+        Ok((Producer::open(client, &self.stream, options).await?, written))
     }
 
     async fn create(&self, client: &StoreClient) -> Result<StreamInfo> {
@@ -396,10 +418,33 @@ impl Output for Appender {
     }
 
     async fn prepare(&mut self, at: BarrierId) -> Result<Option<String>> {
-        match &mut self.open {
-            Some(Opened { producer, transactions: Some(transactions) }) => transactions.prepare(producer, at).await,
-            Some(Opened { producer, transactions: None }) => producer.flush().await.map(|_| None),
+        let Some(Opened { client, producer, written, checked_at, transactions }) = &mut self.open else {
+            return Ok(None);
+        };
+        let flushed = producer.flush().await?;
+        if !written.includes(&flushed) {
+            written.advance(&flushed, &patiently(&self.stream, || client.describe_stream(&self.stream)).await?)?;
+            *checked_at = Instant::now();
+        }
+        self.position.set(written.encode());
+        match transactions {
+            Some(transactions) => transactions.prepare(producer, at).await,
             None => Ok(None),
+        }
+    }
+
+    fn due(&self) -> Option<Instant> {
+        self.open.as_ref().filter(|opened| !opened.written.is_empty()).map(|opened| opened.checked_at + CHECK_INTERVAL)
+    }
+
+    async fn on_due(&mut self) -> Result<()> {
+        let Some(opened) = &mut self.open else { return Ok(()) };
+        let described = timeout(CHECK_TIMEOUT, opened.client.describe_stream(&self.stream)).await;
+        opened.checked_at = Instant::now();
+        match described {
+            Ok(Ok(stream)) => opened.written.check(&stream),
+            // The next write reports a store that is unavailable, or a stream that was deleted.
+            _ => Ok(()),
         }
     }
 }

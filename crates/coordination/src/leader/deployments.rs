@@ -77,7 +77,8 @@ fn audiences(parts: &[OperatorSnapshot]) -> Vec<Option<KeyRange>> {
 
 /// Returns the smallest range that contains the rows and the emission times of a part, or `None` if it has neither.
 fn covered_hashes(part: &OperatorSnapshot) -> Option<KeyRange> {
-    if !part.written_keys.is_empty() || part.files.iter().any(|file| file.blocks.is_empty()) {
+    let concerns_all_keys = !part.written_keys.is_empty() || part.output_position.is_some();
+    if concerns_all_keys || part.files.iter().any(|file| file.blocks.is_empty()) {
         return Some(KeyRange::FULL);
     }
     let blocks = part.files.iter().flat_map(|file| &file.blocks).map(|block| block.hashes);

@@ -3,7 +3,7 @@
 use weir_types::Result;
 use weir_types::ids::{JobId, Nonce, Parallelism};
 use weir_types::job::JobState;
-use weir_types::quota::{QuotaLevel, QuotaLimits};
+use weir_types::quota::{QuotaLevel, QuotaLimits, Quotas};
 use weir_types::retention::RetentionPolicy;
 use weir_types::snapshot::{Annotations, SnapshotKind, SnapshotState, StopMode};
 use weir_types::time::Millis;
@@ -74,6 +74,11 @@ impl QuotaForecast {
                 Ok(())
             }
         }
+    }
+
+    /// Returns the quotas as the changes have left them.
+    pub fn quotas(&self) -> &Quotas {
+        &self.state.quotas
     }
 
     /// Applies a fully planned update.

@@ -584,6 +584,7 @@ fn is_fatal(error: &Error) -> bool {
             | Code::Corrupt
             | Code::Unrestorable
             | Code::DuplicateOutput
+            | Code::OutputLost
     )
 }
 

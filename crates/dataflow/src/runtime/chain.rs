@@ -20,6 +20,7 @@ mod refreshes;
 mod rejections;
 mod snapshot;
 mod time_order;
+mod visit;
 mod window_ends;
 
 use std::collections::VecDeque;
@@ -37,6 +38,7 @@ use weir_types::{Error, Result};
 
 use crate::element::{Batch, Watermark};
 use crate::operator::{Collector, Operator, Progress};
+use crate::output_position::OutputPosition;
 use crate::runtime::exchange::Outputs;
 use crate::runtime::handover::NewerKeys;
 use crate::runtime::load::{Activity, LoadMeter};
@@ -51,6 +53,7 @@ pub(crate) use rejections::SinkBarrier;
 use rejections::{RejectionState, emit_letters};
 pub use snapshot::FrozenOperator;
 use time_order::TimeOrder;
+use visit::Visited;
 pub(crate) use window_ends::LatestWindowEnd;
 
 /// The role of a node in the chain.
@@ -115,6 +118,7 @@ pub struct Node {
     async_state: asynchronous::AsyncState,
     rejecting: Option<RejectionState>,
     written_keys: Option<WrittenKeys>,
+    output_position: Option<OutputPosition>,
     latest_window_end: Option<LatestWindowEnd>,
     /// Set while a sink receives corrections together with the results of new input.
     newer_keys: Option<NewerKeys>,
@@ -145,6 +149,7 @@ impl Node {
             async_state: asynchronous::AsyncState::default(),
             rejecting: None,
             written_keys: None,
+            output_position: None,
             latest_window_end: None,
             newer_keys: None,
             time_order: None,
@@ -362,29 +367,6 @@ impl Node {
         });
         own.into_iter().chain(below).min()
     }
-
-    /// Visits this node and all downstream nodes.
-    fn visit<'a>(&'a mut self, visit: &mut dyn FnMut(Visited<'a>) -> Result<()>) -> Result<()> {
-        let Self { name, uid, stage, links, watermark, snapshots, written_keys, latest_window_end, .. } = self;
-        let latest_window_end_ms = latest_window_end.and_then(|latest| latest.end_ms);
-        let written_keys = written_keys.as_ref();
-        let visited = Visited {
-            name,
-            uid: uid.as_ref(),
-            watermark: *watermark,
-            stage,
-            snapshots,
-            written_keys,
-            latest_window_end_ms,
-        };
-        visit(visited).map_err(|error| named(name, error))?;
-        for (_, link) in links {
-            if let Link::Node(node) = link {
-                node.visit(visit)?;
-            }
-        }
-        Ok(())
-    }
 }
 
 /// A batch for one of an operator's inputs, with the partition watermark that determines lateness.
@@ -418,17 +400,6 @@ impl Task {
             None => call(operator, out),
         })
     }
-}
-
-/// The view of a node that a visitor receives.
-struct Visited<'a> {
-    name: &'a str,
-    uid: Option<&'a OperatorUid>,
-    watermark: Watermark,
-    stage: &'a mut Stage,
-    snapshots: &'a Arc<SnapshotAccount>,
-    written_keys: Option<&'a WrittenKeys>,
-    latest_window_end_ms: Option<i64>,
 }
 
 /// Runs an operator call and converts a panic to an error. Libraries panic when lengths overflow, and that must not

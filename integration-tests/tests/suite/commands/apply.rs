@@ -8,6 +8,7 @@ use weir_integration_tests::jobs::{job_in_state, job_until};
 use weir_proto::pb::client::v1::JobState;
 use weir_testkit::functions::has_python;
 
+use crate::support::capture::becomes;
 use crate::support::{append, covering, drain, growing_script, of_sensors, read, submit};
 
 const IDLE: &str = "CREATE TABLE source (sensor STRING) WITH ('connector' = 'stream-store', 'stream' = 'test/in');
@@ -113,6 +114,47 @@ async fn only_applied_jobs_are_pruned_and_a_returning_script_resumes_its_job() {
     assert!(job(&cluster, "totals")["restored_from"].as_str().expect("a snapshot").starts_with("sp-"));
     assert_eq!(apply(&cluster, &[]), ["keep other", "unchanged totals"]);
     assert_eq!(final_totals(&cluster).await, ["4 4"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_statement_that_moves_to_another_script_repeats_no_output() {
+    let cluster = start();
+    std::fs::remove_file(cluster.path("jobs/totals.sql")).expect("a file");
+    let script = |settings: &str, sinks: &[&str]| {
+        let copy = |sink: &&str| {
+            format!(
+                "CREATE TABLE {sink} (sensor STRING) WITH ('connector' = 'stream-store', 'stream' = 'test/{sink}',
+                   'sink.delivery-guarantee' = 'exactly-once');
+                 INSERT INTO {sink} SELECT sensor FROM source;"
+            )
+        };
+        let source = IDLE.lines().next().expect("a table");
+        format!("{settings} {source} {}", sinks.iter().map(copy).collect::<String>())
+    };
+    cluster.write("jobs/first.sql", &script("", &["a", "b"]));
+    assert_eq!(apply(&cluster, &[]), ["submit first"]);
+    covering(&cluster, &id_of(&cluster, "first"), 3).await;
+
+    cluster.write("jobs/first.sql", &script("", &["a"]));
+    cluster.write("jobs/second.sql", &script("", &["b"]));
+    assert_eq!(actions(&try_apply(&cluster, &[]).1), ["blocked first", "blocked second"]);
+    let savepoint = cluster.weir_json(&["stop", "first"]);
+    let settings = format!(
+        "SET 'execution.savepoint.path' = '{}'; SET 'execution.savepoint.ignore-unclaimed-state' = 'true';",
+        savepoint["id"].as_str().expect("an id")
+    );
+    cluster.write("jobs/second.sql", &script(&settings, &["b"]));
+    assert_eq!(apply(&cluster, &[]), ["resume first", "submit second"]);
+    append(&cluster, "test/in", &of_sensors([2].into_iter()));
+    for (name, stream) in [("first", "test/a"), ("second", "test/b")] {
+        covering(&cluster, &id_of(&cluster, name), 4).await;
+        becomes(4, || read(&cluster, stream).len());
+    }
+
+    // Merging the scripts is a move too.
+    std::fs::remove_file(cluster.path("jobs/second.sql")).expect("a file");
+    cluster.write("jobs/first.sql", &script("", &["a", "b"]));
+    assert_eq!(actions(&try_apply(&cluster, &["--prune"]).1), ["keep second", "blocked first"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

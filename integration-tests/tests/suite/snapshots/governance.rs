@@ -159,6 +159,45 @@ async fn every_plan_meets_the_quotas_of_its_command() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn every_plan_counts_the_partitions_of_the_streams_that_its_jobs_would_create() {
+    let cluster = Cluster::start(1, 3);
+    let copy_to = |name: &str| {
+        format!(
+            "CREATE TABLE {name} WITH ('connector' = 'stream-store', 'stream' = 'shop/{name}', 'sink.partitions' = '2')
+             AS SELECT * FROM readings;"
+        )
+    };
+    let source = "CREATE TABLE readings (reading BIGINT) WITH ('connector' = 'stream-store', 'stream' = 'test/in');";
+    let running = format!("{source} CREATE TABLE nowhere WITH ('connector' = 'blackhole') AS SELECT * FROM readings;");
+    append(&cluster, "test/in", &readings(0, 100));
+    has_read(&cluster, &submit(&cluster, &running, &["--name", "a"]), 100).await;
+    cluster.weir_json(&["savepoint", "a", "--name", "first"]);
+    cluster.weir_json(&["quota", "set", "namespace:shop", "--partitions", "1"]);
+    let edited = cluster.write("edited.sql", &(running + &copy_to("x")));
+    let assert_both_rejected = |command: &[&str]| {
+        assert_rejected(
+            &cluster,
+            &[command, &["--plan"]].concat(),
+            "namespace:shop has reached its limit of partitions",
+        );
+        assert_rejected(&cluster, command, "namespace:shop has reached its limit of partitions");
+    };
+    assert_both_rejected(&["update", "a", &edited]);
+    assert_both_rejected(&["run", "-s", "first", &edited]);
+    cluster.weir_json(&["suspend", "a"]);
+    assert_both_rejected(&["resume", "a", &edited, "--from-now"]);
+
+    // The streams of several jobs add up.
+    cluster.weir_json(&["quota", "set", "namespace:shop", "--partitions", "3"]);
+    let directory = cluster.path("jobs");
+    std::fs::create_dir(&directory).unwrap();
+    cluster.write("jobs/b.sql", &format!("{source} {}", copy_to("b")));
+    cluster.weir_json(&["apply", &directory, "--plan"]);
+    cluster.write("jobs/c.sql", &format!("{source} {}", copy_to("c")));
+    assert_rejected(&cluster, &["apply", &directory, "--plan"], "could not apply job c\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_position_is_not_used_silently_in_another_stream_of_the_same_name() {
     let cluster = Cluster::start(1, 1);
     start_jobs(&cluster, &["a"]).await;

@@ -34,6 +34,7 @@ fn acknowledgement() -> SubtaskSnapshot {
         splits: vec![split],
         prepared: Some(vec![1, 2]),
         written_keys: vec![3],
+        output_position: Some("end".to_owned()),
         latest_window_end_ms: Some(-7),
         expired_before_ms: Some(8),
         ttl: Some(TtlProgress { time_ms: 9, expired_before_ms: [("left".to_owned(), 3)].into() }),

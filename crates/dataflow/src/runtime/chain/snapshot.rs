@@ -13,6 +13,7 @@ use weir_types::{Error, Result};
 use super::{LatestWindowEnd, Link, Node, OperatorChain, Stage, Visited, named};
 use crate::element::Watermark;
 use crate::operator::{Frozen, Operator, Progress, Settled};
+use crate::output_position::OutputPosition;
 use crate::runtime::memory::SnapshotAccount;
 use crate::runtime::spill::Deferral;
 use crate::runtime::spill::Spilling;
@@ -41,6 +42,8 @@ pub struct FrozenOperator {
     pub splits: Vec<SplitPosition>,
     /// A sink's summary of the keys that it has written.
     pub written_keys: Vec<u8>,
+    /// A sink's position, which is current once `prepared` has resolved.
+    pub output_position: Option<OutputPosition>,
     /// The account for the memory that the snapshot holds for this operator, or `None` if it is not tracked.
     pub memory: Option<Arc<SnapshotAccount>>,
 }
@@ -49,6 +52,11 @@ impl Node {
     /// Makes a sink record the keys that it writes, and store their summary in snapshots.
     pub(crate) fn record_keys_in(&mut self, keys: WrittenKeys) {
         self.written_keys = Some(keys);
+    }
+
+    /// Makes a sink store its position in snapshots.
+    pub(crate) fn store_output_position(&mut self, position: OutputPosition) {
+        self.output_position = Some(position);
     }
 
     /// Makes the node store the latest window end of its rows in snapshots, if it has a tracker for it.
@@ -163,6 +171,7 @@ impl OperatorChain {
                                    stage,
                                    snapshots,
                                    written_keys,
+                                   output_position,
                                    latest_window_end_ms,
                                    ..
                                }| {
@@ -197,6 +206,7 @@ impl OperatorChain {
                         prepared,
                         splits,
                         written_keys,
+                        output_position: output_position.cloned(),
                         memory,
                     });
                 }

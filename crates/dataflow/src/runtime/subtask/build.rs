@@ -46,6 +46,7 @@ use crate::operators::lookup::{LookupContext, LookupJoin, remote};
 use crate::operators::unnest::Unnest;
 use crate::operators::user_function::UserFunctions;
 use crate::operators::window::assigner::WindowAssigner;
+use crate::output_position::OutputPosition;
 use crate::read_schedule::ReadSchedule;
 use crate::runtime::chain::{LatestWindowEnd, Link, Node, OperatorChain, Stage, named};
 use crate::runtime::channel::ChannelSender;
@@ -222,9 +223,12 @@ impl<'a> Builder<'a> {
             let mut node = match make.map_err(|error| named(&operator.name, error))? {
                 Some(make) => self.keyed_node(operator, make, clock).await?,
                 None => {
-                    let stage = self.stage(operator, &warnings, rejections.clone()).await;
+                    let position = OutputPosition::of(self.plan, operator.uid.as_deref().unwrap_or_default());
+                    let stage = self.stage(operator, &warnings, rejections.clone(), &position).await;
                     let stage = stage.map_err(|error| named(&operator.name, error))?;
-                    Node::new(&operator.name, operator.uid.clone(), stage, self.memory)
+                    let mut node = Node::new(&operator.name, operator.uid.clone(), stage, self.memory);
+                    node.store_output_position(position);
+                    node
                 }
             };
             if let Some(keys) = WrittenKeys::of(self.plan, operator, &warnings) {
@@ -271,6 +275,7 @@ impl<'a> Builder<'a> {
         operator: &Operator,
         warnings: &SourceWarnings,
         rejections: Option<Rejections>,
+        position: &OutputPosition,
     ) -> Result<Stage> {
         let errors = || ErrorHandler::of(&self.plan.graph, operator, warnings);
         let input = || keyed::input_schema(&self.plan.graph, operator, 0);
@@ -321,7 +326,7 @@ impl<'a> Builder<'a> {
                 }
             }
             OperatorSpec::Sink(spec) => {
-                let context = self.sink_context(operator, spec, warnings, rejections)?;
+                let context = self.sink_context(operator, spec, warnings, rejections, position.clone())?;
                 let sink = self.factory.sink(context.clone())?;
                 Stage::Sink(undo_log::around(self.plan, operator, &context, sink).await?)
             }
@@ -334,6 +339,7 @@ impl<'a> Builder<'a> {
         spec: &SinkSpec,
         warnings: &SourceWarnings,
         rejections: Option<Rejections>,
+        position: OutputPosition,
     ) -> Result<SinkContext> {
         Ok(SinkContext {
             spec: spec.clone(),
@@ -362,6 +368,7 @@ impl<'a> Builder<'a> {
                 false => WriteLease::default(),
             },
             obsolete_rows: ObsoleteRows::default(),
+            position,
             has_marker: self.plan.markers,
             has_checkpoints: self.plan.graph.options.checkpoint_interval_ms.is_some(),
             debloat: match self.plan.graph.options.unaligned_after_ms() {

@@ -331,6 +331,7 @@ impl SnapshotPart {
             prepared,
             splits,
             written_keys,
+            output_position,
             memory: _,
         } = operator;
         let files = self.write_files(place, state, draft);
@@ -353,6 +354,7 @@ impl SnapshotPart {
             splits,
             prepared,
             written_keys,
+            output_position: output_position.and_then(|position| position.get()),
         };
         Ok((part, runs))
     }
@@ -544,6 +546,7 @@ pub(super) fn with_in_flight(frozen: &mut Vec<FrozenOperator>, in_flight: Vec<In
             prepared: None,
             splits: Vec::new(),
             written_keys: Vec::new(),
+            output_position: None,
             memory: None,
         });
     }

@@ -36,6 +36,7 @@ fn frozen(tables: Vec<FrozenTable>) -> FrozenOperator {
         prepared: None,
         splits: Vec::new(),
         written_keys: Vec::new(),
+        output_position: None,
         latest_window_end_ms: None,
         expired_before_ms: Default::default(),
         ttl_time_ms: None,
