@@ -146,7 +146,9 @@ fn a_time_of_an_updating_row_is_stored_only_if_a_later_operator_needs_it_again()
         ("SELECT k, COUNT(*), NOW() FROM a GROUP BY k", 0),
     ] {
         let planned = plan(&format!("{tables} EXPLAIN {query};"), &PlanContext::default()).unwrap();
-        assert_eq!(planned.warnings, [""; 0], "{query}");
+        let is_fixed =
+            Vec::from_iter(planned.warnings.iter().map(|warning| warning.contains("does not change as time")));
+        assert_eq!(is_fixed, vec![true; stores.min(1)], "{query}: {:?}", planned.warnings);
         assert_eq!(planned.explain.matches("] Rank").count(), stores, "{}", planned.explain);
     }
 }

@@ -15,20 +15,29 @@ use crate::lower::node::{Input, Node, NodeKind};
 use crate::lower::uid::Uids;
 use crate::relations::{Origin, column, columns_of};
 
+const FIXED_VALUE: &str = "a filter, a key or an aggregate reads a value that is computed from the current time when a row \
+     arrives, so the result does not change as time passes; compare the row's own time with NOW() instead";
+
 /// Adds a store wherever the clock is tested for updating rows, or gives them a value that a later operator must see again.
-pub(super) fn store_arrival_times(nodes: &mut Vec<Node>, uids: &mut Uids) -> Result<()> {
+/// Returns a warning if a result depends on such a value.
+pub(super) fn store_arrival_times(nodes: &mut Vec<Node>, uids: &mut Uids) -> Result<Option<&'static str>> {
+    let mut direct_tests = BTreeSet::new();
     let mut tests = BTreeSet::new();
     let mut values = BTreeSet::new();
     for (index, node) in nodes.iter().enumerate() {
         let NodeKind::Calc { predicate, exprs } = &node.kind else { continue };
         let reads_time = |expr: &Expr| reads_clock(expr) || reads_time_column(nodes, node, expr);
-        let is_test = predicate.iter().any(reads_time) || exprs.iter().any(compares_clock);
+        if predicate.iter().any(reads_clock) || exprs.iter().any(compares_clock) {
+            direct_tests.insert(index);
+        }
+        let is_test = direct_tests.contains(&index) || predicate.iter().any(reads_time);
         if (is_test || exprs.iter().any(reads_time)) && RowIdentity::of(nodes, index).is_updating {
             (if is_test { &mut tests } else { &mut values }).insert(index);
         }
     }
     let stored = necessary_stores(nodes, tests, &values);
-    stored.into_iter().rev().try_for_each(|index| store_before_calc(nodes, index, uids))
+    stored.iter().rev().try_for_each(|index| store_before_calc(nodes, *index, uids))?;
+    Ok((!stored.is_subset(&direct_tests)).then_some(FIXED_VALUE))
 }
 
 /// Returns whether an expression of `calc` reads a column that a table computes from the clock.

@@ -73,12 +73,12 @@ pub(super) fn add_temporal_filters(
             next = split.replace(nodes, index, uids, observer.is_some())? + 1;
         }
     }
-    arrival_times::store_arrival_times(nodes, uids)?;
+    let fixed_value = arrival_times::store_arrival_times(nodes, uids)?;
     let warnings: Vec<String> = obstacles.iter().map(|obstacle| format!("{ON_ARRIVAL}: {obstacle}")).collect();
     match warnings.first().filter(|_| mode == TemporalFilters::Always) {
         Some(warning) => Err(Error::new(Code::Unsupported, warning)
             .with_hint(format!("Use PROCTIME() for the time of arrival, or SET '{TEMPORAL_FILTERS}' = 'AUTO'."))),
-        None => Ok(warnings),
+        None => Ok(warnings.into_iter().chain(fixed_value.map(str::to_owned)).collect()),
     }
 }
 
