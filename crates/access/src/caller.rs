@@ -118,6 +118,9 @@ impl Caller {
         };
         let (may, takes) = match call.who {
             Who::Anybody => return Ok(()),
+            Who::Role(role) if matches!(call.also, Also::TableReaders) => {
+                (self.rights.has_somewhere(role), format!("the role reader or {role}"))
+            }
             Who::Role(role) => (self.rights.has_somewhere(role), format!("the role {role}")),
             Who::Admin => (self.rights.is_admin(), "an admin".to_owned()),
             Who::JobManagers => (
