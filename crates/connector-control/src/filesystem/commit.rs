@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use weir_storage::concurrently;
 use weir_types::ids::{Attempt, BarrierId, ChainId, SubtaskIndex};
 use weir_types::output::{CommitMark, END_OF_INPUT, Settlement, Writers};
+use weir_types::spelling::{agreeing, plural};
 use weir_types::transaction::PreparedTransaction;
 use weir_types::{Code, Result};
 
@@ -110,7 +111,9 @@ fn commit_listed(table: &Directory, family: &str, transactions: &[PreparedTransa
         let present = found.remove(&(Attempt(attempt), subtask, transaction.barrier)).unwrap_or_default();
         if transaction.barrier > progress.verified && present.len() < files {
             let pattern = format!(".part-{family}-{attempt}-{subtask}-*.prepared-{}", transaction.barrier);
-            lost.push(format!("{} of {files} files named {pattern} were deleted", files - present.len()));
+            let deleted = files - present.len();
+            let were = agreeing(deleted, "was", "were");
+            lost.push(format!("{deleted} of {} named {pattern} {were} deleted", plural(files, "file")));
         }
         waiting.extend(present);
     }
@@ -238,7 +241,7 @@ mod tests {
         let table = tempfile::tempdir().unwrap();
         let transactions = prepare(table.path());
         fs::remove_file(table.path().join(part(0).prepared(BarrierId(4)))).unwrap();
-        assert_eq!(commit(table.path(), &transactions), ["1 of 2 files named .part-j-u-1-0-*.prepared-4 were deleted"]);
+        assert_eq!(commit(table.path(), &transactions), ["1 of 2 files named .part-j-u-1-0-*.prepared-4 was deleted"]);
         assert!(table.path().join("dt=1").join(part(1).to_string()).exists());
         assert_eq!(commit(table.path(), &transactions).len(), 1);
     }

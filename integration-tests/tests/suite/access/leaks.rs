@@ -22,7 +22,8 @@ fn a_failure_shows_its_record_only_to_readers_of_the_input_and_never_its_control
     let log = site.ok(&ada, &["job", "log", "job"]);
     assert!(log.contains("card-4711") && !log.contains('\x1b') && !log.contains("\nFORGED"), "{log}");
     let stranger = site.token("mallory", &["developer:bank"]);
-    site.refused(&stranger, &["job", "log", "job", "--namespace", "shop"], DENIED);
+    // The jobs of other namespaces are NOT_FOUND.
+    site.refused(&stranger, &["job", "log", "job", "--namespace", "shop"], 6);
     let files = site.files_with("\nFORGED");
     assert!(!files.iter().any(|file| file.starts_with("log/")), "{files:?}");
 

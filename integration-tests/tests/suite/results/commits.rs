@@ -322,7 +322,7 @@ async fn a_prepared_file_that_is_deleted_fails_the_job() {
     files_in(&files, ".part-").iter().for_each(|file| fs::remove_file(file).expect("a file"));
     cluster.restart("jobmanager");
     let (detail, _) = loss_of(&cluster, &job).await;
-    assert!(detail.contains("before offset 10") && detail.contains("1 of 1 files"), "{detail}");
+    assert!(detail.contains("before offset 10") && detail.contains("1 of 1 file named"), "{detail}");
     assert_eq!(cluster.weir_json(&["snapshots", "list"])[0]["state"], "OUTPUT_LOST");
 }
 
