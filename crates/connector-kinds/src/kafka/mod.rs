@@ -86,6 +86,7 @@ static RECORDS: Descriptor = Descriptor {
     formats: formats::ALL,
     metadata_written: &["topic", "headers", "timestamp"],
     upsert_formats: &[DEBEZIUM_JSON, "debezium-avro-confluent", "canal-json", "maxwell-json", "ogg-json"],
+    infers_columns: true,
     ..descriptor("kafka", options::RECORDS)
 };
 
@@ -101,7 +102,6 @@ const fn descriptor(name: &'static str, options: &'static [OptionSpec]) -> Descr
         source: true,
         replay: Replay::ToOffset,
         sink: true,
-        infers_columns: true,
         projection_push_down: true,
         legacy_options: LegacyOptions::None,
         format_prefixes: &["", KEY, VALUE],

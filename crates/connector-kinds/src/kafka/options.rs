@@ -223,5 +223,4 @@ pub(super) const UPSERTS: &[OptionSpec] = &[
     GUARANTEE,
     PREFIX,
     NAMING,
-    COLUMN_TYPE,
 ];

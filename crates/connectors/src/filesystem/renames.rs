@@ -151,6 +151,10 @@ impl Lister {
             }
         }
         let location = self.files.location(&listed.path)?;
-        at_path.ok_or_else(|| Error::not_found(format!("file {location} has been deleted or replaced")))
+        at_path.ok_or_else(|| {
+            let exists = location.as_local().is_some_and(std::path::Path::exists);
+            let reason = if exists { "has changed since the job found it" } else { "does not exist" };
+            Error::not_found(format!("file {location} {reason}"))
+        })
     }
 }
