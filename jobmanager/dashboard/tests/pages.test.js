@@ -177,6 +177,11 @@ async function editorCompletesNamesAndDownloadsResults() {
   await runSql("CREATE TEMPORARY VIEW prices AS SELECT '=1+1' AS formula, -5 AS `net change`");
   await see("net change", region("Tables"));
   await editor.fill("");
+  await page.keyboard.type("SELECT * FROM prices f");
+  await page.getByRole("option", { name: "formula" }).waitFor();
+  await page.keyboard.press("Enter");
+  assert.equal(await editor.inputValue(), "SELECT * FROM prices f\n");
+  await editor.fill("");
   await page.keyboard.type("SELECT * FROM pri");
   await page.getByRole("option", { name: "prices" }).waitFor();
   await page.keyboard.press("Tab");

@@ -105,7 +105,9 @@ function handleKey({ key, ctrlKey, metaKey, shiftKey, isComposing, target }, tab
   } else if (offer && completion && (key === "ArrowDown" || key === "ArrowUp")) {
     const count = offer.suggestions.length;
     completion.selected = (offer.selected + (key === "ArrowDown" ? 1 : count - 1)) % count;
-  } else if (offer && !shiftKey && (key === "Tab" || key === "Enter")) {
+    completion.isRequested = true;
+  } else if (offer && !shiftKey && (key === "Tab" || (key === "Enter" && completion?.isRequested))) {
+    // An unrequested suggestion leaves Enter alone, because the word may be complete, as an alias is.
     insert(offer.suggestions[offer.selected].text, offer.start);
   } else {
     // A character starts a new completion, and any other key may move the cursor away from the word.
