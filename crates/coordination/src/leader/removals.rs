@@ -167,7 +167,7 @@ impl Core {
         match deleted {
             Ok(()) => {
                 turn.reach("delete.shared");
-                tracing::info!(%job, files = names.len(), "deleted files that no checkpoint refers to any more");
+                tracing::debug!(%job, files = names.len(), "deleted files that no checkpoint refers to any more");
                 let then = Then::Released(job.clone());
                 turn.commit(Command::Released { job, names }, then);
             }
