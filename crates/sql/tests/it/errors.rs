@@ -307,7 +307,7 @@ INSERT INTO out SELECT a, b FROM out;"#,
         r#"CREATE TABLE u (a INT, WATERMARK FOR a AS a) WITH ('connector' = 'print');"#,
         r#"CREATE TABLE u (a INT, b AS c + 1) WITH ('connector' = 'print');"#,
         r#"CREATE TABLE u (a INT PRIMARY KEY) WITH ('connector' = 'print');"#,
-        r#"CREATE TABLE u (a INT METADATA FROM 'nothing') WITH ('connector' = 'stream-store', 'stream' = 'a/b');"#,
+        r#"CREATE TABLE u (a INT METADATA FROM 'nothing', b INT) WITH ('connector' = 'stream-store', 'stream' = 'a/b');"#,
         r#"CREATE TABLE t (a INT) WITH ('connector' = 'print');"#,
         r#"CREATE TABLE u (a INT) PARTITIONED BY (b) WITH ('connector' = 'stream-store', 'stream' = 'a/b');"#,
         r#"CREATE TABLE u (a INT, b DOUBLE) PARTITIONED BY (b) WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'json');"#,
@@ -355,7 +355,7 @@ CREATE TABLE u (a INT, b AS c + 1) WITH ('connector' = 'print');
 CREATE TABLE u (a INT PRIMARY KEY) WITH ('connector' = 'print');
     INVALID_SQL: line 3, column 23: a PRIMARY KEY cannot be enforced
     hint: Add NOT ENFORCED after it.
-CREATE TABLE u (a INT METADATA FROM 'nothing') WITH ('connector' = 'stream-store', 'stream' = 'a/b');
+CREATE TABLE u (a INT METADATA FROM 'nothing', b INT) WITH ('connector' = 'stream-store', 'stream' = 'a/b');
     INVALID_SQL: line 3, column 17: connector 'stream-store' has no metadata 'nothing'
     hint: It has partition, offset, timestamp, key.
 CREATE TABLE t (a INT) WITH ('connector' = 'print');
