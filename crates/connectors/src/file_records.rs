@@ -14,7 +14,7 @@ use arrow_schema::{DataType, Field, FieldRef, Schema};
 use tokio::runtime::Handle;
 use weir_connector_control::filesystem::input;
 use weir_connector_control::filesystem::listing::TableFiles;
-use weir_connector_control::inference;
+use weir_connector_control::inference::{self, Extent};
 use weir_connector_control::object_lines::ObjectLines;
 use weir_connector_kinds::filesystem::{self as kind};
 use weir_connector_kinds::formats::JSON_MULTI_LINE;
@@ -22,9 +22,11 @@ use weir_dataflow::ConnectorFactory;
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::source::{SourceContext, SourceEvent};
 use weir_formats::lines::{Framing, RecordReader};
+use weir_types::dead_letters::ErrorMode;
 use weir_types::graph::{ConnectorSpec, SourceSpec};
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
+use crate::format::csv::IGNORE_ERRORS;
 use crate::format::json_lines::JsonEncoder;
 use crate::format::{self, Encode, Records};
 use crate::{Connectors, thread};
@@ -41,6 +43,16 @@ pub enum Item {
     Lines(Vec<u8>),
     /// A remark about input that may have been misread.
     Warning(String),
+    /// The error of a record that was skipped because of the table's error mode.
+    Skipped(Error),
+}
+
+/// An open file.
+pub struct FileRecords {
+    /// Its contents.
+    pub items: Items,
+    /// The number of [`Item::Skipped`] among them.
+    pub skipped: u64,
 }
 
 /// The contents of a file. An error ends them.
@@ -51,38 +63,64 @@ pub type Items = Box<dyn Iterator<Item = Result<Item>> + Send>;
 ///
 /// # Errors
 /// If the file cannot be read, or its format or its schema cannot be inferred.
-pub fn open(table: &ConnectorSpec, parse_type: fn(&str) -> Result<DataType>) -> Result<Items> {
+pub fn open(table: &ConnectorSpec, parse_type: fn(&str) -> Result<DataType>) -> Result<FileRecords> {
     let files = TableFiles::of(table)?;
-    let Some(file) = files.root_file()?.filter(|file| file.bytes > 0) else { return Ok(Box::new(std::iter::empty())) };
+    let Some(file) = files.root_file()?.filter(|file| file.bytes > 0) else {
+        return Ok(FileRecords { items: Box::new(std::iter::empty()), skipped: 0 });
+    };
     let deadline = Instant::now() + INFERENCE_TIMEOUT;
-    let mut table = inference::with_layout(table, deadline)?;
+    let table = inference::with_layout(table, deadline)?;
     if format::name(&table) == "json" {
         let text = input::open(files.open(&file.name)?)?;
-        return Ok(if table.boolean(JSON_MULTI_LINE, false)? {
-            objects(ObjectLines::new(text))
-        } else {
-            objects(text)
-        });
+        let is_multi_line = table.boolean(JSON_MULTI_LINE, false)?;
+        let items =
+            if is_multi_line { objects(ObjectLines::new(text), push_trimmed) } else { objects(text, push_objects) };
+        return Ok(FileRecords { items, skipped: 0 });
     }
-    let schema = inference::infer(&table, deadline)?;
-    table.options.extend(schema.options);
-    let fields = schema.columns.iter().map(|(name, sql_type)| Ok(Field::new(name, parse_type(sql_type)?, true)));
-    let spec = SourceSpec {
-        table: file.name.clone(),
-        connector: table,
-        scan_schema: Arc::new(Schema::new(fields.collect::<Result<Vec<_>>>()?)),
+    let skips = table.error_mode() != ErrorMode::Fail;
+    let mut sampled = table.clone();
+    if skips {
+        // Only inference gets this option, because the decoder would replace values with NULL.
+        sampled.options.insert(IGNORE_ERRORS.to_owned(), "true".to_owned());
+    }
+    let infer = |extent| -> Result<_> {
+        let schema = inference::infer_from(&sampled, extent, deadline)?;
+        let mut connector = table.clone();
+        connector.options.extend(schema.options);
+        let fields = schema.columns.iter().map(|(name, sql_type)| Ok(Field::new(name, parse_type(sql_type)?, true)));
+        Ok((scan(&file.name, connector, fields.collect::<Result<_>>()?), schema.warnings))
+    };
+    let (mut spec, mut warnings) = infer(Extent::Sample)?;
+    let is_text = format::is_text(&table);
+    // The caller must learn of a bad record before it has used any row.
+    let mut skipped = if is_text || skips { count_skipped(&spec) } else { Ok(0) };
+    if is_text && skipped.as_ref().map_or_else(|error| error.code == Code::MalformedRecord, |count| *count > 0) {
+        // A valid record after the sample may need other types.
+        (spec, warnings) = infer(Extent::AllRecords)?;
+        skipped = count_skipped(&spec);
+    }
+    let skipped = skipped?;
+    let warnings = warnings.into_iter().map(|warning| Ok(Item::Warning(warning)));
+    Ok(FileRecords { items: Box::new(warnings.chain(rows(spec)?)), skipped })
+}
+
+fn scan(file_name: &str, connector: ConnectorSpec, fields: Vec<Field>) -> SourceSpec {
+    SourceSpec {
+        table: file_name.to_owned(),
+        connector,
+        scan_schema: Arc::new(Schema::new(fields)),
         metadata: BTreeMap::new(),
         pushed_filters: Vec::new(),
         split_filter: None,
         calls: Vec::new(),
         calc: None,
         watermark: None,
-    };
-    if format::is_text(&spec.connector) {
-        // A record after the sample may not fit the inferred types. The caller must learn that before it has used any row.
-        rows(spec.clone())?.try_for_each(|item| item.map(drop))?;
     }
-    Ok(Box::new(schema.warnings.into_iter().map(|warning| Ok(Item::Warning(warning))).chain(rows(spec)?)))
+}
+
+/// Reads the whole file, and returns the number of records that are skipped.
+fn count_skipped(spec: &SourceSpec) -> Result<u64> {
+    rows(spec.clone())?.map(|item| item.map(|item| u64::from(matches!(item, Item::Skipped(_))))).sum()
 }
 
 fn rows(spec: SourceSpec) -> Result<Items> {
@@ -99,8 +137,8 @@ fn rows(spec: SourceSpec) -> Result<Items> {
     Ok(Box::new(items.into_iter()))
 }
 
-/// Returns the lines of JSON text, with each element of an array on a line of its own.
-fn objects(text: impl Read + Send + 'static) -> Items {
+/// Returns the lines of JSON text, as `push` converts them.
+fn objects(text: impl Read + Send + 'static, push: fn(&[u8], &mut Vec<u8>)) -> Items {
     let mut reader = RecordReader::new(text, Framing::Lines { has_empty: false }, 0);
     reader.withhold_unterminated(true);
     let mut reader = Some(reader);
@@ -109,10 +147,10 @@ fn objects(text: impl Read + Send + 'static) -> Items {
         let mut lines = Vec::new();
         match open.next_chunk(BATCH_ROWS) {
             Err(error) => return Some(Err(error)),
-            Ok(None) => push_objects(open.withheld(), &mut lines),
+            Ok(None) => push(open.withheld(), &mut lines),
             Ok(Some(chunk)) => {
                 for record in chunk.records() {
-                    push_objects(record, &mut lines);
+                    push(record, &mut lines);
                     lines.push(b'\n');
                 }
                 reader = Some(open);
@@ -122,10 +160,18 @@ fn objects(text: impl Read + Send + 'static) -> Items {
     }))
 }
 
+/// Appends an element of an array without its indentation.
+fn push_trimmed(record: &[u8], lines: &mut Vec<u8>) {
+    lines.extend_from_slice(record.trim_ascii_start());
+}
+
+/// Appends a line unchanged, or else each element of its array on a line of its own.
 fn push_objects(record: &[u8], lines: &mut Vec<u8>) {
     let elements = record.trim_ascii().strip_prefix(b"[").and_then(|rest| rest.strip_suffix(b"]"));
     if elements.is_some_and(|elements| matches!(elements.trim_ascii(), [] | [b'{', .., b'}'])) {
-        let _infallible = ObjectLines::new(record).read_to_end(lines);
+        let mut elements = Vec::new();
+        let _infallible = ObjectLines::new(record).read_to_end(&mut elements);
+        elements.split_inclusive(|byte| *byte == b'\n').for_each(|element| push_trimmed(element, lines));
     } else {
         lines.extend_from_slice(record);
     }
@@ -149,7 +195,8 @@ async fn send_rows(spec: SourceSpec, sender: &SyncSender<Result<Item>>) -> Resul
             SourceEvent::Rows { rows, .. } => {
                 let mut records = Records::default();
                 encoder.encode(&with_string_keys(&rows)?, &mut records)?;
-                if sender.send(Ok(Item::Lines(records.bytes))).is_err() {
+                let skipped = source.take_dead_letters().into_iter().map(|letter| Item::Skipped(letter.error));
+                if skipped.chain([Item::Lines(records.bytes)]).any(|item| sender.send(Ok(item)).is_err()) {
                     return Ok(());
                 }
             }

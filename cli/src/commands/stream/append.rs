@@ -3,13 +3,13 @@
 
 use std::time::Instant;
 
-use serde_json::json;
+use serde_json::{Map, Value, json};
 use weir_connector_control::filesystem::input::BYTE_ORDER_MARK;
 use weir_formats::DecodeError;
 use weir_formats::json_text::Cursor;
 use weir_service::report;
 use weir_store_client::{MAX_BLOCK_BYTES, Producer, ProducerOptions, StoreClient};
-use weir_types::spelling::plural;
+use weir_types::spelling::{nearest, plural};
 use weir_types::store::StreamOptions;
 use weir_types::stream::StreamName;
 use weir_types::{Code, Error, Result};
@@ -31,7 +31,7 @@ pub(super) async fn append(global: &Global, store: &StoreClient, args: &AppendAr
         create_stream(store, &stream, partitions).await?;
     }
     let begun = Instant::now();
-    let mut check = LineCheck::new(args);
+    let mut check = LineCheck { malformed: lines.skipped, ..LineCheck::new(args) };
     let records = std::iter::from_fn(|| {
         loop {
             let (line, end) = match lines.next() {
@@ -124,13 +124,13 @@ impl Record {
     pub(crate) fn of_object(line: Vec<u8>, key: Option<&str>, number: u64) -> Result<Self> {
         let text = std::str::from_utf8(&line).map_err(|_| malformed(number, "it is not valid UTF-8"))?;
         let found = field_of(text, key).map_err(|error| malformed(number, &error.to_string()))?;
-        let text = |field: &str| -> Result<String> {
-            let value = found.ok_or_else(|| malformed(number, &format!("it has no field {field:?}")))?;
+        let value_of = |field: &str| -> Result<String> {
+            let value = found.ok_or_else(|| missing_key(text, field, number))?;
             // Use non-string values verbatim, because parsing a number could lose digits or trailing zeros.
             let string = value.starts_with('"').then(|| serde_json::from_str(value).ok()).flatten();
             Ok(string.unwrap_or_else(|| value.to_owned()))
         };
-        let key = key.map(text).transpose()?;
+        let key = key.map(value_of).transpose()?;
         Ok(Self { key, line })
     }
 }
@@ -182,8 +182,6 @@ impl<'a> LineCheck<'a> {
         if line.trim_ascii().is_empty() {
             return Ok(None);
         }
-        // The elements of an array have had its indentation.
-        line.drain(..line.len() - line.trim_ascii_start().len());
         Record::of_object(line, self.args.key.as_deref(), number).map(Some).or_else(|error| self.leave_out(error))
     }
 
@@ -196,8 +194,7 @@ impl<'a> LineCheck<'a> {
             return Err(error);
         }
         self.malformed += 1;
-        let detail = error.detail.as_deref().unwrap_or_default();
-        report::say(&format!("{}: {detail}; left out\n", error.message));
+        report_skipped(&error);
         Ok(None)
     }
 
@@ -210,12 +207,29 @@ impl<'a> LineCheck<'a> {
     }
 }
 
+/// Reports a record that `--skip-malformed` skips.
+pub(super) fn report_skipped(error: &Error) {
+    let detail = error.detail.as_deref().unwrap_or_default();
+    report::say(&format!("{}: {detail}; left out\n", error.message));
+}
+
+fn missing_key(object: &str, field: &str, number: u64) -> Error {
+    let fields: Map<String, Value> = serde_json::from_str(object).unwrap_or_default();
+    let similar = nearest(field, fields.keys().map(String::as_str));
+    let suggestion = similar.map(|name| format!("Did you mean --key {name}? ")).unwrap_or_default();
+    Error::new(Code::MalformedRecord, format!("line {number} lacks the field of --key"))
+        .with_detail(format!("it has no field {field:?}"))
+        .with_hint(format!(
+            "{suggestion}Earlier lines may already have been appended; --skip-malformed skips such lines."
+        ))
+}
+
 fn malformed(number: u64, why: &str) -> Error {
     Error::new(Code::MalformedRecord, format!("line {number} is not a JSON object that can be appended"))
         .with_detail(why.to_owned())
         .with_hint(
             "Earlier lines may already have been appended; --skip-malformed skips such lines, and --raw appends \
-             lines without parsing them. For CSV from a pipe, add --option format=csv.",
+             lines without parsing them, as a log needs. For CSV, add --option format=csv.",
         )
 }
 

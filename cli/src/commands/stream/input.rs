@@ -7,12 +7,15 @@ use std::path::Path;
 use tempfile::NamedTempFile;
 use weir_connector_control::filesystem::input;
 use weir_connector_kinds::filesystem::KIND;
-use weir_connectors::file_records::{self, Item, Items};
+use weir_connector_kinds::formats::JSON_MULTI_LINE;
+use weir_connectors::file_records::{self, FileRecords, Item, Items};
 use weir_storage::{FileReader, io_error};
+use weir_types::dead_letters::ERROR_MODE;
 use weir_types::graph::ConnectorSpec;
 use weir_types::spelling::nearest;
 use weir_types::{Error, Result};
 
+use super::append::{Record, report_skipped};
 use crate::args::AppendArgs;
 use crate::output;
 
@@ -22,27 +25,29 @@ const BUFFER_BYTES: usize = 1 << 16;
 
 pub(super) type Input = Box<dyn BufRead + Send>;
 
-/// Opens a file or standard input, and returns its lines and a display name.
+/// Opens a file or standard input. Returns its lines, a display name, and the number of malformed records that the lines omit.
 ///
 /// # Errors
 /// `NOT_FOUND` or `IO` if it cannot be read; `INVALID_ARGUMENT` for a wrong option; any error of schema inference.
-pub(super) fn open(args: &AppendArgs) -> Result<(Input, String)> {
+pub(super) fn open(args: &AppendArgs) -> Result<(Input, String, u64)> {
     let path = args.file.as_deref().filter(|path| *path != Path::new(STANDARD_INPUT));
     let name = path.map_or_else(|| "standard input".to_owned(), |path| path.display().to_string());
     let failed = |error| unreadable(&name, &error);
     let mut pipe: Input = match path {
-        Some(path) if path.is_file() && args.raw => return Ok((open_raw(path)?, name)),
-        Some(path) if path.is_file() => return Ok((open_records(path, args, None)?, name)),
+        Some(path) if path.is_file() && args.raw => return Ok((open_raw(path)?, name, 0)),
+        Some(path) if path.is_file() => {
+            return open_records(path, args, None).map(|(lines, skipped)| (lines, name, skipped));
+        }
         Some(path) => Box::new(BufReader::with_capacity(BUFFER_BYTES, open_file(path)?)),
         None => Box::new(BufReader::with_capacity(BUFFER_BYTES, io::stdin())),
     };
     if args.raw || (args.options.is_empty() && !needs_whole_input(pipe.fill_buf().map_err(failed)?, args)) {
-        return Ok((pipe, name));
+        return Ok((pipe, name, 0));
     }
     let mut copy = NamedTempFile::new().map_err(failed)?;
     io::copy(&mut pipe, &mut copy).map_err(failed)?;
     let path = copy.path().to_owned();
-    Ok((open_records(&path, args, Some(copy))?, name))
+    open_records(&path, args, Some(copy)).map(|(lines, skipped)| (lines, name, skipped))
 }
 
 /// Returns whether a pipe that begins with these bytes must be read like a file. Lines of JSON are appended as they arrive instead.
@@ -67,8 +72,8 @@ pub(super) fn open_text(path: &Path) -> Result<Input> {
     Ok(Box::new(BufReader::with_capacity(BUFFER_BYTES, input::open(FileReader::from_file(open_file(path)?, path)?)?)))
 }
 
-fn open_records(path: &Path, args: &AppendArgs, copy: Option<NamedTempFile>) -> Result<Input> {
-    let items =
+fn open_records(path: &Path, args: &AppendArgs, copy: Option<NamedTempFile>) -> Result<(Input, u64)> {
+    let FileRecords { items, skipped } =
         file_records::open(&table(path, args)?, weir_sql::inferred_type).map_err(|error| match &error.hint {
             Some(hint) if hint.to_lowercase().contains("set '") => {
                 let hint = format!("{hint} This command takes options as --option KEY=VALUE.");
@@ -76,7 +81,8 @@ fn open_records(path: &Path, args: &AppendArgs, copy: Option<NamedTempFile>) -> 
             }
             _ => error,
         })?;
-    Ok(Box::new(BufReader::with_capacity(BUFFER_BYTES, RecordLines { items, lines: Cursor::default(), _copy: copy })))
+    let lines = RecordLines { items, lines: Cursor::default(), _copy: copy };
+    Ok((Box::new(BufReader::with_capacity(BUFFER_BYTES, lines)), skipped))
 }
 
 /// Returns the table through which a query would read the file.
@@ -95,31 +101,35 @@ fn table(path: &Path, args: &AppendArgs) -> Result<ConnectorSpec> {
     }
     table.options.insert("path".to_owned(), absolute.display().to_string());
     if args.skip_malformed {
-        table
-            .options
-            .extend(["json", "csv"].map(|format| (format!("{format}.ignore-parse-errors"), "true".to_owned())));
+        table.options.insert("json.ignore-parse-errors".to_owned(), "true".to_owned());
+        table.options.insert(ERROR_MODE.to_owned(), "ignore".to_owned());
     }
-    // A log whose first line is not JSON would be taken for CSV with a single column.
-    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
-    let is_csv = name.split('.').skip(1).any(|extension| matches!(extension, "csv" | "tsv"));
-    if table.text("format").is_none() && !is_csv && is_probably_log(path, args.skip_malformed) {
-        table.options.insert("format".to_owned(), "json".to_owned());
+    if table.text("format").is_none() {
+        choose_text_format(path, &mut table, args.skip_malformed);
     }
     Ok(table)
 }
 
-/// Returns whether a file is text that has a JSON object among its first lines, or whose first line has no CSV delimiter.
-fn is_probably_log(path: &Path, may_be_malformed: bool) -> bool {
+/// Sets the format of a text file. It is CSV only if its name or an option says so, because most logs would pass for CSV.
+fn choose_text_format(path: &Path, table: &mut ConnectorSpec, may_be_malformed: bool) {
     let mut start = Vec::new();
-    if open_text(path).is_ok_and(|text| text.take(BUFFER_BYTES as u64).read_to_end(&mut start).is_err())
-        || start.is_empty()
-        || start.starts_with(b"Obj\x01")
-    {
-        return false;
+    let is_readable = open_text(path).is_ok_and(|text| text.take(BUFFER_BYTES as u64).read_to_end(&mut start).is_ok());
+    if (!is_readable && start.is_empty()) || start.starts_with(b"Obj\x01") {
+        return;
     }
-    let mut lines = start.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-    let has_delimiter = lines.clone().next().is_some_and(|first| first.iter().any(|byte| b",;|\t".contains(byte)));
-    lines.any(|line| line.starts_with(b"{\"")) || (may_be_malformed && !has_delimiter)
+    let lines = start.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
+    let first = lines.clone().next().unwrap_or_default().trim_ascii();
+    let is_object = |line: &[u8]| line.starts_with(b"{") && Record::of_object(line.to_vec(), None, 1).is_ok();
+    let is_damaged_log = may_be_malformed && lines.clone().any(is_object);
+    let has_objects = first.starts_with(b"{\"") || is_object(first) || is_damaged_log;
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    let has_csv_name = name.split('.').skip(1).any(|extension| matches!(extension, "csv" | "tsv"));
+    let is_csv = table.options.keys().any(|key| key.starts_with("csv.")) || (has_csv_name && !has_objects);
+    table.options.insert("format".to_owned(), if is_csv { "csv" } else { "json" }.to_owned());
+    if is_damaged_log && first != b"[" {
+        // A malformed first line must not be taken for the start of an object or array that spans the other lines.
+        table.options.entry(JSON_MULTI_LINE.to_owned()).or_insert_with(|| "false".to_owned());
+    }
 }
 
 /// The lines of a file's records. Its warnings are printed.
@@ -136,6 +146,7 @@ impl Read for RecordLines {
             match self.items.next().transpose().map_err(io::Error::other)? {
                 Some(Item::Lines(lines)) => self.lines = Cursor::new(lines),
                 Some(Item::Warning(warning)) => output::warn(&[warning]),
+                Some(Item::Skipped(error)) => report_skipped(&error),
                 None => break,
             }
         }
@@ -179,9 +190,27 @@ mod tests {
         ] {
             let file = directory.path().join(name);
             std::fs::write(&file, contents).unwrap();
-            let (lines, _) = open(&AppendArgs { file: Some(file), ..AppendArgs::default() }).unwrap();
+            let (lines, ..) = open(&AppendArgs { file: Some(file), ..AppendArgs::default() }).unwrap();
             let text = io::read_to_string(lines).unwrap();
             assert_eq!(Vec::from_iter(text.split_whitespace()), [r#"{"n":1.5}"#, r#"{"n":null}"#], "{name}");
+        }
+    }
+
+    #[test]
+    fn lines_of_json_and_of_logs_are_unchanged_whatever_the_name() {
+        let directory = tempfile::tempdir().unwrap();
+        for (name, contents, skip_malformed) in [
+            ("a.csv", "  { \"a\": 1, \"b\": 2} \n", false),
+            ("a.parquet", "{}\n", false),
+            ("a.log", "start, 1\nstop, 2\n", false),
+            ("b.csv", "start, 1\n{ \"a\": 1}\n", true),
+            ("c.log", "[{}] done\n{\"a\": 1}\n", true),
+            ("b.log", "{\n{\"a\": 1}\n", true),
+        ] {
+            let file = directory.path().join(name);
+            std::fs::write(&file, contents).unwrap();
+            let (lines, ..) = open(&AppendArgs { file: Some(file), skip_malformed, ..AppendArgs::default() }).unwrap();
+            assert_eq!(io::read_to_string(lines).unwrap(), contents, "{name}");
         }
     }
 }

@@ -83,6 +83,8 @@ pub(super) struct Lines {
     cut: usize,
     /// Whether the partial line has already been appended in its incomplete form.
     is_appended: bool,
+    /// The number of malformed records of the file that have no line.
+    pub(super) skipped: u64,
 }
 
 impl Lines {
@@ -93,7 +95,9 @@ impl Lines {
     pub(super) fn open(args: &AppendArgs) -> Result<Self> {
         let lines = match args.file.as_deref().filter(|_| args.follow) {
             Some(path) => Self::follow(path)?,
-            None => input::open(args).map(|(reader, name)| Self::new(reader, name, None))?,
+            None => {
+                input::open(args).map(|(reader, name, skipped)| Self { skipped, ..Self::new(reader, name, None) })?
+            }
         };
         Ok(Self { is_raw: args.raw, ..lines })
     }
@@ -112,7 +116,17 @@ impl Lines {
 
     fn new(reader: Box<dyn BufRead + Send>, name: String, followed: Option<Followed>) -> Self {
         let position = Position::default();
-        Self { reader, name, is_raw: false, followed, position, partial: Vec::new(), cut: 0, is_appended: false }
+        Self {
+            reader,
+            name,
+            is_raw: false,
+            followed,
+            position,
+            partial: Vec::new(),
+            cut: 0,
+            is_appended: false,
+            skipped: 0,
+        }
     }
 
     /// Skips the lines that were already appended, and returns the position at which reading resumes. Must be called

@@ -45,7 +45,9 @@ pub(super) async fn append(global: &Global, args: &AppendArgs, name: &str) -> Re
     // Open the input first, so that no stream is created if the file is missing.
     let lines = Lines::open(args)?;
     let producer = target.open().await?;
+    let skipped = lines.skipped;
     let mut feed = target.feed(lines, producer.position())?;
+    feed.check.malformed += skipped;
     let before = feed.committed.lines;
     feed.append(&target, producer).await?;
     let stream = &target.stream;

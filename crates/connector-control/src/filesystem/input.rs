@@ -73,6 +73,10 @@ pub fn unpacked(file: FileReader) -> Result<Input> {
             return Err(Error::new(Code::Unsupported, format!("file {path} is in Parquet format"))
                 .with_hint("Set 'format' = 'parquet'."));
         }
+        signature if is_workbook(signature, &path.to_string()) => {
+            return Err(Error::new(Code::Unsupported, format!("file {path} is the workbook of a spreadsheet"))
+                .with_hint("Save the sheet as CSV in UTF-8, and read that file."));
+        }
         signature => match packed(signature) {
             Some(kind) => {
                 return Err(Error::new(Code::Unsupported, format!("file {path} is compressed with {kind}"))
@@ -129,6 +133,13 @@ fn has_parquet_footer(file: &FileReader) -> Result<bool> {
 fn packed(signature: &[u8]) -> Option<&'static str> {
     const KINDS: [(&[u8], &str); 2] = [(b"PK\x03\x04", "zip (it may be an Excel workbook)"), (b"\xfd7zXZ\0", "xz")];
     KINDS.iter().find(|(begin, _)| signature.starts_with(begin)).map(|(_, kind)| *kind)
+}
+
+/// Returns whether a file has the extension and the container format of a workbook.
+fn is_workbook(signature: &[u8], path: &str) -> bool {
+    let extension = path.rsplit('.').next().unwrap_or_default().to_ascii_lowercase();
+    matches!(extension.as_str(), "xlsx" | "xlsm" | "xlsb" | "xls" | "ods")
+        && matches!(signature, [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..])
 }
 
 /// Peeks at the first bytes. Returns them together with an input that still includes them.

@@ -1,12 +1,12 @@
 //! Infers the dialect, the header and the column types of CSV files. The first file with records decides the dialect
-//! and the names, and the other files must have the same names in any order. Options that the table sets are never overridden.
+//! and the first names, to which the headers of other files can add. Options that the table sets are never overridden.
 
 mod dialect;
 mod notation;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use weir_connector_kinds::file_schema::{FileSchema, csv_column_names, csv_field_order, overridden_types};
+use weir_connector_kinds::file_schema::{FileSchema, csv_column_names, overridden_types};
 use weir_connector_kinds::formats::{CSV_CHARSET, CSV_DATE_ORDER, CSV_NULL_MARKERS};
 use weir_formats::charset::Charset;
 use weir_types::graph::ConnectorSpec;
@@ -14,7 +14,8 @@ use weir_types::{Code, Error, Result};
 
 use self::dialect::{Dialect, Record};
 use self::notation::{Notation, NullMarkers};
-use super::column_type::{ColumnType, Fields, OnConflict};
+use super::Extent;
+use super::column_type::{ColumnType, FIELDS_MAX, Fields, OnConflict, too_many_fields};
 use super::dates::{self, Candidates};
 use super::sample::{Sample, TextPrefix};
 
@@ -23,7 +24,12 @@ const IGNORE_ERRORS: &str = "csv.ignore-parse-errors";
 const NULL_LITERAL: &str = "csv.null-literal";
 
 /// Returns the columns, and adds the detected options and warnings to `schema`.
-pub(super) fn fields(sample: &Sample, table: &ConnectorSpec, schema: &mut FileSchema) -> Result<Fields> {
+pub(super) fn fields(
+    sample: &Sample,
+    extent: Extent,
+    table: &ConnectorSpec,
+    schema: &mut FileSchema,
+) -> Result<Fields> {
     let mut dialect = None;
     let mut columns = ColumnTypes::new(table);
     sample.each_file(|file| {
@@ -43,7 +49,11 @@ pub(super) fn fields(sample: &Sample, table: &ConnectorSpec, schema: &mut FileSc
             return Err(Error::new(Code::MalformedRecord, "the first line is not valid UTF-8")
                 .with_hint(format!("If the file comes from Windows or Excel, set '{CSV_CHARSET}' = 'windows-1252'.")));
         }
-        columns.add_file(file.reader.location().to_string(), dialect.records(&prefix).take(file.records_max))
+        let location = file.reader.location().to_string();
+        match extent {
+            Extent::Sample => columns.add_file(location, dialect.records(&prefix).take(file.records_max)),
+            Extent::AllRecords => columns.add_file(location, dialect.records_of(file.open_text()?, charset, true)),
+        }
     })?;
     columns.finish(schema)
 }
@@ -65,8 +75,11 @@ pub(super) fn fields_of_records(records: &[Vec<u8>], table: &ConnectorSpec, sche
 /// The types of the records seen so far.
 struct ColumnTypes<'t> {
     table: &'t ConnectorSpec,
-    /// The location and the first record of each file. These may be headers, so `types` does not cover them.
+    /// The location and the first record of each file that is matched by position. These may be headers, so `types` does
+    /// not cover them.
     first_records: Vec<(String, Vec<String>)>,
+    /// The names in later headers that the first one lacks.
+    added_names: Vec<String>,
     types: Vec<Candidates>,
     notations: Vec<Notation>,
     null_markers: NullMarkers<'t>,
@@ -75,7 +88,14 @@ struct ColumnTypes<'t> {
 impl<'t> ColumnTypes<'t> {
     fn new(table: &'t ConnectorSpec) -> Self {
         let null_markers = NullMarkers::of(table);
-        Self { table, first_records: Vec::new(), types: Vec::new(), notations: Vec::new(), null_markers }
+        Self {
+            table,
+            first_records: Vec::new(),
+            added_names: Vec::new(),
+            types: Vec::new(),
+            notations: Vec::new(),
+            null_markers,
+        }
     }
 
     fn add_file(&mut self, location: String, mut records: impl Iterator<Item = Result<Record>>) -> Result<()> {
@@ -85,20 +105,17 @@ impl<'t> ColumnTypes<'t> {
             self.types.resize(first.fields.len(), Candidates::default());
             self.notations.resize(first.fields.len(), Notation::default());
         }
-        let first = first.into_fields(self.types.len(), false)?;
-        let order = self.field_order(&first)?;
-        let in_table_order = |mut fields: Vec<String>| {
-            if let Some(order) = &order {
-                let mut placed: Vec<_> = order.iter().zip(fields).collect();
-                placed.sort_unstable();
-                fields = placed.into_iter().map(|(_, field)| field).collect();
+        let order = match self.match_header(&first.fields)? {
+            Some(order) => order,
+            None => {
+                let width = self.first_records.first().map_or(first.fields.len(), |(_, first)| first.len());
+                self.first_records.push((location, first.into_fields(width, false)?));
+                (0..width).collect()
             }
-            fields
         };
-        self.first_records.push((location, in_table_order(first)));
         for (index, record) in records.enumerate() {
-            match record.and_then(|record| record.into_fields(self.types.len(), index > 0)) {
-                Ok(fields) => self.add_values(&in_table_order(fields))?,
+            match record.and_then(|record| record.into_fields(order.len(), index > 0)) {
+                Ok(fields) => self.add_values(order.iter().copied().zip(&fields))?,
                 Err(_) if ignores_errors => {}
                 Err(error) => return Err(error),
             }
@@ -106,17 +123,37 @@ impl<'t> ColumnTypes<'t> {
         Ok(())
     }
 
-    /// Returns the column of each field, if a file's first record is the header of the first file in another order.
-    fn field_order(&self, record: &[String]) -> Result<Option<Vec<usize>>> {
+    /// Returns the column of each field, if the first record of a later file is a header that shares a name with the
+    /// earlier ones. Its other names become new columns.
+    fn match_header(&mut self, record: &[String]) -> Result<Option<Vec<usize>>> {
         let Some((_, first)) = self.first_records.first() else { return Ok(None) };
         let has_only_names = !self.types_of(first)?.iter().any(Candidates::is_typed);
-        let is_header = self.table.boolean(HAS_HEADER, has_only_names)?;
-        Ok(if is_header { csv_field_order(record, &csv_column_names(first)) } else { None })
+        let known = csv_column_names(first).into_iter().chain(self.added_names.iter().cloned());
+        let known: BTreeMap<String, usize> = known.map(|name| name.to_lowercase()).zip(0..).collect();
+        let column_of = |name: &String| known.get(&name.to_lowercase()).copied();
+        let mut names = csv_column_names(record);
+        if !self.table.boolean(HAS_HEADER, has_only_names)? || !names.iter().any(|name| column_of(name).is_some()) {
+            return Ok(None);
+        }
+        let has_trailing_delimiter = record.last().is_some_and(|field| field.trim().is_empty());
+        names.pop_if(|name| has_trailing_delimiter && column_of(name).is_none());
+        let mut order = Vec::new();
+        for name in names {
+            order.push(column_of(&name).unwrap_or_else(|| {
+                self.added_names.push(name);
+                self.types.push(Candidates::default());
+                self.notations.push(Notation::default());
+                self.types.len() - 1
+            }));
+        }
+        if self.types.len() > FIELDS_MAX { Err(too_many_fields()) } else { Ok(Some(order)) }
     }
 
-    fn add_values(&mut self, values: &[String]) -> Result<()> {
+    /// Adds values, each with the index of its column.
+    fn add_values<'v>(&mut self, values: impl Iterator<Item = (usize, &'v String)>) -> Result<()> {
         let null_literal = self.table.text(NULL_LITERAL);
-        for ((column, notation), value) in self.types.iter_mut().zip(&mut self.notations).zip(values) {
+        for (index, value) in values {
+            let Some((column, notation)) = self.types.get_mut(index).zip(self.notations.get_mut(index)) else { break };
             let value = value.trim();
             if value.is_empty() || null_literal == Some(value) {
                 continue;
@@ -151,11 +188,11 @@ impl<'t> ColumnTypes<'t> {
             Some(_) => self.table.boolean(HAS_HEADER, false)?,
             None => self.guess_header(first, &mut schema.warnings)?,
         };
-        let names =
+        let mut names =
             if has_header { csv_column_names(first) } else { csv_column_names(&vec![String::new(); first.len()]) };
         for (file, record) in &first_records {
             if !has_header {
-                self.add_values(record)?;
+                self.add_values(record.iter().enumerate())?;
             } else if csv_column_names(record)
                 .iter()
                 .zip(&names)
@@ -165,9 +202,12 @@ impl<'t> ColumnTypes<'t> {
                     Code::MalformedRecord,
                     format!("{first_file} and {file} have different headers"),
                 )
-                .with_hint(format!("Declare a table with the columns that all files have. If they have no headers, set '{HAS_HEADER}' = 'false'.")));
+                .with_hint(format!(
+                    "Select files of one kind with a pattern. If they have no headers, set '{HAS_HEADER}' = 'false'."
+                )));
             }
         }
+        names.append(&mut self.added_names);
         schema.options.insert(HAS_HEADER.to_owned(), has_header.to_string());
         if self.table.text(NULL_LITERAL).is_none() {
             schema.options.insert("csv.empty-string-as-null".to_owned(), "true".to_owned());

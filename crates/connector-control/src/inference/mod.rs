@@ -35,6 +35,23 @@ use crate::filesystem::partition_names::{DEFAULT_NAME, is_null_partition, unesca
 /// `NOT_FOUND` if the table has no files with data; `MALFORMED_RECORD` if a file is invalid or the files disagree;
 /// `UNSUPPORTED` for other formats and for types that SQL lacks; `TIMEOUT` after `deadline`.
 pub fn infer(table: &ConnectorSpec, deadline: Instant) -> Result<FileSchema> {
+    infer_from(table, Extent::Sample, deadline)
+}
+
+/// The records of a sampled CSV file that decide the types.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Extent {
+    /// The first records.
+    Sample,
+    /// All records. The time is not bounded, so a server must not use this.
+    AllRecords,
+}
+
+/// Like [`infer`], with a choice of the records.
+///
+/// # Errors
+/// See [`infer`].
+pub fn infer_from(table: &ConnectorSpec, extent: Extent, deadline: Instant) -> Result<FileSchema> {
     let sample = Sample::of(table, deadline)?;
     let format = match table.text("format") {
         Some(format) => format,
@@ -53,7 +70,7 @@ pub fn infer(table: &ConnectorSpec, deadline: Instant) -> Result<FileSchema> {
         }
         "csv" => {
             schema.options.insert(CSV_STRICT.to_owned(), "true".to_owned());
-            csv::fields(&sample, table, &mut schema)?
+            csv::fields(&sample, extent, table, &mut schema)?
         }
         "json" => {
             schema.options.insert(JSON_STRICT.to_owned(), "true".to_owned());
@@ -124,8 +141,8 @@ fn override_types(table: &ConnectorSpec, format: &str, schema: &mut FileSchema) 
     Ok(())
 }
 
-/// Returns a warning for each of `columns` that no sampled file of a JSON or Avro table has. The Parquet reader warns
-/// by itself, and the other formats do not match columns by name. This call blocks.
+/// Returns a warning for each of `columns` that no sampled file of a JSON or Avro table has. The Parquet and CSV readers warn
+/// by themselves, and the other formats do not match columns by name. This call blocks.
 ///
 /// # Errors
 /// See [`infer`].

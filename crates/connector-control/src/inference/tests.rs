@@ -75,7 +75,22 @@ fn null_markers_and_decimal_separators_are_inferred_unless_they_are_ambiguous() 
         (["DE", "NA"], "STRING", None, None, None),
         (["99", "1.2.3"], "STRING", None, None, None),
         (["-", "1,5"], "DOUBLE", Some("-"), Some(","), None),
-        (["1.500", "1.234.567"], "BIGINT", None, Some(","), None),
+        (
+            ["1.500", "1.234.567"],
+            "STRING",
+            None,
+            None,
+            Some("set 'csv.decimal-separator' = ',' to read them as numbers"),
+        ),
+        (
+            ["101,102", "103,104,105"],
+            "STRING",
+            None,
+            None,
+            Some("set 'csv.decimal-separator' = '.' to read them as numbers"),
+        ),
+        (["0,5", "1.234.567"], "DOUBLE", None, Some(","), None),
+        (["192.168.100.200", "10.100.200.100"], "STRING", None, None, None),
         (["1,500", "1,234.5"], "DOUBLE", None, Some("."), None),
         (["1.500", "2.250"], "DOUBLE", None, None, None),
         (
@@ -160,7 +175,7 @@ fn csv_dialects_and_headers_are_detected() {
             .ends_with("2 in line 2, but 1 in the first record")
     );
     assert!(
-        schema_of(&[("a", b"a,b\n1,2\n"), ("b", b"a,c\n1,2\n")]).unwrap_err().message.ends_with("different headers")
+        schema_of(&[("a", b"a,b\n1,2\n"), ("b", b"c,d\n1,2\n")]).unwrap_err().message.ends_with("different headers")
     );
 }
 
@@ -303,6 +318,21 @@ fn regional_dates_in_json_are_inferred_at_any_depth() {
 fn reordered_headers_are_matched_by_name() {
     let schema = schema_of(&[("a", b"n,s,b\n1,x,true\n"), ("b", b"S,b,n\ny,false,0.5\n")]).unwrap();
     assert_eq!(listed(&schema.columns), "n DOUBLE, s STRING, b BOOLEAN");
+}
+
+#[test]
+fn the_columns_are_the_union_of_the_headers() {
+    let files = [("a", &b"id,units\n1,5\n"[..]), ("b", b"id,channel,units\n2,web,0.5\n"), ("c", b"Channel,\nshop,\n")];
+    assert_eq!(listed(&schema_of(&files).unwrap().columns), "id BIGINT, units DOUBLE, channel STRING");
+}
+
+#[test]
+fn the_separator_of_another_column_turns_no_identifier_into_a_number() {
+    with_table(&[("a.csv", b"ip;code;n\n192.168.100.200;1.234.567;1,5\n")], |mut table, deadline| {
+        assert_eq!(listed(&infer(&table, deadline).unwrap().columns), "ip STRING, code STRING, n DOUBLE");
+        table.options.insert("csv.decimal-separator".to_owned(), ",".to_owned());
+        assert_eq!(listed(&infer(&table, deadline).unwrap().columns), "ip STRING, code BIGINT, n DOUBLE");
+    });
 }
 
 #[test]

@@ -161,7 +161,7 @@ async fn csv_that_may_mean_something_else_is_refused_with_what_to_do() {
 }
 
 #[tokio::test]
-async fn a_header_decides_the_order_only_if_it_names_all_columns() {
+async fn a_header_of_the_width_of_the_table_decides_the_order_only_if_it_names_all_columns() {
     let columns = || ["a", "b", "c"].map(|name| Field::new(name, DataType::Int32, true)).to_vec();
     for (header, row) in [
         ("a,b,c", Ok(r#"{"a":1,"b":2,"c":3}"#)),
@@ -173,6 +173,30 @@ async fn a_header_decides_the_order_only_if_it_names_all_columns() {
     ] {
         let rows = read("csv", columns(), format!("{header}\n1,2,3\n").as_bytes(), &[HEADER]).await;
         assert_eq!(rows.as_deref().map(str::trim_end).map_err(|error| error.code), row, "{header}");
+    }
+}
+
+#[tokio::test]
+async fn a_column_that_a_header_lacks_is_null_unless_the_records_fit_by_position() {
+    const STRICT: (&str, &str) = ("csv.strict", "true");
+    const IGNORES: (&str, &str) = ("csv.ignore-parse-errors", "true");
+    let columns = || ["a", "b", "c"].map(|name| Field::new(name, DataType::Int32, name != "a")).to_vec();
+    for (file, options, row) in [
+        ("a,c\n1,3", &[HEADER][..], Some(r#"{"a":1,"b":null,"c":3}"#)),
+        ("c,a\n3,1", &[HEADER, IGNORES], Some(r#"{"a":1,"b":null,"c":3}"#)),
+        ("a,x,y,c\n1,8,9,3", &[HEADER], Some(r#"{"a":1,"b":null,"c":3}"#)),
+        ("a,x,b,c\n1,9,2,3", &[HEADER, STRICT], Some(r#"{"a":1,"b":2,"c":3}"#)),
+        ("a,c,x\n1,3,9", &[HEADER, STRICT], Some(r#"{"a":1,"b":null,"c":3}"#)),
+        ("a,c,\n1,3,", &[HEADER, STRICT], Some(r#"{"a":1,"b":null,"c":3}"#)),
+        ("b,c\n1,2,3", &[HEADER], Some(r#"{"a":1,"b":2,"c":3}"#)),
+        ("a,x\n1,2", &[HEADER, IGNORES], Some(r#"{"a":1,"b":2,"c":null}"#)),
+        ("a,x,c\n1,2,3", &[HEADER, STRICT], None),
+        ("a,c\n1,3\n1,2,3", &[HEADER], None),
+        ("b,c\n2,3", &[HEADER], None),
+    ] {
+        let rows = read("csv", columns(), file.as_bytes(), options).await;
+        let rows = rows.as_deref().map(str::trim_end).map_err(|error| error.code);
+        assert_eq!(rows, row.ok_or(Code::MalformedRecord), "{file}");
     }
 }
 

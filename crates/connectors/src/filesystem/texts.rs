@@ -14,7 +14,7 @@ use weir_types::Result;
 use super::lines::{Framing, RecordReader};
 use super::uploads::WriteWatch;
 use super::{in_file, ranges};
-use crate::format::csv::header::HeaderCheck;
+use crate::format::csv::header::{HeaderCheck, NameMatch};
 use crate::format::rows::{DecodeWarning, Decoded, Decoder};
 
 /// The maximum number of values per batch. A short line can decode to a row with thousands of NULLs.
@@ -58,20 +58,21 @@ impl Texts<'_> {
         // The header decides the order of the fields, and the reader of the first range reports its warning. It is read
         // before the range is opened, because the streams of a local file share one position.
         if is_later_range && self.header.is_some() {
-            self.skip_header(&mut RecordReader::new(self.open_whole(file)?, self.framing, 0), path).map_err(in_file)?;
+            self.match_header(&mut RecordReader::new(self.open_whole(file)?, self.framing, 0), path)
+                .map_err(in_file)?;
         }
-        let (mut reader, start) = match range {
-            None => (RecordReader::new(self.open_whole(file)?, self.framing, 0), 0),
-            Some(range) => ranges::open(file, self.framing, range)
-                .map_err(|error| io_error(format!("could not read {path}"), &error))?,
-        };
-        reader.withhold_unterminated(self.watch.is_some());
+        let (mut reader, start) = self.open_records(file, range)?;
         let mut warning = None;
         let mut line_origin = String::new();
         if is_later_range {
             line_origin = format!(" (counted from byte {start})");
         } else {
-            warning = self.skip_header(&mut reader, path).map_err(in_file)?;
+            let matched = self.match_header(&mut reader, path).map_err(in_file)?;
+            warning = matched.warning;
+            if matched.has_read_record {
+                (reader, _) = self.open_records(file, range)?;
+                self.next_header(&mut reader).map_err(in_file)?;
+            }
         }
         reader.pass(skip);
         let records_in_memory = (VALUES_MAX / self.columns.len().max(1)).max(1);
@@ -126,8 +127,44 @@ impl Texts<'_> {
         Ok(if self.is_multi_line { Box::new(ObjectLines::new(text)) } else { text })
     }
 
-    /// Reads and checks the header, if the file has one. Returns a warning about it.
-    fn skip_header(&mut self, reader: &mut RecordReader<impl Read>, path: &Location) -> Result<Option<DecodeWarning>> {
+    /// Returns the reader of a file or a range, and the byte at which it starts.
+    fn open_records(&self, file: &FileReader, range: Option<&Range<u64>>) -> Result<(RecordReader<input::Input>, u64)> {
+        let (mut reader, start) = match range {
+            None => (RecordReader::new(self.open_whole(file)?, self.framing, 0), 0),
+            Some(range) => ranges::open(file, self.framing, range)
+                .map_err(|error| io_error(format!("could not read {}", file.location()), &error))?,
+        };
+        reader.withhold_unterminated(self.watch.is_some());
+        Ok((reader, start))
+    }
+
+    /// Reads the header, if the file has one, and tells the decoder the order of the fields.
+    fn match_header(&mut self, reader: &mut RecordReader<impl Read>, path: &Location) -> Result<MatchedHeader> {
+        let Some((check, (header, line))) = self.header.zip(self.next_header(reader)?) else {
+            return Ok(MatchedHeader::default());
+        };
+        let mut by_name = check.match_names(&header, &self.columns);
+        let has_read_record = by_name.as_ref().is_some_and(|by_name| by_name.is_tentative);
+        if has_read_record
+            && self.next_header(reader)?.is_some_and(|(record, _)| check.has_width(&record, self.columns.len()))
+        {
+            by_name = None;
+        }
+        let (order, warning) = match by_name {
+            Some(NameMatch { order, warning, .. }) => {
+                (order, warning.map(|(message, names)| DecodeWarning { message, location: format!("{path} {names}") }))
+            }
+            None => {
+                let message = check.check(&header, &self.columns)?;
+                (Vec::new(), message.map(|message| DecodeWarning { message, location: format!("{path}:{line}") }))
+            }
+        };
+        self.decoder.set_field_order(order);
+        Ok(MatchedHeader { warning, has_read_record })
+    }
+
+    /// If the file has a header, reads the next record that can be one, and returns it with the number of its line.
+    fn next_header(&self, reader: &mut RecordReader<impl Read>) -> Result<Option<(Vec<u8>, u64)>> {
         let Some(header) = self.header else { return Ok(None) };
         loop {
             let Some(chunk) = reader.next_chunk(1)? else {
@@ -137,15 +174,16 @@ impl Texts<'_> {
                 return Ok(None);
             };
             if let Some(record) = chunk.records().find(|record| !header.precedes_header(record)) {
-                let order = header.field_order(record, &self.columns);
-                let is_matched_by_name = order.is_some();
-                self.decoder.set_field_order(order.unwrap_or_default());
-                if is_matched_by_name {
-                    return Ok(None);
-                }
-                let location = format!("{path}:{}", chunk.line(0));
-                return Ok(header.check(record, &self.columns)?.map(|message| DecodeWarning { message, location }));
+                return Ok(Some((record.to_vec(), chunk.line(0))));
             }
         }
     }
+}
+
+/// The outcome of reading a header.
+#[derive(Default)]
+struct MatchedHeader {
+    warning: Option<DecodeWarning>,
+    /// Whether the reader has also passed the first record, whose width was needed.
+    has_read_record: bool,
 }

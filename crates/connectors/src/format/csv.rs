@@ -1,5 +1,5 @@
 //! The `csv` format, following RFC 4180. Quoted fields may contain delimiters, line breaks and doubled quotes. Columns
-//! are matched by position, unless a header names all of them.
+//! are matched by position, unless a [header] names them.
 
 mod ambiguity;
 pub(crate) mod header;
@@ -220,6 +220,8 @@ pub(crate) fn decoder(spec: &ConnectorSpec, schema: SchemaRef, options: &CsvOpti
         has_plain_integers,
         warnings,
         field_order: Vec::new(),
+        absent_columns: Vec::new(),
+        column_count: schema.fields().len(),
         unescaped: String::new(),
     };
     let mut decoder = Decoder::new(spec, Some(IGNORE_ERRORS), schema, Box::new(lines))?;
@@ -239,19 +241,22 @@ struct Lines {
     /// The column of each field, or empty if the fields are in the order of the columns. A field that the table lacks has an index
     /// beyond its columns.
     field_order: Vec<usize>,
+    /// The columns that `field_order` omits, which are NULL.
+    absent_columns: Vec<usize>,
+    column_count: usize,
     unescaped: String,
 }
 
 impl Lines {
     #[inline(always)]
     fn column_of(&self, field: usize) -> usize {
-        self.field_order.get(field).copied().unwrap_or(field)
+        if self.field_order.is_empty() { field } else { self.field_order.get(field).copied().unwrap_or(usize::MAX) }
     }
 
     /// Returns the number of fields that a record must have.
     #[inline(always)]
-    fn width(&self, rows: &Rows) -> usize {
-        self.field_order.len().max(rows.columns.all.len())
+    fn width(&self) -> usize {
+        if self.field_order.is_empty() { self.column_count } else { self.field_order.len() }
     }
 
     /// Appends the row of a record, unless the record is to be skipped.
@@ -260,7 +265,7 @@ impl Lines {
         // Exports that were concatenated have a byte order mark at the start of each part.
         let record = record.strip_prefix('\u{feff}').unwrap_or(record);
         let marks = self.options.marks;
-        let width = self.width(rows);
+        let width = self.width();
         if width > 1 && record.trim_ascii().is_empty() && !record.as_bytes().contains(&marks.delimiter) {
             return Ok(());
         }
@@ -283,6 +288,10 @@ impl Lines {
         let mut count = 0;
         let mut is_last_empty = false;
         rows.misfits.verdict = Verdict::Open;
+        for column in &self.absent_columns {
+            let hint = "The header of the file lacks this column. Declare it without NOT NULL, or correct its name.";
+            rows.columns.all[*column].push_null().map_err(|flaw| flaw.with_hint(hint))?;
+        }
         while let Some(start) = next {
             let mut column = rows.columns.all.get_mut(self.column_of(count));
             count += 1;
@@ -339,9 +348,9 @@ impl Lines {
     #[inline(always)]
     fn push_row(&mut self, record: &str, rows: &mut Rows) -> Result<(), DecodeError> {
         let ended = match self.push_fields(record, rows) {
-            Ok((count, _)) if count == self.width(rows) => return rows.end(RowOp::Insert),
+            Ok((count, _)) if count == self.width() => return rows.end(RowOp::Insert),
             Ok((count, is_last_empty)) => self.end_uneven_row(record, count, is_last_empty, rows),
-            Err(flaw) => Err(self.wrong_count(record, self.width(rows)).unwrap_or(flaw)),
+            Err(flaw) => Err(self.wrong_count(record, self.width()).unwrap_or(flaw)),
         };
         // The warning is reported only if the record is skipped; otherwise the job fails.
         if ended.is_err() && record.trim_end().contains(['\n', '\r']) {
@@ -358,7 +367,7 @@ impl Lines {
         is_last_empty: bool,
         rows: &mut Rows,
     ) -> Result<(), DecodeError> {
-        let width = self.width(rows);
+        let width = self.width();
         if self.has_trailing_delimiter(count, is_last_empty, width) {
             if self.warnings.contains(Ambiguity::TrailingDelimiter) {
                 self.warnings.raise(Ambiguity::TrailingDelimiter, &mut rows.warnings);
@@ -430,6 +439,11 @@ impl Read for Lines {
     }
 
     fn set_field_order(&mut self, columns: Vec<usize>) {
+        let mut is_absent = vec![!columns.is_empty(); self.column_count];
+        for column in columns.iter().filter(|column| **column < self.column_count) {
+            is_absent[*column] = false;
+        }
+        self.absent_columns = (0..self.column_count).filter(|column| is_absent[*column]).collect();
         self.field_order = columns;
     }
 }
@@ -554,8 +568,9 @@ fn count_differs(record: &str, fields: usize, (origin, columns): (&str, usize), 
         ),
         _ if fields > columns => flaw.with_hint("Quote a value that contains the delimiter, or add its name to the header."),
         _ if origin == "table" => flaw.with_hint(
-            "Declare only the columns that the records have, or set 'csv.ignore-parse-errors' = 'true' to read the \
-             missing fields as NULL.",
+            "Declare only the columns that the records have. If the file has a header, set 'csv.ignore-first-line' = \
+             'true' and use its names, so that the other columns are NULL. If only the last fields are missing, \
+             'csv.ignore-parse-errors' = 'true' reads them as NULL.",
         ),
         _ => flaw,
     }

@@ -36,7 +36,8 @@ pub(super) fn hint_for_value(column: &str, data_type: &DataType, value: &str) ->
 fn hint_with_type(column: &str, sql_type: &str) -> String {
     format!(
         "If the schema was inferred, its sample had no such value. Set 'fields.{column}.type' to a type that holds it, such \
-         as '{sql_type}', or declare the table."
+         as '{sql_type}', with ALTER TABLE … SET or in the OPTIONS hint of a path. Then run the query again, or drop its \
+         materialized table and create it again."
     )
 }
 

@@ -1,9 +1,11 @@
 //! Detects the special characters of a CSV file, and splits its sample into records.
 
 use std::collections::BTreeMap;
+use std::io::Read;
 
 use weir_connector_kinds::file_schema::FileSchema;
 use weir_formats::DecodeError;
+use weir_formats::charset::Charset;
 use weir_formats::csv_fields::Marks;
 use weir_formats::lines::{Framing, RecordReader, State};
 use weir_types::graph::ConnectorSpec;
@@ -217,8 +219,18 @@ impl Dialect {
 
     /// Returns the records of a sample, without blank lines and comments.
     pub(super) fn records(self, prefix: &TextPrefix) -> impl Iterator<Item = Result<Record>> {
+        self.records_of(prefix.text.as_bytes(), Charset::Utf8, prefix.is_whole_file)
+    }
+
+    /// Like [`Self::records`], for text of any length.
+    pub(super) fn records_of(
+        self,
+        text: impl Read,
+        charset: Charset,
+        is_whole_file: bool,
+    ) -> impl Iterator<Item = Result<Record>> {
         let marks = self.marks;
-        let mut reader = Some(RecordReader::new(prefix.text.as_bytes(), Framing::Csv { marks, has_empty: false }, 0));
+        let mut reader = Some(RecordReader::new(text, Framing::Csv { marks, has_empty: false }, 0));
         let records = std::iter::from_fn(move || {
             let chunk = match reader.as_mut()?.next_chunk(1).transpose()? {
                 Ok(chunk) => chunk,
@@ -227,11 +239,12 @@ impl Dialect {
                     return Some(Err(error));
                 }
             };
-            let text = chunk.texts()?.next()?;
-            let record = self.split(text.strip_prefix('\u{feff}').unwrap_or(text), chunk.line(0));
+            let bytes = chunk.records().next()?;
+            let text = charset.decode(bytes).unwrap_or_else(|| String::from_utf8_lossy(bytes));
+            let record = self.split(text.strip_prefix('\u{feff}').unwrap_or(&text), chunk.line(0));
             // The sample may end within a quoted field.
             let is_cut_off = record.is_err()
-                && !prefix.is_whole_file
+                && !is_whole_file
                 && text.bytes().fold(State::LineStart, |state, byte| state.after(byte, marks)) == State::Quoted;
             (!is_cut_off).then_some(record)
         });

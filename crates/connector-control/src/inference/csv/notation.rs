@@ -1,9 +1,11 @@
 //! Infers the null markers and the decimal separator of CSV files, and detects numbers that remain strings.
 //!
 //! A marker counts only in a column whose other values have a type, because `NA` is also the code of Namibia. A separator
-//! counts only if some value rules out the other one, because `1,500` has two values.
+//! counts only if some value rules out the other one, because `1,500` has two values. Groups of digits count only in
+//! a column that also has a fraction, because `103,104,105` may be a list or an identifier.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 
 use weir_connector_kinds::file_schema::FileSchema;
 use weir_connector_kinds::formats::{CSV_DECIMAL_SEPARATOR, CSV_NULL_MARKERS};
@@ -50,6 +52,10 @@ pub(super) struct Notation {
     surplus_numbers: i64,
     /// Whether a value such as `007` shows that the numbers are codes.
     has_codes: bool,
+    /// Whether some value has a fraction, with each of [`DecimalSeparator::ALL`].
+    has_fraction: [bool; 2],
+    /// Whether some value is not an IPv4 address.
+    has_non_address: bool,
 }
 
 impl Notation {
@@ -62,6 +68,10 @@ impl Notation {
         if converted.iter().all(Option::is_some) && converted[0] != converted[1] {
             self.ambiguous_number.get_or_insert_with(|| value.to_owned());
         }
+        for (has_fraction, plain) in self.has_fraction.iter_mut().zip(&converted) {
+            *has_fraction |= plain.as_ref().is_some_and(|plain| plain.contains('.'));
+        }
+        self.has_non_address = self.has_non_address || value.parse::<Ipv4Addr>().is_err();
         self.surplus_numbers += if own.is_some() { 1 } else { -1 };
         if own.is_none() && (converted.iter().any(Option::is_some) || is_formatted_number(value)) {
             self.formatted_number.get_or_insert_with(|| value.to_owned());
@@ -78,12 +88,21 @@ impl Notation {
 
     fn fits(&self, separator: DecimalSeparator) -> bool {
         self.other_string.is_none()
+            && self.has_non_address
             && !matches!(self.by_separator[separator as usize], ColumnType::String | ColumnType::Unknown)
     }
 
-    /// Returns whether all values are numbers with some separator.
+    /// Returns whether the values are numbers only if their marks separate thousands, and no fraction confirms that.
+    fn has_only_groups(&self) -> bool {
+        let fits = DecimalSeparator::ALL.map(|separator| self.fits(separator));
+        let is_unconfirmed = |separator: usize| fits[separator] && !self.has_fraction[separator];
+        self.formatted_number.is_some() && fits[0] != fits[1] && (0..2).any(is_unconfirmed)
+    }
+
+    /// Returns whether all values have the form of numbers with some separator.
     pub(super) fn is_numeric(&self) -> bool {
-        DecimalSeparator::ALL.into_iter().any(|separator| self.fits(separator))
+        self.other_string.is_none()
+            && self.by_separator.iter().any(|column| !matches!(column, ColumnType::String | ColumnType::Unknown))
     }
 
     /// Returns a warning if the STRING column `name` seems to have numbers.
@@ -92,7 +111,7 @@ impl Notation {
             Some(other) => Some(other).filter(|_| self.surplus_numbers > 0),
             None => self.formatted_number.as_ref(),
         };
-        let value = value.filter(|_| !self.has_codes)?;
+        let value = value.filter(|_| !self.has_codes && self.has_non_address)?;
         let remedy = match DecimalSeparator::ALL.map(|separator| self.fits(separator)) {
             [true, true] => format!("set '{CSV_DECIMAL_SEPARATOR}' to '.' or ',' to decide what it means"),
             [true, false] => format!("set '{CSV_DECIMAL_SEPARATOR}' = '.' to read them as numbers"),
@@ -100,6 +119,11 @@ impl Notation {
             [false, false] if self.other_string.is_some() => "convert them with TRY_CAST".to_owned(),
             [false, false] => "convert them with REPLACE and CAST".to_owned(),
         };
+        if self.has_only_groups() {
+            return Some(format!(
+                "column {name} is read as STRING because '{value:.40}' may be a number, a list or an identifier; {remedy}"
+            ));
+        }
         Some(format!(
             "column {name} is read as STRING because of the value '{value:.40}', so its numbers are compared as strings; {remedy}"
         ))
@@ -114,7 +138,8 @@ pub(super) fn choose_types(
     table: &ConnectorSpec,
     schema: &mut FileSchema,
 ) {
-    let requires = |separator, other| columns.iter().any(|column| column.fits(separator) && !column.fits(other));
+    let evidence = || columns.iter().filter(|column| !column.has_only_groups());
+    let requires = |separator, other| evidence().any(|column| column.fits(separator) && !column.fits(other));
     // Between commas, a quoted `1,5` is as likely to be a list.
     let has_other_delimiter =
         table.text(DELIMITER).or(schema.options.get(DELIMITER).map(String::as_str)).is_some_and(|text| text != ",");
@@ -129,14 +154,14 @@ pub(super) fn choose_types(
     // A decimal point in one column says little about `1,500` in another, which is often a matter of who typed it.
     let is_needed = |separator: &DecimalSeparator| {
         let is_decided = |column: &Notation| !DecimalSeparator::ALL.into_iter().all(|any| column.fits(any));
-        columns.iter().any(|column| column.formatted_number.is_some() && column.fits(*separator) && is_decided(column))
+        evidence().any(|column| column.formatted_number.is_some() && column.fits(*separator) && is_decided(column))
     };
     let declared = DecimalSeparator::of(table, CSV_DECIMAL_SEPARATOR);
     let Some(separator) = declared.or(detected.filter(is_needed)) else { return };
     let symbol = separator.symbol();
     schema.options.insert(CSV_DECIMAL_SEPARATOR.to_owned(), symbol.to_string());
-    for ((column, name), chosen) in
-        columns.iter().zip(names).zip(types).filter(|((column, _), _)| column.fits(separator))
+    let has_numbers = |column: &Notation| column.fits(separator) && (declared.is_some() || !column.has_only_groups());
+    for ((column, name), chosen) in columns.iter().zip(names).zip(types).filter(|((column, _), _)| has_numbers(column))
     {
         chosen.clone_from(&column.by_separator[separator as usize]);
         let is_open = declared.is_none() && DecimalSeparator::ALL.into_iter().all(|any| column.fits(any));

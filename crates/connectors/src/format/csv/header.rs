@@ -1,7 +1,11 @@
-//! Checks the header line of a CSV file. Unless it names all columns, they are matched by position, and the names are
-//! used only to detect mistakes.
+//! Matches the header line of a CSV file with the columns of a table.
+//!
+//! Fields are matched by name unless the header lacks a column and the records fit the table by position, because a
+//! table may give the fields other names than the header does.
 
-use weir_connector_kinds::file_schema::{csv_column_names, csv_field_order};
+use std::collections::BTreeMap;
+
+use weir_connector_kinds::file_schema::csv_column_names;
 use weir_formats::charset::Charset;
 use weir_types::{Code, Error, Result};
 
@@ -13,12 +17,27 @@ const EMPTY_HEADER: &str = "the first line of a CSV file has only empty fields a
 const MISPLACED_COLUMN: &str = "the header of a CSV file names a column of the table at another position; columns are matched \
     by position, so declare them in the order of the file";
 
+const ABSENT_COLUMNS: &str = "the header of a CSV file lacks columns of the table, which are read as NULL";
+const NEW_FIELDS: &str = "the header of a CSV file has fields that the table lacks, which are ignored; to read them, add \
+    columns with their names";
+
+/// The match of a header's fields with the columns of the same names.
+#[derive(Debug)]
+pub(crate) struct NameMatch {
+    /// The column of each field. A field that the table lacks has an index beyond its columns.
+    pub(crate) order: Vec<usize>,
+    /// Whether the match is void if the records have a field for each column, as below a header that omits a name.
+    pub(crate) is_tentative: bool,
+    /// A warning, and the names that it concerns.
+    pub(crate) warning: Option<(&'static str, String)>,
+}
+
 /// Checks the headers of a table's files.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HeaderCheck {
     pub(super) marks: Marks,
     pub(super) ignore_empty_rows: bool,
-    /// Whether the header must have the names of the columns.
+    /// Whether the columns have the names of the fields, so that they are never matched by position.
     pub(super) is_strict: bool,
     pub(super) charset: Charset,
 }
@@ -33,13 +52,50 @@ impl HeaderCheck {
         text(record, self.charset).is_ok_and(|record| self.marks.is_empty_row(&record))
     }
 
-    /// Returns the column of each field, if the header names all columns in another order or among other fields.
-    pub(crate) fn field_order(self, header: &[u8], columns: &[String]) -> Option<Vec<usize>> {
-        let order = csv_field_order(&self.names(header)?, columns)?;
-        (!self.is_strict || order.len() == columns.len()).then_some(order)
+    /// Matches the fields of a header with columns by name. Returns `None` if they are to be matched by position.
+    pub(crate) fn match_names(self, header: &[u8], columns: &[String]) -> Option<NameMatch> {
+        let written = self.names(header)?;
+        let mut names = csv_column_names(&written);
+        let mut absent: BTreeMap<String, usize> = columns.iter().map(|column| column.to_lowercase()).zip(0..).collect();
+        let mut order = Vec::from_iter(names.iter().map(|name| absent.remove(name).unwrap_or(columns.len())));
+        let is_unknown = |column: usize| column == columns.len();
+        if absent.len() == columns.len() {
+            return None;
+        }
+        let is_complete = absent.is_empty();
+        if !is_complete && !self.is_strict && order.len() == columns.len() {
+            return None;
+        }
+        let has_trailing_delimiter = written.last()?.is_empty() && is_unknown(*order.last()?);
+        if has_trailing_delimiter {
+            order.pop();
+            names.pop();
+        }
+        let unknown = names.iter().zip(&order).filter(|(_, column)| is_unknown(**column));
+        let unknown = Vec::from_iter(unknown.map(|(name, _)| name.as_str()));
+        let is_in_place = order.iter().enumerate().all(|(field, column)| field == *column || is_unknown(*column));
+        // Another name at the position of a column is more likely to be a new name than a new field.
+        let may_be_renamed = if self.is_strict { order.len() == columns.len() } else { order.len() <= columns.len() };
+        if !is_complete && !unknown.is_empty() && is_in_place && may_be_renamed {
+            return None;
+        }
+        let absent = Vec::from_iter(absent.values().map(|column| columns[*column].as_str())).join(", ");
+        let unknown = unknown.join(", ");
+        let warning = match (is_complete, unknown.is_empty()) {
+            (true, true) => None,
+            (true, false) => self.is_strict.then(|| (NEW_FIELDS, format!("has {unknown:.500}"))),
+            (false, true) => Some((ABSENT_COLUMNS, format!("lacks {absent:.500}"))),
+            (false, false) => Some((ABSENT_COLUMNS, format!("lacks {absent:.500}, but has {unknown:.500}"))),
+        };
+        Some(NameMatch { order, is_tentative: !is_complete && !self.is_strict, warning })
     }
 
-    /// Compares a header with the table's column names. Returns a warning for a likely mismatch.
+    /// Returns whether a record has `width` fields, counting an empty one after a trailing delimiter.
+    pub(crate) fn has_width(self, record: &[u8], width: usize) -> bool {
+        self.names(record).is_some_and(|fields| fields.len() == width)
+    }
+
+    /// Checks a header whose fields are matched by position. Returns a warning for a likely mismatch.
     ///
     /// # Errors
     /// `MALFORMED_RECORD` if the header has two of the columns in the opposite order, or if the check is strict and
@@ -81,13 +137,17 @@ impl HeaderCheck {
 /// Checks that the lower-cased names of a header are those of the columns.
 fn check_equal(names: &[String], columns: &[String]) -> Result<()> {
     match names.iter().zip(columns).find(|(name, column)| **name != column.to_lowercase()) {
-        Some((name, column)) => {
-            Err(Error::new(Code::MalformedRecord, "the header differs from the columns of the table")
-                .with_detail(format!("It has {name:.100} in place of {column}."))
-                .with_hint(
-                    "Read such files separately, or set 'csv.strict' = 'false' to match columns by position only.",
-                ))
-        }
+        Some((name, column)) => Err(Error::new(
+            Code::MalformedRecord,
+            "the header differs from the columns of the table",
+        )
+        .with_detail(format!("It has {name:.100} in place of {column}."))
+        .with_hint(if names.len() == columns.len() {
+            "If the column was renamed, set 'csv.strict' = 'false' to match such a header by position. Otherwise, \
+                     add the new column to the table."
+        } else {
+            "Check that the file has a header and the table's delimiter, or read it with another table."
+        })),
         None => Ok(()),
     }
 }
