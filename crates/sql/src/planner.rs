@@ -50,7 +50,7 @@ use crate::syntax::table_hints::all_taken;
 use crate::syntax::{
     Insert, Show, Shown, Statement, StatementKind, create_function, legacy, script, table_like, temporary,
 };
-use crate::tables::inferred::{FileSchemas, SchemaRequest};
+use crate::tables::inferred::{FileSchemas, SchemaRequest, with_warnings};
 use crate::tables::{Catalog, Entry};
 use inherited::{DeclaredStatements, Inherited};
 use jobs::{Boundary, Job};
@@ -193,7 +193,7 @@ pub fn plan_step(script: &str, context: &PlanContext) -> Result<PlanStep> {
             Some(SchemaRequest { connector, option_sources }) => {
                 Ok(PlanStep::NeedsSchema(TableUse { connector, option_sources }))
             }
-            None => Ok(PlanStep::Done(Box::new(planned?))),
+            None => Ok(PlanStep::Done(Box::new(planned.map_err(|error| with_warnings(error, &context.file_schemas))?))),
         }
     })
 }

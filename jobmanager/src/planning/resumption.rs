@@ -12,6 +12,7 @@ use weir_types::connector::{OptionEffect, Replay, SinkStorage};
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec};
 use weir_types::ids::JobId;
 use weir_types::migration::StateVerdict;
+use weir_types::restore::ColumnChange;
 use weir_types::snapshot::{OperatorSnapshot, SnapshotKind, SplitPosition};
 use weir_types::transaction::{IGNORE_LOST_OUTPUT, SinkTransaction};
 use weir_types::update::PartialResult;
@@ -25,6 +26,10 @@ use crate::tables::output;
 const REBUILD_HINT: &str = "Resume with the old query, using TRY_CAST or 'error-handling.mode' = 'log' on the source to pass \
     bad input, and then run `weir update`. With -n, the state is kept, but results are wrong wherever the edit changes an \
     existing row.";
+
+/// The remedy that needs no running job, unlike `weir update`.
+const RECOMPUTE_HINT: &str = "To compute the results again from the input, drop a materialized table and create it again, or \
+    submit the script of another job with `weir run`.";
 
 /// The warning for a job that is resumed although it has never had a snapshot.
 pub(super) const NO_SNAPSHOT: &str = "the job never completed a snapshot, so it starts again with empty state";
@@ -69,7 +74,16 @@ pub(super) fn check_exact(restored: &Planned, unfilled_sinks: &BTreeSet<String>)
             error.with_hint(hint)
         });
     }
-    restored.plan.check()?;
+    let is_retyped = |change: &ColumnChange| matches!(change, ColumnChange::Retyped { .. });
+    let mut tables = restored.plan.operators.iter().flat_map(|operator| &operator.tables);
+    let has_retyped_state = tables.any(|table| table.changes.iter().any(is_retyped));
+    restored.plan.check().map_err(|error| match error.code {
+        Code::FailedPrecondition if has_retyped_state => error.with_hint(format!(
+            "{RECOMPUTE_HINT} Alternatively, resume with the old types and 'error-handling.mode' = 'ignore' on the source, \
+             and then change the types with `weir update`, which needs a running job."
+        )),
+        _ => error,
+    })?;
     let mut differences = restored.differences.clone();
     differences.extend(unfilled_sinks.iter().map(|table| unfilled_warning(table)));
     if differences.is_empty() {
@@ -77,10 +91,12 @@ pub(super) fn check_exact(restored: &Planned, unfilled_sinks: &BTreeSet<String>)
     }
     let hint = if restored.differences.is_empty() {
         "If the table has the earlier rows at another address, or does not need them, add --from-now. To fill it, resume with \
-         the old table and then run `weir update`."
+         the old table and then run `weir update`.".to_owned()
     } else {
-        "Resume with the old query, using TRY_CAST or dead letters to pass bad input, and then run `weir update`. \
-         To apply the edit only to new rows, add --from-now."
+        format!(
+            "Resume with the old query, using TRY_CAST or dead letters to pass bad input, and then run `weir update`. \
+         To apply the edit only to new rows, add --from-now. {RECOMPUTE_HINT}"
+        )
     };
     Err(Error::new(Code::FailedPrecondition, "the job's state and results do not fit the new script")
         .with_detail(differences.join("\n"))

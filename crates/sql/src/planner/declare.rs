@@ -25,7 +25,7 @@ use crate::syntax::temporary::swap;
 use crate::syntax::{
     Alter, ColumnDefinition, ColumnKind, CreateTable, CreateView, Insert, alter_table, script, table_like,
 };
-use crate::tables::{DeclarationText, Entry, create, flink_options, inferred, options};
+use crate::tables::{DeclarationText, Entry, column_types, create, flink_options, inferred, options};
 
 impl Planner<'_> {
     /// Plans `CREATE TABLE`.
@@ -93,6 +93,9 @@ impl Planner<'_> {
         if let Some(warning) = options::overridden_format(&definition.options) {
             self.catalog.remark(format!("table {}: {warning}", table.name));
         }
+        for warning in column_types::overridden_options(definition) {
+            self.catalog.remark(format!("table {}: {warning}", table.name));
+        }
         let descriptor = table.kind().descriptor();
         if let Some(first) = definition.partitioned_by.first()
             && descriptor.partitions == Partitions::None
@@ -157,7 +160,7 @@ impl Planner<'_> {
         let old = &alter.table;
         self.check_not_materialized(old, "altered with ALTER TABLE")?;
         let table = match self.catalog.definitions.remove(&old.value) {
-            Some(definition) => alter_table::changed(&definition, alter)?,
+            Some(definition) => column_types::after_alter(&definition, alter_table::changed(&definition, alter)?)?,
             None if alter.if_exists => return Ok(()),
             None => {
                 let what = format!("table {} does not exist", old.value);
@@ -236,7 +239,15 @@ impl Planner<'_> {
         let names = told_apart(&rel.columns);
         let columns = columns_as_selected(definition, &rel.columns, &names)?;
         let definition = CreateTable { columns, query: None, order: Vec::new(), ..definition.clone() };
-        self.declare(&definition, at)?;
+        self.declare(&definition, at).map_err(|error| match definition.options.is_empty() {
+            true => {
+                let other = error.hint.clone().unwrap_or_default();
+                error.with_hint(format!(
+                    "To keep the result in Weir, write CREATE MATERIALIZED TABLE. Otherwise, name its destination. {other}"
+                ))
+            }
+            false => error,
+        })?;
         let table = definition.name;
         let query = Box::new(query.clone());
         let partition = Vec::new();

@@ -172,6 +172,12 @@ impl Catalog {
         let Some(Entry::Table(declared, _)) = &found else { return Ok(found) };
         let Some(hint) = self.hints.iter().find(|hint| hint.taken_by(name)) else { return Ok(found) };
         let table = create::with_options(declared, &hint.options, hint.at)?;
+        for (option, _) in hint.options.iter().filter(|(option, _)| super::column_types::column_of(option).is_some()) {
+            self.remark(format!(
+                "option '{}' has no effect in a hint, because table {} has its columns; set it with ALTER TABLE",
+                option.key, table.name
+            ));
+        }
         self.hinted_in_view.borrow_mut().push(Arc::new(table.clone()));
         let mut hinted = self.hinted.borrow_mut();
         let is_same = |known: &&Entry| matches!(known, Entry::Table(known, _) if **known == table);

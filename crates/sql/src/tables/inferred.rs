@@ -15,9 +15,9 @@ use sqlparser::tokenizer::{Location, Span};
 use weir_connector_kinds::file_schema::FileSchema;
 use weir_connector_kinds::filesystem;
 use weir_functions::budget;
-use weir_types::Result;
 use weir_types::access::Secret;
 use weir_types::graph::ConnectorSpec;
+use weir_types::{Code, Error, Result};
 
 use super::catalog::Catalog;
 use super::{create, options};
@@ -65,12 +65,26 @@ pub(crate) struct FileTable {
 
 /// Returns whether a definition has no physical columns, and a connector that can infer them.
 pub(crate) fn lacks_file_columns(definition: &CreateTable) -> bool {
+    can_infer_columns(definition)
+        && !definition.columns.iter().any(|column| matches!(column.kind, ColumnKind::Physical(_)))
+}
+
+/// Returns whether a definition has a connector that can infer columns.
+pub(crate) fn can_infer_columns(definition: &CreateTable) -> bool {
     let can_infer = |(option, value): &(TableOption, Secret)| {
         option.key == "connector"
             && weir_connector_kinds::find(value.reveal()).is_some_and(|kind| kind.descriptor().infers_columns)
     };
     definition.options.iter().any(can_infer)
-        && !definition.columns.iter().any(|column| matches!(column.kind, ColumnKind::Physical(_)))
+}
+
+/// Adds the warnings of inference to the hint of an invalid statement, because a wrong guess is a likely cause.
+pub(crate) fn with_warnings(error: Error, schemas: &FileSchemas) -> Error {
+    const WARNINGS_MAX: usize = 10;
+    let warnings = schemas.iter().filter_map(|(_, schema)| schema.as_ref().ok()).flat_map(|schema| &schema.warnings);
+    let warnings = warnings.take(WARNINGS_MAX).map(|warning| format!("Schema inference warns that {warning}."));
+    let sentences = Vec::from_iter(error.hint.iter().cloned().chain(warnings));
+    if error.code != Code::InvalidSql || sentences.is_empty() { error } else { error.with_hint(sentences.join(" ")) }
 }
 
 impl Catalog {

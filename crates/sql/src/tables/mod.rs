@@ -2,6 +2,7 @@
 
 mod catalog;
 pub(crate) mod changelog;
+pub(crate) mod column_types;
 pub(crate) mod create;
 mod declared;
 pub(crate) mod fixtures;

@@ -141,7 +141,7 @@ CREATE TABLE u WITH ('path' = '/y') LIKE t (EXCLUDING OPTIONS);
     hint: Add WITH ('connector' = '…'). Connectors are ALL.
 CREATE TABLE u AS SELECT a FROM t;
     INVALID_SQL: line 3, column 16: the table has no option 'connector'
-    hint: Add WITH ('connector' = '…'). Connectors are ALL.
+    hint: To keep the result in Weir, write CREATE MATERIALIZED TABLE. Otherwise, name its destination. Add WITH ('connector' = '…'). Connectors are ALL.
 CREATE TABLE u (a INT) WITH ('connector' = 'single-row'); TABLE u;
     INVALID_SQL: line 3, column 44: there is no connector 'single-row'
     hint: Connectors are ALL.
