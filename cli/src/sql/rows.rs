@@ -1,6 +1,6 @@
 //! Decodes the rows of a query as they arrive, and displays them as rows, a changelog or a materialised table.
 
-use std::io::Cursor;
+use std::io::{Cursor, Write};
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
@@ -103,7 +103,7 @@ pub(super) struct Shown {
 
 enum Out {
     Table(Aligned),
-    Lines(Box<RowWriter<Stdout>>),
+    Lines(Box<RowWriter<Box<dyn Write + Send>>>),
 }
 
 impl Shown {
@@ -208,14 +208,16 @@ impl Shown {
         let rows = self.visible(&rows.slice(0, wanted))?;
         let rows = if self.format == Format::Spreadsheet { spreadsheet::without_formulas(&rows)? } else { rows };
         if self.out.is_none() {
+            let lines = |format, out: Box<dyn Write + Send>| {
+                RowWriter::new(format, rows.schema_ref(), out).map(|writer| Out::Lines(Box::new(writer)))
+            };
             self.out = Some(match self.format {
                 Format::Table => {
                     Out::Table(Aligned::new(rows.schema_ref()).within(self.screen.map(|(width, _)| width)))
                 }
-                Format::Csv | Format::Spreadsheet => {
-                    Out::Lines(Box::new(RowWriter::new(Written::Csv, rows.schema_ref(), Stdout::new())?))
-                }
-                Format::Json => Out::Lines(Box::new(RowWriter::new(Written::Jsonl, rows.schema_ref(), Stdout::new())?)),
+                Format::Csv => lines(Written::Csv, Box::new(Stdout::new()))?,
+                Format::Spreadsheet => lines(Written::Csv, Box::new(spreadsheet::Quoting::start(Stdout::new())?))?,
+                Format::Json => lines(Written::Jsonl, Box::new(Stdout::new()))?,
             });
         }
         match &mut self.out {

@@ -214,14 +214,67 @@ fn an_untidy_file_is_queried_and_appended_to_a_stream_whose_columns_are_inferred
     for (declaration, table) in [("", format!("'{path}'")), (stream, "ins".to_owned())] {
         let ran =
             sql(&format!("{declaration} SELECT MIN(name) a, COUNT(name) b, MAX(level) c, SUM(price) d FROM {table}"));
-        assert_eq!((&*ran.stdout, &*ran.stderr), ("a,b,c,d\n'=1+1,3,980,1001.75\n", ""));
+        assert_eq!((&*ran.stdout, &*ran.stderr), ("\u{feff}a,b,c,d\n'=1+1,3,980,1001.75\n", ""));
     }
 
     // The last record is not in the sample.
     let path = cluster.write("b.csv", &("n,late\n".to_owned() + &"1,1\n".repeat(21_000) + "1,0.5\n"));
-    assert_eq!(sql(&format!("SELECT SUM(n) s FROM '{path}'")).stdout, "s\n21001\n");
+    assert_eq!(sql(&format!("SELECT SUM(n) s FROM '{path}'")).stdout, "\u{feff}s\n21001\n");
     assert!(sql(&format!("SELECT SUM(late) FROM '{path}'")).stderr.contains("such as 'DOUBLE'"));
-    assert!(cluster.weir(&["stream", "append", "test/in", &path]).stderr.contains("--option KEY=VALUE"));
-    cluster.weir_json(&["stream", "append", "test/in", &path, "--option", "fields.late.type=DOUBLE"]);
-    assert_eq!(sql("SELECT COUNT(*) n FROM ins").stdout, "n\n21004\n");
+    cluster.weir_json(&["stream", "append", "test/in", &path]);
+    assert_eq!(sql("SELECT COUNT(*) n FROM ins").stdout, "\u{feff}n\n21004\n");
+}
+
+#[test]
+fn appended_files_of_every_format_keep_their_valid_records() {
+    let cluster = Cluster::start(1, 1);
+    let read = |stream: &str| cluster.weir(&["stream", "read", stream]).stdout;
+    for format in ["parquet", "avro"] {
+        let directory = cluster.path(format);
+        let script = format!(
+            "SET 'table.dml-sync' = 'true';
+             CREATE TABLE t_{format} WITH ('connector' = 'filesystem', 'path' = '{directory}', 'format' = '{format}') AS
+                 SELECT * FROM (VALUES (1, 'a', DATE '2026-01-31'), (2, NULL, NULL)) v (id, s, d)"
+        );
+        let ran = cluster.weir(&["sql", "-e", &script]);
+        assert_eq!(ran.code, 0, "{}", ran.stderr);
+        let mut files = fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path().display().to_string());
+        let file = files.find(|path| path.starts_with(&format!("{directory}/part-"))).unwrap();
+        let stream = format!("test/{format}");
+        cluster.weir_json(&["stream", "append", &stream, &file, "--create", "1"]);
+        assert_eq!(read(&stream), "{\"id\":1,\"s\":\"a\",\"d\":\"2026-01-31\"}\n{\"id\":2,\"s\":null,\"d\":null}\n");
+    }
+
+    // The fraction is not in the sample.
+    let path = cluster.write("a.csv", &("id,v\n".to_owned() + &"1,1\n".repeat(21_000) + "2\n3,1.5\n"));
+    let done = cluster.weir_json(&["stream", "append", "test/csv", &path, "--create", "1", "--skip-malformed"]);
+    assert_eq!((done["records"].as_u64(), done["malformed"].as_u64()), (Some(21_001), Some(1)));
+    assert_eq!(read("test/csv").lines().last(), Some(r#"{"id":3,"v":1.5}"#));
+
+    let path = cluster.write("b.csv", "id,v\n1,\"2,000\"\n");
+    let ran = cluster.weir(&["stream", "append", "test/csv", &path, "--key", "ID"]);
+    assert!(ran.stderr.contains("Did you mean --key id?"), "{}", ran.stderr);
+    let ran = cluster.weir(&["sql", "-e", &format!("SELECT SUM(v) FROM '{path}'")]);
+    assert!(ran.code != 0 && ran.stderr.contains("set 'csv.decimal-separator'"), "{}", ran.stderr);
+}
+
+#[test]
+fn an_inferred_table_survives_a_new_column_and_takes_types_from_alter_table() {
+    let cluster = Cluster::start(1, 1);
+    let sql = |script: &str| cluster.weir(&["sql", "--format", "csv", "-e", script]);
+    let path = cluster.path("export");
+    fs::create_dir(&path).unwrap();
+    cluster.write("export/1.csv", "id,units\n1,5\n");
+    assert_eq!(sql(&format!("CREATE TABLE t WITH ('connector' = 'filesystem', 'path' = '{path}')")).code, 0);
+    cluster.write("export/2.csv", "id,channel,units\n2,web,6\n");
+    let ran = sql("SELECT SUM(units) s FROM t");
+    assert!(ran.stdout == "s\n11\n" && ran.stderr.contains("2.csv has channel"), "{}", ran.stderr);
+    let ran = sql(&format!("SELECT * FROM '{path}' ORDER BY id"));
+    assert_eq!(ran.stdout, "id,units,channel\n1,5,\n2,6,web\n");
+    assert!(ran.stderr.contains("1.csv lacks channel"), "{}", ran.stderr);
+
+    cluster.write("export/3.csv", "id,units\n3,0.5\n");
+    assert!(sql("SELECT SUM(units) FROM t").stderr.contains("Set 'fields.units.type'"));
+    assert_eq!(sql("ALTER TABLE t SET ('fields.units.type' = 'DOUBLE', 'fields.channel.type' = 'STRING')").code, 0);
+    assert_eq!(sql("SELECT SUM(units) s, MAX(channel) c FROM t").stdout, "s,c\n11.5,web\n");
 }
