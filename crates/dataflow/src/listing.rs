@@ -75,6 +75,50 @@ pub struct Listing {
     pub inodes: Arc<BTreeMap<String, u64>>,
     /// Whether the whole table has no files, in which case its storage may not be mounted.
     pub is_table_empty: bool,
+    /// The time within which the loss of one file and the appearance of another can be steps of one rotation.
+    pub quiet_period: Duration,
+}
+
+/// A listed file that may have unread records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    /// The file.
+    pub file: ListedFile,
+    /// The version that was read from the same inode or path.
+    pub read: Option<FileVersion>,
+    /// The other files that it may continue if it does not continue that version.
+    pub predecessors: Vec<Predecessor>,
+}
+
+impl Candidate {
+    /// Returns a candidate without predecessors.
+    pub fn new(file: ListedFile, read: Option<FileVersion>) -> Self {
+        Self { file, read, predecessors: Vec::new() }
+    }
+}
+
+/// A file that has been read, and may have lost its contents at about the time when a [`Candidate`] appeared.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Predecessor {
+    /// Identifies the file among those of a subtask.
+    pub number: i64,
+    /// The version that was read.
+    pub version: FileVersion,
+    /// Whether a longer file can be read from its position.
+    pub can_resume: bool,
+    /// The candidate with its inode or path, if any. The contents are lost only if that file no longer has them.
+    pub heir: Option<ListedFile>,
+}
+
+/// How much a successor has of the contents that were read from its predecessor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Extent {
+    /// It has exactly those.
+    Equal,
+    /// It begins with them, and may have further records.
+    Longer,
+    /// It has only their beginning.
+    Shorter,
 }
 
 /// The relation of a file to the one that was read and that it may continue.
@@ -86,6 +130,8 @@ pub enum FileChange {
     Unchanged,
     /// The file begins with the records that have been read, unless no checksum could verify that, and may have more.
     Modified,
+    /// The file has the contents of the [`Predecessor`] with this number, which has no other successor.
+    Successor(i64, Extent),
 }
 
 /// Lists the files of a table.
@@ -104,10 +150,7 @@ pub trait FileLister {
 
     /// Compares files with the versions in which they were read, if any. Returns those that still exist and can
     /// be read now, in the order in which they must be read.
-    fn examine(
-        &self,
-        files: Vec<(ListedFile, Option<FileVersion>)>,
-    ) -> BoxFuture<'static, Result<Vec<(ListedFile, FileChange)>>>;
+    fn examine(&self, files: Vec<Candidate>) -> BoxFuture<'static, Result<Vec<(ListedFile, FileChange)>>>;
 
     /// Warns that a [modified](FileChange::Modified) file may have records that the job does not read.
     fn report_unread(&self, path: &str);
@@ -125,11 +168,4 @@ pub trait FileLister {
 /// Returns the hash that determines the subtask of a file.
 pub fn key_hash(path: &str, identity: Option<FileIdentity>) -> u64 {
     identity.map_or_else(|| xxh3_64(path.as_bytes()), |identity| identity.fingerprint)
-}
-
-/// Returns the paths from which `path` may have been derived by rotation or compression, such as `a.log.1` and `a.log` for
-/// `a.log.1.gz`.
-pub fn unrotated_paths(path: &str) -> impl Iterator<Item = &str> {
-    let name_start = path.rfind('/').map_or(0, |slash| slash + 1);
-    path.rmatch_indices(['.', '-']).take_while(move |(end, _)| *end > name_start).map(|(end, _)| &path[..end])
 }

@@ -3,6 +3,9 @@
 //! The subtasks of a source in one process share their listings, so the number of requests does not grow with the
 //! parallelism. Each listing runs on a thread of its own, because a network mount may hang.
 
+mod successors;
+pub(super) mod tails;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -16,7 +19,9 @@ use weir_connector_control::filesystem::checksum::{self, ContentHash};
 use weir_connector_control::filesystem::listing::{Descent, FoundFiles, TableFiles};
 use weir_connector_control::filesystem::{input, order, version};
 use weir_connector_kinds::filesystem as kind;
-use weir_dataflow::listing::{FileChange, FileIdentity, FileLister, FileVersion, ListedFile, Listing, key_hash};
+use weir_dataflow::listing::{
+    Candidate, FileChange, FileIdentity, FileLister, FileVersion, ListedFile, Listing, key_hash,
+};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_storage::{FileInfo, FileReader, concurrently};
 use weir_types::graph::ConnectorSpec;
@@ -29,6 +34,7 @@ use super::metadata::Metadata;
 use super::renames::IdentifiedFiles;
 use super::{Reading, fingerprint, uploads};
 use crate::thread;
+use tails::Tails;
 
 /// The amount of seemingly unchanged files that one listing reads for their checksums. The others wait for later listings,
 /// so that a restore with many large files, or a volume that is mounted again, does not delay new files.
@@ -43,6 +49,9 @@ const ENCLOSING_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) struct LastListing {
     found: tokio::sync::Mutex<Option<SharedListing>>,
     pub(super) identified: Mutex<Arc<IdentifiedFiles>>,
+    pub(super) tails: Tails,
+    /// The time since which each inode has waited because it may be the copy of a rotation.
+    copies: Mutex<BTreeMap<u64, Instant>>,
 }
 
 struct SharedListing {
@@ -176,12 +185,11 @@ impl Lister {
                 || self.files.open(&file.path).is_ok_and(|file| uploads::is_preallocated(&file)))
     }
 
-    fn examine_all(&self, mut files: Vec<(ListedFile, Option<FileVersion>)>) -> Result<Vec<(ListedFile, FileChange)>> {
-        files.retain(|(file, _)| !self.is_pending(file));
-        let (new, mut known): (Vec<_>, Vec<_>) = files.into_iter().partition(|(_, read)| read.is_none());
+    fn examine_all(&self, mut files: Vec<Candidate>) -> Result<Vec<(ListedFile, FileChange)>> {
+        files.retain(|candidate| !self.is_pending(&candidate.file));
         let mut budget = UNCHANGED_BYTES_MAX;
-        known.retain(|(file, read)| {
-            let read = FileVersion { checksum: None, ..read.unwrap_or_default() };
+        files.retain(|Candidate { file, read, .. }| {
+            let Some(read) = read.map(|read| FileVersion { checksum: None, ..read }) else { return true };
             if read != file.version && read != FileVersion::default() {
                 return true;
             }
@@ -189,18 +197,28 @@ impl Lister {
             budget = budget.saturating_sub(file.version.bytes);
             has_budget
         });
-        let mut examined: Vec<_> = new.into_iter().map(|(file, _)| (file, FileChange::New)).collect();
-        for compared in concurrently(&known, |(file, read)| self.compare(file, read.unwrap_or_default())) {
+        let (new, known): (Vec<_>, Vec<_>) = files.iter().partition(|candidate| candidate.read.is_none());
+        let mut examined: Vec<_> = new.into_iter().map(|new| (new.file.clone(), FileChange::New)).collect();
+        for compared in concurrently(&known, |known| self.compare(&known.file, known.read.unwrap_or_default())) {
             examined.extend(compared?);
         }
+        let mut waiting = self.find_successors(&files, &mut examined)?;
+        waiting.extend(self.find_copies(&examined));
         examined.sort_by_cached_key(|(file, _)| kind::reading_order(&file.path));
-        if !self.connector.has_change_format() {
-            return Ok(examined);
+        let is_ordered = self.connector.has_change_format();
+        if is_ordered {
+            let named: Vec<_> = examined.iter().map(|entry| (entry.0.path.clone(), entry.clone())).collect();
+            let times: BTreeMap<_, _> =
+                examined.iter().map(|(file, _)| (file.path.as_str(), file.version.modified_ms)).collect();
+            examined = order::by_job(&named, |path| times[path]);
         }
-        let named: Vec<_> = examined.iter().map(|entry| (entry.0.path.clone(), entry.clone())).collect();
-        let times: BTreeMap<_, _> =
-            examined.iter().map(|(file, _)| (file.path.as_str(), file.version.modified_ms)).collect();
-        Ok(order::by_job(&named, |path| times[path]))
+        // A file with changes must not overtake one that waits.
+        let mut is_blocked = false;
+        examined.retain(|(file, change)| {
+            is_blocked = (is_blocked && is_ordered) || waiting.contains(&file.path);
+            !is_blocked || *change != FileChange::New
+        });
+        Ok(examined)
     }
 }
 
@@ -220,6 +238,7 @@ impl FileLister for Lister {
         in_background(move || {
             let (started_at, found) = lister.list_all(since)?;
             let is_table_empty = found.is_empty();
+            let quiet_period = kind::quiet_period(&lister.connector).unwrap_or_default();
             if key == FileKey::Path {
                 let own = found.files.iter().filter(|file| range.contains(key_hash(&file.name, None)));
                 let listed = |file: &FileInfo| ListedFile {
@@ -232,11 +251,14 @@ impl FileLister for Lister {
                     files: own.map(listed).collect(),
                     inodes: Arc::default(),
                     is_table_empty,
+                    quiet_period,
                 });
             }
             let all = lister.identify_all(key, started_at, &found);
             let own = all.files.iter().filter(|file| range.contains(key_hash(&file.path, file.identity)));
-            Ok(Listing { started_at, files: own.cloned().collect(), inodes: Arc::clone(&all.inodes), is_table_empty })
+            let inodes = Arc::clone(&all.inodes);
+            lister.last.tails.expire(quiet_period.saturating_add(lister.interval().unwrap_or_default()));
+            Ok(Listing { started_at, files: own.cloned().collect(), inodes, is_table_empty, quiet_period })
         })
     }
 
@@ -252,10 +274,7 @@ impl FileLister for Lister {
         in_background(move || paths.iter().map(identify).collect())
     }
 
-    fn examine(
-        &self,
-        files: Vec<(ListedFile, Option<FileVersion>)>,
-    ) -> BoxFuture<'static, Result<Vec<(ListedFile, FileChange)>>> {
+    fn examine(&self, files: Vec<Candidate>) -> BoxFuture<'static, Result<Vec<(ListedFile, FileChange)>>> {
         let lister = self.clone();
         in_background(move || lister.examine_all(files))
     }

@@ -1,12 +1,13 @@
 //! Follows the local files of a monitored table across renames: adds identities to listings, and opens a file wherever it is now.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_connector_control::filesystem::listing::FoundFiles;
-use weir_dataflow::listing::{FileIdentity, ListedFile, unrotated_paths};
+use weir_dataflow::listing::{FileIdentity, ListedFile};
 use weir_storage::{FileInfo, FileReader};
 use weir_types::listing::FileKey;
 use weir_types::{Code, Error, Result};
@@ -79,14 +80,9 @@ impl Lister {
                 (ListedFile { path: listed.name.clone(), version, identity }, outcome.is_ok()),
             );
         }
-        let fingerprint_at = |path: &str| Some(files.get(path)?.0.identity?.fingerprint);
-        // A rotation may be about to truncate or delete the original of a new copy, and an editor to delete its backup.
-        let is_transient = |file: &ListedFile| {
-            let is_copy = || unrotated_paths(&file.path).any(|path| fingerprint_at(path) == fingerprint_at(&file.path));
-            file.path.strip_suffix('~').is_some_and(|original| files.contains_key(original))
-                || (self.is_recent(file.version) && is_copy())
-        };
-        let kept = || files.values().filter(|(file, _)| !is_transient(file));
+        let is_backup =
+            |file: &ListedFile| file.path.strip_suffix('~').is_some_and(|original| files.contains_key(original));
+        let kept = || files.values().filter(|(file, _)| !is_backup(file));
         let valid = kept().filter(|(_, is_valid)| *is_valid);
         *last = Arc::new(IdentifiedFiles {
             origin: Some((started_at, key)),
@@ -118,6 +114,12 @@ impl Lister {
         identity: FileIdentity,
         is_required: bool,
     ) -> Result<(String, FileReader)> {
+        let (path, file) = self.search(listed, identity, is_required)?;
+        self.last.tails.keep(&file, identity.fingerprint);
+        Ok((path, file))
+    }
+
+    fn search(&self, listed: &ListedFile, identity: FileIdentity, is_required: bool) -> Result<(String, FileReader)> {
         let open = |path: &str| match self.files.open(path) {
             Err(error) if error.code == Code::NotFound => Ok(None),
             Err(error) => Err(error),
@@ -134,16 +136,20 @@ impl Lister {
             return Ok(found);
         }
         let recently = Instant::now().checked_sub(SEARCH_LISTING_AGE).filter(|_| !is_required);
-        let (_, current) = self.list_all(recently.unwrap_or_else(Instant::now))?;
+        let (started_at, current) = self.list_all(recently.unwrap_or_else(Instant::now))?;
         for file in current.files.iter().filter(|file| is_original(file)) {
             if let Some(found) = open(&file.name)?.filter(|(_, file)| is_original(file.info())) {
                 return Ok(found);
             }
         }
         if is_required && !at_path.as_ref().map_or(Ok(false), |(_, file)| lister::begins_with(file, listed.version))? {
-            for file in current.files.iter().filter(|file| unrotated_paths(&file.name).any(|path| path == listed.path))
-            {
-                if let Some((path, file)) = open(&file.name)?
+            let all = self.identify_all(identity.key, started_at, &current);
+            let has_fingerprint =
+                |file: &&ListedFile| file.identity.is_some_and(|own| own.fingerprint == identity.fingerprint);
+            let mut copies: Vec<_> = all.files.iter().filter(has_fingerprint).collect();
+            copies.sort_by_key(|file| Reverse(file.version.modified_ms));
+            for file in copies {
+                if let Some((path, file)) = open(&file.path)?
                     && lister::begins_with(&file, listed.version)?
                 {
                     return Ok((path, file));

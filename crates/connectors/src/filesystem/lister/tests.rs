@@ -1,8 +1,10 @@
 //! Tests the comparison of files with their earlier versions, and the sharing of listings.
 
+use std::io::Write;
 use std::path::Path;
 
 use arrow_schema::{DataType, Field, Schema};
+use weir_dataflow::listing::{Extent, Predecessor};
 
 use super::*;
 use crate::testing::Table;
@@ -58,7 +60,8 @@ fn a_file_waits_while_its_writer_may_rename_fill_or_restore_it() {
     let candidates = files.map(|(name, text)| {
         write(name, text);
         let version = listed_version(waiting.files.open(name).unwrap().info());
-        (ListedFile { path: name.to_owned(), version, identity: None }, (name == "overwritten").then_some(read.opened))
+        let file = ListedFile { path: name.to_owned(), version, identity: None };
+        Candidate::new(file, (name == "overwritten").then_some(read.opened))
     });
     let examined = |lister: &Lister| {
         Vec::from_iter(lister.examine_all(candidates.to_vec()).unwrap().into_iter().map(|(file, _)| file.path))
@@ -184,10 +187,72 @@ fn a_file_is_opened_under_its_new_path_and_never_confused_with_its_successor() {
     std::fs::rename(at("log"), at("old")).unwrap();
     std::fs::write(at("log"), "1\n33\n").unwrap();
     assert_eq!(path(), Ok("old".to_owned()));
-    std::fs::copy(at("old"), at("log.1")).unwrap();
+    std::fs::copy(at("old"), at("archived")).unwrap();
     std::fs::remove_file(at("old")).unwrap();
-    assert_eq!(path(), Ok("log.1".to_owned()));
-    std::fs::remove_file(at("log.1")).unwrap();
+    assert_eq!(path(), Ok("archived".to_owned()));
+    std::fs::remove_file(at("archived")).unwrap();
     std::fs::write(at("log"), "3\n").unwrap();
     assert_eq!(path(), Err(Code::NotFound));
+}
+
+/// Reads `a.log` with the text `read`, replaces the directory's contents with `files`, and examines them. Returns the
+/// files that need not wait.
+fn rotate(read: &str, files: &[(&str, &[u8])]) -> Vec<(String, FileChange)> {
+    let directory = tempfile::tempdir().unwrap();
+    let lister = lister(directory.path(), &[("source.monitor-interval", "1 s"), (kind::QUIET_PERIOD, "1 h")]);
+    let list = || {
+        let (started_at, found) = lister.list_all(Instant::now()).unwrap();
+        lister.identify_all(FileKey::Line, started_at, &found).files.clone()
+    };
+    std::fs::write(directory.path().join("a.log"), read).unwrap();
+    let log = list().remove(0);
+    let (_, file) = lister.reopen(&log, log.identity.unwrap(), false).unwrap();
+    let version = VersionTracker::start(&file, log.version, true).unwrap().finish(&file, false);
+    for (name, bytes) in [("a.log", &b""[..])].iter().chain(files) {
+        std::fs::write(directory.path().join(name), bytes).unwrap();
+    }
+    let listed = list();
+    let heir = listed.iter().find(|file| file.path == log.path).cloned();
+    let predecessor = Predecessor { number: 7, version, can_resume: true, heir };
+    let candidates = listed.into_iter().map(|file| match file.path == log.path {
+        true => Candidate::new(file, Some(version)),
+        false => Candidate { file, read: None, predecessors: vec![predecessor.clone()] },
+    });
+    lister.examine_all(candidates.collect()).unwrap().into_iter().map(|(file, change)| (file.path, change)).collect()
+}
+
+fn gzip(text: &str) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::none());
+    encoder.write_all(text.as_bytes()).unwrap();
+    encoder.finish().unwrap()
+}
+
+#[test]
+fn a_successor_is_recognised_by_all_of_its_contents() {
+    for (text, change) in [
+        ("1\n2\n3\n", FileChange::Successor(7, Extent::Equal)),
+        ("1\n2\n3\n4\n", FileChange::Successor(7, Extent::Longer)),
+        ("1\n2\n", FileChange::Successor(7, Extent::Shorter)),
+        ("1\n9\n", FileChange::New),
+        ("1\n9\n3\n", FileChange::New),
+        ("1\n2\n9\n4\n", FileChange::New),
+    ] {
+        for bytes in [text.as_bytes(), &gzip(text)] {
+            assert_eq!(rotate("1\n2\n3\n", &[("b", bytes)]), [("b".to_owned(), change)], "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_copy_waits_for_the_loss_of_its_original_and_another_file_does_not() {
+    let read = "1\n2\n3\n";
+    let change = |path: &str, change| (path.to_owned(), change);
+    let compressed = gzip(read);
+    let incomplete = &compressed[..compressed.len() - 10];
+    let files = [("a.log", read.as_bytes()), ("b", b"1\n2\n"), ("c", &compressed), ("d", b"1\n9\n"), ("e", incomplete)];
+    assert_eq!(rotate(read, &files), [change("a.log", FileChange::Unchanged), change("d", FileChange::New)]);
+    assert_eq!(rotate(read, &[("e", incomplete)]), []);
+    // The new log has the same first line, and has already outgrown the old one.
+    let rotated = rotate(read, &[("a.log", b"1\n4\n5\n6\n"), ("b", read.as_bytes())]);
+    assert_eq!(rotated, [change("a.log", FileChange::New), change("b", FileChange::Successor(7, Extent::Equal))]);
 }

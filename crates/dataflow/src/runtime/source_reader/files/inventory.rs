@@ -11,7 +11,7 @@ use weir_types::{Code, Error, Result};
 
 use super::matching;
 use super::table::{FileId, FileRecord, FileTable, Status};
-use crate::listing::{FileChange, FileIdentity, FileVersion, ListedFile, Listing};
+use crate::listing::{Candidate, Extent, FileChange, FileIdentity, FileVersion, ListedFile, Listing};
 
 /// A file is forgotten after it has been absent for this long. A volume that is unmounted, or a file that is moved away
 /// for a while, therefore causes no duplicates.
@@ -50,6 +50,13 @@ pub(super) struct Inventory {
     has_deferred: bool,
     /// The records of the files that are being examined, by their current paths.
     examined: BTreeMap<String, FileId>,
+    /// The predecessors of those files, by their numbers.
+    predecessors: BTreeMap<i64, FileId>,
+    /// For each fingerprint and inode of those files, the time from which a loss counts as simultaneous with its appearance.
+    /// It stays fixed while the file must wait.
+    appearances: BTreeMap<(u64, u64), i64>,
+    /// The time of the last listing in this attempt.
+    listed_ms: Option<i64>,
 }
 
 impl Inventory {
@@ -65,6 +72,9 @@ impl Inventory {
             journal: None,
             has_deferred: false,
             examined: BTreeMap::new(),
+            predecessors: BTreeMap::new(),
+            appearances: BTreeMap::new(),
+            listed_ms: None,
         }
     }
 
@@ -109,27 +119,29 @@ impl Inventory {
     }
 
     /// Returns the files of a listing that are not in the table.
-    pub(super) fn unknown(&self, listing: Listing) -> Vec<(ListedFile, Option<FileVersion>)> {
+    pub(super) fn unknown(&self, listing: Listing) -> Vec<Candidate> {
         let unknown = listing.files.into_iter().filter(|file| self.table.find(&file.path).is_none());
-        unknown.map(|file| (file, None)).collect()
+        unknown.map(|file| Candidate::new(file, None)).collect()
     }
 
     /// Compares a listing of a monitored directory with the table. Returns the files that may be new, each with the
-    /// version that it may be a copy of. `selects` tells whether the listing would have included a path.
+    /// versions that it may continue. `selects` tells whether the listing would have included a path.
     pub(super) fn compare(
         &mut self,
         listing: Listing,
         selects: impl Fn(&str) -> bool,
         now_ms: i64,
-    ) -> Result<Vec<(ListedFile, Option<FileVersion>)>> {
+    ) -> Result<Vec<Candidate>> {
         let mut candidates = Vec::new();
         let mut present = Vec::with_capacity(listing.files.len());
         self.has_deferred = false;
         self.examined.clear();
-        let records = matching::pair(&self.table, &listing.files);
+        let mut shortened = Vec::new();
+        let recent_ms = now_ms.saturating_sub(i64::try_from(listing.quiet_period.as_millis()).unwrap_or(i64::MAX));
+        let records = matching::pair(&self.table, &listing.files, recent_ms);
         for (file, id) in listing.files.into_iter().zip(records) {
             let Some(id) = id else {
-                candidates.push((file, None));
+                candidates.push(Candidate::new(file, None));
                 continue;
             };
             let known = *self.table.get(id);
@@ -151,6 +163,7 @@ impl Inventory {
                 // A file that is renamed or replaced while it is being read is compared again afterwards.
                 Status::Unfinished => {
                     present.push(id);
+                    shortened.extend((file.version.bytes < known.version.bytes).then_some(id));
                     continue;
                 }
                 _ if !is_same && (has_no_rows || (is_recreated && !may_be_copy)) => None,
@@ -160,11 +173,11 @@ impl Inventory {
                     present.push(self.relocate(id, &file)?);
                     continue;
                 }
-                Status::Finished | Status::HasSplits => Some(known.version),
+                Status::Finished | Status::HasSplits | Status::Excerpt => Some(known.version),
             };
             present.push(id);
             self.examined.insert(file.path.clone(), id);
-            candidates.push((file, read));
+            candidates.push(Candidate::new(file, read));
         }
         present.sort_unstable();
         let finished = self.table.files().filter(|(_, file)| file.status != Status::Unfinished);
@@ -177,7 +190,40 @@ impl Inventory {
             }
         }
         self.on_absent(&absent, !listing.is_table_empty && self.journal.is_none(), now_ms)?;
+        // Only the final record of a file that is lost while it is being read shows what its successor adds.
+        let unfinished = self.table.files().filter(|(_, file)| file.status == Status::Unfinished);
+        let lost = unfinished.filter(|(id, _)| present.binary_search(id).is_err()).map(|(id, _)| id).chain(shortened);
+        let unsettled: BTreeSet<_> = lost.filter_map(|id| Some(self.table.get(id).identity?.fingerprint)).collect();
+        self.add_predecessors(&mut candidates, recent_ms);
+        candidates.retain(|candidate| candidate.file.identity.is_none_or(|own| !unsettled.contains(&own.fingerprint)));
+        self.listed_ms = Some(now_ms);
         Ok(candidates)
+    }
+
+    /// Gives each candidate the records that have been lost since `recent_ms`, or equally shortly before it first appeared.
+    fn add_predecessors(&mut self, candidates: &mut [Candidate], recent_ms: i64) {
+        let earlier = std::mem::take(&mut self.appearances);
+        for Candidate { file, .. } in &*candidates {
+            let Some(key) = file.identity.map(|identity| (identity.fingerprint, identity.inode)) else { continue };
+            // A listing is not atomic, so the last one can have noticed a loss and missed the copy that preceded it.
+            let missed_ms = self.listed_ms.filter(|listed_ms| file.version.modified_ms <= *listed_ms);
+            let first_ms = recent_ms.min(missed_ms.unwrap_or(recent_ms));
+            self.appearances.insert(key, earlier.get(&key).copied().unwrap_or(first_ms));
+        }
+        self.predecessors.clear();
+        let Some(&earliest_ms) = self.appearances.values().min() else { return };
+        let heirs =
+            candidates.iter().filter_map(|heir| Some((*self.examined.get(&heir.file.path)?, heir.file.clone())));
+        let losses = matching::Losses::new(&self.table, heirs.collect(), earliest_ms);
+        for candidate in candidates {
+            let Some(identity) = candidate.file.identity else { continue };
+            for (id, predecessor) in
+                losses.predecessors(candidate, self.appearances[&(identity.fingerprint, identity.inode)])
+            {
+                self.predecessors.insert(predecessor.number, id);
+                candidate.predecessors.push(predecessor);
+            }
+        }
     }
 
     /// Gives a record that is not queued the path and the identity of its file. Returns its new id.
@@ -224,31 +270,34 @@ impl Inventory {
     /// Applies the result of examining the candidates of a listing.
     pub(super) fn on_examined(&mut self, files: Vec<(ListedFile, FileChange)>) -> Result<GrownFiles> {
         let mut grown = GrownFiles::default();
+        let predecessors = std::mem::take(&mut self.predecessors);
+        let predecessor = |change: FileChange| match change {
+            FileChange::Successor(number, extent) => Some((*predecessors.get(&number)?, extent)),
+            _ => None,
+        };
+        if self.journal.is_none() {
+            let taken: BTreeSet<_> = files.iter().filter_map(|(_, change)| Some(predecessor(*change)?.0)).collect();
+            self.examined.retain(|_, id| !taken.contains(id));
+        }
         for (file, change) in files {
-            if let Some(id) = self.examined.remove(&file.path) {
-                let known = *self.table.get(id);
-                let can_resume = known.status == Status::Finished && known.version.checksum.is_some();
-                if self.journal.is_some() && change != FileChange::Unchanged {
-                    self.has_deferred |= change == FileChange::New || can_resume;
-                    continue;
-                }
-                if change != FileChange::New {
-                    let id = self.relocate(id, &file)?;
-                    let record = self.table.get_mut(id);
-                    record.version = file.version;
-                    record.missing_since_ms = None;
-                    if change == FileChange::Modified && can_resume {
-                        record.status = Status::Unfinished;
-                        record.barrier = None;
-                        self.state.resumed_at = Some(self.state.barrier);
-                        self.found += 1;
-                        grown.resumed.push(id);
-                    } else if change == FileChange::Modified {
-                        self.state.lost = FileEnd::latest(self.state.lost, known.end_of_records());
-                        grown.unread.push(file.path);
-                    }
-                    continue;
-                }
+            let own = self.examined.remove(&file.path).map(|id| (id, *self.table.get(id)));
+            let predecessor = predecessor(change);
+            let continued = own.and_then(|(id, known)| match change {
+                FileChange::Unchanged => Some((id, Extent::Equal)),
+                FileChange::Modified if known.status != Status::Excerpt => Some((id, Extent::Longer)),
+                _ => None,
+            });
+            if self.journal.is_some() && (own.is_some() || predecessor.is_some()) && change != FileChange::Unchanged {
+                self.has_deferred |= match continued.or(predecessor) {
+                    Some((id, extent)) => extent == Extent::Longer && self.table.get(id).can_resume(),
+                    None => true,
+                };
+                continue;
+            }
+            if let Some(identity) = file.identity {
+                self.appearances.remove(&(identity.fingerprint, identity.inode));
+            }
+            if let Some((id, known)) = own.filter(|_| continued.is_none()) {
                 self.state.lost = FileEnd::latest(self.state.lost, known.end_of_records());
                 match known.identity.and(file.identity) {
                     Some(new) if known.offset > 0 || known.status == Status::HasSplits => {
@@ -257,10 +306,38 @@ impl Inventory {
                     _ => self.table.remove(id)?,
                 }
             }
-            let id = self.table.put(&file.path, self.table.new_record(Status::Unfinished, &file))?;
-            self.queue(id);
+            if let Some((id, extent)) = continued.or(predecessor) {
+                self.continue_in(id, file, extent, &mut grown)?;
+            } else {
+                let id = self.table.put(&file.path, self.table.new_record(Status::Unfinished, &file))?;
+                self.queue(id);
+            }
         }
         Ok(grown)
+    }
+
+    /// Gives a record to the file that has its contents now.
+    fn continue_in(&mut self, id: FileId, file: ListedFile, extent: Extent, grown: &mut GrownFiles) -> Result<()> {
+        let known = *self.table.get(id);
+        let id = self.relocate(id, &file)?;
+        let record = self.table.get_mut(id);
+        record.version = file.version;
+        record.missing_since_ms = None;
+        match extent {
+            Extent::Equal => return Ok(()),
+            Extent::Longer if known.can_resume() => {
+                record.status = Status::Unfinished;
+                record.barrier = None;
+                self.state.resumed_at = Some(self.state.barrier);
+                self.found += 1;
+                grown.resumed.push(id);
+                return Ok(());
+            }
+            Extent::Longer => grown.unread.push(file.path),
+            Extent::Shorter => record.status = Status::Excerpt,
+        }
+        self.state.lost = FileEnd::latest(self.state.lost, known.end_of_records());
+        Ok(())
     }
 
     /// Queues a file that the old version has finished, unless this shadow has it already or does not need it.
@@ -272,7 +349,7 @@ impl Inventory {
         let is_skipped = old.end().is_some_and(|end| self.state.skips(end));
         let is_gone_unread =
             old.offset == 0 && (old.missing_since_ms.is_some() || old.version == FileVersion::default());
-        if old.status == Status::HasSplits || is_skipped || is_gone_unread {
+        if matches!(old.status, Status::HasSplits | Status::Excerpt) || is_skipped || is_gone_unread {
             self.finished_ms = self.finished_ms.max(old.watermark_ms);
             return self.table.put(path, *old).map(drop);
         }

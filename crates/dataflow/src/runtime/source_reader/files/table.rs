@@ -40,6 +40,8 @@ pub(super) enum Status {
     Finished = 1,
     /// The job reads the file through ordinary splits.
     HasSplits = 2,
+    /// The file has a part of the records that were read from its predecessor. It has no position of its own.
+    Excerpt = 3,
 }
 
 /// What a subtask knows about a file.
@@ -95,7 +97,7 @@ impl FileRecord {
             }),
             None => None,
         };
-        let statuses = [Status::Unfinished, Status::Finished, Status::HasSplits];
+        let statuses = [Status::Unfinished, Status::Finished, Status::HasSplits, Status::Excerpt];
         Some(Self {
             status: statuses.into_iter().find(|known| Some(*known as i64) == status)?,
             number: number?,
@@ -118,6 +120,11 @@ impl FileRecord {
             Some(identity) => format!("{path}{KEY_SEPARATOR}{:x}-{}", identity.fingerprint, self.number).into(),
             None => path.into(),
         }
+    }
+
+    /// Returns whether a longer version of the file can be read from the record's position.
+    pub(super) fn can_resume(&self) -> bool {
+        self.status == Status::Finished && self.version.checksum.is_some()
     }
 
     /// Returns the end of a finished file.

@@ -21,13 +21,27 @@ fn empty() -> Inventory {
     Inventory::new(FileTable::default(), &ListingState::start("/in/"))
 }
 
-/// Applies a listing in which every file that is compared with an earlier one has the relation `change` to it.
+const QUIET_MS: i64 = 10_000;
+
+fn compare(inventory: &mut Inventory, files: &[ListedFile], now_ms: i64) -> Vec<Candidate> {
+    let listing = Listing {
+        started_at: Instant::now(),
+        files: files.to_vec(),
+        inodes: Arc::new(files.iter().filter_map(|file| Some((file.path.clone(), file.identity?.inode))).collect()),
+        is_table_empty: files.is_empty(),
+        quiet_period: std::time::Duration::from_millis(QUIET_MS.cast_unsigned()),
+    };
+    inventory.compare(listing, |path| !path.starts_with("pruned"), now_ms).unwrap()
+}
+
+/// Applies a listing in which every file that is compared with an earlier one has the relation `change` to it. Any other
+/// file equals its first lost predecessor.
 fn list(inventory: &mut Inventory, files: &[ListedFile], change: FileChange, now_ms: i64) {
-    let inodes = Arc::new(files.iter().filter_map(|file| Some((file.path.clone(), file.identity?.inode))).collect());
-    let listing =
-        Listing { started_at: Instant::now(), files: files.to_vec(), inodes, is_table_empty: files.is_empty() };
-    let candidates = inventory.compare(listing, |path| !path.starts_with("pruned"), now_ms).unwrap();
-    let examined = candidates.into_iter().map(|(file, read)| (file, read.map_or(FileChange::New, |_| change)));
+    let examined = compare(inventory, files, now_ms).into_iter().map(|Candidate { file, read, predecessors }| {
+        let lost = predecessors.iter().find(|predecessor| predecessor.heir.is_none());
+        let other = lost.map_or(FileChange::New, |lost| FileChange::Successor(lost.number, Extent::Equal));
+        (file, read.map_or(other, |_| change))
+    });
     inventory.on_examined(examined.collect()).unwrap();
 }
 
@@ -191,15 +205,67 @@ fn a_file_counts_once_under_any_path_and_a_copy_counts_again() {
         (&[("b", 3, 4), ("d", 2, 6)], &["d"]),
     ];
     let mut inventory = empty();
-    for (files, expected) in steps {
+    for ((files, expected), now_ms) in steps.into_iter().zip((0..).map(|step| step * 2 * QUIET_MS)) {
         let listed = |&(path, fingerprint, inode): &(&str, u64, u64)| ListedFile {
             identity: Some(FileIdentity { key: FileKey::Line, fingerprint, inode }),
-            ..file(path, 1)
+            ..file(path, if path == "d" { now_ms } else { 1 })
         };
-        list(&mut inventory, &Vec::from_iter(files.iter().map(listed)), FileChange::Unchanged, 0);
+        list(&mut inventory, &Vec::from_iter(files.iter().map(listed)), FileChange::Unchanged, now_ms);
         assert_eq!(read(&mut inventory), expected, "{files:?}");
         for id in inventory.in_order(|_| true) {
             inventory.table.get_mut(id).version.checksum = Some(7);
         }
     }
+}
+
+/// Returns a file with the fingerprint that all such files share.
+fn log(path: &str, inode: u64, modified_ms: i64) -> ListedFile {
+    ListedFile { identity: Some(FileIdentity { key: FileKey::Line, fingerprint: 1, inode }), ..file(path, modified_ms) }
+}
+
+/// Returns an inventory that has read `a.log` with inode 1.
+fn with_read_log() -> Inventory {
+    let mut inventory = empty();
+    list(&mut inventory, &[log("a.log", 1, 1)], FileChange::New, 1);
+    read(&mut inventory);
+    let id = inventory.in_order(|_| true)[0];
+    inventory.table.get_mut(id).version.checksum = Some(7);
+    inventory
+}
+
+#[test]
+fn equal_contents_are_read_again_unless_they_appear_when_the_original_is_lost() {
+    for (path, inode) in [("old/b.gz", 2), ("b", 1), ("a.log", 1), ("a.log", 2)] {
+        for (delay_ms, expected) in [(QUIET_MS, 0), (QUIET_MS + 1, 1)] {
+            let mut inventory = with_read_log();
+            list(&mut inventory, &[], FileChange::Unchanged, 5);
+            list(&mut inventory, &[log(path, inode, 5 + delay_ms)], FileChange::Unchanged, 5 + delay_ms);
+            assert_eq!(read(&mut inventory).len(), expected, "{path} with inode {inode} after {delay_ms} ms");
+        }
+    }
+    let mut inventory = with_read_log();
+    list(&mut inventory, &[log("a.log", 1, 1), log("a.log.1", 2, 5)], FileChange::Unchanged, 5);
+    assert_eq!(read(&mut inventory), ["a.log.1"]);
+}
+
+#[test]
+fn a_successor_keeps_its_predecessor_while_it_waits() {
+    let mut inventory = with_read_log();
+    for now_ms in [5, 5 * QUIET_MS] {
+        assert_eq!(compare(&mut inventory, &[log("b.gz", 2, now_ms)], now_ms)[0].predecessors.len(), 1);
+        inventory.on_examined(Vec::new()).unwrap();
+    }
+}
+
+#[test]
+fn a_shorter_successor_is_read_only_if_it_grows_and_the_truncated_file_is_new() {
+    let mut inventory = with_read_log();
+    let files = [log("a.log", 1, 5), log("copy", 2, 4)];
+    let number = compare(&mut inventory, &files, 5)[1].predecessors[0].number;
+    let changes = [FileChange::New, FileChange::Successor(number, Extent::Shorter)];
+    inventory.on_examined(files.into_iter().zip(changes).collect()).unwrap();
+    assert_eq!((read(&mut inventory), end_ms(inventory.state.lost)), (vec!["a.log".to_owned()], Some(1)));
+    list(&mut inventory, &[log("a.log", 1, 5), log("copy", 2, 6)], FileChange::Modified, 6);
+    let id = inventory.pop().unwrap();
+    assert_eq!((inventory.table.path(id), inventory.table.get(id).offset), ("copy", 0));
 }
