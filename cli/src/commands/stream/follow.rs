@@ -3,16 +3,19 @@
 //! The files that successively appear at the path are read in order. Each is held open from the moment it is detected,
 //! so it stays readable even if it is renamed or deleted while earlier files are still being read.
 
+mod truncation;
+
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Seek};
+use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 use weir_service::report;
 use weir_types::{Error, Result};
+
+use truncation::{SharedFile, Truncation};
 
 /// The interval for polling the path for a rotation, and a fully read file for new data.
 pub(super) const FOLLOW_INTERVAL: Duration = Duration::from_millis(200);
@@ -25,7 +28,9 @@ const FILES_AHEAD: usize = 100;
 /// The file being read, and the queue of its successors.
 pub(super) struct Followed {
     /// The current file, which shares its position with its reader.
-    file: Arc<File>,
+    file: SharedFile,
+    /// The path near which the copy of a truncated file is searched.
+    path: Option<PathBuf>,
     later: mpsc::Receiver<File>,
     successor: Option<Successor>,
 }
@@ -48,43 +53,48 @@ impl Followed {
             Name::of(path, &file).map_err(|error| Error::io(format!("could not stat {}", path.display()), &error))?;
         let (sender, later) = mpsc::channel(FILES_AHEAD);
         in_background("names", move || name.watch(&sender))?;
-        Ok(Self::new(file, later))
+        Ok(Self { path: Some(path.to_owned()), ..Self::new(file, later) })
     }
 
     pub(super) fn new(file: File, later: mpsc::Receiver<File>) -> Self {
-        Self { file: Arc::new(file), later, successor: None }
+        Self { file: SharedFile::new(file), path: None, later, successor: None }
     }
 
     /// Returns a reader that continues from the file's current position.
     pub(super) fn reader(&self) -> Box<dyn BufRead + Send> {
-        Box::new(BufReader::with_capacity(1 << 16, Arc::clone(&self.file)))
+        Box::new(BufReader::with_capacity(1 << 16, self.file.clone()))
     }
 
     /// Seeks to the start of the file.
     pub(super) fn rewind(&mut self) -> io::Result<()> {
-        self.file.rewind()
+        self.file.lock().rewind()
     }
 
     /// Handles truncation and rotation at the end of the file, by rewinding or by switching to the next file. Returns
-    /// the reason, or `None` if the caller should wait for more data at the current position.
+    /// the reason, or `None` if the caller should wait for more data. A truncated file is first finished from its copy.
     pub(super) fn turn(&mut self) -> io::Result<Option<&'static str>> {
-        let own = self.file.metadata()?;
+        let own = self.file.lock().metadata()?;
         if !own.is_file() {
             return Ok(None);
         }
         let length = own.len();
-        if length < self.file.stream_position()? {
-            // After a copy-and-truncate rotation, writers keep using this file, so it starts with the rest of any
-            // partial line.
-            self.rewind()?;
-            return Ok(Some("was truncated"));
+        let truncation = self.file.lock().check_truncation(length, self.path.as_deref());
+        match truncation {
+            Truncation::None => {}
+            Truncation::Finishing => return Ok(None),
+            Truncation::Finished => {
+                // After a copy-and-truncate rotation, writers keep using this file, so it starts with the rest of any
+                // partial line.
+                self.rewind()?;
+                return Ok(Some("was truncated"));
+            }
         }
         self.successor = match self.successor.take() {
             None => self.later.try_recv().ok().map(|file| Successor { file, length, looks: 0 }),
             Some(next) if next.length != length => Some(Successor { length, looks: 0, ..next }),
             Some(next) if next.looks < LAST_LOOKS => Some(Successor { looks: next.looks + 1, ..next }),
             Some(next) => {
-                self.file = Arc::new(next.file);
+                self.file = SharedFile::new(next.file);
                 return Ok(Some("was replaced"));
             }
         };
