@@ -51,13 +51,3 @@ pub fn csv_column_names(header: &[String]) -> Vec<String> {
     }
     names
 }
-
-/// Returns the index in `columns` of each field of a CSV header that names all columns, but in another order or among
-/// other fields. The index of such a field is beyond the columns.
-pub fn csv_field_order(header: &[String], columns: &[String]) -> Option<Vec<usize>> {
-    let has_trailing_delimiter = header.len() > columns.len() && header.last()?.trim().is_empty();
-    let names = csv_column_names(&header[..header.len() - usize::from(has_trailing_delimiter)]);
-    let mut unused: BTreeMap<String, usize> = columns.iter().map(|column| column.to_lowercase()).zip(0..).collect();
-    let order = Vec::from_iter(names.iter().map(|name| unused.remove(&name.to_lowercase()).unwrap_or(columns.len())));
-    (unused.is_empty() && order.len() >= columns.len() && !order.iter().copied().eq(0..columns.len())).then_some(order)
-}
