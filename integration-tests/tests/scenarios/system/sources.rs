@@ -144,6 +144,17 @@ struct Directories {
     layout: Layout,
 }
 
+impl Directories {
+    /// Moves the files of the first write, as an archiving script would. They must not be read again.
+    fn rename_oldest_files(&self, table: &str) {
+        let entries = fs::read_dir(Path::new(&self.root).join(table)).expect("a directory");
+        let paths = entries.map(|entry| entry.expect("an entry").path());
+        if let Some(oldest) = paths.filter(|path| path.is_dir()).min() {
+            fs::rename(&oldest, format!("{}-", oldest.display())).expect("a new name");
+        }
+    }
+}
+
 impl Origin for Directories {
     fn create(&self, _: &Cluster, table: &str) {
         fs::create_dir_all(Path::new(&self.root).join(table)).expect("a directory");
@@ -161,6 +172,7 @@ impl Origin for Directories {
             Layout::FilePerRow => changes.iter().map(|change| vec![json!(change.row())]).collect(),
             layout => (0..layout.partitions()).map(|partition| rows_of(partition, changes)).collect(),
         };
+        self.rename_oldest_files(table);
         // The files overlap in time, so they must appear together.
         let staged = Path::new(&self.root).join("staged");
         fs::create_dir(&staged).expect("a directory");
