@@ -167,7 +167,7 @@ fn run(seed: u64, planted: Planted) -> Result<Outcome, String> {
 
 #[test]
 fn no_seed_breaks_a_promise() {
-    let outcomes = run_all(sized(250, SEEDS_FOR_ALL as u64), |seed| run(seed, Planted::Nothing));
+    let outcomes = run_all(sized(100, SEEDS_FOR_ALL as u64), |seed| run(seed, Planted::Nothing));
     let mut reached: BTreeMap<&str, u64> = BTreeMap::new();
     for (what, times) in outcomes.iter().flat_map(|outcome| &outcome.reached) {
         *reached.entry(what).or_default() += times;

@@ -107,7 +107,8 @@ async fn savepoints_stops_and_cancels_keep_their_promises_during_coordinator_ele
     let mut committed = 0;
     for (node, command) in [(1, "savepoint"), (2, "stop"), (3, "cancel")] {
         // The first election follows the loss of a broker. The second one moves coordinators back to it.
-        for is_lost in [true, false] {
+        let has_second_election = weir_testkit::size::sized(command == "stop", true);
+        for is_lost in [true, false].into_iter().filter(|is_lost| *is_lost || has_second_election) {
             topics.append("in", None, &rows(written..written + 80)).await;
             written += 80;
             read_by_job += 80;

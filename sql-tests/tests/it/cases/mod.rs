@@ -59,7 +59,7 @@ fn scripts_leave_the_rows_that_flink_leaves() {
 #[test]
 fn queries_are_correct_for_append_only_input() {
     check_all("queries", &[Way::default()]);
-    check_sample("queries", &[Way { parallelism: 3, is_killed: true, ..Way::default() }], sized(3, 1));
+    check_sample("queries", &[Way { parallelism: 3, is_killed: true, ..Way::default() }], sized(7, 1));
 }
 
 #[test]
@@ -72,12 +72,12 @@ fn queries_are_correct_for_upsert_input() {
     check_sample(
         "queries",
         &[Way { input: Input::Versions, parallelism: 3, is_killed: true, spills: false, seed: 2 }],
-        sized(4, 1),
+        sized(6, 1),
     );
 }
 
 #[test]
 fn queries_are_correct_when_all_state_is_spilled() {
     let spilling = Way { parallelism: 2, is_killed: true, spills: true, ..Way::default() };
-    check_sample("queries", &[spilling, Way { input: Input::Changes, seed: 3, ..spilling }], sized(5, 1));
+    check_sample("queries", &[spilling, Way { input: Input::Changes, seed: 3, ..spilling }], sized(10, 1));
 }
