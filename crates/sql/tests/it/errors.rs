@@ -351,7 +351,7 @@ CREATE TABLE u (a INT, WATERMARK FOR a AS a) WITH ('connector' = 'print');
     hint: Add a computed column: TO_TIMESTAMP(s) for a string, or TO_TIMESTAMP_LTZ(ms, 3) for epoch milliseconds.
 CREATE TABLE u (a INT, b AS c + 1) WITH ('connector' = 'print');
     INVALID_SQL: line 3, column 29: column c does not exist
-    hint: Did you mean a? Names are case-sensitive.
+    hint: Columns are a.
 CREATE TABLE u (a INT PRIMARY KEY) WITH ('connector' = 'print');
     INVALID_SQL: line 3, column 23: a PRIMARY KEY cannot be enforced
     hint: Add NOT ENFORCED after it.
