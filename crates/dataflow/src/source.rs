@@ -162,6 +162,11 @@ pub trait Source {
         None
     }
 
+    /// Returns whether the source implements [`Source::confirm_empty`], so that a missing confirmation suggests an outage.
+    fn can_confirm_empty(&self) -> bool {
+        false
+    }
+
     /// Returns whether a split's rows currently arrive in the order in which they were written. Otherwise, as in a scan
     /// by key, they do not advance event time and are never late. An event must follow each change of the result.
     fn is_in_write_order(&self, _split: usize) -> bool {

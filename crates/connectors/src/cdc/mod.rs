@@ -138,6 +138,10 @@ impl Source for CdcSource {
         self.deliveries.abandon(barrier);
     }
 
+    fn can_confirm_empty(&self) -> bool {
+        true
+    }
+
     fn confirm_empty(&mut self, _split: usize) -> Option<Instant> {
         self.feed.confirm_log_end(self.position.log.offset)
     }

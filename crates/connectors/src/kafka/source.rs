@@ -306,6 +306,10 @@ impl Source for KafkaSource {
         self.splits.get(split).map(Split::resume_point)
     }
 
+    fn can_confirm_empty(&self) -> bool {
+        true
+    }
+
     fn confirm_empty(&mut self, split: usize) -> Option<Instant> {
         self.confirmations.send_replace(());
         self.splits.get(split).filter(|split| split.caught_up && split.queue.is_empty())?.confirmed_at

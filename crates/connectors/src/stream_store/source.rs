@@ -391,6 +391,10 @@ impl Source for StreamSource {
         Some(self.lag(split)?.min(partition.readable_end.saturating_sub(partition.position)))
     }
 
+    fn can_confirm_empty(&self) -> bool {
+        true
+    }
+
     fn confirm_empty(&mut self, split: usize) -> Option<Instant> {
         let partition = self.partitions.get(split).filter(|partition| partition.queue.is_empty())?;
         self.probe.confirm(partition.id, partition.position.max(partition.skipped_to))
