@@ -1,0 +1,1 @@
+//! Chooses how a query is computed.

@@ -1,0 +1,5 @@
+//! Strings.
+
+use crate::Registry;
+
+pub(crate) fn register(_registry: &mut Registry) {}
