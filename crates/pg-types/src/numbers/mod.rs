@@ -1,14 +1,18 @@
-//! Numbers.
+//! Integers, floating-point numbers and `numeric`, and the aggregate and window functions that apply to every type.
 
-use crate::Registry;
+mod coefficient;
+mod decimal;
+mod literals;
+mod numeric;
+mod shortest;
+
+pub use numeric::Numeric;
+pub use shortest::format_float;
+
+use crate::{Error, Registry, SqlState};
 
 pub(crate) fn register(_registry: &mut Registry) {}
 
-/// Placeholder.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Numeric(i64);
-
-impl Numeric {
-    /// Returns the memory that the value occupies outside its own size.
-    pub fn heap_bytes(&self) -> usize { 0 }
+fn division_by_zero() -> Error {
+    SqlState::DIVISION_BY_ZERO.error("division by zero")
 }
