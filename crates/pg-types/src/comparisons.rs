@@ -1,9 +1,10 @@
 //! The comparison operators of all types, which follow from the order of [`Datum`](crate::Datum).
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use crate::params::{BOOL, FLOAT4, FLOAT8, INT2, INT4, INT8, NAME, TEXT};
-use crate::{Body, Comparison, Function, Param, Registry, Scalar};
+use crate::{Body, Call, Comparison, Function, Param, Registry, Scalar};
 
 impl Comparison {
     /// All comparisons.
@@ -28,10 +29,43 @@ impl Comparison {
     }
 }
 
+/// Returns the function for `GREATEST`, whose arguments the binder casts to their common type.
+pub fn greatest() -> Arc<Function> {
+    extreme("greatest", Ordering::Greater)
+}
+
+/// Returns the function for `LEAST`, whose arguments the binder casts to their common type.
+pub fn least() -> Arc<Function> {
+    extreme("least", Ordering::Less)
+}
+
+fn extreme(name: &str, wanted: Ordering) -> Arc<Function> {
+    let choose = move |call: &Call<'_>| {
+        let values = call.arguments.iter().filter(|value| !value.is_null());
+        Ok(values.reduce(|best, next| if next.cmp(best) == wanted { next } else { best }).cloned().into())
+    };
+    let function = Function::new(name, &[Param::AnyCompatible], Param::AnyCompatible, Body::Scalar(Arc::new(choose)));
+    Arc::new(Function { is_variadic: true, is_strict: false, ..function })
+}
+
 pub(crate) fn register(registry: &mut Registry) {
     use Scalar::*;
     let ordered = [
-        Bool, Bytea, Char, Numeric, Bpchar, Uuid, Jsonb, Date, Time, TimeTz, Timestamp, TimestampTz, Interval, Oid,
+        Bool,
+        Bytea,
+        Char,
+        Numeric,
+        Bpchar,
+        Uuid,
+        Jsonb,
+        Date,
+        Time,
+        TimeTz,
+        Timestamp,
+        TimestampTz,
+        Interval,
+        Oid,
+        OidVector,
     ];
     let singles = ordered.map(Param::Scalar).into_iter().chain([Param::AnyArray, Param::Record]);
     let mut pairs: Vec<[Param; 2]> = singles.map(|operand| [operand; 2]).collect();

@@ -24,6 +24,7 @@ pub mod resolve;
 pub mod strings;
 pub mod time;
 
+pub use comparisons::{greatest, least};
 pub use context::{Context, IntervalStyle, ObjectNames};
 pub use datum::{Array, Datum, Dimension, VALUE_BYTES_MAX, check_size};
 pub use error::{Error, Result, SqlState};

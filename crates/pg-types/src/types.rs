@@ -214,6 +214,12 @@ impl Type {
         Self::Array(Arc::new(element.into()))
     }
 
+    /// Returns the type of the records in a map with these types of keys and values.
+    pub fn entry_of(key: &Self, value: &Self) -> Self {
+        let field = |name: &str, data_type: &Self| Field { name: name.into(), data_type: data_type.clone() };
+        Self::Record([field("key", key), field("value", value)].into())
+    }
+
     /// Returns the type with an id. The fields of an anonymous record are unknown, so it is not found.
     pub fn with_oid(oid: u32) -> Option<Self> {
         let entry = ENTRIES.iter().find(|entry| oid != 0 && [entry.oid, entry.array_oid].contains(&oid))?;
