@@ -3,11 +3,17 @@
 //! Invariant: each [`ColumnId`] is defined in one place of a query. An expression may refer to the columns of its node's
 //! inputs, and to those of any enclosing subquery expression or join, which makes it correlated.
 
+mod properties;
+mod traverse;
+
 use std::fmt;
 use std::sync::Arc;
 
 use weir_pg_catalog::Table;
 use weir_pg_types::{Comparison, Datum, Function, Modifier, Type};
+
+pub use properties::{ColumnSet, References};
+pub use traverse::Node;
 
 /// A column of a relation, or a variable. It is an index into [`Query::column_types`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -223,7 +229,7 @@ pub enum FrameBound {
     Offset { count: Expr, is_preceding: bool },
     /// In `RANGE` mode: the rows whose `key` lies within `limit`, which is computed from the current row. `key` is the only
     /// sort key, cast to the type of `limit`. The executor rejects a negative `offset`.
-    Value { key: Expr, limit: Expr, offset: Expr },
+    Value { key: Expr, limit: Expr, offset: Expr, is_preceding: bool },
 }
 
 /// A call with `OVER`.
@@ -243,6 +249,17 @@ pub struct WindowCall {
     pub start: FrameBound,
     /// The end of the frame.
     pub end: FrameBound,
+}
+
+/// An equality by which rows are found in a hash table.
+#[derive(Clone, Debug, PartialEq)]
+pub struct HashKey {
+    /// The value of a row in the table.
+    pub stored: Expr,
+    /// The value that is looked up.
+    pub probe: Expr,
+    /// Whether NULL equals NULL.
+    pub matches_null: bool,
 }
 
 /// A relational operator. Filters, projections, limits and `Distinct` keep the order of their input.
@@ -295,4 +312,13 @@ pub enum Relation {
         is_distinct: bool,
         columns: Vec<ColumnId>,
     },
+    /// Chosen by the optimiser: a `Scan` of at least the rows with certain keys. Each entry of `keys` has an array for each
+    /// index column, and stands for all combinations of their elements.
+    Lookup { table: TableRef, columns: Vec<(ColumnId, usize)>, keys: Vec<Vec<Expr>> },
+    /// Chosen by the optimiser: at least the rows that match `keys`, from an input that is buffered for repeated reading.
+    Cache { input: Box<Relation>, keys: Vec<HashKey> },
+    /// Chosen by the optimiser: a `Join` on `keys` and `condition` that buffers `right`, which does not refer to `left`.
+    HashJoin { kind: JoinKind, left: Box<Relation>, right: Box<Relation>, keys: Vec<HashKey>, condition: Expr },
+    /// Chosen by the optimiser: a `Sort` of which only the first `count` rows are read.
+    TopSort { input: Box<Relation>, keys: Vec<SortKey>, count: usize },
 }
