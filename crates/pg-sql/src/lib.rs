@@ -5,8 +5,9 @@
 //!
 //! The modules below are layered: each imports only from those listed before it.
 
-pub mod plan;
-pub mod syntax;
 pub mod bind;
-pub mod optimize;
 pub mod execute;
+pub mod optimize;
+pub mod plan;
+pub mod scale;
+pub mod syntax;

@@ -48,10 +48,14 @@ mod graph;
 mod explain;
 mod show;
 
+// Single expressions, for the queries of the query server.
+mod flink_expression;
+
 // The entry point, which plans a script statement by statement.
 mod planner;
 
 pub use explain::with_current_parallelism;
+pub use flink_expression::{FlinkExpression, flink_expression, is_flink_function};
 pub use optimize::Joins;
 pub use planner::jobs::UID_ALIAS;
 pub use planner::limits::run as run_within_limits;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use arrow::array::{Array as ArrowArray, ArrayRef, AsArray};
 use arrow::datatypes::{
-    ArrowPrimitiveType, DataType, Date32Type, Decimal128Type, Float32Type, Float64Type, Int8Type, Int16Type,
-    Int32Type, Int64Type, IntervalMonthDayNanoType, IntervalUnit, IntervalYearMonthType, TimeUnit,
+    ArrowPrimitiveType, DataType, Date32Type, Decimal128Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type,
+    Int64Type, IntervalMonthDayNanoType, IntervalUnit, IntervalYearMonthType, TimeUnit,
 };
 
 use super::types::{DECIMAL_DIGITS_MAX, arrow_type, type_of};
@@ -93,9 +93,9 @@ fn fill(column: &dyn ArrowArray, slots: Slots<'_>) -> Result<()> {
         DataType::Int64 => slots.primitives::<Int64Type>(column, Datum::from),
         DataType::Float32 => slots.primitives::<Float32Type>(column, Datum::from),
         DataType::Float64 => slots.primitives::<Float64Type>(column, Datum::from),
-        DataType::Decimal128(_, scale @ 0..) => slots.primitives::<Decimal128Type>(column, |value| {
-            Numeric::from_decimal(value, scale.unsigned_abs().into()).into()
-        }),
+        DataType::Decimal128(_, scale) => {
+            slots.primitives::<Decimal128Type>(column, |value| Numeric::from_scaled(value, (*scale).into()).into())
+        }
         DataType::Utf8 => slots.set(column.as_string::<i32>(), |text| Ok(text.into())),
         DataType::Binary => slots.set(column.as_binary::<i32>(), |bytes| Ok(Datum::Bytes(bytes.into()))),
         DataType::Date32 => slots.primitives::<Date32Type>(column, |days| Date(days).into()),
@@ -114,11 +114,10 @@ fn fill(column: &dyn ArrowArray, slots: Slots<'_>) -> Result<()> {
         }),
         DataType::Interval(IntervalUnit::YearMonth) => slots
             .primitives::<IntervalYearMonthType>(column, |months| Interval { months, days: 0, microseconds: 0 }.into()),
-        DataType::Interval(IntervalUnit::MonthDayNano) => {
-            slots.primitives::<IntervalMonthDayNanoType>(column, |value| {
+        DataType::Interval(IntervalUnit::MonthDayNano) => slots
+            .primitives::<IntervalMonthDayNanoType>(column, |value| {
                 Interval { months: value.months, days: value.days, microseconds: value.nanoseconds / 1000 }.into()
-            })
-        }
+            }),
         DataType::List(_) => {
             let lists = column.as_list::<i32>();
             slots.lists(column, lists.value_offsets(), lists.values())
@@ -140,7 +139,7 @@ fn fill(column: &dyn ArrowArray, slots: Slots<'_>) -> Result<()> {
 /// Casts a column that a library has returned to the type that Weir has for the same values.
 fn as_column_of_weir(column: &dyn ArrowArray, data_type: &DataType) -> Result<ArrayRef> {
     let target = match data_type {
-        DataType::Decimal256(_, scale @ 0..) => DataType::Decimal128(DECIMAL_DIGITS_MAX, *scale),
+        DataType::Decimal256(_, scale) => DataType::Decimal128(DECIMAL_DIGITS_MAX, *scale),
         DataType::Dictionary(_, values) => DataType::clone(values),
         DataType::Union(..) => return Err(Error::unsupported("a column of unions")),
         _ => {

@@ -49,7 +49,8 @@ impl<'a> Writer<'a> {
         match self.target {
             DataType::Null => Ok(Arc::new(NullArray::new(self.values.len()))),
             DataType::Boolean => {
-                let values = self.converted(|value| if let Datum::Bool(value) = value { Some(*value) } else { None })?;
+                let values =
+                    self.converted(|value| if let Datum::Bool(value) = value { Some(*value) } else { None })?;
                 Ok(Arc::new(BooleanArray::from(values)))
             }
             DataType::Int8 => self.primitives::<Int8Type>(&|value| value.as_int()?.try_into().ok()),
@@ -58,16 +59,17 @@ impl<'a> Writer<'a> {
             DataType::Int64 => self.primitives::<Int64Type>(&Datum::as_int),
             DataType::Float32 => self.primitives::<Float32Type>(&|value| Some(float(value)? as f32)),
             DataType::Float64 => self.primitives::<Float64Type>(&float),
-            DataType::Decimal128(digits, scale @ 0..) => {
+            DataType::Decimal128(digits, scale) => {
                 let limit = 10_u128.pow((*digits).into());
                 self.primitives::<Decimal128Type>(&|value| {
                     let Datum::Numeric(number) = value else { return None };
-                    number.to_decimal(scale.unsigned_abs().into()).filter(|unscaled| unscaled.unsigned_abs() < limit)
+                    number.to_scaled((*scale).into()).filter(|unscaled| unscaled.unsigned_abs() < limit)
                 })
             }
             DataType::Utf8 => self.strings(),
             DataType::Binary => {
-                let values = self.converted(|value| if let Datum::Bytes(bytes) = value { Some(&**bytes) } else { None })?;
+                let values =
+                    self.converted(|value| if let Datum::Bytes(bytes) = value { Some(&**bytes) } else { None })?;
                 check_offset(values.iter().flatten().map(|bytes| bytes.len()).sum())?;
                 Ok(Arc::new(BinaryArray::from(values)))
             }

@@ -89,6 +89,15 @@ fn parse_statements(script: &str, places: Places) -> Result<Vec<Statement>> {
     }
 }
 
+/// Parses a text that consists of one expression.
+pub(crate) fn parse_expression(text: &str) -> Result<Expr> {
+    let tokens = characters::tokens(text)?;
+    let parser = Parser::new(&FlinkDialect).with_recursion_limit(RECURSION_MAX).with_tokens_with_locations(tokens);
+    let mut reader = Reader { parser, script: text, last: Location::new(1, 1), places: Places::default() };
+    let expr = reader.expr()?;
+    if reader.at_end() { Ok(expr) } else { reader.expected("the end of the expression") }
+}
+
 /// Returns whether a statement creates or drops a TEMPORARY object.
 pub(crate) fn is_temporary(statement: &str) -> bool {
     let tokens = characters::tokens(statement).unwrap_or_default();
