@@ -88,6 +88,11 @@ pub fn receive(bytes: &[u8], data_type: &Type) -> Result<Datum> {
 pub fn send(value: &Datum, data_type: &Type, bytes: &mut Vec<u8>) {
     match (value, data_type) {
         (Datum::Array(entries), Type::Map(key, value)) => array::send(entries, &Type::entry_of(key, value), bytes),
+        // Unlike an array, an empty vector has a dimension.
+        (Datum::Array(vector), Type::Scalar(_)) if vector.elements.is_empty() => {
+            let header = [1, 0, data_type.element().map_or(0, Type::oid), 0, 0];
+            bytes.extend(header.into_iter().flat_map(u32::to_be_bytes));
+        }
         (Datum::Array(elements), _) => array::send(elements, data_type.element().unwrap_or(data_type), bytes),
         (Datum::Record(values), Type::Record(fields)) => {
             bytes.extend((values.len() as u32).to_be_bytes());

@@ -27,6 +27,9 @@ EXCEPTION WHEN OTHERS THEN RETURN 'error ' || SQLSTATE;
 END $$;
 ";
 
+/// The type and the values of a column.
+type Rows = (Type, Vec<Datum>);
+
 struct Case {
     subject: String,
     query: String,
@@ -44,7 +47,7 @@ pub(crate) struct Oracle {
 
 impl Oracle {
     /// Adds a query of one column. `evaluate` returns the type and the rows that Weir computes for it.
-    pub(crate) fn add(&mut self, subject: &str, query: String, evaluate: &dyn Fn(&Context) -> Result<(Type, Vec<Datum>)>) {
+    pub(crate) fn add(&mut self, subject: &str, query: String, evaluate: &dyn Fn(&Context) -> Result<Rows>) {
         let selection = std::env::var("ORACLE_ONLY");
         if selection.is_ok_and(|names| !names.split(',').any(|name| subject.split(' ').any(|word| word == name))) {
             return;
@@ -59,7 +62,9 @@ impl Oracle {
                 };
                 rows.iter().map(text).collect::<Vec<_>>().join(" | ")
             }
-            Ok(Err(error)) if [SqlState::FEATURE_NOT_SUPPORTED, SqlState::PROGRAM_LIMIT_EXCEEDED].contains(&error.state()) => {
+            Ok(Err(error))
+                if [SqlState::FEATURE_NOT_SUPPORTED, SqlState::PROGRAM_LIMIT_EXCEEDED].contains(&error.state()) =>
+            {
                 *self.rejected.entry(subject.to_owned()).or_default() += 1;
                 return;
             }
@@ -74,7 +79,8 @@ impl Oracle {
         let Some(postgres) = DatabaseServer::start(Product::Postgres) else { return };
         let mut script = SETUP.to_owned();
         for chunk in self.cases.chunks(500) {
-            let rows: Vec<String> = chunk.iter().map(|case| format!("('{}', {})", case.time_zone, quoted(&case.query))).collect();
+            let rows: Vec<String> =
+                chunk.iter().map(|case| format!("('{}', {})", case.time_zone, quoted(&case.query))).collect();
             let select = "SELECT encode(convert_to(observe(column1, column2), 'UTF8'), 'hex')";
             writeln!(script, "{select} FROM (VALUES {}) cases;", rows.join(",\n")).unwrap();
         }
@@ -86,7 +92,9 @@ impl Oracle {
             let expected = String::from_utf8((0..expected.len()).step_by(2).map(byte).collect()).unwrap();
             if expected != case.result {
                 let Case { query, time_zone, result, .. } = case;
-                let example = format!("  {query:.300} -- {time_zone}\n    PostgreSQL: {expected:.200}\n    Weir:       {result:.200}\n");
+                let example = format!(
+                    "  {query:.300} -- {time_zone}\n    PostgreSQL: {expected:.200}\n    Weir:       {result:.200}\n"
+                );
                 differences.entry(&case.subject).or_default().push(example);
             }
         }
