@@ -1,0 +1,6 @@
+//! Tests queries from their text to their rows, mostly by comparison with a real PostgreSQL server.
+
+#![cfg(test)]
+
+mod database;
+mod oracle;
