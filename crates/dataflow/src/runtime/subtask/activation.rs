@@ -146,6 +146,6 @@ mod tests {
                 }
             }
         };
-        LocalSet::new().run_until(test).await;
+        LocalSet::new().run_until(Box::pin(test)).await;
     }
 }
