@@ -205,7 +205,11 @@ impl Scales {
                 self.define_union(columns, &[scales]);
             }
             // Each round can add digits.
-            Relation::RecursiveUnion { .. } => {}
+            Relation::RecursiveUnion { .. }
+            | Relation::Lookup { .. }
+            | Relation::Cache { .. }
+            | Relation::HashJoin { .. }
+            | Relation::TopSort { .. } => {}
         }
     }
 
