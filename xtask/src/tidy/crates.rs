@@ -15,7 +15,7 @@ use crate::run;
 const FEATURES: &str = "weir-features";
 
 /// Which of the workspace's own crates each one may link. Lower layers first; binaries never link each other.
-const MAY_LINK: [(&str, &[&str]); 42] = [
+const MAY_LINK: [(&str, &[&str]); 45] = [
     (FEATURES, &[]),
     ("weir-time-zones", &[FEATURES]),
     ("weir-types", &["weir-time-zones"]),
@@ -24,6 +24,9 @@ const MAY_LINK: [(&str, &[&str]); 42] = [
     ("weir-coordination", &["weir-types"]),
     ("weir-replication", &["weir-types", "weir-durable"]),
     ("weir-stored", &["weir-types"]),
+    ("weir-pg-types", &["weir-types"]),
+    ("weir-pg-catalog", &["weir-pg-types"]),
+    ("weir-pg-sql", &["weir-types", "weir-pg-catalog", "weir-pg-types", "weir-sql-visit"]),
     ("weir-functions", &["weir-types", "weir-stored"]),
     ("weir-net", &["weir-types"]),
     ("weir-tls-client", &["weir-types"]),

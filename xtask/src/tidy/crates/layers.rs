@@ -7,7 +7,7 @@
 use super::Source;
 
 /// The source directories of the crates whose modules are layered.
-const LAYERED: [&str; 1] = ["crates/sql/src/"];
+const LAYERED: [&str; 2] = ["crates/sql/src/", "crates/pg-sql/src/"];
 
 /// Returns a problem for each import from a higher layer.
 pub(super) fn upward(sources: &[Source]) -> Vec<String> {
@@ -15,7 +15,8 @@ pub(super) fn upward(sources: &[Source]) -> Vec<String> {
     for folder in LAYERED {
         let own = || sources.iter().filter_map(|source| Some((source.path.strip_prefix(folder)?, &source.text)));
         let Some((_, root)) = own().find(|(inside, _)| *inside == "lib.rs") else { continue };
-        let layers: Vec<&str> = root.lines().filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';')).collect();
+        let declarations = root.lines().map(|line| line.trim_start_matches("pub "));
+        let layers: Vec<&str> = declarations.filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';')).collect();
         let place = |module: &str| layers.iter().position(|layer| *layer == module);
         for (inside, text) in own().filter(|(inside, _)| *inside != "lib.rs") {
             let layer = inside.split(['/', '.']).next().unwrap_or_default();
