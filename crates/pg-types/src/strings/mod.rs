@@ -4,9 +4,11 @@
 
 mod codecs;
 mod encoding;
+mod keywords;
 mod quoting;
 
 pub use codecs::{NAME_BYTES_MAX, decode_utf8, truncate_name};
+pub use keywords::{Keyword, KeywordCategory};
 pub use quoting::{quote_identifier, quote_literal};
 
 use crate::Registry;
