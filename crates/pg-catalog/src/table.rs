@@ -1,5 +1,6 @@
 //! The interface through which queries read tables.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use weir_pg_types::{Datum, Modifier, Result, Type};
@@ -71,7 +72,7 @@ pub struct MemoryTable {
     name: String,
     columns: Vec<Column>,
     primary_key: Vec<usize>,
-    rows: Arc<[Vec<Datum>]>,
+    rows: Rows,
 }
 
 impl MemoryTable {
@@ -99,26 +100,36 @@ impl Table for MemoryTable {
     }
 
     fn scan(self: Arc<Self>, columns: &[usize]) -> Result<Box<dyn RowSource>> {
-        Ok(scan_rows(Arc::clone(&self.rows), columns))
+        Ok(scan_rows(vec![Arc::clone(&self.rows)], columns))
     }
 }
 
-/// Reads some columns of rows that are in memory.
-pub(crate) fn scan_rows(rows: Arc<[Vec<Datum>]>, columns: &[usize]) -> Box<dyn RowSource> {
-    Box::new(MemoryScan { rows, columns: columns.to_vec(), position: 0 })
+/// Rows that are in memory.
+pub(crate) type Rows = Arc<[Vec<Datum>]>;
+
+/// Reads some columns of the rows of all `parts`.
+pub(crate) fn scan_rows(parts: Vec<Rows>, columns: &[usize]) -> Box<dyn RowSource> {
+    Box::new(MemoryScan { parts: parts.into(), columns: columns.to_vec(), position: 0 })
 }
 
 struct MemoryScan {
-    rows: Arc<[Vec<Datum>]>,
+    parts: VecDeque<Rows>,
     columns: Vec<usize>,
+    /// The next row of the first part.
     position: usize,
 }
 
 impl RowSource for MemoryScan {
     fn next_batch(&mut self, values: &mut Vec<Datum>) -> Result<Option<usize>> {
-        let Some(batch) = self.rows[self.position..].chunks(BATCH_ROWS).next() else { return Ok(None) };
-        self.position += batch.len();
-        values.extend(batch.iter().flat_map(|row| self.columns.iter().map(|column| row[*column].clone())));
-        Ok(Some(batch.len()))
+        while let Some(part) = self.parts.front() {
+            if let Some(batch) = part[self.position..].chunks(BATCH_ROWS).next() {
+                self.position += batch.len();
+                values.extend(batch.iter().flat_map(|row| self.columns.iter().map(|column| row[*column].clone())));
+                return Ok(Some(batch.len()));
+            }
+            self.parts.pop_front();
+            self.position = 0;
+        }
+        Ok(None)
     }
 }
