@@ -60,8 +60,23 @@ impl Decimal {
     }
 
     /// Returns the position of the first group of digits that is not zero. The group before the point has the position 0.
-    fn group_weight(&self) -> i32 {
+    pub(super) fn group_weight(&self) -> i32 {
         self.exponent().div_euclid(GROUP_DIGITS)
+    }
+
+    /// Returns the groups of digits from the first to the last that is not zero.
+    pub(super) fn groups(&self) -> Vec<u16> {
+        let padding = (-self.scale).rem_euclid(GROUP_DIGITS);
+        let digits = self.coefficient_at(self.scale + padding).abs().to_string();
+        let value = |group: &[u8]| group.iter().fold(0, |sum, digit| sum * 10 + u16::from(digit - b'0'));
+        let groups = digits.as_bytes().rchunks(GROUP_DIGITS as usize).map(value);
+        let mut groups: Vec<u16> = groups.skip_while(|group| *group == 0).collect();
+        groups.reverse();
+        groups
+    }
+
+    pub(super) fn is_integer(&self) -> bool {
+        (self % &Self::ONE).is_zero()
     }
 
     /// Returns the coefficient for another scale, rounded half away from zero.
@@ -120,6 +135,16 @@ impl Decimal {
         let weight = dividend_weight - divisor_weight - i32::from(dividend_group <= divisor_group);
         let scale = (SIGNIFICANT_DIGITS_MIN - weight * GROUP_DIGITS).max(self.scale).max(divisor.scale);
         self.quotient_at(divisor, scale.min(INEXACT_SCALE_MAX))
+    }
+
+    /// Returns the square root of a number that is not negative, rounded to a scale that is not negative.
+    pub(super) fn square_root_at(&self, scale: i32) -> Self {
+        let radicand = self.truncated_coefficient_at(2 * (scale + 1));
+        let root = match radicand.to_i128() {
+            Some(small) => Coefficient::new(small.isqrt()),
+            None => radicand.to_large().sqrt().into(),
+        };
+        Self { coefficient: root, scale: scale + 1 }.round(scale)
     }
 
     /// Returns the nearest `f64`, which may be infinite.

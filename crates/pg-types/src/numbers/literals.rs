@@ -2,12 +2,18 @@
 
 use super::coefficient::Coefficient;
 use super::decimal::Decimal;
+use super::integers::Width;
 use super::numeric::{self, INTEGER_DIGITS_MAX, Numeric, SCALE_MAX};
 use crate::{Error, Result, Scalar, SqlState};
 
 fn invalid_syntax(text: &str, target: Scalar) -> Error {
     let name = target.entry().standard_name;
     SqlState::INVALID_TEXT_REPRESENTATION.error(format!("invalid input syntax for type {name}: \"{text}\""))
+}
+
+fn out_of_range(text: &str, target: Scalar) -> Error {
+    let name = target.entry().standard_name;
+    SqlState::NUMERIC_VALUE_OUT_OF_RANGE.error(format!("value \"{text}\" is out of range for type {name}"))
 }
 
 fn trim(text: &str) -> &str {
@@ -49,6 +55,37 @@ fn take_digits<'a>(text: &'a str, radix: u8, digits: &mut Vec<u8>) -> &'a str {
 /// Returns the value of digits, or `u64::MAX` if it is greater.
 fn saturating_value(digits: &[u8], radix: u8) -> u64 {
     digits.iter().fold(0, |sum: u64, digit| sum.saturating_mul(radix.into()).saturating_add((*digit).into()))
+}
+
+pub(super) fn parse_integer(text: &str, width: Width) -> Result<i64> {
+    let value = match text.parse::<i64>() {
+        Ok(value) => i128::from(value),
+        Err(_) => {
+            let (is_negative, unsigned) = split_sign(trim(text));
+            let (radix, rest) = split_radix(unsigned);
+            let mut digits = Vec::new();
+            if !take_digits(rest, radix, &mut digits).is_empty() || digits.is_empty() {
+                return Err(invalid_syntax(text, width.scalar()));
+            }
+            i128::from(saturating_value(&digits, radix)) * if is_negative { -1 } else { 1 }
+        }
+    };
+    width.check(value.try_into().ok()).map_err(|_| out_of_range(text, width.scalar()))
+}
+
+/// Parses a `real` or a `double precision`.
+pub(super) fn parse_float(text: &str, target: Scalar) -> Result<f64> {
+    let number = trim(text);
+    if split_radix(split_sign(number).1).0 == 16 {
+        return Err(Error::unsupported("a hexadecimal floating-point number").with_hint("Use decimal digits."));
+    }
+    let value = if target == Scalar::Float4 { number.parse::<f32>().map(f64::from) } else { number.parse() };
+    let value = value.map_err(|_| invalid_syntax(text, target))?;
+    let mut mantissa = number.bytes().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
+    if (value == 0.0 || value.is_infinite()) && mantissa.any(|byte| matches!(byte, b'1'..=b'9')) {
+        return Err(out_of_range(text, target));
+    }
+    Ok(value)
 }
 
 pub(super) fn parse_numeric(text: &str) -> Result<Numeric> {

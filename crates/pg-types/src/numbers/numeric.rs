@@ -149,6 +149,22 @@ impl Numeric {
         self.map_finite(|value| value.round(clamp_scale(scale)))
     }
 
+    /// Rounds the value as a cast to `numeric(precision, scale)` does, and fails if it does not fit.
+    pub fn with_precision(&self, precision: u16, scale: i16) -> Result<Self> {
+        let rounded = self.round(scale.into())?;
+        let digits = i32::from(precision) - i32::from(scale);
+        let requirement = match &rounded.0 {
+            Value::Infinity | Value::NegativeInfinity => "cannot hold an infinite value".to_owned(),
+            Value::Finite(value) if !value.is_zero() && value.exponent() >= digits => {
+                let limit = if digits == 0 { "1".to_owned() } else { format!("10^{digits}") };
+                format!("must round to an absolute value less than {limit}")
+            }
+            _ => return Ok(rounded),
+        };
+        let detail = format!("A field with precision {precision}, scale {scale} {requirement}.");
+        Err(SqlState::NUMERIC_VALUE_OUT_OF_RANGE.error("numeric field overflow").with_detail(detail))
+    }
+
     /// Rounds towards zero to a scale, which may be negative.
     pub fn truncate(&self, scale: i64) -> Result<Self> {
         self.map_finite(|value| value.truncate(clamp_scale(scale)))

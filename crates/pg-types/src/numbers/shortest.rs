@@ -1,5 +1,7 @@
 //! Writes floating-point numbers with the fewest digits that identify them.
 
+use std::ops::Range;
+
 use num_bigint::BigInt;
 
 use super::Numeric;
@@ -16,8 +18,12 @@ pub(super) fn write_float8(value: f64, text: &mut String) {
     write(value, ryu::Buffer::new().format(value), 1e-4..1e15, f64::MANTISSA_DIGITS, text);
 }
 
+pub(super) fn write_float4(value: f32, text: &mut String) {
+    write(value.into(), ryu::Buffer::new().format(value), 1e-4_f32.into()..1e6, f32::MANTISSA_DIGITS, text);
+}
+
 /// Appends a value, given its `shortest` digits and the magnitudes that are written without an exponent.
-fn write(value: f64, shortest: &str, positional: std::ops::Range<f64>, mantissa_bits: u32, text: &mut String) {
+fn write(value: f64, shortest: &str, positional: Range<f64>, mantissa_bits: u32, text: &mut String) {
     if value == 0.0 || positional.contains(&value.abs()) {
         return text.push_str(shortest.strip_suffix(".0").unwrap_or(shortest));
     }
