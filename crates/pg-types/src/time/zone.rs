@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chrono::{DateTime, Offset, TimeZone as _};
+use chrono::{DateTime, Offset, TimeZone as _, Utc};
 use chrono_tz::{TZ_VARIANTS, Tz, TzOffset};
 
 use super::Timestamp;
@@ -29,11 +29,14 @@ enum Rules {
 
 impl Default for TimeZone {
     fn default() -> Self {
-        Self(Rules::Region(Tz::UTC))
+        Self::UTC
     }
 }
 
 impl TimeZone {
+    /// Coordinated Universal Time.
+    pub const UTC: Self = Self(Rules::Region(Tz::UTC));
+
     /// Parses a value of the setting `TimeZone`: an IANA name in any case, a number of hours east of Greenwich, or a POSIX
     /// time zone such as `UTC+3`, whose offset is west of Greenwich.
     pub fn parse(text: &str) -> Result<Self> {
@@ -88,7 +91,22 @@ impl TimeZone {
 
     /// Returns the instant of a local time. A time that a transition skips or repeats is read as the later instant.
     pub fn to_instant(&self, local: Timestamp) -> Result<Timestamp> {
-        local.shift(-i64::from(self.offset_of_local(local.seconds())) * SECOND)
+        local.shift(-i64::from(self.offset_of_local(local.days(), local.time().microseconds())) * SECOND)
+    }
+
+    /// Like [`Self::to_local`], for the sake of the fields. The result can be slightly out of range.
+    pub(super) fn local_fields(&self, instant: Timestamp) -> Timestamp {
+        if instant.is_finite() { instant.with_offset(self.offset_at(instant)) } else { instant }
+    }
+
+    /// Like [`Self::to_instant`], for the days since 1970 and the microseconds since midnight.
+    pub(super) fn instant_at(&self, days: i64, microseconds: i64) -> Result<Timestamp> {
+        Timestamp::from_parts(days, microseconds - i64::from(self.offset_of_local(days, microseconds)) * SECOND)
+    }
+
+    /// Returns whether the offset has never changed. Every real region started with its local mean time.
+    pub(super) fn is_fixed(&self) -> bool {
+        self.offset_at(Timestamp::NEGATIVE_INFINITY) == self.offset_at(Timestamp::default())
     }
 
     /// Returns the zone with an IANA or a POSIX name.
@@ -112,8 +130,9 @@ impl TimeZone {
         name.parse().ok().or_else(in_any_case).map(|region| Self(Rules::Region(region)))
     }
 
-    /// Returns the offset with which [`Self::to_instant`] reads a local time, given in seconds since 1970.
-    pub(super) fn offset_of_local(&self, seconds: i64) -> i32 {
+    /// Returns the offset with which [`Self::to_instant`] reads a local date and time.
+    pub(super) fn offset_of_local(&self, days: i64, microseconds: i64) -> i32 {
+        let seconds = days * SECONDS_PER_DAY + microseconds / SECOND;
         let before = self.offset_at_second(seconds - SECONDS_PER_DAY);
         let after = self.offset_at_second(seconds + SECONDS_PER_DAY);
         if before == after || self.offset_at_second(seconds - i64::from(after)) == after { after } else { before }
@@ -141,7 +160,7 @@ pub(super) fn unrecognized(name: &str) -> Error {
 }
 
 fn region_offset(region: Tz, seconds: i64) -> TzOffset {
-    let instant = DateTime::from_timestamp(within_tables(seconds), 0).unwrap_or(DateTime::<chrono::Utc>::MIN_UTC);
+    let instant = DateTime::from_timestamp(within_tables(seconds), 0).unwrap_or(DateTime::<Utc>::MIN_UTC);
     region.offset_from_utc_datetime(&instant.naive_utc())
 }
 
