@@ -17,7 +17,7 @@ const SIGNS: [(&str, Total); 4] = [("+", |value| value), ("-", |value| -value), 
 const ARITHMETIC: [(&str, Binary); 4] =
     [("+", add), ("-", |left, right| add(left, -right)), ("*", multiply), ("/", divide)];
 
-const TOTAL: [(&str, Total); 10] = [
+const TOTAL: [(&str, Total); 8] = [
     ("round", f64::round_ties_even),
     ("trunc", f64::trunc),
     ("ceil", f64::ceil),
@@ -26,19 +26,15 @@ const TOTAL: [(&str, Total); 10] = [
     ("sign", |value| value.partial_cmp(&0.0).map_or(0.0, |sign| f64::from(sign as i8))),
     ("cbrt", f64::cbrt),
     ("||/", f64::cbrt),
-    ("erf", libm::erf),
-    ("erfc", libm::erfc),
 ];
 
-const PARTIAL: [(&str, Partial); 8] = [
+const PARTIAL: [(&str, Partial); 6] = [
     ("sqrt", square_root),
     ("|/", square_root),
     ("exp", |value| check(value.exp(), value.is_infinite(), value.is_infinite())),
     ("ln", |value| logarithm(value, f64::ln)),
     ("log", |value| logarithm(value, f64::log10)),
     ("log10", |value| logarithm(value, f64::log10)),
-    ("gamma", gamma),
-    ("lgamma", |value| check(libm::lgamma(value), value.is_infinite(), true)),
 ];
 
 pub(super) fn register(registry: &mut Registry) {
@@ -162,9 +158,4 @@ fn power(base: f64, exponent: f64) -> Result<f64> {
     powers::check_power(base, exponent)?;
     let is_limit = base.is_infinite() || exponent.is_infinite();
     check(base.powf(exponent), is_limit, is_limit || base == 0.0)
-}
-
-fn gamma(value: f64) -> Result<f64> {
-    let result = libm::tgamma(value);
-    if result.is_nan() && !value.is_nan() { Err(overflow()) } else { check(result, value.is_infinite(), false) }
 }

@@ -3,28 +3,30 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use weir_pg_types::resolve::{self, Resolution};
-use weir_pg_types::{Body, Call, Context, Datum, Function, Param, Result, Scalar, Type, Volatility, cast, io, registry};
+use weir_pg_types::{
+    Body, Call, Context, Datum, Function, Param, Result, Scalar, Type, Volatility, cast, io, registry,
+};
 use weir_testkit::size::sized;
 
 use crate::oracle::{Literal, Oracle, ROWS_MAX, type_name};
 use crate::samples;
 
 /// A generator of choices that depend only on its seed.
-struct Choices(DefaultHasher);
+pub(crate) struct Choices(DefaultHasher);
 
 impl Choices {
-    fn new(seed: impl Hash) -> Self {
+    pub(crate) fn new(seed: impl Hash) -> Self {
         let mut hasher = DefaultHasher::new();
         seed.hash(&mut hasher);
         Self(hasher)
     }
 
-    fn below(&mut self, bound: usize) -> usize {
+    pub(crate) fn below(&mut self, bound: usize) -> usize {
         self.0.write_u8(0);
         self.0.finish() as usize % bound
     }
 
-    fn among<T: Clone>(&mut self, options: &[T]) -> T {
+    pub(crate) fn among<T: Clone>(&mut self, options: &[T]) -> T {
         options[self.below(options.len())].clone()
     }
 }
@@ -33,14 +35,18 @@ fn tested_functions() -> impl Iterator<Item = &'static Function> {
     // The executor implements window functions. A function without declared columns gets its type from the query.
     let has_type = |function: &Function| function.result != Param::Record || !function.columns.is_empty();
     let functions = registry().functions().map(|function| &**function);
-    functions.filter(move |function| !function.is_extension && !matches!(function.body, Body::Window(_)) && has_type(function))
+    functions.filter(move |function| {
+        !function.is_extension && !matches!(function.body, Body::Window(_)) && has_type(function)
+    })
 }
 
 /// Chooses types that the parameters accept exactly.
 fn argument_types(function: &Function, choices: &mut Choices) -> Option<Vec<Type>> {
-    let any_types = [Type::INT4, Type::TEXT, Type::NUMERIC, Type::BOOL, Type::TIMESTAMPTZ, Type::array(Type::TEXT), Type::JSONB];
+    let any_types =
+        [Type::INT4, Type::TEXT, Type::NUMERIC, Type::BOOL, Type::TIMESTAMPTZ, Type::array(Type::TEXT), Type::JSONB];
     let element = choices.among(&[Type::INT4, Type::TEXT]);
-    let repeated = function.parameters.last().filter(|_| function.is_variadic).into_iter().cycle().take(choices.below(4));
+    let repeated =
+        function.parameters.last().filter(|_| function.is_variadic).into_iter().cycle().take(choices.below(4));
     let mut parameters: Vec<Param> = function.parameters.iter().chain(repeated).copied().collect();
     parameters.truncate(parameters.len() - choices.below(function.defaults.len() + 1));
     let choose = |parameter| match parameter {
@@ -57,7 +63,9 @@ fn call_sql(function: &Function, arguments: &[String]) -> String {
     match (&function.body, arguments) {
         (_, [operand]) if function.is_operator() => format!("OPERATOR(pg_catalog.{name}) ({operand})"),
         (_, [left, right]) if function.is_operator() => format!("{left} OPERATOR(pg_catalog.{name}) {right}"),
-        (Body::OrderedSet(_), [direct @ .., sorted]) => format!("{name}({}) WITHIN GROUP (ORDER BY {sorted})", direct.join(", ")),
+        (Body::OrderedSet(_), [direct @ .., sorted]) => {
+            format!("{name}({}) WITHIN GROUP (ORDER BY {sorted})", direct.join(", "))
+        }
         (Body::Aggregate(_), []) => format!("{name}(*)"),
         _ => format!("\"{name}\"({})", arguments.join(", ")),
     }
@@ -85,7 +93,11 @@ fn evaluate(resolution: &Resolution, rows: &[Vec<Literal>], context: &Context) -
     let Resolution { function, argument_types, result_type } = resolution;
     let argument = |row: &[Literal], index: usize| match row.get(index) {
         Some(literal) => cast::convert(&literal.value(context)?, &literal.data_type, &argument_types[index], context),
-        None => io::input(function.defaults[function.defaults.len() + index - argument_types.len()], &argument_types[index], context),
+        None => io::input(
+            function.defaults[function.defaults.len() + index - argument_types.len()],
+            &argument_types[index],
+            context,
+        ),
     };
     let convert = |row: &Vec<Literal>| (0..argument_types.len()).map(|index| argument(row, index)).collect();
     let mut rows: Vec<Vec<Datum>> = rows.iter().map(convert).collect::<Result<_>>()?;
@@ -129,7 +141,8 @@ fn results_agree_with_postgresql() {
                 assert!(!texts.is_empty(), "{function:?} needs samples of {data_type}");
                 Literal { text: (choices.below(12) > 0).then(|| choices.among(texts)), data_type: data_type.clone() }
             };
-            let rows: Vec<Vec<Literal>> = (0..row_count).map(|_| types.iter().enumerate().map(&mut literal).collect()).collect();
+            let rows: Vec<Vec<Literal>> =
+                (0..row_count).map(|_| types.iter().enumerate().map(&mut literal).collect()).collect();
             oracle.add(&function.name, query(function, &rows), &|context| {
                 let resolution = resolve::overload(&function.name, registry().overloads(&function.name), &types)?;
                 Ok((resolution.result_type.clone(), evaluate(&resolution, &rows, context)?))
@@ -142,8 +155,12 @@ fn results_agree_with_postgresql() {
 /// Replaces the types of arguments with others. Whenever Weir accepts the call, it must have PostgreSQL's type.
 #[test]
 fn overloads_are_chosen_as_in_postgresql() {
-    use Scalar::{Bpchar, Date, Float4, Float8, Int2, Int4, Int8, Name, Numeric, Text, Time, Timestamp, Unknown, Varchar};
-    let others = [Unknown, Unknown, Int2, Int4, Int8, Float4, Float8, Numeric, Text, Varchar, Bpchar, Name, Date, Time, Timestamp];
+    use Scalar::{
+        Bpchar, Date, Float4, Float8, Int2, Int4, Int8, Name, Numeric, Text, Time, Timestamp, Unknown, Varchar,
+    };
+    let others = [
+        Unknown, Unknown, Int2, Int4, Int8, Float4, Float8, Numeric, Text, Varchar, Bpchar, Name, Date, Time, Timestamp,
+    ];
     let mut oracle = Oracle::default();
     for function in tested_functions().filter(|function| !matches!(function.body, Body::Set(_))) {
         let mut choices = Choices::new(format!("{function:?}"));
@@ -153,7 +170,9 @@ fn overloads_are_chosen_as_in_postgresql() {
                 *data_type = if choices.below(2) == 0 { choices.among(&others).into() } else { data_type.clone() };
             }
             let resolution = resolve::overload(&function.name, registry().overloads(&function.name), &types);
-            let Some(resolution) = resolution.ok().filter(|resolution| !resolution.function.is_extension) else { continue };
+            let Some(resolution) = resolution.ok().filter(|resolution| !resolution.function.is_extension) else {
+                continue;
+            };
             let null = |data_type: &Type| match data_type {
                 Type::Scalar(Unknown) => "NULL".to_owned(),
                 _ => format!("(SELECT NULL::{})", type_name(data_type)),

@@ -7,5 +7,6 @@
 
 mod calls;
 mod formats;
+mod numbers;
 mod oracle;
 mod samples;
