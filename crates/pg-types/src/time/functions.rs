@@ -6,8 +6,8 @@ use super::abbreviations::zone_of_argument;
 use super::calendar::SECOND;
 use super::operators::{add_interval, zone_of};
 use super::{Interval, TimeTz, TimeZone, Timestamp};
-use crate::params::{BOOL, DATE, INTERVAL, TEXT, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ};
-use crate::{Call, Datum, Registry, Result, SqlState, Type, Values, Volatility};
+use crate::params::{BOOL, DATE, INT4, INTERVAL, TEXT, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ};
+use crate::{Call, Datum, Error, Param, Registry, Result, Scalar, SqlState, Type, Values, Volatility};
 
 pub(super) fn register(registry: &mut Registry) {
     registry.scalar("isfinite", &[DATE], BOOL, |call| Ok(call.date(0)?.is_finite().into()));
@@ -23,10 +23,13 @@ pub(super) fn register(registry: &mut Registry) {
         registry.scalar("age", &[timestamp], INTERVAL, age_today).with_volatility(Volatility::Stable);
         registry.set("generate_series", &[timestamp, timestamp, INTERVAL], timestamp, series);
     }
+    registry.scalar("age", &[Param::Scalar(Scalar::Xid)], INT4, age_of_transaction).with_volatility(Volatility::Stable);
     registry.set("generate_series", &[TIMESTAMPTZ, TIMESTAMPTZ, INTERVAL, TEXT], TIMESTAMPTZ, series);
     for parameters in [&[TIMESTAMPTZ, INTERVAL][..], &[TIMESTAMPTZ, INTERVAL, TEXT]] {
         registry.scalar("date_add", parameters, TIMESTAMPTZ, |call| add_in_zone(call, call.interval(1)?));
-        registry.scalar("date_subtract", parameters, TIMESTAMPTZ, |call| add_in_zone(call, call.interval(1)?.checked_neg()?));
+        registry.scalar("date_subtract", parameters, TIMESTAMPTZ, |call| {
+            add_in_zone(call, call.interval(1)?.checked_neg()?)
+        });
     }
     for (source, result) in [(TIMESTAMP, TIMESTAMPTZ), (TIMESTAMPTZ, TIMESTAMP), (TIMETZ, TIMETZ)] {
         // A time has no date, so it takes the offset that the zone has now.
@@ -59,6 +62,16 @@ fn age_today(call: &Call<'_>) -> Result<Datum> {
     let today = call.context.time_zone.local_fields(call.context.transaction_time).days();
     let zone = zone_of(call, 0);
     Ok(zone.instant_at(today, 0)?.age(call.timestamp(0)?, zone)?.into())
+}
+
+/// Weir's catalogs have only the permanent transaction ids, which are older than all others.
+fn age_of_transaction(call: &Call<'_>) -> Result<Datum> {
+    const FIRST_NORMAL_ID: i64 = 3;
+    if call.int(0)? < FIRST_NORMAL_ID {
+        Ok(i32::MAX.into())
+    } else {
+        Err(Error::unsupported("the age of a transaction"))
+    }
 }
 
 fn series(call: &Call<'_>) -> Result<Values> {

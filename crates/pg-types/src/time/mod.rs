@@ -4,6 +4,7 @@
 //! is finer, and it keeps its nanoseconds in comparisons and in the text format.
 
 mod abbreviations;
+mod aggregates;
 mod arithmetic;
 mod calendar;
 mod codecs;
@@ -35,4 +36,5 @@ pub(crate) fn register(registry: &mut Registry) {
     truncation::register(registry);
     functions::register(registry);
     template::register(registry);
+    aggregates::register(registry);
 }

@@ -10,3 +10,4 @@ mod formats;
 mod numbers;
 mod oracle;
 mod samples;
+mod times;
