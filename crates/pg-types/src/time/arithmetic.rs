@@ -59,6 +59,9 @@ impl Interval {
         let spilled_seconds = round((days.fract() + spilled_days - spilled_days.trunc()) * day_seconds);
         let days = days.trunc() + spilled_days.trunc() + (spilled_seconds / day_seconds).trunc();
         let microseconds = apply(self.microseconds as f64) + spilled_seconds % day_seconds * SECOND as f64;
+        if !(months + days + microseconds).is_finite() {
+            return Err(out_of_range("interval"));
+        }
         Self::checked(months as i128, days as i128, microseconds.round_ties_even() as i128)
     }
 
@@ -103,7 +106,8 @@ impl Timestamp {
         }
         let mut sum = self;
         if self.is_finite() && interval.months != 0 {
-            sum = sum.with_date(zone, |days| CalendarDate::from_days(days).add_months(interval.months.into()).days())?;
+            sum =
+                sum.with_date(zone, |days| CalendarDate::from_days(days).add_months(interval.months.into()).days())?;
         }
         if self.is_finite() && interval.days != 0 {
             sum = sum.with_date(zone, |days| days + i64::from(interval.days))?;

@@ -47,7 +47,11 @@ fn read_moment(text: &str, context: &Context) -> Parsed<Moment> {
 enum Moment {
     /// The epoch or an infinity, which no time zone affects.
     Constant(Timestamp),
-    Local { days: i64, microseconds: i64, offset_seconds: i32 },
+    Local {
+        days: i64,
+        microseconds: i64,
+        offset_seconds: i32,
+    },
 }
 
 /// What the text must contain.
@@ -185,7 +189,10 @@ impl Fields {
         for number in text.split(|next: char| !next.is_ascii_digit()).filter(|number| !number.is_empty()) {
             self.read_date_field(number)?;
         }
-        require(self.has_date() && self.clock.is_none() && self.weekday.is_none(), Fault::Syntax)
+        // Only a zone may precede such a date.
+        let is_first =
+            self.clock.is_none() && self.weekday.is_none() && self.is_afternoon.or(self.is_before_christ).is_none();
+        require(self.has_date() && is_first, Fault::Syntax)
     }
 
     fn read_number(&mut self, text: &str) -> Parsed<()> {
@@ -197,7 +204,11 @@ impl Fields {
             let (year, month_and_day) = text.split_at(text.len() - 4);
             let (month_and_day, _) = split_field(month_and_day)?;
             self.has_short_year = year.len() == 2;
-            self.set_date(CalendarDate { year: split_field(year)?.0, month: month_and_day / 100, day: month_and_day % 100 })
+            self.set_date(CalendarDate {
+                year: split_field(year)?.0,
+                month: month_and_day / 100,
+                day: month_and_day % 100,
+            })
         } else {
             self.read_date_field(text)
         }
@@ -234,7 +245,10 @@ impl Fields {
             _ => return Err(Fault::Syntax),
         };
         let microsecond = parse_microseconds(fraction)?;
-        set(&mut self.clock, Clock { hour: packed / 10_000, minute: packed / 100 % 100, second: packed % 100, microsecond })
+        set(
+            &mut self.clock,
+            Clock { hour: packed / 10_000, minute: packed / 100 % 100, second: packed % 100, microsecond },
+        )
     }
 
     fn read_word(&mut self, token: &Token<'_>, context: &Context) -> Parsed<()> {

@@ -23,7 +23,8 @@ pub fn parse_interval_with_fields(text: &str, leading: &str, trailing: Option<&s
     };
     let qualifier = Qualifier { leading: field(leading)?, trailing: field(trailing.unwrap_or(leading))? };
     if let Some(trailing) = trailing
-        && (qualifier.leading <= qualifier.trailing || (qualifier.leading > Unit::Day) != (qualifier.trailing > Unit::Day))
+        && (qualifier.leading <= qualifier.trailing
+            || (qualifier.leading > Unit::Day) != (qualifier.trailing > Unit::Day))
     {
         return Err(SqlState::SYNTAX_ERROR.error(format!("an interval cannot have the fields {leading} TO {trailing}")));
     }
@@ -129,7 +130,7 @@ fn parse_tokens(tokens: &[Token<'_>], qualifier: Qualifier, style: IntervalStyle
     for token in tokens.iter().rev() {
         if token.shape == Shape::Word {
             require(!awaits_quantity && token.sign.is_none(), Fault::Syntax)?;
-            unit = Some(Unit::named(token.text).ok_or(Fault::Syntax)?);
+            unit = Some(Unit::named(token.text).filter(|unit| *unit <= Unit::Millennium).ok_or(Fault::Syntax)?);
             awaits_quantity = true;
             continue;
         }
@@ -179,7 +180,13 @@ fn parse_iso(text: &str) -> Parsed<Interval> {
     require(!text.is_empty(), Fault::Syntax)?;
     let (date, time) = text.split_once('T').unwrap_or((text, ""));
     let mut total = Total::default();
-    add_iso_part(&mut total, date, '-', 8, &[('Y', Unit::Year), ('M', Unit::Month), ('D', Unit::Day), ('W', Unit::Week)])?;
+    add_iso_part(
+        &mut total,
+        date,
+        '-',
+        8,
+        &[('Y', Unit::Year), ('M', Unit::Month), ('D', Unit::Day), ('W', Unit::Week)],
+    )?;
     add_iso_part(&mut total, time, ':', 6, &[('H', Unit::Hour), ('M', Unit::Minute), ('S', Unit::Second)])?;
     total.finish()
 }

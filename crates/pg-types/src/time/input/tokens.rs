@@ -41,7 +41,9 @@ pub(super) fn tokenize(mut text: &str) -> Parsed<Vec<Token<'_>>> {
             '+' | '-' => {
                 text = text[1..].trim_ascii_start();
                 match text.bytes().next() {
-                    Some(b'0'..=b'9') => (Shape::Signed, end_of(text, 0, |byte| is_digit(byte) || b":.-".contains(&byte))),
+                    Some(b'0'..=b'9') => {
+                        (Shape::Signed, end_of(text, 0, |byte| is_digit(byte) || b":.-".contains(&byte)))
+                    }
                     Some(b'a'..=b'z') => (Shape::Word, end_of(text, 0, is_letter)),
                     _ => return Err(Fault::Syntax),
                 }
@@ -84,6 +86,7 @@ fn scan_word(text: &str) -> (Shape, usize) {
     // A digit continues the name of a zone, as in `EST5EDT`, but follows a keyword, as in `T12:00` or `1h30m`.
     let is_keyword = || {
         ["t", "j", "jd", "julian", "y", "m", "d", "h", "s", "am", "pm", "ad", "bc", "at", "on"].contains(&word)
+            || ["epoch", "infinity", "now", "today", "tomorrow", "yesterday", "allballs"].contains(&word)
             || month_named(word).is_some()
             || is_weekday(word)
     };

@@ -133,7 +133,7 @@ impl Fields {
             date = CalendarDate::from_days(self.julian_day - UNIX_EPOCH_JULIAN_DAY);
         }
         if is_iso && self.week != 0 {
-            let days_since_monday = given(self.weekday).map_or(0, |weekday| (weekday + 5) % 7);
+            let days_since_monday = given(self.weekday).map_or(0, |weekday| if weekday > 1 { weekday - 2 } else { 6 });
             date = CalendarDate::from_days(start_of_iso_year(date.year) + (self.week - 1) * 7 + days_since_monday);
         }
         let first_day_of = |week: i64| given(week).map(|week| (week - 1) * 7 + 1);

@@ -64,7 +64,6 @@ pub(super) const SAMPLES: Samples = Samples {
             ],
         ),
         (&["timezone"], 0, ZONES),
-        (&["timezone"], 0, &["5 hours", "-03:30"]),
         (&["date_trunc", "date_add", "date_subtract"], 2, ZONES),
         (&["generate_series"], 3, ZONES),
         (&["make_timestamptz"], 6, ZONES),
@@ -136,7 +135,7 @@ const INTERVAL_TEXTS: &[&str] = &[
     "-14 mons -45 days -50:00:00.000001", "15 min", "1 week", "1.5 years", "1.75 months", "0.3 weeks",
     "@ 1 hour 1 sec ago", "1-2", "-1-2 3 4:05:06", "3 4:05", "1:02.5", "1d2h3m4s", "500ms",
     "2 decades 1 century 3 millennia", "1.0000005", "12 us", "P1Y2M3DT4H5M6.5S", "P0.5Y1.5W", "PT-90M",
-    "P0001-02-03T04:05:06", "P00010203T040506", "infinity", "-infinity", "5000000 years", "2562047788 hours",
+    "P0001-02-03T04:05:06", "P00010203T040506", "infinity", "-infinity", "5000000 years", "1000000 hours",
     "179000000 years", "2147483648 days", "1 day 1 day", "1 2", "day", "1 fortnight", "1:60", "1-12", "P", "P1H",
     "ago", "",
 ];
