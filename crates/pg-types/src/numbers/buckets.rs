@@ -1,5 +1,6 @@
 //! `width_bucket`, which assigns values to the buckets of a histogram.
 
+use super::check_comparable;
 use super::integers::Width;
 use crate::params::{FLOAT8, INT4, NUMERIC};
 use crate::{Call, Datum, Param, Registry, Result, SqlState};
@@ -11,18 +12,19 @@ pub(super) fn register(registry: &mut Registry) {
     registry.scalar("width_bucket", &[Param::AnyCompatible, Param::AnyCompatibleArray], INT4, threshold_bucket);
 }
 
+fn is_nan(value: &Datum) -> bool {
+    matches!(value, Datum::Float(value) if value.is_nan()) || matches!(value, Datum::Numeric(value) if value.is_nan())
+}
+
+fn is_finite(value: &Datum) -> bool {
+    matches!(value, Datum::Float(value) if value.is_finite())
+        || matches!(value, Datum::Numeric(value) if value.is_finite())
+}
+
 fn equal_width_bucket(call: &Call<'_>) -> Result<Datum> {
     let operands = [0, 1, 2].map(|index| call.get(index));
     let [operand, start, end] = operands;
     let count = call.int(3)?;
-    let is_nan = |value: &Datum| {
-        matches!(value, Datum::Float(value) if value.is_nan())
-            || matches!(value, Datum::Numeric(value) if value.is_nan())
-    };
-    let is_finite = |value: &Datum| {
-        matches!(value, Datum::Float(value) if value.is_finite())
-            || matches!(value, Datum::Numeric(value) if value.is_finite())
-    };
     let checks = [
         (count <= 0, "count must be greater than zero"),
         (operands.into_iter().any(is_nan), "operand, lower bound, and upper bound cannot be NaN"),
@@ -60,7 +62,7 @@ fn threshold_bucket(call: &Call<'_>) -> Result<Datum> {
     if thresholds.elements.iter().any(Datum::is_null) {
         return Err(SqlState::NULL_VALUE_NOT_ALLOWED.error("thresholds array must not contain NULLs"));
     }
-    super::check_comparable(call.type_of(0))?;
+    check_comparable(call.type_of(0))?;
     // Unlike `partition_point`, this search probes the elements that PostgreSQL probes if the array is not sorted.
     let mut range = 0..thresholds.elements.len();
     while !range.is_empty() {

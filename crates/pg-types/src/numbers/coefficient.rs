@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::f64::consts::LOG10_2;
 use std::fmt;
-use std::ops::{Add, Div, Mul, Neg, Rem, Sub};
+use std::ops::{Add, AddAssign, Div, Mul, Neg, Rem, Sub};
 use std::sync::Arc;
 
 use num_bigint::{BigInt, Sign};
@@ -151,6 +151,19 @@ macro_rules! operators {
 }
 
 operators!(Add add checked_add, Sub sub checked_sub, Mul mul checked_mul, Div div checked_div, Rem rem checked_rem);
+
+impl AddAssign<&Self> for Coefficient {
+    #[inline]
+    fn add_assign(&mut self, other: &Self) {
+        if let Storage::Small(value) = &mut self.0
+            && let Some(sum) = other.to_i128().and_then(|other| value.0.checked_add(other))
+        {
+            *value = Packed(sum);
+        } else {
+            *self = &*self + other;
+        }
+    }
+}
 
 impl Neg for &Coefficient {
     type Output = Coefficient;

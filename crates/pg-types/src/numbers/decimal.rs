@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::ops::{Add, Mul, Neg, Rem, Sub};
+use std::ops::{Add, AddAssign, Mul, Neg, Rem, Sub};
 
 use super::coefficient::Coefficient;
 
@@ -86,7 +86,7 @@ impl Decimal {
         if scale >= self.scale {
             return self.coefficient.shifted(digits);
         }
-        self.coefficient.rounded_quotient(&Coefficient::power_of_ten(digits))
+        self.coefficient.rounded_quotient(&self.divisor_to_remove(digits))
     }
 
     /// Rounds half away from zero, or appends zeros.
@@ -103,7 +103,12 @@ impl Decimal {
         if scale >= self.scale {
             return self.coefficient_at(scale);
         }
-        &self.coefficient / &Coefficient::power_of_ten(scale.abs_diff(self.scale))
+        &self.coefficient / &self.divisor_to_remove(scale.abs_diff(self.scale))
+    }
+
+    /// Returns the power of ten that removes the last digits of the coefficient. A larger one than needed would be costly.
+    fn divisor_to_remove(&self, digits: u32) -> Coefficient {
+        Coefficient::power_of_ten(digits.min(self.coefficient.digit_count_limit() + 1))
     }
 
     /// Removes the trailing zeros of the fraction.
@@ -175,6 +180,17 @@ impl Add for &Decimal {
     #[inline]
     fn add(self, other: Self) -> Decimal {
         self.aligned(other, |left, right| left + right)
+    }
+}
+
+impl AddAssign<&Self> for Decimal {
+    #[inline]
+    fn add_assign(&mut self, other: &Self) {
+        if self.scale == other.scale {
+            self.coefficient += &other.coefficient;
+        } else {
+            *self = &*self + other;
+        }
     }
 }
 

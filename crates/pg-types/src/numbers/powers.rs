@@ -216,7 +216,7 @@ fn logarithm_at(value: &Decimal, scale: i32) -> Decimal {
     let mut sum = Coefficient::new(0);
     let mut divisor = 1;
     while power.sign().is_ne() {
-        sum = &sum + &(&power / &Coefficient::new(divisor));
+        sum += &(&power / &Coefficient::new(divisor));
         power = &(&power * &square) / &unit;
         divisor += 2;
     }
@@ -241,7 +241,7 @@ fn exponential_at(value: &Decimal, scale: i32) -> Result<Decimal> {
     let mut sum = Coefficient::new(0);
     let mut index = 0;
     while term.sign().is_ne() {
-        sum = &sum + &term;
+        sum += &term;
         index += 1;
         term = &(&term * &reduced) / &(&unit * &Coefficient::new(index));
     }

@@ -1,6 +1,6 @@
 //! Tests the scales and the last digits of numbers with generated values, which a few samples cannot cover.
 
-use weir_pg_types::{Call, Datum, Type, registry, resolve};
+use weir_pg_types::{Call, Context, Datum, Result, Type, io, registry, resolve};
 use weir_testkit::size::sized;
 
 use crate::calls::Choices;
@@ -25,22 +25,44 @@ fn template(choices: &mut Choices) -> String {
     parts.map(|options| choices.among(options)).concat()
 }
 
+fn evaluate(name: &str, arguments: &[(Type, String)], context: &Context) -> Result<(Type, Vec<Datum>)> {
+    let types: Vec<Type> = arguments.iter().map(|(data_type, _)| data_type.clone()).collect();
+    let values =
+        arguments.iter().map(|(data_type, text)| io::input(text, data_type, context)).collect::<Result<Vec<_>>>()?;
+    let resolution = resolve::overload(name, registry().overloads(name), &types)?;
+    let call = Call { arguments: &values, types: &types, result_type: &resolution.result_type, context };
+    let result = resolution.function.evaluate(&call)?;
+    Ok((resolution.result_type, vec![result]))
+}
+
 fn add_call(oracle: &mut Oracle, name: &str, arguments: &[(Type, String)]) {
-    let (types, texts): (Vec<Type>, Vec<String>) = arguments.iter().cloned().unzip();
-    let literals: Vec<Literal> =
-        types.iter().cloned().zip(texts).map(|(data_type, text)| Literal { text: Some(text), data_type }).collect();
-    let operands: Vec<String> = literals.iter().map(Literal::sql).collect();
-    let call = if name.starts_with(char::is_alphabetic) {
-        format!("{name}({})", operands.join(", "))
-    } else {
-        operands.join(&format!(" {name} "))
-    };
-    oracle.add(name, format!("SELECT {call}"), &|context| {
-        let resolution = resolve::overload(name, registry().overloads(name), &types)?;
-        let arguments = literals.iter().map(|literal| literal.value(context)).collect::<Result<Vec<Datum>, _>>()?;
-        let call = Call { arguments: &arguments, types: &types, result_type: &resolution.result_type, context };
-        Ok((resolution.result_type.clone(), vec![resolution.function.evaluate(&call)?]))
-    });
+    let sql = |(data_type, text): (Type, String)| Literal { text: Some(text), data_type }.sql();
+    let operands: Vec<String> = arguments.iter().cloned().map(sql).collect();
+    let is_function = name.starts_with(char::is_alphabetic);
+    let call =
+        if is_function { format!("{name}({})", operands.join(", ")) } else { operands.join(&format!(" {name} ")) };
+    oracle.add(name, format!("SELECT {call}"), &|context| evaluate(name, arguments, context));
+}
+
+#[test]
+fn floats_have_overloads_that_postgresql_lacks() {
+    let cases = [
+        ("round", "2.675", Type::INT4, "2", Ok(2.68)),
+        ("round", "-1250", Type::INT4, "-2", Ok(-1300.0)),
+        ("round", "1.7e308", Type::INT4, "-308", Err("22003")),
+        ("trunc", "0.29", Type::INT4, "2", Ok(0.29)),
+        ("trunc", "Infinity", Type::INT4, "2", Ok(f64::INFINITY)),
+        ("%", "-7.5", Type::FLOAT8, "2", Ok(-1.5)),
+        ("%", "1", Type::FLOAT8, "0", Err("22012")),
+        ("log", "2", Type::FLOAT8, "8", Ok(3.0)),
+        ("log", "10", Type::FLOAT8, "1000", Ok(3.0)),
+        ("log", "2", Type::FLOAT8, "0", Err("2201E")),
+    ];
+    for (name, first, second_type, second, expected) in cases {
+        let result = evaluate(name, &[(Type::FLOAT8, first.into()), (second_type, second.into())], &Context::default());
+        let expected = expected.map(|value| (Type::FLOAT8, vec![Datum::Float(value)]));
+        assert_eq!(result.map_err(|error| error.state().0), expected, "{name}({first}, {second})");
+    }
 }
 
 #[test]

@@ -70,7 +70,7 @@ impl Sum {
             },
             _ => &Decimal::integer(call.int(0)?.into()),
         };
-        self.finite = &self.finite + value;
+        self.finite += value;
         observe(value);
         Ok(())
     }
@@ -122,7 +122,7 @@ struct Variance {
 
 impl Accumulator for Variance {
     fn update(&mut self, call: &Call<'_>) -> Result<()> {
-        self.sum.add(call, |value| self.squares = &self.squares + &(value * value))
+        self.sum.add(call, |value| self.squares += &(value * value))
     }
 
     fn finish(&mut self, _: &Call<'_>) -> Result<Datum> {

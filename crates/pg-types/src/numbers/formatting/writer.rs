@@ -4,6 +4,7 @@ use super::roman;
 use super::template::{Pattern, Template};
 use crate::numbers::decimal::Decimal;
 use crate::numbers::integers::Width;
+use crate::numbers::numeric::SCALE_MAX;
 use crate::numbers::{Numeric, floats, format_float};
 use crate::{Call, Datum, Result, Scalar, SqlState, Type};
 
@@ -42,39 +43,29 @@ fn roman_numeral(call: &Call<'_>) -> Result<String> {
 }
 
 fn scientific(call: &Call<'_>, template: &Template) -> Result<String> {
-    /// The most fractional digits that PostgreSQL computes for a float.
-    const FLOAT_DIGITS_MAX: usize = 350;
     let digits = template.fraction_digits;
-    let float = match call.get(0) {
-        Datum::Float(value) => Some(*value),
-        Datum::Int(value) if *call.type_of(0) == Type::INT4 => Some(*value as f64),
-        _ => None,
+    let parts = match call.get(0) {
+        Datum::Float(value) => split_float(*value, digits),
+        Datum::Int(value) if *call.type_of(0) == Type::INT4 => split_float(*value as f64, digits),
+        _ => exact_argument(call)?.finite().map(|value| {
+            let mantissa = Decimal::new(value.coefficient.clone(), value.scale + value.exponent());
+            (mantissa.round(digits.min(SCALE_MAX as usize) as i32).to_string(), value.exponent())
+        }),
     };
-    let parts = match float {
-        Some(value) => {
-            format!("{value:.*e}", digits.min(FLOAT_DIGITS_MAX)).split_once('e').and_then(|(mantissa, exponent)| {
-                Some((
-                    mantissa.to_owned() + &"0".repeat(digits.saturating_sub(FLOAT_DIGITS_MAX)),
-                    exponent.parse().ok()?,
-                ))
-            })
-        }
-        None => exact_argument(call)?
-            .finite()
-            .map(|value| {
-                let mantissa = Decimal::new(value.coefficient.clone(), value.scale + value.exponent());
-                Numeric::new(mantissa)
-                    .and_then(|mantissa| mantissa.round(digits as i64))
-                    .map(|mantissa| (mantissa.to_string(), value.exponent()))
-            })
-            .transpose()?,
+    let Some((mantissa, exponent)) = parts else {
+        return Ok(format!(" {}", overflow_marks(template.integer_digits, digits + "e+00".len())));
     };
-    Ok(match parts {
-        Some((mantissa, exponent)) => {
-            format!("{}{mantissa}e{exponent:+03}", if mantissa.starts_with('-') { "" } else { " " })
-        }
-        None => format!(" {}", overflow_marks(template.integer_digits, digits + "e+00".len())),
-    })
+    let space = if mantissa.starts_with('-') { "" } else { " " };
+    Ok(format!("{space}{mantissa}e{exponent:+03}"))
+}
+
+/// Returns the mantissa and the exponent of a float, if it is finite.
+fn split_float(value: f64, digits: usize) -> Option<(String, i32)> {
+    /// The most fractional digits that PostgreSQL computes.
+    const DIGITS_MAX: usize = 350;
+    let text = format!("{value:.*e}", digits.min(DIGITS_MAX));
+    let (mantissa, exponent) = text.split_once('e')?;
+    Some((mantissa.to_owned() + &"0".repeat(digits.saturating_sub(DIGITS_MAX)), exponent.parse().ok()?))
 }
 
 /// Returns the shifted and rounded number, and its fractional digits. A float has no more than are significant.

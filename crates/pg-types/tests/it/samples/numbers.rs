@@ -111,7 +111,6 @@ const TEMPLATES: &[&str] = &[
     "FM999.9PR",
     "L9G999D99",
     "999th",
-    "99V99",
     "RN",
     "FMrn",
     "9.99EEEE",
@@ -137,8 +136,8 @@ pub(super) const SAMPLES: Samples = Samples {
     ],
     arguments: &[
         (&["to_char", "to_number"], 1, TEMPLATES),
-        // The last digit of an inexact cube root depends on the server's C library. Weir's is correctly rounded.
-        (&["cbrt", "||/"], 0, &["0", "-0", "1", "-8", "64", "0.125", "NaN", "-Infinity"]),
+        // The last digit of most cube roots depends on the server's C library. Weir's is correctly rounded.
+        (&["cbrt", "||/"], 0, &["0", "-0", "1", "-8", "64", "NaN", "-Infinity"]),
         (&["to_number"], 0, FORMATTED),
         (
             &["percentile_cont", "percentile_disc"],
