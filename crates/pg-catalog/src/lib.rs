@@ -16,6 +16,8 @@ mod routines;
 mod session;
 mod system_relations;
 mod table;
+#[cfg(test)]
+mod tests;
 mod types;
 
 pub use catalog::{POSTGRES_VERSION, POSTGRES_VERSION_NUMBER, SystemCatalog};

@@ -1,6 +1,6 @@
 //! The functions that return the ids, the definitions and the properties of objects.
 
-use weir_pg_types::params::{BOOL, INT2, INT4, NAME, OID, REGCLASS, TEXT, TEXT_ARRAY};
+use weir_pg_types::params::{BOOL, INT2, INT4, INT8, NAME, OID, REGCLASS, TEXT, TEXT_ARRAY};
 use weir_pg_types::strings::quote_identifier;
 use weir_pg_types::{Call, Datum, Param, Result, Scalar, SqlState, io};
 
@@ -23,7 +23,7 @@ const LOOKUPS: [(&str, Scalar); 8] = [
     ("to_regtype", Scalar::RegType),
 ];
 
-/// The functions that return NULL, because they describe kinds of objects that Weir does not have.
+/// The functions that return NULL, because they describe objects or statistics that Weir does not have.
 const ABSENT_OBJECTS: &[(&str, &[Param], Param)] = &[
     ("col_description", &[OID, INT4], TEXT),
     ("obj_description", &[OID], TEXT),
@@ -46,7 +46,8 @@ const ABSENT_OBJECTS: &[(&str, &[Param], Param)] = &[
     ("pg_partition_root", &[REGCLASS], REGCLASS),
     ("pg_relation_filenode", &[REGCLASS], OID),
     ("pg_relation_filepath", &[REGCLASS], TEXT),
-    ("pg_sequence_last_value", &[REGCLASS], Param::Scalar(Scalar::Int8)),
+    ("pg_sequence_last_value", &[REGCLASS], INT8),
+    ("pg_stat_get_numscans", &[OID], INT8),
     ("pg_statistics_obj_is_visible", &[OID], BOOL),
     ("pg_ts_config_is_visible", &[OID], BOOL),
     ("pg_ts_dict_is_visible", &[OID], BOOL),
@@ -57,7 +58,7 @@ const ABSENT_OBJECTS: &[(&str, &[Param], Param)] = &[
 
 const PARTITION_COLUMNS: &[(&str, Param)] =
     &[("relid", REGCLASS), ("parentrelid", REGCLASS), ("isleaf", BOOL), ("level", INT4)];
-const SEQUENCE_COLUMNS: &[(&str, Param)] = &[("last_value", Param::Scalar(Scalar::Int8)), ("is_called", BOOL)];
+const SEQUENCE_COLUMNS: &[(&str, Param)] = &[("last_value", INT8), ("is_called", BOOL)];
 
 pub(super) fn register(library: &mut Library) {
     for (name, alias) in LOOKUPS {

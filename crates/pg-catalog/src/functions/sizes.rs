@@ -1,13 +1,11 @@
 //! The functions on the sizes of objects.
 
-use weir_pg_types::params::{INT8, NAME, NUMERIC, OID, REGCLASS, TEXT};
-use weir_pg_types::{Call, Datum, Error, Result, Volatility};
+use weir_pg_types::params::{INT8, NAME, OID, REGCLASS, TEXT};
+use weir_pg_types::{Call, Datum, Result};
 
 use super::{Library, oid, relation};
 use crate::objects::RelationKind;
 use crate::{SystemCatalog, oids};
-
-const UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
 
 pub(super) fn register(library: &mut Library) {
     for name in ["pg_relation_size", "pg_table_size", "pg_total_relation_size"] {
@@ -29,19 +27,6 @@ pub(super) fn register(library: &mut Library) {
     for parameter in [NAME, OID] {
         library.scalar("pg_tablespace_size", &[parameter], INT8, |catalog, _| Ok(total_size(catalog)));
     }
-    library
-        .scalar("pg_size_pretty", &[INT8], TEXT, |_, call| Ok(format_size(call.int(0)?.into()).into()))
-        .with_volatility(Volatility::Immutable);
-    library
-        .scalar("pg_size_pretty", &[NUMERIC], TEXT, |_, call| {
-            let size = call.numeric(0)?;
-            match size.truncate(0)?.to_scaled(0) {
-                Some(bytes) if bytes.unsigned_abs() < 10 << 10 => Ok(format!("{size} bytes").into()),
-                Some(bytes) => Ok(format_size(bytes).into()),
-                None => Err(Error::unsupported(format!("a size of {size} bytes"))),
-            }
-        })
-        .with_volatility(Volatility::Immutable);
 }
 
 /// Returns the size of a relation, or NULL if it is unknown.
@@ -56,11 +41,4 @@ fn relation_size(catalog: &SystemCatalog, call: &Call<'_>) -> Result<Datum> {
 fn total_size(catalog: &SystemCatalog) -> Datum {
     let sizes = catalog.objects().of_kind(RelationKind::Table).map(|table| table.description.size_bytes);
     sizes.sum::<Option<u64>>().map(u64::cast_signed).into()
-}
-
-/// Writes a size in the smallest unit in which it rounds to less than 10,240.
-fn format_size(bytes: i128) -> String {
-    let in_unit = |power: usize| (bytes.unsigned_abs() + (1 << (10 * power)) / 2) >> (10 * power);
-    let power = (0..UNITS.len()).find(|power| in_unit(*power) < 10 << 10).unwrap_or(UNITS.len() - 1);
-    format!("{}{} {}", if bytes < 0 { "-" } else { "" }, in_unit(power), UNITS[power])
 }

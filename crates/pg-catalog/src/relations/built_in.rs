@@ -1,5 +1,6 @@
-//! The rows that describe the built-in types, routines and access methods.
+//! The rows that describe the built-in types, routines, collations and time zones.
 
+use weir_pg_types::time::{Interval, TimeZone, Timestamp};
 use weir_pg_types::{CastContext, Category, Datum, Scalar, Type, Volatility, registry};
 
 use super::{Row, count, vector};
@@ -161,6 +162,17 @@ pub(super) fn collations() -> Vec<Row> {
         }
     };
     COLLATIONS.map(row).into()
+}
+
+pub(super) fn time_zones(now: Timestamp) -> Vec<Row> {
+    let row = |zone: TimeZone| {
+        let offset = Interval { microseconds: i64::from(zone.offset_at(now)) * 1_000_000, ..Interval::default() };
+        row! {
+            name: zone.name(), abbrev: zone.abbreviation_at(now), utc_offset: offset,
+            is_dst: zone.is_daylight_saving_at(now),
+        }
+    };
+    TimeZone::regions().map(row).collect()
 }
 
 pub(super) fn access_methods() -> Vec<Row> {

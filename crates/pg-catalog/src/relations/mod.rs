@@ -17,6 +17,7 @@ pub(crate) use built_in::UTF8_ENCODING;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use weir_pg_types::time::Timestamp;
 use weir_pg_types::{Array, Datum, Error, Result, Scalar, Type};
 
 use crate::objects::{CATALOG_SCHEMA, Relation, RelationKind};
@@ -64,6 +65,7 @@ const CATALOG_GENERATORS: &[Generator] = &[
     ("pg_statio_all_tables", tables::input_statistics),
     ("pg_statio_user_tables", tables::input_statistics),
     ("pg_tables", tables::tables),
+    ("pg_timezone_names", |_| built_in::time_zones(Timestamp::now())),
     ("pg_user", cluster::users),
     ("pg_views", tables::views),
 ];

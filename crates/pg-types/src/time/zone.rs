@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use chrono::{DateTime, Offset, TimeZone as _, Utc};
-use chrono_tz::{TZ_VARIANTS, Tz, TzOffset};
+use chrono_tz::{OffsetComponents, TZ_VARIANTS, Tz, TzOffset};
 
 use super::Timestamp;
 use super::calendar::{CalendarDate, SECOND, SECONDS_PER_DAY, is_leap_year, weekday};
@@ -69,6 +69,16 @@ impl TimeZone {
         name.push_str(if offset_seconds < 0 { ">+" } else { ">-" });
         name.push_str(&magnitude);
         Self(Rules::Fixed { name: name.into(), offset_seconds })
+    }
+
+    /// Returns all regions of the IANA database.
+    pub fn regions() -> impl Iterator<Item = Self> {
+        TZ_VARIANTS.iter().map(|region| Self(Rules::Region(*region)))
+    }
+
+    /// Returns whether daylight-saving time is in effect at an instant.
+    pub fn is_daylight_saving_at(&self, instant: Timestamp) -> bool {
+        matches!(self.0, Rules::Region(region) if !region_offset(region, instant.seconds()).dst_offset().is_zero())
     }
 
     /// Returns the name, as `SHOW TimeZone` prints it.
@@ -139,7 +149,7 @@ impl TimeZone {
     }
 
     /// Returns the abbreviation that is in use at an instant, such as `CEST`.
-    pub(super) fn abbreviation_at(&self, instant: Timestamp) -> String {
+    pub fn abbreviation_at(&self, instant: Timestamp) -> String {
         match &self.0 {
             Rules::Region(region) => region_offset(*region, instant.seconds()).to_string(),
             Rules::Fixed { name, .. } => split_abbreviation(name).0.to_owned(),
