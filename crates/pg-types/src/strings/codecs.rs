@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::encoding::{decode_escape, decode_hex, octal_escape, write_hex};
-use super::offset_of;
+use super::{bytes_of, offset_of};
 use crate::CastContext::{Assignment, Explicit, Implicit};
 use crate::{Call, Codec, Context, Datum, Error, Modifier, Registry, Result, Scalar, SqlState, Type, check_size};
 
@@ -19,7 +19,7 @@ const TEXT: Codec = Codec {
     input: |text, _| Ok(text.into()),
     output: |value, _, text| text.push_str(text_of(value)),
     receive: |bytes| Ok(decode_utf8(bytes)?.into()),
-    send: |value, bytes| bytes.extend_from_slice(text_of(value).as_bytes()),
+    send: |value, bytes| bytes.extend_from_slice(bytes_of(value)),
     apply_modifier: None,
 };
 
@@ -116,10 +116,6 @@ pub fn truncate_name(text: &str) -> &str {
 
 fn text_of(value: &Datum) -> &str {
     value.as_text().unwrap_or_default()
-}
-
-fn bytes_of(value: &Datum) -> &[u8] {
-    if let Datum::Bytes(bytes) = value { bytes } else { &[] }
 }
 
 fn invalid_length(type_name: &str) -> Error {
