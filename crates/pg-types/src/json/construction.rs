@@ -1,0 +1,254 @@
+//! Builds JSON from values of other types.
+//!
+//! Every function writes the text of its `json` form, with PostgreSQL's spacing. The `jsonb` form parses that text.
+
+use super::invalid_argument;
+use super::value::{Json, write_string};
+use crate::params::{BOOL, JSON, JSONB, TEXT_ARRAY};
+use crate::{Accumulator, Array, Call, Context, Datum, Dimension, Error, Param, Registry, Result, Scalar, SqlState};
+use crate::{Type, check_size, io, time};
+
+pub(super) fn register(registry: &mut Registry) {
+    for (prefix, json) in [("json", JSON), ("jsonb", JSONB)] {
+        registry.scalar(&format!("to_{prefix}"), &[Param::AnyElement], json, convert);
+        for parameters in [&[][..], &[Param::Any]] {
+            registry.scalar(&format!("{prefix}_build_array"), parameters, json, build_array).accepts_nulls().is_variadic =
+                !parameters.is_empty();
+            registry.scalar(&format!("{prefix}_build_object"), parameters, json, build_object).accepts_nulls().is_variadic =
+                !parameters.is_empty();
+        }
+        registry.scalar(&format!("{prefix}_object"), &[TEXT_ARRAY], json, object_from_pairs);
+        registry.scalar(&format!("{prefix}_object"), &[TEXT_ARRAY; 2], json, object_from_columns);
+        for (name, parameters, brackets) in
+            [("agg", &[Param::AnyElement][..], ["[", "]"]), ("object_agg", &[Param::Any; 2], ["{ ", " }"])]
+        {
+            let create = move || Box::new(Collection { brackets, parts: String::new() }) as Box<dyn Accumulator>;
+            registry.aggregate(&format!("{prefix}_{name}"), parameters, json, create).accepts_nulls();
+        }
+    }
+    for (name, operand) in [("row_to_json", Param::Record), ("array_to_json", Param::AnyArray)] {
+        registry.scalar(name, &[operand], JSON, convert);
+        registry.scalar(name, &[operand, BOOL], JSON, convert);
+    }
+}
+
+/// Returns the text of `to_json` for a value, or `null` for NULL. A map is written as an object.
+pub fn to_json_text(value: &Datum, data_type: &Type, context: &Context) -> Result<String> {
+    let mut text = String::new();
+    Writer { text: &mut text, context }.value(value, data_type)?;
+    Ok(text)
+}
+
+struct Writer<'a> {
+    text: &'a mut String,
+    context: &'a Context,
+}
+
+impl Writer<'_> {
+    /// Writes `count` parts between brackets.
+    fn list(
+        &mut self,
+        [opening, separator, closing]: [&str; 3],
+        count: usize,
+        write_part: &dyn Fn(&mut Self, usize) -> Result<()>,
+    ) -> Result<()> {
+        self.text.push_str(opening);
+        for index in 0..count {
+            if index > 0 {
+                self.text.push_str(separator);
+            }
+            write_part(self, index)?;
+        }
+        self.text.push_str(closing);
+        Ok(())
+    }
+
+    fn value(&mut self, value: &Datum, data_type: &Type) -> Result<()> {
+        self.separated_value(value, data_type, ",")
+    }
+
+    /// Writes a value, with a separator between its outermost parts.
+    fn separated_value(&mut self, value: &Datum, data_type: &Type, separator: &str) -> Result<()> {
+        match (value, data_type, data_type.element()) {
+            (Datum::Array(array), _, Some(element_type)) => {
+                self.array(&array.elements, &array.dimensions, element_type, separator)?;
+            }
+            (Datum::Array(map), Type::Map(key_type, value_type), _) => {
+                self.list(["{", separator, "}"], map.elements.len(), &|writer, index| {
+                    let Datum::Record(entry) = &map.elements[index] else { return Err(malformed_map()) };
+                    let [key, value] = &entry[..] else { return Err(malformed_map()) };
+                    writer.key(key, key_type, ":")?;
+                    writer.value(value, value_type)
+                })?;
+            }
+            (Datum::Record(values), Type::Record(fields), _) => {
+                self.list(["{", separator, "}"], fields.len().min(values.len()), &|writer, index| {
+                    write_string(&fields[index].name, writer.text);
+                    writer.text.push(':');
+                    writer.value(&values[index], &fields[index].data_type)
+                })?;
+            }
+            _ => self.scalar(value, data_type),
+        }
+        check_size(self.text.len())
+    }
+
+    fn array(&mut self, elements: &[Datum], dimensions: &[Dimension], element_type: &Type, separator: &str) -> Result<()> {
+        let count = dimensions.first().map_or(0, |outer| outer.length);
+        self.list(["[", separator, "]"], count, &|writer, index| {
+            if dimensions.len() == 1 {
+                return writer.value(&elements[index], element_type);
+            }
+            let stride = elements.len() / count;
+            writer.array(&elements[index * stride..][..stride], &dimensions[1..], element_type, ",")
+        })
+    }
+
+    fn scalar(&mut self, value: &Datum, data_type: &Type) {
+        use Scalar::{Char, Int2, Int4, Int8};
+        let is_bare = match value {
+            Datum::Null => return self.text.push_str("null"),
+            Datum::Bool(value) => return Json::Bool(*value).write(None, self.text),
+            Datum::Date(_) | Datum::Timestamp(_) => {
+                return write_string(&time::to_json_text(value, data_type, self.context), self.text);
+            }
+            Datum::Text(_) if *data_type == Type::JSON => true,
+            Datum::Text(string) if data_type.scalar() != Some(Char) => return write_string(string, self.text),
+            Datum::Int(_) => matches!(data_type.scalar(), Some(Int2 | Int4 | Int8)),
+            Datum::Float(number) => number.is_finite(),
+            Datum::Numeric(number) => number.is_finite(),
+            _ => *data_type == Type::JSONB,
+        };
+        if is_bare {
+            io::output(value, data_type, self.context, self.text);
+        } else {
+            write_string(&io::to_text(value, data_type, self.context), self.text);
+        }
+    }
+
+    /// Writes a value as a string, followed by a colon.
+    fn key(&mut self, key: &Datum, data_type: &Type, colon: &str) -> Result<()> {
+        let start = self.text.len();
+        self.value(key, data_type)?;
+        if !self.text[start..].starts_with('"') {
+            let bare = self.text.split_off(start);
+            write_string(&bare, self.text);
+        }
+        self.text.push_str(colon);
+        Ok(())
+    }
+
+    /// Writes the argument at `index` as a key, and the next one as its value.
+    fn member(&mut self, call: &Call<'_>, index: usize) -> Result<()> {
+        match call.get(index) {
+            Datum::Null if *call.result_type == Type::JSONB => Err(invalid_argument("key must not be null")),
+            Datum::Null => Err(null_key()),
+            key if is_composite(key) || matches!(call.type_of(index).scalar(), Some(Scalar::Json | Scalar::Jsonb)) => {
+                Err(invalid_argument("key value must be scalar, not array, composite, or json"))
+            }
+            key => {
+                self.key(key, call.type_of(index), " : ")?;
+                self.value(call.get(index + 1), call.type_of(index + 1))
+            }
+        }
+    }
+}
+
+fn is_composite(value: &Datum) -> bool {
+    matches!(value, Datum::Array(_) | Datum::Record(_))
+}
+
+fn malformed_map() -> Error {
+    Error::internal("an entry of a map is not a key with a value")
+}
+
+fn null_key() -> Error {
+    SqlState::NULL_VALUE_NOT_ALLOWED.error("null value not allowed for object key")
+}
+
+/// Returns what `write` writes, as a value of the call's result type.
+fn build(call: &Call<'_>, write: &dyn Fn(&mut Writer<'_>) -> Result<()>) -> Result<Datum> {
+    let mut text = String::new();
+    write(&mut Writer { text: &mut text, context: call.context })?;
+    Ok(if *call.result_type == Type::JSONB { Json::parse(&text)?.into() } else { text.into() })
+}
+
+fn convert(call: &Call<'_>) -> Result<Datum> {
+    let separator = if matches!(call.get(1), Datum::Bool(true)) { ",\n " } else { "," };
+    build(call, &|writer| writer.separated_value(call.get(0), call.type_of(0), separator))
+}
+
+fn build_array(call: &Call<'_>) -> Result<Datum> {
+    build(call, &|writer| {
+        writer.list(["[", ", ", "]"], call.arguments.len(), &|writer, index| writer.value(call.get(index), call.type_of(index)))
+    })
+}
+
+fn build_object(call: &Call<'_>) -> Result<Datum> {
+    if call.arguments.len() % 2 == 1 {
+        return Err(invalid_argument("argument list must have even number of elements")
+            .with_hint("The arguments must consist of alternating keys and values."));
+    }
+    build(call, &|writer| {
+        writer.list(["{", ", ", "}"], call.arguments.len() / 2, &|writer, index| writer.member(call, 2 * index))
+    })
+}
+
+fn object_from_pairs(call: &Call<'_>) -> Result<Datum> {
+    let Array { elements, dimensions } = call.array(0)?;
+    if elements.len() % 2 == 1 || !matches!(dimensions[..], [] | [_] | [_, Dimension { length: 2, .. }]) {
+        return Err(SqlState::ARRAY_SUBSCRIPT_ERROR.error("array must have two columns or an even number of elements"));
+    }
+    object_from_strings(call, &elements.chunks(2).map(|pair| (&pair[0], &pair[1])).collect::<Vec<_>>())
+}
+
+fn object_from_columns(call: &Call<'_>) -> Result<Datum> {
+    let keys = call.array(0)?;
+    let values = call.array(1)?;
+    if keys.dimensions.len().max(values.dimensions.len()) > 1 || keys.elements.len() != values.elements.len() {
+        return Err(SqlState::ARRAY_SUBSCRIPT_ERROR.error("mismatched array dimensions"));
+    }
+    object_from_strings(call, &keys.elements.iter().zip(&values.elements).collect::<Vec<_>>())
+}
+
+fn object_from_strings(call: &Call<'_>, members: &[(&Datum, &Datum)]) -> Result<Datum> {
+    if members.iter().any(|(key, _)| key.is_null()) {
+        return Err(null_key());
+    }
+    build(call, &|writer| {
+        writer.list(["{", ", ", "}"], members.len(), &|writer, index| {
+            writer.key(members[index].0, &Type::TEXT, " : ")?;
+            writer.value(members[index].1, &Type::TEXT)
+        })
+    })
+}
+
+/// The state of an aggregate that collects one argument in an array, or two in an object.
+struct Collection {
+    brackets: [&'static str; 2],
+    parts: String,
+}
+
+impl Accumulator for Collection {
+    fn update(&mut self, call: &Call<'_>) -> Result<()> {
+        if !self.parts.is_empty() {
+            self.parts.push_str(if is_composite(call.get(0)) { ", \n " } else { ", " });
+        }
+        let mut writer = Writer { text: &mut self.parts, context: call.context };
+        if let [element] = call.arguments { writer.value(element, call.type_of(0)) } else { writer.member(call, 0) }
+    }
+
+    fn finish(&mut self, call: &Call<'_>) -> Result<Datum> {
+        if self.parts.is_empty() {
+            return Ok(Datum::Null);
+        }
+        build(call, &|writer| {
+            writer.text.extend([self.brackets[0], &self.parts, self.brackets[1]]);
+            Ok(())
+        })
+    }
+
+    fn size_bytes(&self) -> usize {
+        size_of::<Self>() + self.parts.capacity()
+    }
+}
