@@ -1,6 +1,6 @@
 //! Sets up DataFusion for queries over stored state, with Weir's functions and simplifications.
 //!
-//! The futures are boxed, because an `async fn` would compile DataFusion's planner again in each crate that polls it.
+//! The futures are boxed, because an `async fn` would compile DataFusion's planner again in each crate that polls a query.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ const SCHEMA: &str = "$tables";
 ///
 /// # Errors
 /// Fails if the directory for temporary files cannot be created.
-pub fn context(config: SessionConfig, runtime: RuntimeEnvBuilder) -> Result<SessionContext> {
+pub(crate) fn context(config: SessionConfig, runtime: RuntimeEnvBuilder) -> Result<SessionContext> {
     let mut config = config
         .with_target_partitions(1)
         .with_create_default_catalog_and_schema(false)
@@ -72,7 +72,7 @@ impl ExprPlanner for PercentilePlanner {
 }
 
 /// Plans a statement over the tables that are registered in `state`, unless one of the [`restrictions`] applies.
-pub fn plan(state: &SessionState, statement: Statement) -> BoxFuture<'_, Result<LogicalPlan>> {
+pub(crate) fn plan(state: &SessionState, statement: Statement) -> BoxFuture<'_, Result<LogicalPlan>> {
     Box::pin(async move {
         if let Statement::Statement(statement) = &statement {
             restrictions::check(statement).map_err(|error| DataFusionError::External(Box::new(error)))?;
@@ -82,7 +82,10 @@ pub fn plan(state: &SessionState, statement: Statement) -> BoxFuture<'_, Result<
 }
 
 /// Optimises the plan of a query, and starts to execute it.
-pub fn execute<'a>(state: &'a SessionState, plan: &'a LogicalPlan) -> BoxFuture<'a, Result<SendableRecordBatchStream>> {
+pub(crate) fn execute<'a>(
+    state: &'a SessionState,
+    plan: &'a LogicalPlan,
+) -> BoxFuture<'a, Result<SendableRecordBatchStream>> {
     Box::pin(async move { execute_stream(state.create_physical_plan(plan).await?, state.task_ctx()) })
 }
 
@@ -90,7 +93,7 @@ pub fn execute<'a>(state: &'a SessionState, plan: &'a LogicalPlan) -> BoxFuture<
 ///
 /// # Errors
 /// Fails only if DataFusion's in-memory catalog does.
-pub fn register(
+pub(crate) fn register(
     catalogs: &dyn CatalogProviderList,
     name: &TableReference,
     table: Arc<dyn TableProvider>,

@@ -5,12 +5,12 @@
 //! error that names the file and the offset.
 
 pub mod diff;
-pub mod engine;
+mod engine;
 pub mod export;
 mod groups;
 pub mod names;
 pub mod query;
-pub mod restrictions;
+mod restrictions;
 mod simplify;
 pub mod snapshot;
 pub mod summary;

@@ -270,7 +270,7 @@ fn query_error(error: DataFusionError) -> Error {
 }
 
 /// Returns the error of Weir that has caused `error`, if any.
-pub fn own_error(error: &(dyn std::error::Error + 'static)) -> Option<Error> {
+fn own_error(error: &(dyn std::error::Error + 'static)) -> Option<Error> {
     let mut cause = Some(error);
     while let Some(error) = cause {
         if let Some(own) = error.downcast_ref::<Error>() {

@@ -10,16 +10,15 @@ use weir_sql_visit::SyntaxTree;
 use weir_types::{Code, Error, Result};
 
 /// Returns the error that rejects a form of a query.
-pub fn unsupported(form: &str, hint: &str) -> Error {
-    Error::new(Code::Unsupported, format!("{form} is not supported in queries of materialized tables or snapshots"))
-        .with_hint(hint)
+fn unsupported(form: &str, hint: &str) -> Error {
+    Error::new(Code::Unsupported, format!("{form} is not supported in queries of snapshots")).with_hint(hint)
 }
 
 /// Checks a statement with all of its subqueries.
 ///
 /// # Errors
 /// `UNSUPPORTED`, with another way to write the query.
-pub fn check(statement: &ast::Statement) -> Result<()> {
+pub(crate) fn check(statement: &ast::Statement) -> Result<()> {
     let mut checker = SyntaxChecker { result: Ok(()) };
     let _ended = statement.walk(&mut checker);
     checker.result

@@ -18,8 +18,7 @@ mod replica;
 mod server;
 mod settings;
 mod sql;
-mod types;
 
 pub use server::run;
 pub use settings::{PostgresConfig, SETTINGS_VARIABLE, ServerSettings, TablesConfig};
-pub use sql::syntax::may_read_tables;
+pub use weir_pg_sql::syntax::may_read_tables;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
+use arrow::error::ArrowError;
 use arrow::ipc::writer::StreamWriter;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -15,6 +16,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 use weir_net::{NodeName, Secured, child, grpc};
+use weir_pg_types::time::TimeZone;
 use weir_proto::pb::client::v1 as client;
 use weir_proto::pb::client::v1::execute_reply::Event;
 use weir_proto::pb::serving::v1 as pb;
@@ -28,14 +30,18 @@ use crate::error::StatementResult;
 use crate::leader::{LeaderClient, Login};
 use crate::replica::{Replica, RunStore};
 use crate::settings::{SETTINGS_VARIABLE, ServerSettings};
-use crate::sql::{Engine, Read, Rows, Scope, syntax};
+use crate::sql::session_settings::{SEARCH_PATH, TIME_ZONE};
+use crate::sql::{ArrowRows, Engine, Scope, routing, search_path_of};
 use crate::{changelog, postgres};
 
 const PROGRAM: Program = Program { name: "weir-query-server", env_prefix: "WEIR_JOBMANAGER_", snapshot_events_max: 1 };
 /// The stack of every thread. It fits the deepest expression that a statement may have.
 const STACK_BYTES: usize = 16 << 20;
 const WORKERS_MAX: usize = 8;
+/// The number of threads that copy snapshots and compute changelogs.
 const BLOCKING_THREADS_MAX: usize = 8;
+/// The number of queries that compute at the same time. Further ones wait for a thread.
+const QUERY_THREADS_MAX: usize = 32;
 /// The priority of the threads that run general queries, which must not slow the JobManager or lookups.
 const QUERY_NICENESS: i32 = 10;
 /// How long the process waits for the JobManager's first call.
@@ -52,17 +58,17 @@ pub fn run() -> Result<()> {
         settings.ok_or_else(|| Error::invalid("only a JobManager can start a query server"))?;
     weir_service::log::init(PROGRAM, &settings.log)?;
     let workers = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
-    let stack_bytes = 2 * (workers + BLOCKING_THREADS_MAX) * STACK_BYTES;
+    let stack_bytes = (2 * workers + BLOCKING_THREADS_MAX + QUERY_THREADS_MAX) * STACK_BYTES;
     limit_memory(settings.tables.memory_bytes_max.0.saturating_add(stack_bytes as u64)).map_err(startup_error)?;
     let secured = settings.security.open(&NodeName::JobManager(settings.member).into())?;
     secured.iter().for_each(|secured| secured.credentials().install());
     weir_storage::configure(&settings.storage);
     let replica = Replica::new(RunStore::open(&settings.directory)?);
-    let queries = runtime("query", workers, QUERY_NICENESS)?;
-    let sessions = runtime("session", workers, 0)?;
+    let queries = runtime("query", workers, QUERY_THREADS_MAX, QUERY_NICENESS)?;
+    let sessions = runtime("session", workers, BLOCKING_THREADS_MAX, 0)?;
     let served = sessions.block_on(async {
         let leader = LeaderClient::new(settings.jobmanager_address.clone())?;
-        let engine = Engine::new(replica, leader, queries.handle().clone(), &settings.tables)?;
+        let engine = Engine::new(replica, leader, queries.handle().clone(), &settings.tables);
         Box::pin(serve(Arc::new(engine), settings, secured)).await
     });
     queries.shutdown_background();
@@ -80,9 +86,9 @@ fn limit_memory(bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-fn runtime(name: &str, workers: usize, niceness: i32) -> Result<Runtime> {
+fn runtime(name: &str, workers: usize, blocking_threads: usize, niceness: i32) -> Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
-    builder.worker_threads(workers).max_blocking_threads(BLOCKING_THREADS_MAX).thread_stack_size(STACK_BYTES);
+    builder.worker_threads(workers).max_blocking_threads(blocking_threads).thread_stack_size(STACK_BYTES);
     builder.thread_name(name).on_thread_start(move || weir_service::runtime::yield_cores(niceness));
     builder.enable_all().build().map_err(startup_error)
 }
@@ -146,19 +152,15 @@ impl QueryServer for Service {
     type QueryStream = Replies;
 
     async fn query(&self, request: Request<pb::QueryRequest>) -> Result<Response<Replies>, Status> {
-        let rows = Box::pin(self.start(request.into_inner())).await.map_err(|failure| to_status(&failure.error))?;
-        let Some((rows, warnings)) = rows else { return Ok(Response::new(stream::empty().boxed())) };
+        let started = Box::pin(self.start(request.into_inner())).await.map_err(|error| to_status(error.report()))?;
+        let Some((rows, warnings)) = started else { return Ok(Response::new(stream::empty().boxed())) };
         let mut job = client::StatementJob { is_query: true, is_endless: rows.is_endless(), ..Default::default() };
         let mut done = client::StatementDone::default();
         *(if job.is_endless { &mut job.warnings } else { &mut done.warnings }) = warnings;
-        // An empty batch gives the client the columns even if there are no rows.
-        let header = RecordBatch::new_empty(Arc::clone(rows.schema()));
-        let batches =
-            stream::try_unfold(rows, |mut rows| async move { Ok(rows.next().await?.map(|batch| (batch, rows))) });
-        let events = stream::iter([Ok(header)]).chain(batches).and_then(|batch| std::future::ready(encode(&batch)));
-        let events = stream::iter([Ok(Event::Job(job))]).chain(events).chain(stream::iter([Ok(Event::Done(done))]));
-        let replies = events.map_ok(|event| client::ExecuteReply { event: Some(event) });
-        Ok(Response::new(replies.map_err(|failure| to_status(&failure.error)).boxed()))
+        let events = stream::try_unfold(Some((rows, done)), next_event);
+        let replies = stream::iter([Ok(Event::Job(job))]).chain(events);
+        let replies = replies.map_ok(|event| client::ExecuteReply { event: Some(event) });
+        Ok(Response::new(replies.map_err(|error| to_status(&error)).boxed()))
     }
 
     type ReadChangelogStream = BoxStream<'static, Result<pb::ChangelogRecords, Status>>;
@@ -174,27 +176,36 @@ impl QueryServer for Service {
 
 impl Service {
     /// Starts the query in `request`, unless the statement is for the planner of jobs. Returns its rows and warnings.
-    async fn start(&self, request: pb::QueryRequest) -> StatementResult<Option<(Rows, Vec<String>)>> {
+    async fn start(&self, request: pb::QueryRequest) -> StatementResult<Option<(ArrowRows, Vec<String>)>> {
         let pb::QueryRequest { statement, namespace, database, time_zone, user, log_index, shadowed_tables, grants } =
             request;
         let mut scope =
             Scope::new(namespace, user, Login::Trusted, grants.try_into()?, log_index, self.engine.statement_timeout);
-        scope.set_database(&database);
-        scope.time_zone = Some(time_zone).filter(|zone| !zone.is_empty()).map(Into::into);
-        let tables = self.engine.tables(&scope, &[]).await?;
-        let Ok(Ok([statement])) = syntax::split(&statement, &tables.cased_names).map(<[_; 1]>::try_from) else {
+        let settings = Arc::make_mut(&mut scope.settings);
+        settings.set(SEARCH_PATH, Some(&search_path_of(&database)))?;
+        if !time_zone.is_empty() {
+            settings.set(TIME_ZONE, Some(TimeZone::parse_iso(&time_zone)?.name()))?;
+        }
+        let Some(mut plan) = routing::plan(&self.engine, &scope, &statement, &shadowed_tables).await? else {
             return Ok(None);
         };
-        let is_read = syntax::is_read(&statement.tokens);
-        let Some(Ok(read)) = is_read.then(|| Read::parse(statement.tokens)) else { return Ok(None) };
-        let is_materialized = |name: &String| tables.tables.contains_key(name) && !shadowed_tables.contains(name);
-        if !self.engine.reads_only(&scope, &read, is_materialized) {
-            return Ok(None);
-        }
-        let mut plan = self.engine.plan(&scope, &Arc::new(read), &[]).await?;
         let warnings = std::mem::take(&mut plan.stale_tables);
-        Ok(Some((plan.start(&self.engine, &scope), warnings)))
+        Ok(Some((ArrowRows::start(plan, &self.engine, &scope), warnings)))
     }
+}
+
+/// The rest of a query's result and its last event, or `None` after that event.
+type RemainingEvents = Option<(ArrowRows, client::StatementDone)>;
+
+async fn next_event(remaining: RemainingEvents) -> Result<Option<(Event, RemainingEvents)>> {
+    let Some((mut rows, mut done)) = remaining else { return Ok(None) };
+    let Some(batch) = rows.next().await? else {
+        done.warnings.extend(rows.warnings());
+        return Ok(Some((Event::Done(done), None)));
+    };
+    let event =
+        encode(&batch).map_err(|error| Error::internal("could not encode rows").with_detail(error.to_string()))?;
+    Ok(Some((event, Some((rows, done)))))
 }
 
 fn announce(replica: &Arc<Replica>, changes: pb::TableChanges) -> Result<()> {
@@ -205,7 +216,7 @@ fn announce(replica: &Arc<Replica>, changes: pb::TableChanges) -> Result<()> {
     Ok(())
 }
 
-fn encode(batch: &RecordBatch) -> StatementResult<Event> {
+fn encode(batch: &RecordBatch) -> Result<Event, ArrowError> {
     let mut writer = StreamWriter::try_new(Vec::new(), batch.schema_ref())?;
     writer.write(batch)?;
     Ok(Event::Rows(client::ResultRows { arrow: writer.into_inner()?.into(), ..Default::default() }))

@@ -29,7 +29,7 @@ use weir_types::quota::or_default;
 use weir_types::{Code, Error, Result};
 
 use super::results::{Results, Waiting};
-use super::{ask, status, verification};
+use super::{ask, status, table_statements, verification};
 use crate::access::Authorizer;
 use crate::access::idempotency::DECLARATION_PREFIX;
 use crate::cluster::metadata::Machine;
@@ -143,6 +143,7 @@ impl Statements {
             return Err(self.authorizer.refuse(&call_context, &subject, error).await);
         }
         let mut job = started(&planned);
+        job.warnings.extend(planned.graph.as_ref().filter(|_| is_query).and_then(table_statements::job_warning));
         let is_sorted_at_end = !job.order.is_empty() && !planned.presentation.is_in_time_order && job.limit.is_none();
         let kept = self.planner.keep(&submission.request_id, planned);
         let (submitted, query) = self

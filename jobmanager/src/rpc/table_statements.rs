@@ -13,11 +13,11 @@ use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::execute_reply::Event as Said;
 use weir_proto::pb::serving::v1::QueryRequest;
 use weir_sql::{DefinitionText, TableAction, TableStatement};
-use weir_types::declared::Declaration;
-use weir_types::graph::{OperatorSpec, Output};
+use weir_types::declared::{Declaration, ObjectKind, Session};
+use weir_types::graph::{JobGraph, OperatorSpec, Output};
 use weir_types::ids::JobId;
 use weir_types::job::JobState;
-use weir_types::materialized::MaterializedTable;
+use weir_types::materialized::{MaterializedTable, TableChangelog};
 use weir_types::quota::or_default;
 use weir_types::{Code, Error, Result};
 
@@ -105,6 +105,20 @@ impl Holder {
     }
 }
 
+/// Returns the warning for a query that has become a job, although it reads only materialized tables.
+pub(super) fn job_warning(graph: &JobGraph) -> Option<String> {
+    let scans = graph.operators.iter().filter_map(|operator| match &operator.spec {
+        OperatorSpec::Source(scan) => Some(scan),
+        OperatorSpec::LookupJoin(join) => Some(&join.table),
+        _ => None,
+    });
+    let is_materialized: Vec<bool> = scans.map(|scan| TableChangelog::table_of(&scan.connector).is_some()).collect();
+    (is_materialized.contains(&true) && !is_materialized.contains(&false)).then(|| {
+        "the query runs as a job in Flink's dialect, because only jobs support one of its views, functions or clauses"
+            .to_owned()
+    })
+}
+
 impl Statements {
     /// Runs a statement on the query server if it reads only materialized tables.
     pub(super) async fn query_tables(
@@ -126,7 +140,7 @@ impl Statements {
         let session = submission.session.clone().unwrap_or_default();
         let request = QueryRequest {
             statement: submission.sql.clone(),
-            namespace,
+            namespace: namespace.clone(),
             database: session.database.clone(),
             time_zone: submission
                 .options
@@ -139,7 +153,12 @@ impl Statements {
             log_index,
             shadowed_tables: session.temporary.iter().map(|declared| declared.name.clone()).collect(),
         };
-        let mut replies = self.query_server.query(request).await?;
+        let mut replies = match self.query_server.query(request).await {
+            Err(error) if error.code == Code::InvalidSql && self.calls_user_function(&namespace, submission) => {
+                return Ok(None);
+            }
+            replies => replies?,
+        };
         let Some(first) = replies.message().await.map_err(|status| query_error(&status))? else { return Ok(None) };
         let replies = replies.map_err(|failure| status(query_error(&failure))).map_ok(move |mut reply| {
             if let Some(Said::Done(done)) = &mut reply.event {
@@ -148,6 +167,20 @@ impl Statements {
             reply
         });
         Ok(Some(Box::pin(stream::iter([Ok(first)]).chain(replies))))
+    }
+
+    /// Returns whether a statement appears to call a user-defined function, which only a job can run.
+    fn calls_user_function(&self, namespace: &str, submission: &pb::SubmitRequest) -> bool {
+        let session = submission.session.clone().and_then(|session| Session::try_from(session).ok());
+        let mut declarations = self.node.read(|Machine(state)| state.declared.of(namespace));
+        declarations.extend(session.unwrap_or_default().temporary);
+        let functions = declarations.iter().filter(|declared| declared.kind == ObjectKind::Function);
+        let names: Vec<&str> = functions.filter_map(|function| function.name.rsplit('.').next()).collect();
+        let is_separator = |character: char| !character.is_alphanumeric() && character != '_';
+        let before_parentheses = submission.sql.rsplit('(').skip(1);
+        let mut called =
+            before_parentheses.filter_map(|text| text.trim_end().trim_end_matches('`').rsplit(is_separator).next());
+        called.any(|word| names.iter().any(|name| name.eq_ignore_ascii_case(word)))
     }
 
     /// Writes the result of `SHOW MATERIALIZED TABLES`.

@@ -4,12 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sqlparser::tokenizer::{Token, TokenWithSpan};
-use weir_types::{Code, Error, Result};
+use weir_pg_sql::syntax::{Statement, is_read, is_word};
+use weir_pg_types::{Context, Datum, SqlState, Type, io};
 
-use super::encode::CopyFormat;
-use super::settings::{self, DEFAULT_ISOLATION, ISOLATION};
-use crate::sql::Read;
-use crate::sql::syntax::{Statement, is_read, is_word};
+use super::copy::CopyOptions;
+use super::words::{Words, unexpected};
+use crate::error::{StatementError, StatementResult};
+use crate::sql::session_settings::{
+    ISOLATION, ISOLATION_LEVELS, READ_ONLY, SEARCH_PATH, TIME_ZONE, duration, quoted_schema,
+};
+use crate::sql::{ReadStatement, SettingChange};
 
 /// The first words of the statements after `SHOW` that are Weir's own.
 const SHOWN_BY_WEIR: [&str; 14] = [
@@ -33,34 +37,35 @@ const SHOWN_BY_WEIR: [&str; 14] = [
 #[derive(Debug)]
 pub(super) enum Command {
     Empty,
-    Read(Arc<Read>),
+    Read(Arc<ReadStatement>),
     /// `COPY … TO STDOUT`
-    Copy(Arc<Read>, CopyFormat),
+    Copy(Arc<ReadStatement>, CopyOptions),
     Declare {
         cursor: String,
-        read: Arc<Read>,
+        read: Arc<ReadStatement>,
         outlives_transaction: bool,
     },
     Fetch(Fetch),
     /// Closes one cursor, or all.
     Close(Option<String>),
-    /// Begins a transaction, optionally with an isolation level.
-    Begin {
-        isolation: Option<String>,
-        is_read_only: bool,
-    },
-    Commit,
-    Rollback,
-    /// `ROLLBACK TO SAVEPOINT`, which only clears an error, because a transaction changes nothing.
-    Recover,
-    /// Sets a parameter, or resets it.
-    Set {
-        name: String,
-        value: Option<String>,
-        is_local: bool,
-    },
+    Transaction(TransactionCommand),
+    /// `SET` or `RESET`, with its command tag.
+    Set(Vec<SettingChange>, &'static str),
     ResetAll,
-    Show(String),
+    /// Shows one parameter, or all.
+    Show(Option<String>),
+    Prepare {
+        name: String,
+        /// A query whose columns have the declared types of the parameters.
+        types: Arc<ReadStatement>,
+        read: Arc<ReadStatement>,
+        text_bytes: usize,
+    },
+    Execute {
+        name: String,
+        /// A query whose only row has the values of the parameters.
+        arguments: Arc<ReadStatement>,
+    },
     /// Removes one prepared statement, or all.
     Deallocate(Option<String>),
     DiscardAll,
@@ -79,6 +84,18 @@ pub(super) enum Command {
     },
 }
 
+/// A statement that controls the transaction.
+#[derive(Debug)]
+pub(super) enum TransactionCommand {
+    /// Begins a transaction with these modes.
+    Begin(Vec<SettingChange>),
+    Commit,
+    Rollback,
+    Savepoint(String),
+    Release(String),
+    RollbackTo(String),
+}
+
 /// `FETCH` or `MOVE`.
 #[derive(Debug)]
 pub(super) struct Fetch {
@@ -90,9 +107,9 @@ pub(super) struct Fetch {
 }
 
 impl Command {
-    pub(super) fn parse(statement: Statement<'_>) -> Result<Self> {
+    pub(super) fn parse(statement: Statement<'_>) -> StatementResult<Self> {
         if is_read(&statement.tokens) {
-            return Ok(Self::Read(Arc::new(Read::parse(statement.tokens)?)));
+            return Ok(Self::Read(ReadStatement::parse(statement.tokens)?));
         }
         let text = statement.text.to_owned();
         let mut words = Words(&statement.tokens);
@@ -101,14 +118,15 @@ impl Command {
         }
         let verb = words.name().unwrap_or_default().to_lowercase();
         Ok(match verb.as_str() {
-            "begin" | "start" => Self::Begin { isolation: words.isolation(), is_read_only: words.contains("only") },
-            "commit" => Self::Commit,
+            "begin" | "start" | "commit" | "rollback" | "abort" | "savepoint" | "release" => {
+                Self::Transaction(transaction(&verb, &mut words)?)
+            }
             "end" => Self::End,
-            "rollback" if words.contains("to") => Self::Recover,
-            "rollback" | "abort" => Self::Rollback,
-            "savepoint" => Self::Ignored("SAVEPOINT"),
-            "release" => Self::Ignored("RELEASE"),
+            // No statement can change a table's rows or columns while a query reads them.
+            "lock" => Self::Ignored("LOCK TABLE"),
             "unlisten" => Self::Ignored("UNLISTEN"),
+            "prepare" => prepare(&mut words, text.len())?,
+            "execute" if is_at_prepared_statement(&words) => execute(&mut words)?,
             "discard" if words.take("all") => Self::DiscardAll,
             "discard" => Self::Ignored("DISCARD"),
             "deallocate" => {
@@ -116,18 +134,21 @@ impl Command {
                 Self::Deallocate(words.name_or_all()?)
             }
             "close" => Self::Close(words.name_or_all()?),
-            "copy" => words.copy()?,
-            "declare" => words.declare()?,
-            "fetch" | "move" => Self::Fetch(words.fetch(verb == "move")?),
-            "set" if words.is_at_parameter() => words.set()?,
+            "copy" => copy(&mut words)?,
+            "declare" => declare(&mut words)?,
+            "fetch" | "move" => Self::Fetch(fetch(&mut words, verb == "move")?),
+            "set" if is_at_parameter(&words) => Self::Set(set(&mut words)?, "SET"),
             "reset" if words.take("all") => Self::ResetAll,
-            "reset" if words.is_at_parameter() => Self::Set { name: words.parameter()?, value: None, is_local: false },
-            "show" if !SHOWN_BY_WEIR.iter().any(|word| words.is_at(word)) => Self::Show(words.parameter()?),
+            "reset" if is_at_parameter(&words) => {
+                Self::Set(vec![SettingChange { name: parameter(&mut words)?, value: None, is_local: false }], "RESET")
+            }
+            "show" if words.take("all") => Self::Show(None),
+            "show" if !SHOWN_BY_WEIR.iter().any(|word| words.is_at(word)) => Self::Show(Some(parameter(&mut words)?)),
             "show" | "describe" | "desc" | "explain" => Self::Describe(text),
             "insert" => Self::Forward { text, tag: "INSERT 0 0".to_owned() },
             "create" | "alter" | "drop" => {
                 let modifiers = ["or", "replace", "alter", "temporary", "system"];
-                while modifiers.iter().any(|word| words.take(word)) {}
+                while words.take_any(&modifiers) {}
                 let materialized = if words.take("materialized") { " materialized" } else { "" };
                 Self::Forward {
                     text,
@@ -139,7 +160,7 @@ impl Command {
     }
 
     /// Returns the query whose parameters the statement has.
-    pub(super) fn read(&self) -> Option<&Arc<Read>> {
+    pub(super) fn read(&self) -> Option<&Arc<ReadStatement>> {
         match self {
             Self::Read(read) | Self::Copy(read, _) | Self::Declare { read, .. } => Some(read),
             _ => None,
@@ -148,190 +169,229 @@ impl Command {
 
     /// Returns whether the statement may run in a transaction that has failed.
     pub(super) fn ends_failure(&self) -> bool {
-        matches!(self, Self::Commit | Self::End | Self::Rollback | Self::Recover | Self::Empty)
+        use TransactionCommand::{Commit, Rollback, RollbackTo};
+        matches!(self, Self::Transaction(Commit | Rollback | RollbackTo(_)) | Self::End | Self::Empty)
     }
 }
 
-/// The tokens of a statement that have not been parsed yet.
-struct Words<'a>(&'a [TokenWithSpan]);
-
-impl<'a> Words<'a> {
-    fn next(&mut self) -> Option<&'a Token> {
-        self.0.split_off_first().map(|token| &token.token)
+fn transaction(verb: &str, words: &mut Words<'_>) -> StatementResult<TransactionCommand> {
+    if !["savepoint", "release"].contains(&verb) {
+        words.take_any(&["work", "transaction"]);
     }
-
-    fn is_at(&self, word: &str) -> bool {
-        self.0.first().is_some_and(|first| is_word(&first.token, word))
+    let savepoint = |words: &mut Words<'_>| {
+        let _optional = words.peek(1).is_some() && words.take("savepoint");
+        words.name()
+    };
+    let command = match verb {
+        "begin" | "start" => TransactionCommand::Begin(transaction_modes(words, "")?),
+        "commit" => TransactionCommand::Commit,
+        "savepoint" => TransactionCommand::Savepoint(words.name()?),
+        "release" => TransactionCommand::Release(savepoint(words)?),
+        _ if words.take("to") => TransactionCommand::RollbackTo(savepoint(words)?),
+        _ => TransactionCommand::Rollback,
+    };
+    if words.take_all(&["and", "chain"]) {
+        return Err(StatementError::unsupported("AND CHAIN").with_hint("Begin the next transaction with BEGIN."));
     }
+    words.take_all(&["and", "no", "chain"]);
+    words.end().map(|()| command)
+}
 
-    fn contains(&self, word: &str) -> bool {
-        self.0.iter().any(|token| is_word(&token.token, word))
-    }
-
-    fn take(&mut self, word: &str) -> bool {
-        self.take_all(&[word])
-    }
-
-    fn take_all(&mut self, words: &[&str]) -> bool {
-        let is_next =
-            self.0.len() >= words.len() && self.0.iter().zip(words).all(|(token, word)| is_word(&token.token, word));
-        self.0 = &self.0[if is_next { words.len() } else { 0 }..];
-        is_next
-    }
-
-    fn take_symbol(&mut self, symbol: &Token) -> bool {
-        self.0.first().is_some_and(|first| first.token == *symbol) && self.next().is_some()
-    }
-
-    fn name(&mut self) -> Result<String> {
-        match self.next() {
-            Some(Token::Word(word)) => Ok(word.value.clone()),
-            other => Err(unexpected(other)),
-        }
-    }
-
-    fn name_or_all(&mut self) -> Result<Option<String>> {
-        if self.take("all") { Ok(None) } else { self.name().map(Some) }
-    }
-
-    fn end(&mut self) -> Result<()> {
-        self.next().map_or(Ok(()), |token| Err(unexpected(Some(token))))
-    }
-
-    /// Returns the level that follows `ISOLATION LEVEL` among the modes of a transaction.
-    fn isolation(&self) -> Option<String> {
-        let levels =
-            [("serializable", "serializable"), ("repeatable", "repeatable read"), ("level", settings::READ_COMMITTED)];
-        levels.into_iter().find(|(word, _)| self.contains(word)).map(|(_, level)| level.to_owned())
-    }
-
-    /// Returns whether a parameter of PostgreSQL follows. The keys of Weir are quoted, or have a period or a hyphen.
-    fn is_at_parameter(&self) -> bool {
-        let is_separator = |token: &TokenWithSpan| matches!(token.token, Token::Period | Token::Minus);
-        matches!(self.0, [first, rest @ ..] if matches!(first.token, Token::Word(_)) && !rest.first().is_some_and(is_separator))
-    }
-
-    fn parameter(&mut self) -> Result<String> {
-        if self.take_all(&["time", "zone"]) {
-            return Ok("timezone".to_owned());
-        }
-        if self.take_all(&["transaction", "isolation", "level"]) {
-            return Ok(ISOLATION.to_owned());
-        }
-        Ok(match self.name()?.to_lowercase() {
-            name if name == "names" => "client_encoding".to_owned(),
-            name if name == "schema" => settings::SEARCH_PATH.to_owned(),
-            name => name,
-        })
-    }
-
-    fn set(&mut self) -> Result<Command> {
-        let is_local = self.take("local");
-        self.take("session");
-        if self.is_at("transaction") || self.is_at("characteristics") {
-            let is_local = self.is_at("transaction");
-            let name = if is_local { ISOLATION } else { DEFAULT_ISOLATION }.to_owned();
-            return Ok(self.isolation().map_or(Command::Ignored("SET"), |level| Command::Set {
-                name,
-                value: Some(level),
-                is_local,
-            }));
-        }
-        if self.is_at("role") || self.is_at("authorization") {
-            return Err(Error::new(Code::Unsupported, "a session cannot change its user")
-                .with_hint("Connect with that user's token."));
-        }
-        let name = self.parameter()?;
-        let _optional = self.take("to") || self.take_symbol(&Token::Eq);
-        if self.take("default") {
-            return Ok(Command::Set { name, value: None, is_local });
-        }
-        let text = |token: &TokenWithSpan| match &token.token {
-            Token::Word(word) => word.value.clone(),
-            Token::SingleQuotedString(text) => text.clone(),
-            Token::Comma => ", ".to_owned(),
-            other => other.to_string(),
+/// Parses the modes of a transaction as changes of the parameters whose names have a `prefix`.
+fn transaction_modes(words: &mut Words<'_>, prefix: &str) -> StatementResult<Vec<SettingChange>> {
+    const MODES: [(&[&str], &str, &str); 4] = [
+        (&["read", "only"], READ_ONLY, "on"),
+        (&["read", "write"], READ_ONLY, "off"),
+        (&["deferrable"], "transaction_deferrable", "on"),
+        (&["not", "deferrable"], "transaction_deferrable", "off"),
+    ];
+    let mut changes = Vec::new();
+    while !words.is_empty() {
+        let mode = if words.take_all(&["isolation", "level"]) {
+            let level = ISOLATION_LEVELS.iter().find(|level| words.take_all(&level.split(' ').collect::<Vec<_>>()));
+            level.map(|level| (ISOLATION, *level))
+        } else {
+            MODES.iter().find(|(phrase, ..)| words.take_all(phrase)).map(|(_, name, value)| (*name, *value))
         };
-        Ok(Command::Set { name, value: Some(self.0.iter().map(text).collect()), is_local })
+        let (name, value) = mode.ok_or_else(|| unexpected(words.peek(0)))?;
+        changes.push(SettingChange { name: format!("{prefix}{name}"), value: Some(value.to_owned()), is_local: false });
+        words.take_symbol(&Token::Comma);
     }
+    Ok(changes)
+}
 
-    fn declare(&mut self) -> Result<Command> {
-        let cursor = self.name()?;
-        let mut outlives_transaction = false;
-        while !self.take("for") {
-            if self.take_all(&["with", "hold"]) {
-                outlives_transaction = true;
-            } else if !(self.take_all(&["no", "scroll"])
-                || self.take_all(&["without", "hold"])
-                || self.take("insensitive")
-                || self.take("cursor"))
-            {
-                return Err(unexpected(self.next())
-                    .with_hint("Write DECLARE name CURSOR [WITH HOLD] FOR query. A cursor only moves forwards."));
-            }
-        }
-        Ok(Command::Declare { cursor, read: Arc::new(Read::parse(self.0.to_vec())?), outlives_transaction })
+/// Returns whether a parameter of PostgreSQL follows. The keys of Weir are quoted, or have a period or a hyphen.
+fn is_at_parameter(words: &Words<'_>) -> bool {
+    matches!(words.peek(0), Some(Token::Word(_))) && !matches!(words.peek(1), Some(Token::Period | Token::Minus))
+}
+
+fn parameter(words: &mut Words<'_>) -> StatementResult<String> {
+    const PHRASES: [(&[&str], &str); 5] = [
+        (&["time", "zone"], TIME_ZONE),
+        (&["transaction", "isolation", "level"], ISOLATION),
+        (&["session", "authorization"], "session_authorization"),
+        (&["names"], "client_encoding"),
+        (&["schema"], SEARCH_PATH),
+    ];
+    if let Some((_, name)) = PHRASES.iter().find(|(phrase, _)| words.take_all(phrase)) {
+        return Ok((*name).to_owned());
     }
-
-    fn fetch(&mut self, discards_rows: bool) -> Result<Fetch> {
-        let _optional = self.take("forward") || self.take("next");
-        let rows_max = match self.0.first().map(|first| &first.token) {
-            Some(Token::Number(digits, _)) => {
-                digits.parse().map_err(|_| unexpected(self.0.first().map(|first| &first.token)))?
-            }
-            _ if self.is_at("all") => usize::MAX,
-            _ => 1,
-        };
-        let _count = self.take("all")
-            || (matches!(self.0.first().map(|first| &first.token), Some(Token::Number(..))) && self.next().is_some());
-        let _optional = self.take("from") || self.take("in");
-        let cursor = self.name()?;
-        let mut timeout = None;
-        if self.take("with") && self.take_symbol(&Token::LParen) && self.take("timeout") {
-            self.take_symbol(&Token::Eq);
-            let value = self.next();
-            let Some(Token::SingleQuotedString(text)) = value else { return Err(unexpected(value)) };
-            timeout = Some(
-                settings::duration(text)
-                    .ok_or_else(|| unexpected(value).with_hint("Write a duration such as '5s'."))?,
-            );
-            self.take_symbol(&Token::RParen);
-        }
-        self.end()
-            .map_err(|error| error.with_hint("Write FETCH [count | ALL] FROM cursor. A cursor only moves forwards."))?;
-        Ok(Fetch { cursor, rows_max, timeout, discards_rows })
+    let mut name = words.name()?;
+    while words.take_symbol(&Token::Period) {
+        name = format!("{name}.{}", words.name()?);
     }
+    Ok(name.to_lowercase())
+}
 
-    fn copy(&mut self) -> Result<Command> {
-        let unsupported = || {
-            Error::new(Code::Unsupported, "this form of COPY is not supported")
-                .with_hint("Write COPY {table | (query)} TO STDOUT [WITH (FORMAT {text | csv}, HEADER)].")
-        };
-        let is_target = |pair: &[TokenWithSpan]| is_word(&pair[0].token, "to") && is_word(&pair[1].token, "stdout");
-        let (source, options) = self.0.split_at(self.0.windows(2).rposition(is_target).ok_or_else(unsupported)?);
-        let tokens = match source {
-            [first, query @ .., last] if first.token == Token::LParen && last.token == Token::RParen => query.to_vec(),
-            table => [&[TokenWithSpan::wrap(Token::make_keyword("TABLE"))], table].concat(),
-        };
-        let mut format = CopyFormat::default();
-        self.0 = &options[2..];
-        while let Some(token) = self.next() {
-            if is_word(token, "header") {
-                format.has_header = !(self.take("false") || self.take("off"));
-            } else if is_word(token, "csv") || *token == Token::SingleQuotedString("csv".to_owned()) {
-                format.is_csv = true;
-            } else if !matches!(token, Token::LParen | Token::RParen | Token::Comma)
-                && !["with", "format", "text", "true", "on"].iter().any(|word| is_word(token, word))
-            {
-                return Err(unsupported());
-            }
+fn set(words: &mut Words<'_>) -> StatementResult<Vec<SettingChange>> {
+    let is_local = words.take("local");
+    if !words.peek(1).is_some_and(|next| is_word(next, "authorization")) {
+        words.take("session");
+    }
+    if words.take("transaction") {
+        return transaction_modes(words, "");
+    }
+    if words.take_all(&["characteristics", "as", "transaction"]) {
+        return transaction_modes(words, "default_");
+    }
+    if words.take("constraints") {
+        return Ok(Vec::new());
+    }
+    let name = parameter(words)?;
+    let _optional = words.take("to") || words.take_symbol(&Token::Eq);
+    let value = match name.as_str() {
+        _ if words.take("default") => None,
+        TIME_ZONE if words.take("local") => None,
+        TIME_ZONE if words.take("interval") => Some(offset_hours(words)?.to_string()),
+        "role" if words.take("none") => None,
+        "role" | "session_authorization" => {
+            let error = SqlState::FEATURE_NOT_SUPPORTED.error("a session cannot change its user");
+            return Err(error.with_hint("Connect with that user's token."));
         }
-        Ok(Command::Copy(Arc::new(Read::parse(tokens)?), format))
+        _ => Some(values(words, name == SEARCH_PATH)?),
+    };
+    words.end().map(|()| vec![SettingChange { name, value, is_local }])
+}
+
+/// Reads a list of values as one text.
+fn values(words: &mut Words<'_>, are_schemas: bool) -> StatementResult<String> {
+    let mut values = Vec::new();
+    while values.is_empty() || words.take_symbol(&Token::Comma) {
+        let is_number = matches!(words.peek(0), Some(Token::Number(..)));
+        let mut value = words.value()?;
+        if is_number && matches!(words.peek(0), Some(Token::Word(_))) {
+            value += &words.name()?;
+        }
+        values.push(if are_schemas && !value.contains(',') { quoted_schema(&value) } else { value });
+    }
+    Ok(values.join(", "))
+}
+
+/// Reads the rest of `INTERVAL 'offset' [HOUR [TO MINUTE]]`.
+fn offset_hours(words: &mut Words<'_>) -> StatementResult<f64> {
+    const MICROSECONDS_PER_HOUR: f64 = 3.6e9;
+    let text = words.value()?;
+    let counts_hours = words.take("hour") && !words.take_all(&["to", "minute"]);
+    if let Some(hours) = text.parse().ok().filter(|_| counts_hours) {
+        return Ok(hours);
+    }
+    match io::input(&text, &Type::INTERVAL, &Context::default())? {
+        Datum::Interval(offset) if offset.months == 0 && offset.days == 0 => {
+            Ok(offset.microseconds as f64 / MICROSECONDS_PER_HOUR)
+        }
+        _ => Err(SqlState::INVALID_PARAMETER_VALUE.error("the offset of a time zone cannot have months or days")),
     }
 }
 
-fn unexpected(token: Option<&Token>) -> Error {
-    let message =
-        token.map_or("syntax error at end of input".to_owned(), |token| format!("syntax error at or near \"{token}\""));
-    Error::new(Code::InvalidSql, message)
+fn keyword(word: &str) -> TokenWithSpan {
+    TokenWithSpan::wrap(Token::make_keyword(word))
+}
+
+/// Returns the query that selects a list of expressions.
+fn select(list: &[TokenWithSpan]) -> StatementResult<Arc<ReadStatement>> {
+    ReadStatement::parse([&[keyword("SELECT")], list].concat())
+}
+
+fn prepare(words: &mut Words<'_>, text_bytes: usize) -> StatementResult<Command> {
+    let name = words.name()?;
+    let mut types = Words(words.parenthesized()?.unwrap_or_default());
+    let mut nulls = Vec::new();
+    while !types.is_empty() {
+        nulls.extend([keyword("NULL"), TokenWithSpan::wrap(Token::DoubleColon)]);
+        nulls.extend_from_slice(types.list_item());
+        nulls.push(TokenWithSpan::wrap(Token::Comma));
+    }
+    nulls.pop();
+    words.expect("as")?;
+    if !is_read(words.0) {
+        return Err(StatementError::unsupported("PREPARE of a statement other than a query"));
+    }
+    Ok(Command::Prepare { name, types: select(&nulls)?, read: ReadStatement::parse(words.0.to_vec())?, text_bytes })
+}
+
+/// Returns whether the rest of an `EXECUTE` names a prepared statement. In Weir's dialect, a statement follows instead.
+fn is_at_prepared_statement(words: &Words<'_>) -> bool {
+    !is_read(words.0) && matches!(words.peek(1), None | Some(Token::LParen))
+}
+
+fn execute(words: &mut Words<'_>) -> StatementResult<Command> {
+    let name = words.name()?;
+    let arguments = select(words.parenthesized()?.unwrap_or_default())?;
+    words.end().map(|()| Command::Execute { name, arguments })
+}
+
+fn declare(words: &mut Words<'_>) -> StatementResult<Command> {
+    let cursor = words.name()?;
+    let mut outlives_transaction = false;
+    while !words.take("for") {
+        if words.take_all(&["with", "hold"]) {
+            outlives_transaction = true;
+        } else if !(words.take_all(&["no", "scroll"])
+            || words.take_all(&["without", "hold"])
+            || words.take_any(&["asensitive", "insensitive", "cursor"]))
+        {
+            return Err(unexpected(words.next())
+                .with_hint("Write DECLARE name CURSOR [WITH HOLD] FOR query. A cursor only moves forwards."));
+        }
+    }
+    Ok(Command::Declare { cursor, read: ReadStatement::parse(words.0.to_vec())?, outlives_transaction })
+}
+
+fn fetch(words: &mut Words<'_>, discards_rows: bool) -> StatementResult<Fetch> {
+    words.take_any(&["forward", "next"]);
+    let rows_max = match words.peek(0) {
+        count @ Some(Token::Number(..)) => words.value()?.parse().map_err(|_| unexpected(count))?,
+        _ if words.take("all") => usize::MAX,
+        _ => 1,
+    };
+    words.take_any(&["from", "in"]);
+    let cursor = words.name()?;
+    let mut timeout = None;
+    if words.take("with") && words.take_symbol(&Token::LParen) && words.take("timeout") {
+        words.take_symbol(&Token::Eq);
+        let invalid = unexpected(words.peek(0)).with_hint("Write a duration such as '5s'.");
+        timeout = Some(duration(&words.value()?).ok_or(invalid)?);
+        words.take_symbol(&Token::RParen);
+    }
+    let hint = "Write FETCH [count | ALL] FROM cursor. A cursor only moves forwards.";
+    words.end().map_err(|error| error.with_hint(hint))?;
+    Ok(Fetch { cursor, rows_max, timeout, discards_rows })
+}
+
+fn copy(words: &mut Words<'_>) -> StatementResult<Command> {
+    let query = match words.parenthesized()? {
+        Some(query) => query.to_vec(),
+        None => {
+            let is_end = |token: &TokenWithSpan| token.token == Token::LParen || is_word(&token.token, "to");
+            let table;
+            (table, words.0) = words.0.split_at(words.0.iter().position(is_end).unwrap_or(0));
+            let all = [TokenWithSpan::wrap(Token::Mul)];
+            [&[keyword("SELECT")], words.parenthesized()?.unwrap_or(&all), &[keyword("FROM")], table].concat()
+        }
+    };
+    if !words.take_all(&["to", "stdout"]) {
+        return Err(StatementError::unsupported("this form of COPY")
+            .with_hint("Write COPY {table [(column, …)] | (query)} TO STDOUT [WITH (option, …)]."));
+    }
+    Ok(Command::Copy(ReadStatement::parse(query)?, CopyOptions::parse(words)?))
 }

@@ -1,67 +1,31 @@
-//! The extended query protocol: prepared statements and portals.
+//! The extended query protocol: the messages about prepared statements and portals.
 //!
 //! A query is planned and started when it is bound, so that it reads the versions of that moment.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use arrow::datatypes::{Schema, SchemaRef};
 use pgwire::messages::data::{NoData, ParameterDescription};
 use pgwire::messages::extendedquery::{
     Bind, BindComplete, Close, CloseComplete, Describe, Execute, Parse, ParseComplete, PortalSuspended,
     TARGET_TYPE_BYTE_STATEMENT,
 };
+use weir_pg_types::Type;
 use weir_types::spelling::plural;
 use weir_types::{Code, Error};
 
 use super::command::Command;
-use super::decode;
-use super::encode::Formats;
-use super::output::{self, Limit};
+use super::encode::{self, Formats};
+use super::output::Limit;
+use super::prepared::PreparedStatement;
 use super::session::{Session, no_portal, result_tag};
-use crate::error::{StatementError, StatementResult, state};
-use crate::sql::{Parameter, ParameterValue, Rows};
-use crate::types::PgType;
-
-const STATEMENTS_MAX: usize = 4096;
-/// The maximum total length of a session's prepared statements. Their syntax trees are many times as large.
-const STATEMENT_BYTES_MAX: usize = 8 << 20;
-
-#[derive(Debug)]
-pub(super) struct PreparedStatement {
-    command: Command,
-    text_bytes: usize,
-    parameter_types: Vec<PgType>,
-    /// The columns that the client was told first. It may keep decoding rows by them.
-    described: OnceLock<SchemaRef>,
-}
-
-impl PreparedStatement {
-    /// Rejects a result whose columns are not those that the client knows, because its table has been altered.
-    fn check_columns(&self, schema: &Schema) -> StatementResult<()> {
-        let same = |known: &SchemaRef| {
-            let mut pairs = known.fields().iter().zip(schema.fields());
-            known.fields().len() == schema.fields().len()
-                && pairs.all(|(old, new)| {
-                    old.name() == new.name() && PgType::of(old.data_type()) == PgType::of(new.data_type())
-                })
-        };
-        match self.described.get() {
-            Some(known) if !same(known) => {
-                Err(Error::new(Code::Unsupported, STALE_STATEMENT).with_hint("Prepare the statement again.").into())
-            }
-            _ => Ok(()),
-        }
-    }
-}
-
-/// The message by which drivers recognise that they must prepare a statement again.
-pub(super) const STALE_STATEMENT: &str = "cached plan must not change result type";
+use crate::error::{StatementResult, state};
+use crate::sql::{Columns, Parameters, Rows};
 
 /// A bound statement, or a cursor.
 #[derive(Debug)]
 pub(super) struct Portal {
     /// The statement with its parameters, unless this is a cursor.
-    statement: Option<(Arc<PreparedStatement>, Vec<Parameter>)>,
+    statement: Option<(Arc<PreparedStatement>, Parameters)>,
     formats: Formats,
     pub(super) rows: Option<Rows>,
     pub(super) outlives_transaction: bool,
@@ -75,22 +39,6 @@ impl Portal {
 
 impl Session<'_> {
     pub(super) async fn parse(&mut self, message: Parse) -> StatementResult<()> {
-        let name = message.name.unwrap_or_default();
-        if !name.is_empty() && self.statements.contains_key(&name) {
-            return Err(StatementError::invalid(
-                state::DUPLICATE_STATEMENT,
-                format!("prepared statement \"{name}\" already exists"),
-            ));
-        }
-        let text_bytes = message.query.len();
-        let stored_bytes = || self.statements.values().map(|statement| statement.text_bytes).sum::<usize>();
-        if !name.is_empty()
-            && (self.statements.len() >= STATEMENTS_MAX || stored_bytes() + text_bytes > STATEMENT_BYTES_MAX)
-        {
-            return Err(Error::new(Code::ResourceExhausted, "the session has too many prepared statements")
-                .with_hint("DEALLOCATE some.")
-                .into());
-        }
         let mut statements = self.split(&message.query).await?.into_iter();
         let command = match (statements.next().map(Command::parse).transpose()?, statements.next()) {
             (command, None) => command.unwrap_or(Command::Empty),
@@ -104,36 +52,15 @@ impl Session<'_> {
                 );
             }
         };
-        let declared: Vec<Option<PgType>> = message.type_oids.into_iter().map(PgType::with_oid).collect();
-        let parameter_types = match command.read() {
-            Some(read) => {
-                let inference = async { Ok(self.engine.parameter_types(&self.scope, read, &declared).await) };
-                output::interruptible(self.wire, &self.cancellation, inference).await?
-            }
-            None if declared.is_empty() => Vec::new(),
-            None => return Err(Error::new(Code::Unsupported, "only queries can have parameters").into()),
-        };
-        self.statements.insert(
-            name,
-            Arc::new(PreparedStatement { command, text_bytes, parameter_types, described: OnceLock::new() }),
-        );
+        self.check_transaction(&command)?;
+        let declared = message.type_oids.into_iter().map(|oid| Type::with_oid(oid).unwrap_or(Type::UNKNOWN)).collect();
+        self.prepare(message.name.unwrap_or_default(), command, declared, message.query.len()).await?;
         self.wire.send(&ParseComplete::new());
         Ok(())
     }
 
-    fn statement(&self, name: Option<&str>) -> StatementResult<Arc<PreparedStatement>> {
-        let name = name.unwrap_or_default();
-        let missing = || {
-            StatementError::new(
-                state::UNDEFINED_STATEMENT,
-                Error::not_found(format!("prepared statement \"{name}\" does not exist")),
-            )
-        };
-        self.statements.get(name).cloned().ok_or_else(missing)
-    }
-
     pub(super) async fn bind(&mut self, message: Bind) -> StatementResult<()> {
-        let statement = self.statement(message.statement_name.as_deref())?;
+        let statement = self.statement(message.statement_name.as_deref().unwrap_or_default())?;
         self.check_transaction(&statement.command)?;
         let count = statement.parameter_types.len();
         if message.parameters.len() != count {
@@ -141,17 +68,21 @@ impl Session<'_> {
                 "bind message supplies {}, but the statement requires {count}",
                 plural(message.parameters.len(), "parameter")
             );
-            return Err(StatementError::invalid(state::PROTOCOL_VIOLATION, message));
+            return Err(state::PROTOCOL_VIOLATION.error(message));
         }
-        let parameter_formats = Formats::new(message.parameter_format_codes);
+        let parameter_formats = Formats::new(message.parameter_format_codes, count)?;
+        let context = self.engine.context(&self.scope);
         let values = statement.parameter_types.iter().zip(message.parameters).enumerate();
-        let parameters = values.map(|(index, (kind, bytes))| {
-            decode::parameter(*kind, parameter_formats.is_binary(index), bytes.as_deref())
+        let values = values.map(|(index, (data_type, bytes))| {
+            encode::parameter(bytes.as_deref(), data_type, parameter_formats.is_binary(index), &context)
         });
-        let parameters = parameters.collect::<StatementResult<Vec<_>>>()?;
+        let values = values.collect::<StatementResult<_>>()?;
+        let parameters = Parameters { types: statement.parameter_types.clone(), values };
         let rows = self.open(&statement.command, &parameters).await?;
-        rows.iter().try_for_each(|rows| statement.check_columns(rows.schema()))?;
-        let formats = Formats::new(message.result_column_format_codes);
+        rows.iter().try_for_each(|rows| statement.check_columns(rows.columns()))?;
+        let codes = message.result_column_format_codes;
+        let column_count = rows.as_ref().map_or(codes.len(), |rows| rows.columns().len());
+        let formats = Formats::new(codes, column_count)?;
         let portal = Portal { statement: Some((statement, parameters)), formats, rows, outlives_transaction: false };
         self.add_portal(message.portal_name.unwrap_or_default(), portal)?;
         self.wire.send(&BindComplete::new());
@@ -159,48 +90,37 @@ impl Session<'_> {
     }
 
     pub(super) async fn describe(&mut self, message: Describe) -> StatementResult<()> {
-        let (schema, formats) = if message.target_type == TARGET_TYPE_BYTE_STATEMENT {
-            let statement = self.statement(message.name.as_deref())?;
-            let schema = Box::pin(self.statement_schema(&statement)).await?;
-            schema.iter().for_each(|schema| drop(statement.described.set(Arc::clone(schema))));
-            self.wire
-                .send(&ParameterDescription::new(statement.parameter_types.iter().map(|kind| kind.oid()).collect()));
-            (schema, Formats::default())
+        let name = message.name.unwrap_or_default();
+        let (columns, formats) = if message.target_type == TARGET_TYPE_BYTE_STATEMENT {
+            let statement = self.statement(&name)?;
+            let columns = Box::pin(self.statement_columns(&statement)).await?;
+            columns.iter().for_each(|columns| statement.record_columns(columns));
+            self.wire.send(&ParameterDescription::new(statement.parameter_types.iter().map(Type::oid).collect()));
+            (columns, Formats::default())
         } else {
-            let name = message.name.unwrap_or_default();
             let portal = self.portals.get(&name).ok_or_else(|| no_portal(&name))?;
-            let schema = match (&portal.rows, &portal.statement) {
+            let columns = match (&portal.rows, &portal.statement) {
                 (Some(rows), statement) => {
-                    statement
-                        .iter()
-                        .for_each(|(statement, _)| drop(statement.described.set(Arc::clone(rows.schema()))));
-                    Some(Arc::clone(rows.schema()))
+                    statement.iter().for_each(|(statement, _)| statement.record_columns(rows.columns()));
+                    Some(Arc::clone(rows.columns()))
                 }
-                (None, Some((statement, _))) => self.fetched_schema(&statement.command)?,
+                (None, Some((statement, _))) => self.fetched_columns(&statement.command)?,
                 (None, None) => None,
             };
-            (schema, portal.formats.clone())
+            (columns, portal.formats.clone())
         };
-        match schema {
-            Some(schema) => self.wire.send(&formats.describe(&schema)?),
+        match columns {
+            Some(columns) => self.wire.send(&formats.describe(&columns)?),
             None => self.wire.send(&NoData::new()),
         }
         Ok(())
     }
 
-    async fn statement_schema(&mut self, statement: &PreparedStatement) -> StatementResult<Option<SchemaRef>> {
+    async fn statement_columns(&mut self, statement: &PreparedStatement) -> StatementResult<Option<Columns>> {
         match &statement.command {
-            Command::Read(read) => {
-                let nulls =
-                    statement.parameter_types.iter().map(|kind| Parameter { kind: *kind, value: ParameterValue::Null });
-                let nulls: Vec<Parameter> = nulls.collect();
-                let plan =
-                    output::interruptible(self.wire, &self.cancellation, self.engine.plan(&self.scope, read, &nulls))
-                        .await?;
-                Ok(Some(plan.schema))
-            }
-            Command::Fetch(_) => self.fetched_schema(&statement.command),
-            other => Ok(self.open(other, &[]).await?.map(|rows| Arc::clone(rows.schema()))),
+            Command::Read(read) => Ok(Some(self.plan(read, &statement.parameter_types).await?.columns)),
+            Command::Fetch(_) => self.fetched_columns(&statement.command),
+            other => Ok(self.open(other, &Parameters::default()).await?.map(|rows| Arc::clone(rows.columns()))),
         }
     }
 
@@ -208,11 +128,10 @@ impl Session<'_> {
         let name = message.name.unwrap_or_default();
         // A portal that fails is not put back.
         let mut portal = self.portals.remove(&name).ok_or_else(|| no_portal(&name))?;
-        let empty = Command::Empty;
-        let (command, parameters) = portal
-            .statement
-            .as_ref()
-            .map_or((&empty, &[][..]), |(statement, parameters)| (&statement.command, parameters));
+        let cursor = (Command::Empty, Parameters::default());
+        let statement = portal.statement.as_ref();
+        let (command, parameters) =
+            statement.map_or((&cursor.0, &cursor.1), |(statement, parameters)| (&statement.command, parameters));
         self.check_transaction(command)?;
         let Some(rows) = &mut portal.rows else { return self.execute(command, parameters, &portal.formats).await };
         let limit = match usize::try_from(message.max_rows) {

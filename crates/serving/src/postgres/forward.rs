@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use serde_json::{Map, Value};
+use weir_pg_types::Datum;
 use weir_types::declared;
 use weir_types::{Code, Error};
 
 use super::output;
 use super::session::Session;
-use super::settings::SEARCH_PATH;
 use crate::error::{StatementError, StatementResult, state};
 use crate::leader::Executed;
-use crate::sql::Rows;
+use crate::sql::session_settings::SEARCH_PATH;
+use crate::sql::{Rows, SettingChange, search_path_of};
 
 /// The maximum length of a statement set, which is that of a script.
 const SET_BYTES_MAX: usize = 1 << 20;
@@ -60,8 +60,8 @@ impl Session<'_> {
             return Ok(());
         }
         let executed = self.execute_at_leader(text).await?;
-        executed.job.iter().for_each(|(id, name)| self.wire.send_notice(&format!("job {id} ({name}) submitted")));
-        executed.text.lines().for_each(|line| self.wire.send_notice(line));
+        executed.job.iter().for_each(|(id, name)| self.notify(&format!("job {id} ({name}) submitted")));
+        executed.text.lines().for_each(|line| self.notify(line));
         // The session's next read must see the effect.
         let grant = self.engine.leader.open_tables(&self.scope.login, &self.scope.namespace);
         let grant = output::interruptible(self.wire, &self.cancellation, async { Ok(grant.await?) }).await?;
@@ -81,25 +81,20 @@ impl Session<'_> {
         let is_list = text.trim_start().get(..4).is_some_and(|word| word.eq_ignore_ascii_case("show"));
         let Executed { text, rows, .. } = self.execute_at_leader(text).await?;
         let objects: Vec<Map<String, Value>> = rows.iter().filter_map(|row| serde_json::from_str(row).ok()).collect();
-        let cell =
-            |value: &Value| (!value.is_null()).then(|| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
-        let column = |name: &String| -> ArrayRef {
-            Arc::new(objects.iter().map(|object| cell(object.get(name)?)).collect::<StringArray>())
+        let Some(first) = objects.first() else {
+            // The text of an empty list is its header.
+            return Ok(Rows::of_text(&["result"], text.lines().filter(|_| !is_list).map(Datum::from).collect()));
         };
-        let batch = match objects.first() {
-            Some(first) => {
-                // The members of an object have no order, so put those first that identify the row.
-                let mut names: Vec<&String> = first.keys().collect();
-                names.sort_by_key(|name| (!name.ends_with("name"), !["type", "status"].contains(&name.as_str())));
-                RecordBatch::try_from_iter(names.into_iter().map(|name| (name, column(name))))?
-            }
-            None => {
-                // The text of an empty list is its header.
-                let lines: StringArray = text.lines().filter(|_| !is_list).map(Some).collect();
-                RecordBatch::try_from_iter([("result", Arc::new(lines) as ArrayRef)])?
-            }
+        // The members of an object have no order, so put those first that identify the row.
+        let mut names: Vec<&str> = first.keys().map(String::as_str).collect();
+        names.sort_by_key(|name| (!name.ends_with("name"), !["type", "status"].contains(name)));
+        let cell = |value: Option<&Value>| match value {
+            None | Some(Value::Null) => Datum::Null,
+            Some(Value::String(text)) => text.as_str().into(),
+            Some(other) => other.to_string().into(),
         };
-        Ok(Rows::ready(batch.schema(), Some(Ok(batch))))
+        let values = objects.iter().flat_map(|object| names.iter().map(|name| cell(object.get(*name))));
+        Ok(Rows::of_text(&names, values.collect()))
     }
 
     async fn execute_at_leader(&mut self, text: &str) -> StatementResult<Executed> {
@@ -108,12 +103,12 @@ impl Session<'_> {
         let call = self.engine.leader.execute(&self.scope.login, &self.scope.namespace, session, text.to_owned());
         let mut executed =
             output::interruptible(self.wire, &self.cancellation, async { Ok(Box::pin(call).await?) }).await?;
-        executed.warnings.iter().for_each(|warning| self.wire.send_warning(warning));
+        executed.warnings.iter().for_each(|warning| self.warn(warning));
         if let Some(session) = executed.session.take() {
-            self.scope.set_database(&session.database);
-            if self.scope.database() != database {
-                let schema = self.scope.schema().to_owned();
-                self.set(SEARCH_PATH, Some(&schema), false)?;
+            let path = search_path_of(&session.database);
+            if path != search_path_of(&database) {
+                let change = SettingChange { name: SEARCH_PATH.to_owned(), value: Some(path), is_local: false };
+                self.change_settings(&[change])?;
             }
             self.leader_session.session = session;
         }

@@ -4,15 +4,17 @@
 //! statements of Weir go to the leading JobManager under the session's login.
 
 mod command;
-mod decode;
+mod copy;
 mod encode;
 mod extended;
 mod forward;
 mod output;
+mod prepared;
 mod session;
-mod settings;
 mod startup;
+mod transaction;
 mod wire;
+mod words;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,13 +25,8 @@ use tokio::sync::Notify;
 use weir_net::Listener;
 use weir_types::{Code, Error};
 
-pub(crate) use encode::text_column;
-
 use crate::error::{StatementError, StatementResult, state};
 use crate::sql::Engine;
-
-/// The version that clients are told, which determines the system tables that they expect.
-pub(crate) const SERVER_VERSION: &str = concat!("14.0 (Weir ", env!("CARGO_PKG_VERSION"), ")");
 
 /// Serves clients for as long as the process runs.
 pub(crate) async fn serve(listener: Listener, engine: Arc<Engine>, connections_max: usize) {

@@ -1,19 +1,21 @@
 //! Sends the rows of a result. The session stays cancellable while it waits for them.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-use arrow::array::RecordBatch;
+use bytes::BytesMut;
 use futures::future::OptionFuture;
 use pgwire::messages::copy::{CopyDone, CopyOutResponse};
 use tokio::sync::Notify;
 use weir_types::{Code, Error};
 
-use super::encode::{BatchEncoder, CopyFormat, Formats, column_count};
+use super::copy::{CopyOptions, CopyWriter};
+use super::encode::{Formats, RowEncoder, column_count};
 use super::session::Session;
 use super::wire::Wire;
 use crate::error::{StatementError, StatementResult};
-use crate::sql::Rows;
+use crate::sql::{RowBatch, Rows};
 
 /// The conditions under which a statement stops before the end of its result.
 #[derive(Clone, Copy, Debug)]
@@ -58,27 +60,24 @@ impl Session<'_> {
         formats: &Formats,
         limit: Limit,
     ) -> StatementResult<Sent> {
-        let zone = self.scope.time_zone.clone();
-        let write = |batch: &RecordBatch, wire: &mut Wire| {
-            if limit.discards_rows {
-                Ok(())
-            } else {
-                BatchEncoder::new(batch, zone.as_deref())?.write_data_rows(formats, &mut wire.output)
-            }
+        let columns = Arc::clone(rows.columns());
+        let mut encoder = RowEncoder::new(&columns, self.engine.context(&self.scope));
+        let write = |batch: &RowBatch, output: &mut BytesMut| match limit.discards_rows {
+            true => Ok(()),
+            false => encoder.write_data_rows(batch, formats, output),
         };
         self.send_batches(rows, limit, write).await
     }
 
     /// Sends a result as `COPY … TO STDOUT` does, and returns the number of its rows.
-    pub(super) async fn copy_rows(&mut self, rows: &mut Rows, format: CopyFormat) -> StatementResult<usize> {
-        let columns = column_count(rows.schema())?;
-        self.wire.send(&CopyOutResponse::new(0, columns, vec![0; rows.schema().fields().len()]));
-        format.write_header(rows.schema(), &mut self.wire.output);
-        let zone = self.scope.time_zone.clone();
-        let write = |batch: &RecordBatch, wire: &mut Wire| {
-            BatchEncoder::new(batch, zone.as_deref())?.write_copy_rows(format, &mut wire.output)
-        };
-        let sent = self.send_batches(rows, Limit::NONE, write).await?;
+    pub(super) async fn copy_rows(&mut self, rows: &mut Rows, options: &CopyOptions) -> StatementResult<usize> {
+        let columns = Arc::clone(rows.columns());
+        let mut writer = CopyWriter::new(options, RowEncoder::new(&columns, self.engine.context(&self.scope)))?;
+        let formats = vec![options.is_binary().into(); columns.len()];
+        self.wire.send(&CopyOutResponse::new(options.is_binary().into(), column_count(&columns)?, formats));
+        writer.begin(&mut self.wire.output)?;
+        let sent = self.send_batches(rows, Limit::NONE, |batch, output| writer.write(batch, output)).await?;
+        writer.finish(&mut self.wire.output)?;
         self.wire.send(&CopyDone::new());
         Ok(sent.rows)
     }
@@ -87,13 +86,14 @@ impl Session<'_> {
         &mut self,
         rows: &mut Rows,
         limit: Limit,
-        write: impl Fn(&RecordBatch, &mut Wire) -> StatementResult<()>,
+        mut write: impl FnMut(&RowBatch, &mut BytesMut) -> StatementResult<()>,
     ) -> StatementResult<Sent> {
         // One registration for the whole statement, so that a cancel request is not lost while rows are being written.
-        let mut cancellation = std::pin::pin!(self.cancellation.notified());
+        let cancellation = Arc::clone(&self.cancellation);
+        let mut cancellation = std::pin::pin!(cancellation.notified());
         let mut sent = Sent { rows: 0, is_complete: false };
         while sent.rows < limit.rows_max {
-            let is_paused = rows.is_endless() && rows.must_wait();
+            let is_paused = rows.is_endless && rows.must_wait();
             if is_paused && limit.ends_at_pause && sent.rows > 0 {
                 break;
             }
@@ -112,15 +112,12 @@ impl Session<'_> {
                 sent.is_complete = true;
                 break;
             };
-            let wanted = limit.rows_max - sent.rows;
-            if batch.num_rows() > wanted {
-                rows.put_back(batch.slice(wanted, batch.num_rows() - wanted));
-                batch = batch.slice(0, wanted);
-            }
-            write(&batch, self.wire)?;
-            sent.rows += batch.num_rows();
+            rows.put_back(batch.split_off(limit.rows_max - sent.rows));
+            write(&batch, &mut self.wire.output)?;
+            sent.rows += batch.row_count();
             self.wire.flush_if_full().await.map_err(disconnected)?;
         }
+        self.change_settings(&rows.take_setting_changes())?;
         Ok(sent)
     }
 }

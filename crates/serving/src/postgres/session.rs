@@ -1,29 +1,46 @@
 //! The state of a session, its simple queries, and the statements that control it.
-//!
-//! A transaction changes nothing, so it has only two effects: its cursors end with it, and at the levels REPEATABLE READ
-//! and SERIALIZABLE all of its statements read the same versions.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 
-use arrow::array::{RecordBatch, StringArray};
 use pgwire::messages::PgWireFrontendMessage as Frontend;
 use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, ReadyForQuery, TransactionStatus};
 use pgwire::messages::startup::ParameterStatus;
 use tokio::sync::Notify;
+use weir_pg_sql::syntax;
+use weir_pg_types::{Datum, SqlState, Type};
 use weir_types::{Code, Error};
 
-use super::command::{Command, Fetch};
+use super::command::{Command, Fetch, TransactionCommand};
 use super::encode::Formats;
-use super::extended::{Portal, PreparedStatement};
+use super::extended::Portal;
 use super::forward::LeaderSession;
 use super::output::{self, Limit};
-use super::settings::{self, DEFAULT_ISOLATION, ISOLATION, READ_COMMITTED, REPORTED};
+use super::prepared::{PreparedStatement, no_statement};
+use super::transaction::Transaction;
 use super::wire::Wire;
 use crate::error::{StatementError, StatementResult, state};
-use crate::sql::{Engine, Parameter, Read, Rows, Scope, syntax};
+use crate::sql::session_settings::display_name;
+use crate::sql::{Columns, Engine, Parameters, Plan, ReadStatement, Rows, Scope, SessionSettings};
 
+/// The parameters whose changes the server reports.
+const REPORTED: [&str; 14] = [
+    "application_name",
+    "client_encoding",
+    "datestyle",
+    "default_transaction_read_only",
+    "in_hot_standby",
+    "integer_datetimes",
+    "intervalstyle",
+    "is_superuser",
+    "search_path",
+    "server_encoding",
+    "server_version",
+    "session_authorization",
+    "standard_conforming_strings",
+    "timezone",
+];
 /// The maximum number of open portals and cursors in a session.
 const PORTALS_MAX: usize = 64;
 
@@ -37,42 +54,24 @@ pub(super) struct Session<'a> {
     /// The portals of the extended protocol and the cursors, which share their names.
     pub(super) portals: HashMap<String, Portal>,
     pub(super) leader_session: LeaderSession,
-    transaction: Option<Transaction>,
-    /// The parameters at the start of the session, to which `RESET` returns.
-    initial_settings: Arc<BTreeMap<String, String>>,
+    pub(super) transaction: Option<Transaction>,
     /// The parameters as they were last reported to the client.
-    reported_settings: Arc<BTreeMap<String, String>>,
-}
-
-#[derive(Debug, Default)]
-struct Transaction {
-    is_read_only: bool,
-    has_failed: bool,
-    /// The earlier values of the parameters that were set for this transaction only.
-    replaced_settings: BTreeMap<String, String>,
+    reported_settings: Option<Arc<SessionSettings>>,
 }
 
 impl<'a> Session<'a> {
-    pub(super) fn new(
-        wire: &'a mut Wire,
-        engine: Arc<Engine>,
-        mut scope: Scope,
-        cancellation: Arc<Notify>,
-        parameters: BTreeMap<String, String>,
-    ) -> StatementResult<Self> {
-        settings::initialise(&mut scope, parameters, engine.statement_timeout)?;
-        Ok(Self {
+    pub(super) fn new(wire: &'a mut Wire, engine: Arc<Engine>, scope: Scope, cancellation: Arc<Notify>) -> Self {
+        Self {
             wire,
             engine,
-            initial_settings: Arc::clone(&scope.settings),
-            reported_settings: Arc::default(),
             scope,
             cancellation,
             statements: HashMap::new(),
             portals: HashMap::new(),
             leader_session: LeaderSession::default(),
             transaction: None,
-        })
+            reported_settings: None,
+        }
     }
 
     /// Handles messages until the client leaves.
@@ -116,18 +115,34 @@ impl<'a> Session<'a> {
         self.transaction.iter_mut().for_each(|transaction| transaction.has_failed = true);
     }
 
-    fn send_ready(&mut self) {
-        if !Arc::ptr_eq(&self.reported_settings, &self.scope.settings) {
-            for name in REPORTED {
-                let key = name.to_lowercase();
-                if let Some(value) =
-                    self.scope.settings.get(&key).filter(|value| self.reported_settings.get(&key) != Some(value))
-                {
-                    self.wire.send(&ParameterStatus::new(name.to_owned(), value.clone()));
-                }
-            }
-            self.reported_settings = Arc::clone(&self.scope.settings);
+    pub(super) fn notify(&mut self, message: &str) {
+        if self.scope.settings.wants_messages("notice") {
+            self.wire.send_notice(message);
         }
+    }
+
+    pub(super) fn warn(&mut self, message: &str) {
+        if self.scope.settings.wants_messages("warning") {
+            self.wire.send_warning(message);
+        }
+    }
+
+    fn report_settings(&mut self) {
+        let settings = &self.scope.settings;
+        if self.reported_settings.as_ref().is_some_and(|reported| Arc::ptr_eq(reported, settings)) {
+            return;
+        }
+        let reported = self.reported_settings.replace(Arc::clone(settings));
+        for name in REPORTED {
+            let previous = reported.as_ref().and_then(|reported| reported.get(name));
+            if let Some(value) = settings.get(name).filter(|value| previous != Some(value)) {
+                self.wire.send(&ParameterStatus::new(display_name(name).to_owned(), value.to_owned()));
+            }
+        }
+    }
+
+    fn send_ready(&mut self) {
+        self.report_settings();
         let status = match &self.transaction {
             Some(transaction) if transaction.has_failed => TransactionStatus::Error,
             Some(_) => TransactionStatus::Transaction,
@@ -143,7 +158,7 @@ impl<'a> Session<'a> {
     pub(super) async fn split<'t>(&mut self, text: &'t str) -> StatementResult<Vec<syntax::Statement<'t>>> {
         let scope = self.scope.unpinned();
         let tables = output::interruptible(self.wire, &self.cancellation, self.engine.tables(&scope, &[])).await?;
-        Ok(syntax::split(text, &tables.cased_names)?)
+        syntax::split(text, &tables.cased_names)
     }
 
     async fn simple_query(&mut self, text: &str) -> StatementResult<()> {
@@ -155,17 +170,17 @@ impl<'a> Session<'a> {
             let command = Command::parse(statement)?;
             let formats = Formats::default();
             self.check_transaction(&command)?;
-            match self.open(&command, &[]).await? {
+            match self.open(&command, &Parameters::default()).await? {
                 Some(mut rows) => {
-                    self.wire.send(&formats.describe(rows.schema())?);
+                    self.wire.send(&formats.describe(rows.columns())?);
                     let sent = self.send_rows(&mut rows, &formats, Limit::NONE).await?;
                     self.complete(&result_tag(&command, sent.rows));
                 }
                 None => {
-                    if let Some(schema) = self.fetched_schema(&command)? {
-                        self.wire.send(&formats.describe(&schema)?);
+                    if let Some(columns) = self.fetched_columns(&command)? {
+                        self.wire.send(&formats.describe(&columns)?);
                     }
-                    self.execute(&command, &[], &formats).await?;
+                    self.execute(&command, &Parameters::default(), &formats).await?;
                 }
             }
         }
@@ -184,39 +199,47 @@ impl<'a> Session<'a> {
     }
 
     /// Starts a statement that only returns rows. Returns `None` for any other statement.
-    pub(super) async fn open(&mut self, command: &Command, parameters: &[Parameter]) -> StatementResult<Option<Rows>> {
+    pub(super) async fn open(&mut self, command: &Command, parameters: &Parameters) -> StatementResult<Option<Rows>> {
         match command {
             Command::Read(read) => self.read(read, parameters).await.map(Some),
             Command::Describe(text) => Box::pin(self.describe_at_leader(text)).await.map(Some),
-            Command::Show(name) => {
+            Command::Execute { name, arguments } => Box::pin(self.open_prepared(name, arguments)).await.map(Some),
+            Command::Show(Some(name)) => {
                 let unknown = || Error::not_found(format!("unrecognized configuration parameter \"{name}\""));
-                let value = StringArray::from_iter_values([self.scope.settings.get(name).ok_or_else(unknown)?]);
-                let batch = RecordBatch::try_from_iter([(name, Arc::new(value) as _)])?;
-                Ok(Some(Rows::ready(batch.schema(), Some(Ok(batch)))))
+                let value = self.scope.settings.get(name).ok_or_else(unknown)?;
+                Ok(Some(Rows::of_text(&[display_name(name)], vec![value.into()])))
+            }
+            Command::Show(None) => {
+                let row = |(name, value): (String, String)| [name.into(), value.into(), Datum::Null];
+                let values = self.scope.settings.all().into_iter().flat_map(row).collect();
+                Ok(Some(Rows::of_text(&["name", "setting", "description"], values)))
             }
             _ => Ok(None),
         }
     }
 
-    async fn read(&mut self, read: &Arc<Read>, parameters: &[Parameter]) -> StatementResult<Rows> {
-        if parameters.len() < read.parameter_count() {
-            return Err(StatementError::invalid("42P02", format!("there is no parameter ${}", read.parameter_count())));
+    pub(super) async fn plan(&mut self, read: &Arc<ReadStatement>, parameter_types: &[Type]) -> StatementResult<Plan> {
+        output::interruptible(self.wire, &self.cancellation, self.engine.plan(&self.scope, read, parameter_types)).await
+    }
+
+    pub(super) async fn read(&mut self, read: &Arc<ReadStatement>, parameters: &Parameters) -> StatementResult<Rows> {
+        if parameters.values.len() < read.parameter_count() {
+            let message = format!("there is no parameter ${}", read.parameter_count());
+            return Err(SqlState::UNDEFINED_PARAMETER.error(message));
         }
-        let plan =
-            output::interruptible(self.wire, &self.cancellation, self.engine.plan(&self.scope, read, parameters))
-                .await?;
-        if let Some(message) = plan.stale_tables.first().filter(|_| settings::rejects_stale_tables(&self.scope)) {
+        let plan = self.plan(read, &parameters.types).await?;
+        if let Some(message) = plan.stale_tables.first().filter(|_| self.scope.settings.rejects_stale_tables()) {
             return Err(Error::new(Code::FailedPrecondition, message).into());
         }
-        plan.stale_tables.iter().for_each(|message| self.wire.send_warning(message));
-        Ok(plan.start(&self.engine, &self.scope))
+        plan.stale_tables.iter().for_each(|message| self.warn(message));
+        Ok(plan.start(&self.engine, parameters.values.clone()))
     }
 
     /// Executes a statement that [`Session::open`] does not start.
     pub(super) async fn execute(
         &mut self,
         command: &Command,
-        parameters: &[Parameter],
+        parameters: &Parameters,
         formats: &Formats,
     ) -> StatementResult<()> {
         let tag = match command {
@@ -224,17 +247,21 @@ impl<'a> Session<'a> {
                 self.wire.send(&EmptyQueryResponse::new());
                 return Ok(());
             }
-            Command::Read(_) | Command::Describe(_) | Command::Show(_) => {
+            Command::Read(_) | Command::Describe(_) | Command::Execute { .. } | Command::Show(_) => {
                 return Err(Error::internal("a query was not opened").into());
             }
-            Command::Copy(read, format) => {
+            Command::Copy(read, options) => {
                 let mut rows = self.read(read, parameters).await?;
-                format!("COPY {}", Box::pin(self.copy_rows(&mut rows, *format)).await?)
+                format!("COPY {}", Box::pin(self.copy_rows(&mut rows, options)).await?)
             }
             Command::Declare { cursor, read, outlives_transaction } => {
                 let rows = self.read(read, parameters).await?;
                 self.add_portal(cursor.clone(), Portal::cursor(rows, *outlives_transaction))?;
                 "DECLARE CURSOR".to_owned()
+            }
+            Command::Prepare { name, types, read, text_bytes } => {
+                Box::pin(self.prepare_query(name, types, read, *text_bytes)).await?;
+                "PREPARE".to_owned()
             }
             Command::Fetch(fetch) => Box::pin(self.fetch(fetch, formats)).await?,
             Command::BeginStatementSet(text) => self.leader_session.begin_set(text)?.to_owned(),
@@ -252,28 +279,10 @@ impl<'a> Session<'a> {
     /// Executes a statement that changes only the session, and returns its command tag.
     fn control(&mut self, command: &Command) -> StatementResult<&'static str> {
         Ok(match command {
-            Command::Begin { isolation, is_read_only } => {
-                if self.transaction.is_none() {
-                    self.transaction = Some(Transaction { is_read_only: *is_read_only, ..Transaction::default() });
-                    let default = self.scope.settings.get(DEFAULT_ISOLATION).cloned();
-                    self.set(ISOLATION, isolation.clone().or(default).as_deref(), true)?;
-                }
-                "BEGIN"
-            }
-            Command::Commit | Command::End | Command::Rollback => {
-                let has_failed = self.end_transaction()?;
-                self.leader_session.discard_set();
-                if has_failed || matches!(command, Command::Rollback) { "ROLLBACK" } else { "COMMIT" }
-            }
-            Command::Recover => {
-                self.transaction.iter_mut().for_each(|transaction| transaction.has_failed = false);
-                "ROLLBACK"
-            }
-            Command::Set { name, value, is_local } => {
-                self.set(name, value.as_deref(), *is_local)?;
-                if value.is_some() { "SET" } else { "RESET" }
-            }
-            Command::ResetAll => self.reset_all().map(|()| "RESET")?,
+            Command::Transaction(command) => self.control_transaction(command)?,
+            Command::End => self.control_transaction(&TransactionCommand::Commit)?,
+            Command::Set(changes, tag) => self.change_settings(changes).map(|()| tag)?,
+            Command::ResetAll => self.change_settings(&self.scope.settings.resets()).map(|()| "RESET")?,
             Command::Close(Some(cursor)) => {
                 self.portals.remove(cursor).map(|_| "CLOSE CURSOR").ok_or_else(|| no_portal(cursor))?
             }
@@ -281,65 +290,30 @@ impl<'a> Session<'a> {
                 self.portals.clear();
                 "CLOSE CURSOR ALL"
             }
-            Command::Deallocate(name) => {
-                self.statements.retain(|own, _| name.as_ref().is_some_and(|name| name != own));
-                if name.is_some() { "DEALLOCATE" } else { "DEALLOCATE ALL" }
+            Command::Deallocate(Some(name)) => {
+                self.statements.remove(name).map(|_| "DEALLOCATE").ok_or_else(|| no_statement(name))?
+            }
+            Command::Deallocate(None) => {
+                self.statements.clear();
+                "DEALLOCATE ALL"
+            }
+            Command::DiscardAll if self.transaction.is_some() => {
+                return Err(state::ACTIVE_TRANSACTION.error("DISCARD ALL cannot run inside a transaction block"));
             }
             Command::DiscardAll => {
                 self.statements.clear();
                 self.portals.clear();
                 self.leader_session = LeaderSession::default();
-                self.reset_all().map(|()| "DISCARD ALL")?
+                self.change_settings(&self.scope.settings.resets()).map(|()| "DISCARD ALL")?
             }
             Command::Ignored(tag) => tag,
             _ => return Err(Error::internal("a statement does not control the session").into()),
         })
     }
 
-    /// Sets a parameter, or resets it if there is no `value`.
-    pub(super) fn set(&mut self, name: &str, value: Option<&str>, is_local: bool) -> StatementResult<()> {
-        let initial = Arc::clone(&self.initial_settings);
-        let value = value.or(initial.get(name).map(String::as_str)).unwrap_or_default();
-        let previous = self.scope.settings.get(name).cloned().unwrap_or_default();
-        if is_local && self.transaction.is_none() {
-            return Ok(());
-        }
-        if previous != value {
-            settings::set(&mut self.scope, name, value, self.engine.statement_timeout)?;
-        }
-        if let Some(transaction) = &mut self.transaction {
-            if is_local {
-                transaction.replaced_settings.entry(name.to_owned()).or_insert(previous);
-            }
-            if name == ISOLATION {
-                self.scope.pinned = (!value.eq_ignore_ascii_case(READ_COMMITTED))
-                    .then(|| self.scope.pinned.clone().unwrap_or_default());
-            }
-        }
-        Ok(())
-    }
-
-    pub(super) fn is_read_only(&self) -> bool {
-        self.transaction.as_ref().is_some_and(|transaction| transaction.is_read_only)
-    }
-
-    fn reset_all(&mut self) -> StatementResult<()> {
-        let names: Vec<String> = self.scope.settings.keys().cloned().collect();
-        names.iter().try_for_each(|name| self.set(name, None, false))
-    }
-
-    /// Ends the transaction, and returns whether it had failed.
-    fn end_transaction(&mut self) -> StatementResult<bool> {
-        let Transaction { has_failed, replaced_settings, .. } = self.transaction.take().unwrap_or_default();
-        self.scope.pinned = None;
-        self.portals.retain(|_, portal| portal.outlives_transaction);
-        replaced_settings.iter().try_for_each(|(name, value)| self.set(name, Some(value), false))?;
-        Ok(has_failed)
-    }
-
     pub(super) fn add_portal(&mut self, name: String, portal: Portal) -> StatementResult<()> {
         if !name.is_empty() && self.portals.contains_key(&name) {
-            return Err(StatementError::invalid(state::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
+            return Err(state::DUPLICATE_CURSOR.error(format!("cursor \"{name}\" already exists")));
         }
         if !name.is_empty() && self.portals.len() >= PORTALS_MAX {
             return Err(
@@ -351,10 +325,10 @@ impl<'a> Session<'a> {
     }
 
     /// Returns the columns of a `FETCH`, or `None` for any other statement.
-    pub(super) fn fetched_schema(&self, command: &Command) -> StatementResult<Option<arrow::datatypes::SchemaRef>> {
+    pub(super) fn fetched_columns(&self, command: &Command) -> StatementResult<Option<Columns>> {
         let Command::Fetch(Fetch { cursor, discards_rows: false, .. }) = command else { return Ok(None) };
         let rows = self.portals.get(cursor).and_then(|portal| portal.rows.as_ref()).ok_or_else(|| no_portal(cursor))?;
-        Ok(Some(Arc::clone(rows.schema())))
+        Ok(Some(Arc::clone(rows.columns())))
     }
 
     async fn fetch(&mut self, fetch: &Fetch, formats: &Formats) -> StatementResult<String> {

@@ -20,7 +20,7 @@ use super::session::Session;
 use super::wire::Wire;
 use crate::error::{StatementError, StatementResult, state};
 use crate::leader::Login;
-use crate::sql::{Engine, Scope};
+use crate::sql::{Engine, Scope, SessionSettings};
 
 /// The time that a client has for each message of its login.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -67,7 +67,7 @@ async fn run(
     let grant = engine.leader.open_tables(&login, &namespace).await?;
     let registration = sessions.register()?;
     let user = if matches!(login, Login::Trusted) { name } else { grant.user.clone() };
-    let scope = Scope::new(
+    let mut scope = Scope::new(
         namespace.clone(),
         user,
         login.clone(),
@@ -83,8 +83,9 @@ async fn run(
     }
     wire.end_login();
     let (process, secret) = registration.key;
-    let mut session =
-        Session::new(wire, Arc::clone(&engine), scope, Arc::clone(&registration.cancellation), parameters)?;
+    scope.process_id = process;
+    scope.settings = Arc::new(initial_settings(&scope.user, parameters)?);
+    let mut session = Session::new(wire, Arc::clone(&engine), scope, Arc::clone(&registration.cancellation));
     session.wire.send(&BackendKeyData::new(process, SecretKey::I32(secret)));
     // Dropping the session ends its statements, even if its client has stopped reading.
     let revocation = tokio::spawn(async move { engine.leader.revocation(grant, &login, &namespace).await });
@@ -107,6 +108,17 @@ fn negotiate(wire: &mut Wire, startup: Startup) -> BTreeMap<String, String> {
         ));
     }
     parameters
+}
+
+/// Returns the settings of a startup message, including those in its command-line `options`.
+fn initial_settings(user: &str, mut parameters: BTreeMap<String, String>) -> StatementResult<SessionSettings> {
+    // A backslash keeps a space from ending an option. The protocol's strings never contain NUL.
+    let options = parameters.remove("options").unwrap_or_default().replace("\\ ", "\0");
+    let options: Vec<String> = options.split_whitespace().map(|option| option.replace('\0', " ")).collect();
+    let options =
+        options.iter().filter_map(|option| option.trim_start_matches("--").trim_start_matches("-c").split_once('='));
+    let parameters = parameters.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    SessionSettings::new(user, &parameters.chain(options).collect::<Vec<_>>())
 }
 
 async fn log_in(wire: &mut Wire, peer: &Peer) -> StatementResult<Login> {
@@ -135,9 +147,9 @@ async fn receive(wire: &mut Wire) -> StatementResult<PgWireFrontendMessage> {
 }
 
 fn connection_error(error: io::Error) -> StatementError {
-    StatementError::invalid(state::PROTOCOL_VIOLATION, error.to_string())
+    state::PROTOCOL_VIOLATION.error(error.to_string())
 }
 
 fn unexpected_message() -> StatementError {
-    StatementError::invalid(state::PROTOCOL_VIOLATION, "unexpected message during the login")
+    state::PROTOCOL_VIOLATION.error("unexpected message during the login")
 }

@@ -8,7 +8,7 @@ use pgwire::messages::{DecodeContext, Message, PgWireFrontendMessage, ProtocolVe
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use weir_net::Connection;
 
-use super::extended::STALE_STATEMENT;
+use super::prepared::STALE_STATEMENT;
 use crate::error::StatementError;
 
 /// The maximum size of a message before the login, which fits a token with many claims.
@@ -103,8 +103,8 @@ impl Wire {
 
     /// Sends an error whose `severity` is `ERROR`, or `FATAL` if the connection ends.
     pub(super) fn send_error(&mut self, severity: &str, failure: &StatementError) {
-        let error = &failure.error;
-        let mut fields = fields(severity, failure.state, &error.message);
+        let error = failure.report();
+        let mut fields = fields(severity, failure.state().0, &error.message);
         fields.extend(error.detail.as_deref().map(|detail| (b'D', field_text(detail))));
         fields.extend(error.hint.as_deref().map(|hint| (b'H', field_text(hint))));
         // Some drivers recognise this error by the function of PostgreSQL that reports it.

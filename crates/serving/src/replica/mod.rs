@@ -12,7 +12,7 @@ mod store;
 mod tests;
 mod version;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,6 +20,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
+use weir_pg_sql::syntax::CasedNames;
 use weir_types::ids::JobId;
 use weir_types::materialized::{MaterializedTable, TableJob, TableSnapshot};
 use weir_types::{Code, Error, Result};
@@ -57,9 +58,6 @@ impl Namespace {
         namespace
     }
 }
-
-/// The names of tables and columns that have upper-case letters, each with the unqualified names of its tables.
-pub(crate) type CasedNames = HashMap<String, Vec<String>>;
 
 /// A table with its newest local version.
 #[derive(Clone, Debug)]

@@ -182,6 +182,17 @@ impl Run {
         Ok(Self { path: path.to_owned(), file, kind, last_hash, pages, filter, is_damaged: AtomicBool::new(false) })
     }
 
+    /// Returns the approximate number of entries.
+    pub(super) fn entry_estimate(&self) -> u64 {
+        // The filter has at least one word.
+        self.filter.len() as u64 * HASHES_PER_WORD - HASHES_PER_WORD / 2
+    }
+
+    /// Returns the size of the entries.
+    pub(super) fn size_bytes(&self) -> u64 {
+        self.pages.last().map_or(0, |page| page.end)
+    }
+
     /// Returns whether a read has found damage.
     pub(super) fn is_damaged(&self) -> bool {
         self.is_damaged.load(Ordering::Relaxed)

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::codec::RowCodec;
 use super::merge::{HashGroup, MergedRuns};
-use super::run::{Run, RunCursor};
+use super::run::{Run, RunCursor, RunKind};
 
 const BATCH_ROWS: usize = 4096;
 const BATCH_BYTES: usize = 1 << 20;
@@ -79,6 +79,16 @@ impl TableVersion {
     /// Returns whether two versions have the same columns and key.
     pub(crate) fn is_comparable(&self, other: &Self) -> bool {
         self.codec.fingerprint == other.codec.fingerprint
+    }
+
+    /// Returns the approximate number of rows. A row that has changed recently can count several times.
+    pub(crate) fn row_estimate(&self) -> u64 {
+        self.runs.iter().filter(|(_, run)| run.kind == RunKind::Rows).map(|(_, run)| run.entry_estimate()).sum()
+    }
+
+    /// Returns the size of the local copy.
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.runs.iter().map(|(_, run)| run.size_bytes()).sum()
     }
 
     pub(super) fn is_damaged(&self) -> bool {

@@ -1,58 +1,54 @@
 //! Runs the statements that read tables.
 //!
-//! A lookup by key is answered on its session's thread. Every other query is planned and run by DataFusion on threads
-//! of lower priority, within one pool of memory.
+//! A lookup by key is answered on its session's thread. Every other query runs on threads of lower priority, within one
+//! pool of memory.
 
-mod catalog_queries;
-mod date_pattern;
-mod functions;
-mod lookup;
-mod parameters;
-mod provider;
-mod rewrite;
+mod arrow_rows;
+mod description;
+mod environment;
+mod foreign;
+mod query;
+pub(crate) mod routing;
 mod rows;
 mod scope;
-mod semantics;
+pub(crate) mod session_settings;
 mod subscribe;
-pub(crate) mod syntax;
-mod system;
+mod table;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
-use datafusion::catalog::TableProvider;
-use datafusion::catalog::memory::MemoryCatalogProviderList;
-use datafusion::common::TableReference;
-use datafusion::execution::context::SQLOptions;
-use datafusion::execution::runtime_env::RuntimeEnvBuilder;
-use datafusion::execution::{FunctionRegistry, SessionState};
-use datafusion::logical_expr::LogicalPlan;
-use datafusion::prelude::SessionConfig;
-use datafusion::sql::parser::Statement;
-use futures::TryStreamExt;
+use sqlparser::tokenizer::TokenWithSpan;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
-use weir_inspect::{engine, restrictions};
+use weir_pg_catalog::SystemCatalog;
+use weir_pg_sql::bind::bind_query;
+use weir_pg_sql::execute::Resources;
+use weir_pg_sql::scale::output_modifiers;
+use weir_pg_sql::syntax::{ParsedQuery, Read, TableName};
+use weir_pg_types::{Context, Datum, Modifier, SqlState, Type};
 use weir_types::access::Role;
 use weir_types::time::Millis;
-use weir_types::{Code, Error, Result};
+use weir_types::{Code, Error};
 
-use lookup::BoundLookup;
-pub(crate) use parameters::{Parameter, ParameterValue};
-use provider::VersionProvider;
-pub(crate) use rows::Rows;
-pub(crate) use scope::{DEFAULT_SCHEMA, Scope};
+pub(crate) use arrow_rows::ArrowRows;
+use description::SessionDescription;
+use environment::{QueryEnvironment, Relation};
+use query::{BoundQuery, Computation};
+pub(crate) use rows::{Columns, ResultColumn, RowBatch, Rows};
+pub(crate) use scope::{Scope, search_path_of};
+pub(crate) use session_settings::{SessionSettings, SettingChange, boolean};
 use subscribe::Subscription;
-use syntax::ParsedQuery;
-pub(crate) use syntax::Read;
-use system::SystemCatalog;
+use table::StoredTable;
 
-use crate::error::{StatementError, StatementResult, state};
+use crate::error::{StatementError, StatementResult};
 use crate::leader::LeaderClient;
-use crate::replica::{Namespace, Published, Replica, TableVersion};
+use crate::replica::{Namespace, Published, Replica, Table, TableVersion};
 use crate::settings::TablesConfig;
-use crate::types::PgType;
+
+/// The number of tokens up to which a query is bound on its session's thread.
+const SHORT_QUERY_TOKENS_MAX: usize = 500;
 
 /// Plans and runs statements for all sessions.
 #[derive(Debug)]
@@ -61,71 +57,72 @@ pub(crate) struct Engine {
     pub(crate) leader: LeaderClient,
     /// The longest timeout that a session can choose.
     pub(crate) statement_timeout: Duration,
-    /// The functions, the settings and the memory pool that all queries share.
-    template: SessionState,
+    resources: Arc<Resources>,
     runtime: Handle,
 }
 
-/// A statement that is ready to run.
+/// A parsed statement that returns rows of tables.
 #[derive(Debug)]
+pub(crate) struct ReadStatement {
+    read: Read,
+    is_short: bool,
+}
+
+impl ReadStatement {
+    pub(crate) fn parse(tokens: Vec<TokenWithSpan>) -> StatementResult<Arc<Self>> {
+        Ok(Arc::new(Self { is_short: tokens.len() <= SHORT_QUERY_TOKENS_MAX, read: Read::parse(tokens)? }))
+    }
+
+    /// Returns the highest parameter number in the statement.
+    pub(crate) fn parameter_count(&self) -> usize {
+        self.read.parameter_count()
+    }
+}
+
+/// The parameters of a statement.
+#[derive(Debug, Default)]
+pub(crate) struct Parameters {
+    pub(crate) types: Vec<Type>,
+    pub(crate) values: Vec<Datum>,
+}
+
+/// A statement that is ready to run.
 pub(crate) struct Plan {
-    pub(crate) schema: SchemaRef,
+    pub(crate) columns: Columns,
+    pub(crate) parameter_types: Vec<Type>,
     /// A message for each table of the statement that is not being refreshed.
     pub(crate) stale_tables: Vec<String>,
     kind: PlanKind,
 }
 
-#[derive(Debug)]
 enum PlanKind {
-    Lookup(BoundLookup),
-    Query(Box<PlannedQuery>),
+    Query(Box<BoundQuery>, Arc<SessionDescription>),
     Subscription(Box<Subscription>),
 }
 
-/// A query that DataFusion runs.
-#[derive(Debug)]
-struct PlannedQuery {
-    state: SessionState,
-    plan: LogicalPlan,
-    stale_tables: Vec<String>,
-}
-
-/// The object that a table name in a query refers to.
-enum Relation {
-    System(&'static system::SystemTable),
-    Current(String),
-    AtSavepoint { savepoint: String, table: String },
-}
-
 impl Engine {
-    pub(crate) fn new(
-        replica: Arc<Replica>,
-        leader: LeaderClient,
-        runtime: Handle,
-        limits: &TablesConfig,
-    ) -> Result<Self> {
-        // The batches between operators are outside the memory pool, and their rows can be wide.
-        let batch_rows = (limits.memory_bytes_max.as_usize() >> 20).clamp(256, 8192);
-        let mut config = SessionConfig::new().with_batch_size(batch_rows);
-        config.options_mut().sql_parser.parse_float_as_decimal = true;
-        config.options_mut().sql_parser.map_string_types_to_utf8view = false;
-        let resources = RuntimeEnvBuilder::new()
-            // An operator doubles a buffer before it reports the size, and copies its rows when it spills them.
-            .with_memory_limit(limits.memory_bytes_max.as_usize(), 0.25)
-            .with_temp_file_path(replica.store.temporary_directory())
-            .with_max_temp_directory_size(limits.spill_bytes_max.0);
-        let template = engine::context(config, resources).map_err(|error| StatementError::from(error).error)?.state();
-        Ok(Self { replica, leader, statement_timeout: limits.statement_timeout.0, template, runtime })
+    pub(crate) fn new(replica: Arc<Replica>, leader: LeaderClient, runtime: Handle, limits: &TablesConfig) -> Self {
+        // The sizes that operators report are estimates, and the batches between them are outside the pool.
+        let memory_bytes = limits.memory_bytes_max.0 / 4;
+        let resources = Resources::new(memory_bytes, replica.store.temporary_directory(), limits.spill_bytes_max.0);
+        Self { replica, leader, statement_timeout: limits.statement_timeout.0, resources, runtime }
+    }
+
+    /// Returns the context in which a session reads and writes values now.
+    pub(crate) fn context(&self, scope: &Scope) -> Context {
+        let pinned = scope.pinned.as_ref().and_then(|pinned| pinned.get()).cloned();
+        let tables = pinned.unwrap_or_else(|| self.replica.namespace(&scope.namespace));
+        SessionDescription::new(scope, tables).begin_statement().1
     }
 
     /// Returns the tables of a session, once those in `names` that exist have versions that the session may read.
-    pub(crate) async fn tables(&self, scope: &Scope, names: &[String]) -> StatementResult<Arc<Namespace>> {
+    pub(crate) async fn tables(&self, scope: &Scope, names: &[&[String]]) -> StatementResult<Arc<Namespace>> {
         if let Some(pinned) = scope.pinned.as_ref().and_then(|pinned| pinned.get()) {
             return Ok(Arc::clone(pinned));
         }
         let ready = |published: &Published| {
             let tables = scope.readable(published.namespace(&scope.namespace));
-            let named = names.iter().filter_map(|name| tables.tables.get(name));
+            let named = names.iter().filter_map(|name| scope.find(&tables, name));
             // A transaction cannot wait later, so it waits now for every table that is being brought up to date.
             let others = scope.pinned.iter().flat_map(|_| tables.tables.values()).filter(|table| table.has_version());
             let is_ready = named.chain(others).all(|table| table.version(scope.log_index).is_some());
@@ -141,255 +138,171 @@ impl Engine {
             }
         };
         let tables =
-            tokio::time::timeout(scope.timeout, waiting).await.ok().flatten().ok_or_else(|| not_ready(names))?;
+            tokio::time::timeout(scope.timeout(), waiting).await.ok().flatten().ok_or_else(|| not_ready(names))?;
         Ok(scope
             .pinned
             .as_ref()
             .map_or_else(|| Arc::clone(&tables), |pinned| Arc::clone(pinned.get_or_init(|| Arc::clone(&tables)))))
     }
 
-    /// Returns whether a statement names at least one table, and only tables for which `is_materialized` holds.
-    pub(crate) fn reads_only(&self, scope: &Scope, read: &Read, is_materialized: impl Fn(&String) -> bool) -> bool {
-        let Read::Query(query) = read else { return true };
-        let relations = rewrite::rewrite(&query.statement, &[]).and_then(|statement| {
-            restrictions::check(&statement)?;
-            relations(&self.template, scope, &Statement::Statement(Box::new(statement)))
-        });
-        let relations = relations.unwrap_or_default();
-        let is_served = |(_, relation): &(_, Relation)| match relation {
-            Relation::Current(name) => is_materialized(name),
-            Relation::System(_) | Relation::AtSavepoint { .. } => true,
-        };
-        !relations.is_empty() && relations.iter().all(is_served)
-    }
-
-    /// Plans a statement on the versions that the session sees now.
+    /// Plans a statement on the versions that the session sees now. The types of the parameters that are missing or
+    /// `unknown` follow from their use.
     pub(crate) async fn plan(
-        self: &Arc<Self>,
-        scope: &Scope,
-        read: &Arc<Read>,
-        parameters: &[Parameter],
-    ) -> StatementResult<Plan> {
-        match &**read {
-            Read::Subscribe { table, after } => {
-                let names = [scope.table_name(table)];
-                let tables = self.tables(&scope.unpinned(), &names).await?;
-                let current = Arc::clone(version(scope, &tables, &names[0])?);
-                let subscription = Subscription::new(&self.replica, &scope.namespace, current, after.as_deref())?;
-                return Ok(Plan {
-                    schema: Arc::clone(&subscription.schema),
-                    stale_tables: stale_tables(&tables, &names),
-                    kind: PlanKind::Subscription(Box::new(subscription)),
-                });
-            }
-            Read::Query(ParsedQuery { lookup: Some(lookup), .. }) if system::table(&lookup.table).is_none() => {
-                let names = [scope.table_name(&lookup.table)];
-                let tables = self.tables(scope, &names).await?;
-                if let Some(bound) = lookup.bind(version(scope, &tables, &names[0])?, parameters) {
-                    let stale_tables = stale_tables(&tables, &names);
-                    return Ok(Plan { schema: Arc::clone(&bound.schema), stale_tables, kind: PlanKind::Lookup(bound) });
-                }
-            }
-            Read::Query(_) => {}
-        }
-        let planned = self.plan_query(scope, read, parameters).await?;
-        let field =
-            |field: &Arc<Field>| Field::new(rewrite::display_name(field.name()), field.data_type().clone(), true);
-        let schema = Arc::new(Schema::new(planned.plan.schema().fields().iter().map(field).collect::<Vec<_>>()));
-        Ok(Plan { schema, stale_tables: planned.stale_tables.clone(), kind: PlanKind::Query(planned) })
-    }
-
-    /// Returns the types of a statement's parameters. Those that the client has not `declared` follow from their use.
-    pub(crate) async fn parameter_types(
-        self: &Arc<Self>,
-        scope: &Scope,
-        read: &Arc<Read>,
-        declared: &[Option<PgType>],
-    ) -> Vec<PgType> {
-        let mut types = declared.to_vec();
-        types.resize(types.len().max(read.parameter_count()), None);
-        if let Read::Query(ParsedQuery { statement, lookup, .. }) = &**read
-            && types.contains(&None)
-        {
-            let tables = scope.readable(self.replica.namespace(&scope.namespace));
-            let of_lookup = |index| {
-                let lookup = lookup.as_ref()?;
-                lookup.parameter_type(index, &tables.tables.get(&scope.table_name(&lookup.table))?.definition().schema)
-            };
-            for (index, kind) in types.iter_mut().enumerate().filter(|(_, kind)| kind.is_none()) {
-                let row_count = || rewrite::is_row_count(statement, index).then(|| PgType::of(&DataType::Int64));
-                *kind = of_lookup(index).or_else(|| rewrite::cast_type(statement, index)).or_else(row_count);
-            }
-            // A statement that cannot be planned without values reports its errors when it is described or bound.
-            if types.contains(&None)
-                && let Ok(planned) = self.plan_query(scope, read, &[]).await
-            {
-                let inferred = planned.plan.get_parameter_types().unwrap_or_default();
-                for (index, kind) in types.iter_mut().enumerate().filter(|(_, kind)| kind.is_none()) {
-                    *kind = inferred.get(&format!("${}", index + 1)).and_then(Option::as_ref).map(PgType::of);
-                    if rewrite::is_list_of_values(statement, index) {
-                        *kind = Some(PgType { is_array: true, ..kind.unwrap_or(PgType::TEXT) });
-                    }
-                }
-            }
-        }
-        types.into_iter().map(|kind| kind.unwrap_or(PgType::TEXT)).collect()
-    }
-
-    async fn plan_query(
-        self: &Arc<Self>,
-        scope: &Scope,
-        read: &Arc<Read>,
-        parameters: &[Parameter],
-    ) -> StatementResult<Box<PlannedQuery>> {
-        let engine = Arc::clone(self);
-        let read = Arc::clone(read);
-        let own_scope = scope.clone();
-        let parameters = parameters.to_vec();
-        let planning = AbortOnDropHandle::new(self.runtime.spawn(async move {
-            let Read::Query(query) = &*read else { return Err(Error::internal("a subscription has no plan").into()) };
-            let statement = Statement::Statement(Box::new(rewrite::rewrite(&query.statement, &parameters)?));
-            let (state, stale_tables) = engine.state_with_tables(&own_scope, &statement).await?;
-            let plan = engine::plan(&state, statement).await?;
-            let options = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
-            options.verify_plan(&plan).map_err(|_| Error::new(Code::Unsupported, "a query cannot change tables"))?;
-            let plan = semantics::apply(plan, state.config_options())?;
-            Ok(Box::new(PlannedQuery { state, plan, stale_tables }))
-        }));
-        // The margin lets a wait for a table end with its own error.
-        let planned = tokio::time::timeout(scope.timeout + Duration::from_secs(1), planning).await;
-        planned.map_err(|_| rows::timed_out(scope.timeout))?.map_err(rows::crashed)?
-    }
-
-    /// Returns a state of DataFusion that has the session's functions and the tables that `statement` names, and the
-    /// messages about those that are stale.
-    async fn state_with_tables(
         &self,
         scope: &Scope,
-        statement: &Statement,
-    ) -> StatementResult<(SessionState, Vec<String>)> {
-        let relations = relations(&self.template, scope, statement)?;
-        let current = relations
-            .iter()
-            .filter_map(|(_, relation)| if let Relation::Current(name) = relation { Some(name.clone()) } else { None });
-        let current: Vec<String> = current.collect();
-        let tables = self.tables(scope, &current).await?;
-        let catalog = Arc::new(SystemCatalog::new(scope.clone(), Arc::clone(&tables)));
-        let time_zone = scope.time_zone();
-        let mut state = self.template.clone();
-        state.register_catalog_list(Arc::new(MemoryCatalogProviderList::new()));
-        state.config_mut().options_mut().execution.time_zone = Some(time_zone.parse()?);
-        state.mark_start_execution();
-        // Functions such as `now` have captured the template's time zone.
-        let in_zone = self
-            .template
-            .scalar_functions()
-            .values()
-            .filter_map(|function| function.inner().with_updated_config(state.config_options()));
-        for function in in_zone.collect::<Vec<_>>().into_iter().chain(functions::all(&catalog)) {
-            state.register_udf(Arc::new(function))?;
+        statement: &Arc<ReadStatement>,
+        parameter_types: &[Type],
+    ) -> StatementResult<Plan> {
+        let query = match &statement.read {
+            Read::Query(query) => query,
+            Read::Subscribe { table, after } => return self.plan_subscription(scope, table, after.as_deref()).await,
+        };
+        let current = query.tables.iter().filter(|name| name.savepoint.is_none());
+        let current: Vec<&[String]> = current.map(|name| &name.parts[..]).collect();
+        let session = SessionDescription::new(scope, self.tables(scope, &current).await?);
+        let (catalog, context) = session.begin_statement();
+        let mut relations = HashMap::new();
+        for name in &query.tables {
+            relations.insert(name.clone(), self.relation(&session, &catalog, name).await?);
         }
-        for (reference, relation) in relations {
-            let provider: Arc<dyn TableProvider> = match relation {
-                Relation::System(table) => catalog.provider(table)?,
-                Relation::Current(name) => {
-                    Arc::new(VersionProvider::new(Arc::clone(version(scope, &tables, &name)?), &time_zone))
-                }
-                Relation::AtSavepoint { savepoint, table } => Arc::new(VersionProvider::new(
-                    Box::pin(self.version_at(scope, &savepoint, table)).await?,
-                    &time_zone,
-                )),
-            };
-            engine::register(state.catalog_list().as_ref(), &reference, provider)?;
+        let binding = Binding {
+            environment: QueryEnvironment::new(context, catalog, relations),
+            stale_tables: stale_tables(scope, &session.tables, &current),
+            session,
+            parameter_types: parameter_types.to_vec(),
+            resources: Arc::clone(&self.resources),
+        };
+        if statement.is_short {
+            return binding.bind(query);
         }
-        Ok((state, stale_tables(&tables, &current)))
+        let statement = Arc::clone(statement);
+        let bind = move || match &statement.read {
+            Read::Query(query) => binding.bind(query),
+            Read::Subscribe { .. } => Err(StatementError::internal("a subscription has no query")),
+        };
+        let mut computation = Computation::new(scope.timeout());
+        let task = AbortOnDropHandle::new(self.runtime.spawn(async move { computation.step(bind).await }));
+        task.await.map_err(rows::crashed)?
     }
 
-    async fn version_at(&self, scope: &Scope, savepoint: &str, table: String) -> StatementResult<Arc<TableVersion>> {
+    async fn plan_subscription(&self, scope: &Scope, name: &[String], after: Option<&str>) -> StatementResult<Plan> {
+        let tables = self.tables(&scope.unpinned(), &[name]).await?;
+        let subscription = Subscription::new(&self.replica, &scope.namespace, version(scope, &tables, name)?, after)?;
+        Ok(Plan {
+            columns: subscription.columns(),
+            parameter_types: Vec::new(),
+            stale_tables: stale_tables(scope, &tables, &[name]),
+            kind: PlanKind::Subscription(Box::new(subscription)),
+        })
+    }
+
+    async fn relation(
+        &self,
+        session: &SessionDescription,
+        catalog: &Arc<SystemCatalog>,
+        name: &TableName,
+    ) -> StatementResult<Relation> {
+        let scope = &session.scope;
+        let version = match (&name.savepoint, scope.system_table(catalog, &name.parts)) {
+            (Some(savepoint), _) => Box::pin(self.version_at(session, savepoint, &name.parts)).await?,
+            (None, Some(table)) => return Ok(Relation::System(table)),
+            (None, None) => version(scope, &session.tables, &name.parts)?,
+        };
+        Ok(Relation::Stored(Arc::new(StoredTable::new(version))))
+    }
+
+    async fn version_at(
+        &self,
+        SessionDescription { scope, tables, .. }: &SessionDescription,
+        savepoint: &str,
+        name: &[String],
+    ) -> StatementResult<Arc<TableVersion>> {
         if !scope.rights.has(Role::Developer, &scope.namespace) {
             return Err(Error::new(Code::PermissionDenied, "reading a savepoint requires the role developer").into());
         }
+        let current = scope.find(tables, name).map(|table| table.definition().name.clone());
+        let table = current.or_else(|| scope.candidates(name).into_iter().next()).unwrap_or_else(|| name.join("."));
         let snapshot = self.leader.snapshot(&scope.login, &scope.namespace, savepoint).await?;
         let mut versions = self.replica.load(&scope.namespace, snapshot, Some(table.clone())).await?;
         versions.remove(&table).ok_or_else(|| {
-            let error = Error::not_found(format!("snapshot {savepoint} does not contain materialized table {table}"));
-            StatementError::new(
-                state::UNDEFINED_TABLE,
-                error.with_hint("`weir snapshots list` shows the job of each snapshot."),
-            )
+            SqlState::UNDEFINED_TABLE
+                .error(format!("snapshot {savepoint} does not contain materialized table {table}"))
+                .with_hint("`weir snapshots list` shows the job of each snapshot.")
         })
+    }
+}
+
+/// Everything but the text that determines the plan of a query.
+struct Binding {
+    environment: QueryEnvironment,
+    session: Arc<SessionDescription>,
+    parameter_types: Vec<Type>,
+    stale_tables: Vec<String>,
+    resources: Arc<Resources>,
+}
+
+impl Binding {
+    fn bind(self, parsed: &ParsedQuery) -> StatementResult<Plan> {
+        let Self { environment, session, parameter_types, stale_tables, resources } = self;
+        let query = bind_query(parsed, &parameter_types, &environment)?;
+        let columns = match parsed.explain {
+            Some(_) => [ResultColumn::text("QUERY PLAN")].into(),
+            None => query.output.iter().map(|column| environment.result_column(column)).collect(),
+        };
+        let parameter_types = query.parameter_types.clone();
+        let timeout = session.scope.timeout();
+        let query = BoundQuery { query, explain: parsed.explain, context: environment.context, resources, timeout };
+        Ok(Plan { columns, parameter_types, stale_tables, kind: PlanKind::Query(Box::new(query), session) })
     }
 }
 
 impl Plan {
     /// Begins to compute the rows.
-    pub(crate) fn start(self, engine: &Engine, scope: &Scope) -> Rows {
+    pub(crate) fn start(self, engine: &Engine, parameters: Vec<Datum>) -> Rows {
         match self.kind {
-            PlanKind::Lookup(lookup) => Rows::ready(self.schema, lookup.run().transpose()),
+            PlanKind::Query(query, session) => {
+                let mut rows = query.start(self.columns, parameters, &engine.runtime);
+                rows.session = Some(session);
+                rows
+            }
             PlanKind::Subscription(subscription) => {
-                Rows::spawn(self.schema, &engine.runtime, None, |output| async move { subscription.run(&output).await })
+                let mut rows = Rows::spawn(self.columns, &engine.runtime, |output| subscription.run(output));
+                rows.is_endless = true;
+                rows
             }
-            PlanKind::Query(planned) => {
-                Rows::spawn(self.schema, &engine.runtime, Some(scope.timeout), |output| async move {
-                    let PlannedQuery { state, plan, .. } = &*planned;
-                    let mut batches = engine::execute(state, plan).await?;
-                    while let Some(batch) = batches.try_next().await? {
-                        output.send(batch).await;
-                    }
-                    Ok(())
-                })
-            }
+        }
+    }
+
+    /// Returns for each column a modifier with the fixed scale that its numbers are expected to need.
+    fn fixed_modifiers(&self) -> Vec<Option<Modifier>> {
+        match &self.kind {
+            PlanKind::Query(query, _) if query.explain.is_none() => output_modifiers(&query.query),
+            _ => self.columns.iter().map(|column| column.modifier).collect(),
         }
     }
 }
 
-/// Returns the tables that a statement names, without its common table expressions and table functions.
-fn relations(
-    state: &SessionState,
-    scope: &Scope,
-    statement: &Statement,
-) -> StatementResult<Vec<(TableReference, Relation)>> {
-    let mut relations = Vec::new();
-    for reference in state.resolve_table_references(statement)? {
-        let parts = reference.to_vec();
-        let relation = match (&parts[..], parts.first().and_then(|first| first.strip_prefix(rewrite::SAVEPOINT_PREFIX)))
-        {
-            ([name], _) if state.table_functions().contains_key(name) => continue,
-            ([_, table @ ..], Some(savepoint)) => {
-                Relation::AtSavepoint { savepoint: savepoint.to_owned(), table: scope.table_name(table) }
-            }
-            (parts, _) => {
-                system::table(parts).map_or_else(|| Relation::Current(scope.table_name(parts)), Relation::System)
-            }
-        };
-        relations.push((reference, relation));
-    }
-    Ok(relations)
-}
-
-fn version<'a>(scope: &Scope, tables: &'a Namespace, name: &str) -> StatementResult<&'a Arc<TableVersion>> {
-    let Some(table) = tables.tables.get(name) else {
+fn version(scope: &Scope, tables: &Namespace, parts: &[String]) -> StatementResult<Arc<TableVersion>> {
+    let name = || parts.join(".");
+    let Some(table) = scope.find(tables, parts) else {
         let hint = format!(
             "Only materialized tables can be read without a job. information_schema.tables lists those of namespace {}.",
             scope.namespace
         );
-        let error = Error::not_found(format!("relation \"{name}\" does not exist")).with_hint(hint);
-        return Err(StatementError::new(state::UNDEFINED_TABLE, error));
+        return Err(SqlState::UNDEFINED_TABLE.error(format!("relation \"{}\" does not exist", name())).with_hint(hint));
     };
     let began_earlier = || {
-        Error::new(
-            Code::FailedPrecondition,
-            format!("materialized table {name} had no snapshot when the transaction began"),
-        )
-        .with_hint("End the transaction, and read the table again.")
+        let message = format!("materialized table {} had no snapshot when the transaction began", name());
+        Error::new(Code::FailedPrecondition, message).with_hint("End the transaction, and read the table again.")
     };
-    Ok(table.version(scope.log_index).ok_or_else(began_earlier)??)
+    Ok(Arc::clone(table.version(scope.log_index).ok_or_else(began_earlier)??))
 }
 
 /// Returns a message for each of the named tables that is not being refreshed.
-fn stale_tables(tables: &Namespace, names: &[String]) -> Vec<String> {
-    let describe = |name: &String| {
-        let stall = tables.tables.get(name)?.stall.as_ref()?;
+fn stale_tables(scope: &Scope, tables: &Namespace, names: &[&[String]]) -> Vec<String> {
+    let describe = |table: &Table| {
+        let name = &table.definition().name;
+        let stall = table.stall.as_ref()?;
         let now = Millis(u64::try_from(chrono::Utc::now().timestamp_millis()).ok()?);
         stall.is_noticeable(now).then(|| match tables.tables.contains_key(&stall.origin) {
             true => format!("materialized table {name} is stale: {}", stall.describe(name)),
@@ -397,10 +310,11 @@ fn stale_tables(tables: &Namespace, names: &[String]) -> Vec<String> {
             false => format!("materialized table {name} is stale: one of its inputs is not being refreshed"),
         })
     };
-    names.iter().filter_map(describe).collect()
+    names.iter().filter_map(|name| describe(scope.find(tables, name)?)).collect()
 }
 
-fn not_ready(names: &[String]) -> Error {
+fn not_ready(names: &[&[String]]) -> Error {
+    let names: Vec<String> = names.iter().map(|parts| parts.join(".")).collect();
     Error::new(Code::Timeout, "the materialized tables are not ready to be read")
         .with_detail(format!("the statement reads {}", names.join(", ")))
         .with_hint(

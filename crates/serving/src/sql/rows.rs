@@ -1,15 +1,17 @@
 //! The result of a statement, which is computed while its client reads it.
 
+use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use arrow::array::RecordBatch;
-use arrow::datatypes::SchemaRef;
+use arrow::datatypes::DataType;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
-use weir_types::{Code, Error};
+use weir_pg_types::{Datum, Modifier, Type};
+use weir_types::Error;
 
+use super::description::SessionDescription;
+use super::session_settings::SettingChange;
 use crate::error::StatementResult;
 
 /// The number of batches that are computed ahead of the client.
@@ -17,34 +19,96 @@ const QUEUE_MAX: usize = 2;
 /// The approximate size above which a batch is split, so that it fits into one message.
 const BATCH_BYTES_MAX: usize = 2 << 20;
 
+/// A column of a result.
+#[derive(Clone, Debug)]
+pub(crate) struct ResultColumn {
+    pub(crate) name: Arc<str>,
+    pub(crate) data_type: Type,
+    pub(crate) modifier: Option<Modifier>,
+    /// Whether PostgreSQL lacks the type, so that its clients receive the values as `json`.
+    pub(crate) is_sent_as_json: bool,
+    /// The type of the table's column, if the values are passed on unchanged.
+    pub(super) stored_type: Option<DataType>,
+}
+
+impl ResultColumn {
+    pub(crate) fn text(name: &str) -> Self {
+        Self { name: name.into(), data_type: Type::TEXT, modifier: None, is_sent_as_json: false, stored_type: None }
+    }
+
+    /// Returns the type that PostgreSQL clients see.
+    pub(crate) fn client_type(&self) -> &Type {
+        if self.is_sent_as_json { const { &Type::JSON } } else { &self.data_type }
+    }
+}
+
+/// The columns of a result.
+pub(crate) type Columns = Arc<[ResultColumn]>;
+
+/// Consecutive rows of a result. Clones are cheap.
+#[derive(Clone, Debug)]
+pub(crate) struct RowBatch {
+    /// The values, row after row.
+    values: Arc<Vec<Datum>>,
+    width: usize,
+    rows: Range<usize>,
+}
+
+impl RowBatch {
+    pub(super) fn new(values: Vec<Datum>, row_count: usize) -> Self {
+        Self { width: values.len().checked_div(row_count).unwrap_or(0), values: Arc::new(values), rows: 0..row_count }
+    }
+
+    pub(crate) fn row_count(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub(crate) fn rows(&self) -> impl ExactSizeIterator<Item = &[Datum]> + Clone {
+        self.rows.clone().map(|row| &self.values[row * self.width..][..self.width])
+    }
+
+    /// Keeps at most `count` rows, and returns the others.
+    pub(crate) fn split_off(&mut self, count: usize) -> Self {
+        let end = self.rows.end;
+        self.rows.end = self.rows.start + count.min(self.rows.len());
+        Self { rows: self.rows.end..end, ..self.clone() }
+    }
+
+    pub(super) fn size_bytes(&self) -> usize {
+        self.rows().flatten().map(Datum::size_bytes).sum()
+    }
+}
+
 /// The rows of a result. Dropping them cancels their computation.
 #[derive(Debug)]
 pub(crate) struct Rows {
-    schema: SchemaRef,
+    columns: Columns,
     /// The rows that are returned next.
-    pending: Option<StatementResult<RecordBatch>>,
+    pending: Option<StatementResult<RowBatch>>,
     producer: Option<Producer>,
+    /// Whether this is the result of a subscription.
+    pub(crate) is_endless: bool,
+    /// The session as the query sees it, which records the calls of `set_config`.
+    pub(super) session: Option<Arc<SessionDescription>>,
 }
 
 #[derive(Debug)]
 struct Producer {
-    batches: mpsc::Receiver<RecordBatch>,
+    batches: mpsc::Receiver<RowBatch>,
     task: AbortOnDropHandle<StatementResult<()>>,
-    /// The statement's timeout and the time that it has used, or `None` if the result is endless.
-    budget: Option<(Duration, Duration)>,
 }
 
 /// The end of the queue to which a result is sent.
 #[derive(Debug)]
-pub(super) struct RowSender(mpsc::Sender<RecordBatch>);
+pub(super) struct RowSender(mpsc::Sender<RowBatch>);
 
 impl RowSender {
-    pub(super) async fn send(&self, batch: RecordBatch) {
-        let parts = batch.get_array_memory_size().div_ceil(BATCH_BYTES_MAX).max(1);
-        let step = batch.num_rows().div_ceil(parts).max(1);
-        for start in (0..batch.num_rows()).step_by(step) {
+    pub(super) async fn send(&self, mut batch: RowBatch) {
+        let step = batch.row_count().div_ceil(batch.size_bytes().div_ceil(BATCH_BYTES_MAX).max(1));
+        while batch.row_count() > 0 {
+            let rest = batch.split_off(step);
             // The task is aborted when its receiver is dropped.
-            let _closed = self.0.send(batch.slice(start, step.min(batch.num_rows() - start))).await;
+            let _closed = self.0.send(std::mem::replace(&mut batch, rest)).await;
         }
         tokio::task::yield_now().await;
     }
@@ -52,30 +116,29 @@ impl RowSender {
 
 impl Rows {
     /// Returns a result that has already been computed.
-    pub(crate) fn ready(schema: SchemaRef, batch: Option<StatementResult<RecordBatch>>) -> Self {
-        Self { schema, pending: batch, producer: None }
+    pub(super) fn ready(columns: Columns, batch: StatementResult<RowBatch>) -> Self {
+        Self { columns, pending: Some(batch), producer: None, is_endless: false, session: None }
     }
 
-    /// Returns the result that `produce` computes on `runtime`. Without a `timeout`, it is endless.
+    /// Returns a result whose columns are strings. The `values` are in the order of the rows.
+    pub(crate) fn of_text(names: &[&str], values: Vec<Datum>) -> Self {
+        let row_count = values.len().checked_div(names.len()).unwrap_or(0);
+        Self::ready(names.iter().copied().map(ResultColumn::text).collect(), Ok(RowBatch::new(values, row_count)))
+    }
+
+    /// Returns the result that `produce` computes on `runtime`.
     pub(super) fn spawn<F: Future<Output = StatementResult<()>> + Send + 'static>(
-        schema: SchemaRef,
+        columns: Columns,
         runtime: &Handle,
-        timeout: Option<Duration>,
         produce: impl FnOnce(RowSender) -> F,
     ) -> Self {
         let (sender, batches) = mpsc::channel(QUEUE_MAX);
         let task = AbortOnDropHandle::new(runtime.spawn(produce(RowSender(sender))));
-        let budget = timeout.map(|timeout| (timeout, Duration::ZERO));
-        Self { schema, pending: None, producer: Some(Producer { batches, task, budget }) }
+        Self { columns, pending: None, producer: Some(Producer { batches, task }), is_endless: false, session: None }
     }
 
-    pub(crate) fn schema(&self) -> &SchemaRef {
-        &self.schema
-    }
-
-    /// Returns whether this is the result of a subscription.
-    pub(crate) fn is_endless(&self) -> bool {
-        self.producer.as_ref().is_some_and(|producer| producer.budget.is_none())
+    pub(crate) fn columns(&self) -> &Columns {
+        &self.columns
     }
 
     /// Returns whether [`Rows::next`] would have to wait.
@@ -83,56 +146,29 @@ impl Rows {
         self.pending.is_none() && self.producer.as_ref().is_some_and(|producer| producer.batches.is_empty())
     }
 
-    /// Returns the next batch, which is not empty. The time between calls does not count towards the timeout. Cancel safe.
-    pub(crate) async fn next(&mut self) -> StatementResult<Option<RecordBatch>> {
+    /// Returns the next batch, which is not empty. Cancel safe.
+    pub(crate) async fn next(&mut self) -> StatementResult<Option<RowBatch>> {
         if let Some(pending) = self.pending.take() {
-            return pending.map(|batch| Some(batch).filter(|batch| batch.num_rows() > 0));
+            return pending.map(|batch| Some(batch).filter(|batch| batch.row_count() > 0));
         }
         let Some(producer) = &mut self.producer else { return Ok(None) };
-        let Some(batch) = producer.next().await.transpose() else {
-            self.producer = None;
-            return Ok(None);
-        };
-        let batch = batch.inspect_err(|_| self.producer = None)?;
-        Ok(Some(RecordBatch::try_new_with_options(
-            Arc::clone(&self.schema),
-            batch.columns().to_vec(),
-            &arrow::array::RecordBatchOptions::new()
-                .with_row_count(Some(batch.num_rows()))
-                .with_match_field_names(false),
-        )?))
+        if let Some(batch) = producer.batches.recv().await {
+            return Ok(Some(batch));
+        }
+        let ended = (&mut producer.task).await;
+        self.producer = None;
+        ended.map_err(crashed)?.map(|()| None)
     }
 
     /// Makes `batch` the next one.
-    pub(crate) fn put_back(&mut self, batch: RecordBatch) {
-        self.pending = (batch.num_rows() > 0).then_some(Ok(batch));
+    pub(crate) fn put_back(&mut self, batch: RowBatch) {
+        self.pending = (batch.row_count() > 0).then_some(Ok(batch));
     }
-}
 
-impl Producer {
-    async fn next(&mut self) -> StatementResult<Option<RecordBatch>> {
-        let received = match &mut self.budget {
-            None => self.batches.recv().await,
-            Some((timeout, used)) => {
-                let started = Instant::now();
-                let received = tokio::time::timeout(timeout.saturating_sub(*used), self.batches.recv()).await;
-                *used += started.elapsed();
-                received.map_err(|_| timed_out(*timeout))?
-            }
-        };
-        match received {
-            Some(batch) => Ok(Some(batch)),
-            None => (&mut self.task).await.map_err(crashed)?.map(|()| None),
-        }
+    /// Returns the changes that the query has asked for since the last call.
+    pub(crate) fn take_setting_changes(&self) -> Vec<SettingChange> {
+        self.session.as_ref().map(|session| session.take_changes()).unwrap_or_default()
     }
-}
-
-pub(super) fn timed_out(timeout: Duration) -> Error {
-    Error::new(Code::Timeout, "canceling statement due to statement timeout")
-        .with_detail(format!("the limit is {} ms", timeout.as_millis()))
-        .with_hint(
-            "Filter by the table's key, or raise statement_timeout, up to materialized_tables.statement_timeout.",
-        )
 }
 
 pub(super) fn crashed(error: tokio::task::JoinError) -> Error {

@@ -1,16 +1,18 @@
 //! The context in which a statement reads: its user, its namespace, its settings and its transaction.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::leader::Login;
-use crate::replica::Namespace;
-
+use weir_pg_catalog::SystemCatalog;
+use weir_pg_types::time::Timestamp;
 use weir_types::access::Rights;
 
+use super::session_settings::{SessionSettings, quoted_schema};
+use crate::leader::Login;
+use crate::replica::{Namespace, Table};
+
 /// The name under which PostgreSQL clients see Weir's default database.
-pub(crate) const DEFAULT_SCHEMA: &str = "public";
+pub(super) const DEFAULT_SCHEMA: &str = "public";
 const DEFAULT_DATABASE: &str = "default_database";
 const DEFAULT_CATALOG: &str = "default_catalog";
 
@@ -22,14 +24,15 @@ pub(crate) struct Scope {
     pub(crate) user: Arc<str>,
     pub(crate) login: Login,
     pub(crate) rights: Arc<Rights>,
-    /// Weir's current database, which is the current schema to a PostgreSQL client.
-    schema: Arc<str>,
-    pub(crate) time_zone: Option<Arc<str>>,
+    /// The number under which the client cancels statements.
+    pub(crate) process_id: i32,
     /// The log entry that reads must include.
     pub(crate) log_index: u64,
-    pub(crate) timeout: Duration,
-    /// The values of `current_setting`, by lower-case name.
-    pub(crate) settings: Arc<BTreeMap<String, String>>,
+    /// The longest timeout that the session can choose.
+    timeout_max: Duration,
+    pub(crate) settings: Arc<SessionSettings>,
+    /// The start of the transaction, if there is one.
+    pub(crate) transaction_time: Option<Timestamp>,
     /// The tables that all statements of a transaction read, once its first statement has chosen them.
     pub(crate) pinned: Option<Arc<OnceLock<Arc<Namespace>>>>,
 }
@@ -41,18 +44,18 @@ impl Scope {
         login: Login,
         rights: Rights,
         log_index: u64,
-        timeout: Duration,
+        timeout_max: Duration,
     ) -> Self {
         Self {
             namespace: namespace.into(),
             user: user.into(),
             login,
             rights: Arc::new(rights),
-            schema: DEFAULT_SCHEMA.into(),
-            time_zone: None,
+            process_id: 0,
             log_index,
-            timeout,
+            timeout_max,
             settings: Arc::default(),
+            transaction_time: None,
             pinned: None,
         }
     }
@@ -60,6 +63,11 @@ impl Scope {
     /// Returns the scope of a read that neither uses nor chooses the versions of a transaction.
     pub(crate) fn unpinned(&self) -> Self {
         Self { pinned: None, ..self.clone() }
+    }
+
+    /// Returns the time for which a statement may compute or wait.
+    pub(super) fn timeout(&self) -> Duration {
+        if self.settings.timeout.is_zero() { self.timeout_max } else { self.settings.timeout.min(self.timeout_max) }
     }
 
     /// Returns the tables that the user may read. The others do not exist for the session.
@@ -71,39 +79,57 @@ impl Scope {
         Arc::new(Namespace::of(granted.map(|(_, table)| table.clone())))
     }
 
-    pub(crate) fn schema(&self) -> &str {
-        &self.schema
-    }
-
     /// Returns the current database in the form of Weir's sessions.
     pub(crate) fn database(&self) -> &str {
-        if &*self.schema == DEFAULT_SCHEMA { "" } else { &self.schema }
+        let schema = self.settings.search_path.iter().find(|schema| !SystemCatalog::is_system_schema(schema));
+        schema.filter(|schema| !is_default_schema(schema)).map_or("", String::as_str)
     }
 
-    pub(crate) fn set_database(&mut self, name: &str) {
-        self.schema = if ["", DEFAULT_DATABASE].contains(&name) { DEFAULT_SCHEMA } else { name }.into();
-    }
-
-    pub(crate) fn time_zone(&self) -> Arc<str> {
-        self.time_zone.clone().unwrap_or_else(|| "UTC".into())
-    }
-
-    /// Returns Weir's name for the table that a statement calls `[[database.]schema.]table`.
-    pub(super) fn table_name(&self, parts: &[String]) -> String {
-        let (schema, table) = match parts {
-            [] => return String::new(),
-            [table] => (self.schema.to_string(), table),
+    /// Splits the name `[[database.]schema.]table` into its schema, if it has one, and its table.
+    fn split_name<'a>(&self, parts: &'a [String]) -> (Option<String>, &'a str) {
+        match parts {
+            [] => (None, ""),
+            [table] => (None, table),
             [database, schema, table] if **database == *self.namespace || database == DEFAULT_CATALOG => {
-                (schema.clone(), table)
+                (Some(schema.clone()), table)
             }
-            [schema @ .., table] => (schema.join("."), table),
-        };
-        if [DEFAULT_SCHEMA, DEFAULT_DATABASE].contains(&schema.as_str()) {
-            table.clone()
-        } else {
-            format!("{schema}.{table}")
+            [schema @ .., table] => (Some(schema.join(".")), table),
         }
     }
+
+    /// Returns Weir's names for the objects to which a name can refer, in the order of the search path.
+    pub(super) fn candidates(&self, parts: &[String]) -> Vec<String> {
+        let (schema, table) = self.split_name(parts);
+        let schemas = schema.as_ref().map_or(&self.settings.search_path[..], std::slice::from_ref);
+        let qualified =
+            |schema: &String| if is_default_schema(schema) { table.to_owned() } else { format!("{schema}.{table}") };
+        schemas.iter().map(qualified).collect()
+    }
+
+    /// Returns the table of `pg_catalog` or `information_schema` to which a name refers.
+    pub(super) fn system_table(
+        &self,
+        catalog: &Arc<SystemCatalog>,
+        parts: &[String],
+    ) -> Option<Arc<dyn weir_pg_catalog::Table>> {
+        let (schema, table) = self.split_name(parts);
+        let mut listed = self.settings.search_path.iter().filter(|_| schema.is_none());
+        catalog.table(schema.as_deref(), table).or_else(|| listed.find_map(|schema| catalog.table(Some(schema), table)))
+    }
+
+    /// Returns the materialized table to which a name refers.
+    pub(super) fn find<'a>(&self, tables: &'a Namespace, parts: &[String]) -> Option<&'a Table> {
+        self.candidates(parts).iter().find_map(|name| tables.tables.get(name))
+    }
+}
+
+fn is_default_schema(name: &str) -> bool {
+    ["", DEFAULT_SCHEMA, DEFAULT_DATABASE].contains(&name)
+}
+
+/// Returns the search path that corresponds to the current database of one of Weir's sessions.
+pub(crate) fn search_path_of(database: &str) -> String {
+    quoted_schema(if is_default_schema(database) { DEFAULT_SCHEMA } else { database })
 }
 
 /// Splits Weir's name for a table into the schema and the name that PostgreSQL clients see.

@@ -5,11 +5,13 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch, StringArray, new_null_array};
-use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use weir_pg_catalog::Column;
+use weir_pg_types::arrow::append_rows;
+use weir_pg_types::{Datum, SqlState};
 use weir_types::{Code, Error};
 
-use super::rows::RowSender;
+use super::rows::{Columns, ResultColumn, RowBatch, RowSender};
+use super::table::{columns_of, is_nested};
 use crate::error::{StatementError, StatementResult, state};
 use crate::replica::{Change, ChangeBatch, Replica, RowReader, TableVersion};
 
@@ -18,7 +20,6 @@ const COMMIT: &str = "commit";
 
 #[derive(Debug)]
 pub(super) struct Subscription {
-    pub(super) schema: SchemaRef,
     replica: Arc<Replica>,
     namespace: String,
     /// The version that the subscriber already has.
@@ -44,25 +45,29 @@ impl Subscription {
             })
         };
         let known = after.map(resume).transpose()?;
-        let own = ["weir_op", "weir_position"].map(|name| Arc::new(Field::new(name, DataType::Utf8, true)));
-        let fields: Vec<_> = own.into_iter().chain(current.schema().fields().iter().cloned()).collect();
-        Ok(Self {
-            schema: Arc::new(Schema::new(fields)),
-            replica: Arc::clone(replica),
-            namespace: namespace.to_owned(),
-            known,
-            current,
-        })
+        Ok(Self { replica: Arc::clone(replica), namespace: namespace.to_owned(), known, current })
+    }
+
+    pub(super) fn columns(&self) -> Columns {
+        let stored = columns_of(&self.current.definition).into_iter().zip(self.current.schema().fields());
+        let stored = stored.map(|(Column { name, data_type, modifier, .. }, field)| ResultColumn {
+            is_sent_as_json: is_nested(&data_type),
+            stored_type: Some(field.data_type().clone()),
+            name,
+            data_type,
+            modifier,
+        });
+        ["weir_op", "weir_position"].map(ResultColumn::text).into_iter().chain(stored).collect()
     }
 
     /// Sends rows until the table is dropped or gets other columns.
-    pub(super) async fn run(mut self, output: &RowSender) -> StatementResult<()> {
+    pub(super) async fn run(mut self, output: RowSender) -> StatementResult<()> {
         let mut changes = match self.known.take() {
             Some(known) => self.current.changes_since(&known)?,
             None => self.current.scan()?,
         };
         loop {
-            self.send(changes, output).await?;
+            self.send(changes, &output).await?;
             let next = self.next_version().await?;
             changes = next.changes_since(&self.current)?;
             self.current = next;
@@ -70,16 +75,21 @@ impl Subscription {
     }
 
     async fn send(&self, reader: RowReader, output: &RowSender) -> StatementResult<()> {
+        let width = self.current.schema().fields().len();
         for batch in reader {
             let ChangeBatch { changes, rows, .. } = batch?;
-            let operations = StringArray::from_iter_values(changes.into_iter().map(operation));
-            let own: [ArrayRef; 2] = [Arc::new(operations), new_null_array(&DataType::Utf8, rows.num_rows())];
-            output.send(RecordBatch::try_new(Arc::clone(&self.schema), [&own[..], rows.columns()].concat())?).await;
+            let mut stored = Vec::new();
+            append_rows(rows.columns(), &mut stored)?;
+            let mut stored = stored.into_iter();
+            let mut values = Vec::new();
+            for change in changes {
+                values.extend([operation(change).into(), Datum::Null].into_iter().chain(stored.by_ref().take(width)));
+            }
+            output.send(RowBatch::new(values, rows.num_rows())).await;
         }
-        let own = [COMMIT.to_owned(), self.current.position.to_string()]
-            .map(|text| Arc::new(StringArray::from(vec![text])) as ArrayRef);
-        let nulls = self.current.schema().fields().iter().map(|field| new_null_array(field.data_type(), 1));
-        output.send(RecordBatch::try_new(Arc::clone(&self.schema), own.into_iter().chain(nulls).collect())?).await;
+        let mut commit = vec![COMMIT.into(), self.current.position.to_string().into()];
+        commit.resize(commit.len() + width, Datum::Null);
+        output.send(RowBatch::new(commit, 1)).await;
         Ok(())
     }
 
@@ -89,8 +99,7 @@ impl Subscription {
         loop {
             let tables = published.borrow_and_update().namespace(&self.namespace);
             let Some(table) = tables.tables.get(name) else {
-                let error = Error::not_found(format!("materialized table {name} was dropped"));
-                return Err(StatementError::new(state::UNDEFINED_TABLE, error));
+                return Err(SqlState::UNDEFINED_TABLE.error(format!("materialized table {name} was dropped")));
             };
             if let Some(version) =
                 table.version(0).transpose()?.filter(|version| version.position != self.current.position)

@@ -8,6 +8,7 @@ mod lost_store;
 mod oracle;
 mod readers;
 mod security;
+mod sessions;
 mod temporal_filters;
 
 use std::path::PathBuf;

@@ -1,10 +1,13 @@
-//! Runs the same queries over the same rows in Weir and in PostgreSQL, and compares column names, values and SQLSTATEs.
+//! Runs the same queries over the same rows in Weir and in PostgreSQL, and compares what a client receives: the names and
+//! types of the columns, the values in both formats, and the SQLSTATE. The tests of `weir-pg-sql` have many more queries.
 
-use std::io::{Seek, Write};
-use std::process::Command;
+use std::error::Error;
 
+use tokio::net::TcpStream;
+use tokio_postgres::types::{FromSql, Type};
+use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
 use weir_integration_tests::cluster::Cluster;
-use weir_testkit::database::{DatabaseServer, Product};
+use weir_testkit::database::{DatabaseServer, PASSWORD, Product};
 
 use super::{LISTENER, Psql};
 use crate::support::capture::{becomes, sink_options};
@@ -21,9 +24,24 @@ const TABLES: [(&str, &str); 2] = [
 
 #[derive(Debug, PartialEq)]
 struct Answer {
-    sqlstate: String,
-    column_names: String,
-    rows: Vec<Vec<String>>,
+    /// The name, the type and the type modifier of each column.
+    columns: Vec<(String, u32, i32)>,
+    text_rows: Vec<Vec<Option<String>>>,
+    binary_rows: Vec<Vec<Option<Binary>>>,
+}
+
+/// A value of any type in the binary format.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Binary(String);
+
+impl FromSql<'_> for Binary {
+    fn from_sql(_: &Type, bytes: &[u8]) -> Result<Self, Box<dyn Error + Sync + Send>> {
+        Ok(Self(bytes.iter().map(|byte| format!("{byte:02x}")).collect()))
+    }
+
+    fn accepts(_: &Type) -> bool {
+        true
+    }
 }
 
 #[test]
@@ -39,51 +57,64 @@ fn queries_have_the_answers_of_postgresql() {
         let count = format!("SELECT count(*) FROM {name}");
         becomes(postgres.sql(&count), || weir.rows(&count));
     }
+    let postgres_url =
+        format!("postgresql://{}:{PASSWORD}@127.0.0.1:{}/{}", postgres.user(), postgres.port(), postgres.database());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let differences =
+        runtime.block_on(async { compare(&connect(&postgres_url).await, &connect(&weir.url).await).await });
+    assert!(differences.is_empty(), "{differences}");
+}
+
+async fn connect(url: &str) -> Client {
+    let config: Config = url.parse().expect("a URL");
+    let stream = TcpStream::connect(("127.0.0.1", config.get_ports()[0])).await.expect("a server");
+    stream.set_nodelay(true).expect("a socket");
+    let (client, connection) = config.connect_raw(stream, NoTls).await.expect("a session");
+    tokio::spawn(connection);
+    client
+}
+
+/// Returns a description of the answers that differ.
+async fn compare(postgres: &Client, weir: &Client) -> String {
     let in_time_zones = ["UTC", "America/New_York", "Asia/Kolkata"].map(|zone| (include_str!("times.sql"), zone));
     let mut differences = String::new();
     for (file, zone) in in_time_zones.into_iter().chain([(include_str!("queries.sql"), "UTC")]) {
-        let queries: Vec<&str> = file.lines().filter(|line| !line.is_empty() && !line.starts_with("--")).collect();
-        let expected = answers(postgres.client(), zone, &queries);
-        let actual = answers(weir.command(&[]), zone, &queries);
-        for ((query, expected), actual) in queries.iter().zip(expected).zip(actual) {
-            assert_eq!(expected.sqlstate != "00000", query.ends_with("-- fails"), "{query}: {expected:?}");
+        for client in [postgres, weir] {
+            client.batch_execute(&format!("SET TIME ZONE '{zone}'")).await.expect("a time zone");
+        }
+        for query in file.lines().filter(|line| !line.is_empty() && !line.starts_with("--")) {
+            let sqlstate = |error: tokio_postgres::Error| error.code().expect("an SQLSTATE").clone();
+            let expected = answer(postgres, query).await.map_err(sqlstate);
+            let actual = answer(weir, query).await.map_err(sqlstate);
+            assert_eq!(expected.is_err(), query.ends_with("-- fails"), "{query}: {expected:?}");
             if actual != expected {
                 differences += &format!("{query} ({zone})\n  PostgreSQL: {expected:?}\n  Weir:       {actual:?}\n");
             }
         }
     }
-    assert!(differences.is_empty(), "{differences}");
+    differences
 }
 
-/// Runs all queries in one session of psql.
-fn answers(mut psql: Command, zone: &str, queries: &[&str]) -> Vec<Answer> {
-    let mut script = tempfile::tempfile().expect("a file");
-    writeln!(script, "SET TIME ZONE '{zone}';\n\\t off\n\\set ON_ERROR_STOP off").expect("a file");
-    for query in queries {
-        writeln!(script, "{query}\n\\echo :SQLSTATE END").expect("a file");
+async fn answer(client: &Client, query: &str) -> Result<Answer, tokio_postgres::Error> {
+    let statement = client.prepare(query).await?;
+    let columns = statement.columns().iter();
+    let columns: Vec<_> =
+        columns.map(|column| (column.name().to_owned(), column.type_().oid(), column.type_modifier())).collect();
+    let mut binary_rows: Vec<Vec<_>> = Vec::new();
+    for row in client.query(&statement, &[]).await? {
+        binary_rows.push((0..columns.len()).map(|column| row.get(column)).collect());
     }
-    script.rewind().expect("a file");
-    let output = psql.args(["-F", "|", "-P", "footer=off", "-P", "null=NULL"]).stdin(script).output().expect("psql");
-    let printed = String::from_utf8_lossy(&output.stdout);
-    let results: Vec<&str> = printed.split_terminator(" END\n").collect();
-    assert_eq!(results.len(), queries.len(), "{}", String::from_utf8_lossy(&output.stderr));
-    queries.iter().zip(results).map(|(query, result)| parse(result, is_ordered(query))).collect()
-}
-
-fn parse(result: &str, is_ordered: bool) -> Answer {
-    let mut lines = result.lines();
-    let sqlstate = lines.next_back().expect("an SQLSTATE").to_owned();
-    let column_names = lines.next().unwrap_or_default().to_owned();
-    let mut rows: Vec<Vec<String>> = lines.map(|row| row.split('|').map(normalized).collect()).collect();
-    if !is_ordered {
-        rows.sort();
+    let mut text_rows: Vec<Vec<_>> = Vec::new();
+    for message in client.simple_query(query).await? {
+        if let SimpleQueryMessage::Row(row) = message {
+            text_rows.push((0..columns.len()).map(|column| row.get(column).map(str::to_owned)).collect());
+        }
     }
-    Answer { sqlstate, column_names, rows }
-}
-
-/// Numbers are compared by their first 13 digits, because a column of Weir has one scale for all rows.
-fn normalized(value: &str) -> String {
-    value.parse::<f64>().map_or_else(|_| value.to_owned(), |number| format!("{number:.12e}"))
+    if !is_ordered(query) {
+        binary_rows.sort();
+        text_rows.sort();
+    }
+    Ok(Answer { columns, text_rows, binary_rows })
 }
 
 fn is_ordered(query: &str) -> bool {
