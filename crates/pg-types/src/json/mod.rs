@@ -5,6 +5,7 @@ mod construction;
 mod conversion;
 mod document;
 mod editing;
+mod path;
 mod reader;
 mod value;
 
@@ -21,6 +22,7 @@ pub(crate) fn register(registry: &mut Registry) {
     construction::register(registry);
     conversion::register(registry);
     editing::register(registry);
+    path::register(registry);
 }
 
 fn too_deep() -> Error {

@@ -84,7 +84,7 @@ pub(super) fn unescape(mut rest: &str) -> Result<Cow<'_, str>> {
 }
 
 /// Returns the character for which a letter stands after a backslash.
-pub(super) fn control_character(letter: char) -> char {
+fn control_character(letter: char) -> char {
     match letter {
         'b' => '\x08',
         'f' => '\x0c',
@@ -96,7 +96,7 @@ pub(super) fn control_character(letter: char) -> char {
 }
 
 /// Returns the value of an escape such as `\u00e9` at the start of `text`.
-fn code_unit(text: &str) -> Option<u16> {
+pub(super) fn code_unit(text: &str) -> Option<u16> {
     let digits = text.strip_prefix("\\u")?.get(..4).filter(|digits| !digits.starts_with('+'))?;
     u16::from_str_radix(digits, 16).ok()
 }
