@@ -9,5 +9,6 @@ mod calls;
 mod formats;
 mod numbers;
 mod oracle;
+mod patterns;
 mod samples;
 mod times;
