@@ -17,7 +17,6 @@ const OFFSETS: &[(i32, &[&str])] = &[
     (300, &["PKT", "MVT", "UZT"]),
     (345, &["NPT"]),
     (360, &["BDT", "BTT", "PKST"]),
-    (390, &["MMT"]),
     (420, &["ICT"]),
     (480, &["AWST", "HKT", "SGT", "MYT", "PHT", "BNT", "CCT"]),
     (540, &["JST", "KST"]),
