@@ -41,8 +41,8 @@ const OFFSETS: &[(i32, &[&str])] = &[
 
 /// Returns the seconds east of Greenwich of an abbreviation in any case.
 ///
-/// The session's zone takes precedence with the abbreviations of its winter, its summer and its local mean time, so that
-/// `CST` is China Standard Time in Shanghai.
+/// The session's zone takes precedence with the abbreviations of its winter, its summer and its local mean time, so
+/// that `CST` is China Standard Time in Shanghai.
 pub(super) fn offset_of_abbreviation(name: &str, session: &TimeZone) -> Option<i32> {
     let samples = [(2025, 1), (2025, 7), (1800, 1)]
         .map(|(year, month)| Timestamp::from_microseconds(CalendarDate { year, month, day: 1 }.days() * DAY));

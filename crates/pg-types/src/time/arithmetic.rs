@@ -98,7 +98,8 @@ fn carry(large: i128, small: i128, ratio: i64) -> (i128, i128) {
 }
 
 impl Timestamp {
-    /// Adds the months and then the days in the calendar of `zone`, and then the time. A local time takes UTC as its zone.
+    /// Adds the months and then the days in the calendar of `zone`, and then the time. A local time takes UTC as its
+    /// zone.
     pub fn checked_add(self, interval: Interval, zone: &TimeZone) -> Result<Self> {
         if !interval.is_finite() {
             let sum = if interval == Interval::INFINITY { Self::INFINITY } else { Self::NEGATIVE_INFINITY };

@@ -174,7 +174,7 @@ mod tests {
             assert_eq!(NaiveDate::from_ymd_opt(date.year as i32, date.month as u32, date.day as u32), Some(expected));
             assert_eq!(date.days(), days);
             assert_eq!(date.iso_week(), (expected.iso_week().year().into(), expected.iso_week().week().into()));
-            assert_eq!(weekday(days), expected.weekday().num_days_from_sunday().into());
+            assert_eq!(weekday(days), i64::from(expected.weekday().num_days_from_sunday()));
         }
     }
 }

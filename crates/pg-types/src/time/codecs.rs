@@ -82,7 +82,11 @@ fn receive_date(bytes: &[u8]) -> Result<Datum> {
 
 fn receive_time(bytes: &[u8]) -> Result<Time> {
     let microseconds = i64::from_be_bytes(exactly(bytes)?);
-    if (0..=DAY).contains(&microseconds) { Ok(Time::from_microseconds(microseconds)) } else { Err(out_of_range("time")) }
+    if (0..=DAY).contains(&microseconds) {
+        Ok(Time::from_microseconds(microseconds))
+    } else {
+        Err(out_of_range("time"))
+    }
 }
 
 fn receive_time_tz(bytes: &[u8]) -> Result<Datum> {

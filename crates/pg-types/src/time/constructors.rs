@@ -70,7 +70,8 @@ fn time_of(call: &Call<'_>, start: usize) -> Result<i64> {
     let microseconds = (seconds * SECOND as f64).round_ties_even();
     let clock = Clock { hour, minute, second: microseconds as i64 / SECOND, microsecond: microseconds as i64 % SECOND };
     clock.time_of_day().filter(|_| microseconds <= MINUTE as f64).ok_or_else(|| {
-        SqlState::DATETIME_FIELD_OVERFLOW.error(format!("time field value out of range: {hour}:{minute:02}:{seconds:02}"))
+        SqlState::DATETIME_FIELD_OVERFLOW
+            .error(format!("time field value out of range: {hour}:{minute:02}:{seconds:02}"))
     })
 }
 

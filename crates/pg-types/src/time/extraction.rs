@@ -1,8 +1,8 @@
 //! `extract`, which returns a field as a `numeric`, and `date_part`, which returns it as a `double precision`.
 
 use super::calendar::{
-    CalendarDate, Clock, DAY, DAYS_PER_MONTH, MINUTE, SECOND, SECONDS_PER_DAY, UNIX_EPOCH_JULIAN_DAY, iso_weekday, weekday,
-    year_of_era,
+    CalendarDate, Clock, DAY, DAYS_PER_MONTH, MINUTE, SECOND, SECONDS_PER_DAY, UNIX_EPOCH_JULIAN_DAY, iso_weekday,
+    weekday, year_of_era,
 };
 use super::units::{Unit, unsupported_unit};
 use super::{Date, Interval, Time, TimeTz, TimeZone, Timestamp};
@@ -24,11 +24,20 @@ pub(super) fn register(registry: &mut Registry) {
 enum Field {
     /// A field of an infinite value that has no limit, such as the month.
     Undefined,
-    Infinite { is_positive: bool },
+    Infinite {
+        is_positive: bool,
+    },
     Integer(i64),
     /// The float is given separately, because the order of PostgreSQL's operations determines its last digit.
-    Decimal { coefficient: i128, scale: i16, float: f64 },
-    JulianDay { day: i64, microseconds: i64 },
+    Decimal {
+        coefficient: i128,
+        scale: i16,
+        float: f64,
+    },
+    JulianDay {
+        day: i64,
+        microseconds: i64,
+    },
 }
 
 impl Field {
@@ -194,8 +203,12 @@ fn of_interval(interval: Interval, unit: Unit) -> Option<Field> {
         Unit::Millennium => Field::Integer(years / 1000),
         Unit::Epoch => {
             let seconds = [years * SECONDS_PER_YEAR, months * DAYS_PER_MONTH * SECONDS_PER_DAY, days * SECONDS_PER_DAY];
-            let exact = i128::from(seconds.iter().sum::<i64>()) * i128::from(SECOND) + i128::from(interval.microseconds);
-            Field::seconds(exact, seconds.iter().fold(to_seconds(interval.microseconds), |sum, part| sum + *part as f64))
+            let exact =
+                i128::from(seconds.iter().sum::<i64>()) * i128::from(SECOND) + i128::from(interval.microseconds);
+            Field::seconds(
+                exact,
+                seconds.iter().fold(to_seconds(interval.microseconds), |sum, part| sum + *part as f64),
+            )
         }
         _ => of_clock(interval.microseconds, unit)?,
     };

@@ -44,8 +44,15 @@ fn write_postgres(interval: Interval, text: &mut String) {
     let mut previous = 0;
     let mut start_field = |value: i64, text: &mut String| {
         text.push_str(if previous == 0 { "" } else { " " });
-        // A positive field has a sign after a negative one, so that the text means the same in the style `sql_standard`.
-        text.push_str(if value < 0 { "-" } else if previous < 0 { "+" } else { "" });
+        // A positive field has a sign after a negative one, so that the text means the same in the style
+        // `sql_standard`.
+        text.push_str(if value < 0 {
+            "-"
+        } else if previous < 0 {
+            "+"
+        } else {
+            ""
+        });
         previous = value;
     };
     for (value, name) in split(interval).0.into_iter().zip(UNIT_NAMES).take(3).filter(|(value, _)| *value != 0) {

@@ -1,7 +1,7 @@
 //! Dates, times and intervals.
 //!
-//! Invariant: input and arithmetic have PostgreSQL's resolution of a microsecond. Only a value from one of Weir's tables
-//! is finer, and it keeps its nanoseconds in comparisons and in the text format.
+//! Invariant: input and arithmetic have PostgreSQL's resolution of a microsecond. Only a value from one of Weir's
+//! tables is finer, and it keeps its nanoseconds in comparisons and in the text format.
 
 mod abbreviations;
 mod aggregates;

@@ -17,11 +17,14 @@ fn register_operators(registry: &mut Registry) {
         [(DATE, TIMESTAMP), (TIME, TIME), (TIMETZ, TIMETZ), (TIMESTAMP, TIMESTAMP), (TIMESTAMPTZ, TIMESTAMPTZ)];
     for (operand, result) in with_intervals {
         add_commutative(registry, "+", [operand, INTERVAL], result, |call| add_interval(call, 0, call.interval(1)?));
-        registry.scalar("-", &[operand, INTERVAL], result, |call| add_interval(call, 0, call.interval(1)?.checked_neg()?));
+        registry
+            .scalar("-", &[operand, INTERVAL], result, |call| add_interval(call, 0, call.interval(1)?.checked_neg()?));
     }
     add_commutative(registry, "+", [DATE, INT4], DATE, |call| add_days(call.date(0)?, call.int(1)?));
     add_commutative(registry, "+", [DATE, TIME], TIMESTAMP, |call| Ok(combine(call.date(0)?, call.time(1)?)?.into()));
-    add_commutative(registry, "+", [DATE, TIMETZ], TIMESTAMPTZ, |call| Ok(combine(call.date(0)?, call.time_tz(1)?.utc())?.into()));
+    add_commutative(registry, "+", [DATE, TIMETZ], TIMESTAMPTZ, |call| {
+        Ok(combine(call.date(0)?, call.time_tz(1)?.utc())?.into())
+    });
     add_commutative(registry, "*", [INTERVAL, FLOAT8], INTERVAL, |call| {
         Ok(call.interval(0)?.multiply(call.float(1)?)?.into())
     });
@@ -55,16 +58,22 @@ fn register_casts(registry: &mut Registry) {
     use Scalar as S;
     let casts: [(Scalar, Scalar, CastContext, Body); 13] = [
         (S::Date, S::Timestamp, Implicit, |call| Ok(call.date(0)?.start()?.into())),
-        (S::Date, S::TimestampTz, Implicit, |call| Ok(call.context.time_zone.to_instant(call.date(0)?.start()?)?.into())),
+        (S::Date, S::TimestampTz, Implicit, |call| {
+            Ok(call.context.time_zone.to_instant(call.date(0)?.start()?)?.into())
+        }),
         (S::Time, S::Interval, Implicit, |call| Ok(duration(call.time(0)?))),
         (S::Time, S::TimeTz, Implicit, |call| Ok(in_session_zone(call.time(0)?, call.context).into())),
         (S::TimeTz, S::Time, Assignment, |call| Ok(call.time_tz(0)?.time.into())),
         (S::Timestamp, S::Date, Assignment, |call| Ok(call.timestamp(0)?.date()?.into())),
         (S::Timestamp, S::Time, Assignment, |call| Ok(time_of(call.timestamp(0)?).into())),
-        (S::Timestamp, S::TimestampTz, Implicit, |call| Ok(call.context.time_zone.to_instant(call.timestamp(0)?)?.into())),
+        (S::Timestamp, S::TimestampTz, Implicit, |call| {
+            Ok(call.context.time_zone.to_instant(call.timestamp(0)?)?.into())
+        }),
         (S::TimestampTz, S::Date, Assignment, |call| Ok(local_fields(call)?.date()?.into())),
         (S::TimestampTz, S::Time, Assignment, |call| Ok(time_of(local_fields(call)?).into())),
-        (S::TimestampTz, S::Timestamp, Assignment, |call| Ok(call.context.time_zone.to_local(call.timestamp(0)?)?.into())),
+        (S::TimestampTz, S::Timestamp, Assignment, |call| {
+            Ok(call.context.time_zone.to_local(call.timestamp(0)?)?.into())
+        }),
         (S::TimestampTz, S::TimeTz, Assignment, |call| {
             let offset_seconds = call.context.time_zone.offset_at(call.timestamp(0)?);
             Ok(time_of(local_fields(call)?).map(|time| TimeTz { time, offset_seconds }).into())

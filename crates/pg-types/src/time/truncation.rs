@@ -18,8 +18,9 @@ pub(super) fn register(registry: &mut Registry) {
         truncate(call, &zone_of_argument(call.text(2)?, &call.context.time_zone)?)
     });
     registry.scalar("date_trunc", &[TEXT, INTERVAL], INTERVAL, |call| match unit_of(call)? {
-        Unit::Week => Err(unsupported_unit(call.text(0)?, call.type_of(1))
-            .with_detail("Months usually have fractional weeks.")),
+        Unit::Week => {
+            Err(unsupported_unit(call.text(0)?, call.type_of(1)).with_detail("Months usually have fractional weeks."))
+        }
         unit => Ok(truncate_interval(call.interval(1)?, unit).into()),
     });
 }

@@ -37,8 +37,8 @@ impl TimeZone {
     /// Coordinated Universal Time.
     pub const UTC: Self = Self(Rules::Region(Tz::UTC));
 
-    /// Parses a value of the setting `TimeZone`: an IANA name in any case, a number of hours east of Greenwich, or a POSIX
-    /// time zone such as `UTC+3`, whose offset is west of Greenwich.
+    /// Parses a value of the setting `TimeZone`: an IANA name in any case, a number of hours east of Greenwich, or a
+    /// POSIX time zone such as `UTC+3`, whose offset is west of Greenwich.
     pub fn parse(text: &str) -> Result<Self> {
         let zone = match text.trim_start().parse::<f64>() {
             Ok(hours) if hours.abs() < OFFSET_HOURS_LIMIT.into() => {

@@ -12,8 +12,8 @@ pub(in crate::time) fn parse_interval(text: &str, style: IntervalStyle) -> Resul
     parse(text, Qualifier { leading: Unit::Year, trailing: Unit::Second }, style)
 }
 
-/// Parses a literal with a qualifier, such as `INTERVAL '1:30' HOUR TO MINUTE`. The names of the fields can have any case.
-/// A number without a unit counts the last field, and the less significant fields are discarded.
+/// Parses a literal with a qualifier, such as `INTERVAL '1:30' HOUR TO MINUTE`. The names of the fields can have any
+/// case. A number without a unit counts the last field, and the less significant fields are discarded.
 pub fn parse_interval_with_fields(text: &str, leading: &str, trailing: Option<&str>) -> Result<Interval> {
     let field = |name: &str| {
         let fields = [Unit::Year, Unit::Month, Unit::Day, Unit::Hour, Unit::Minute, Unit::Second];
@@ -191,7 +191,8 @@ fn parse_iso(text: &str) -> Parsed<Interval> {
     total.finish()
 }
 
-/// Adds the date or the time. It has designators, or the first three `units` with a separator or in `packed_digits` digits.
+/// Adds the date or the time. It has designators, or the first three `units` with a separator or in `packed_digits`
+/// digits.
 fn add_iso_part(
     total: &mut Total,
     mut text: &str,

@@ -61,8 +61,16 @@ impl<'a> Subject<'a> {
         use Field::*;
         let needs_calendar = matches!(
             pattern.field,
-            Era | MonthName | ShortMonthName | Weekday | IsoWeekday | WeekdayName | ShortWeekdayName
-                | ZoneAbbreviation | ZoneHour | ZoneMinute | ZoneOffset
+            Era | MonthName
+                | ShortMonthName
+                | Weekday
+                | IsoWeekday
+                | WeekdayName
+                | ShortWeekdayName
+                | ZoneAbbreviation
+                | ZoneHour
+                | ZoneMinute
+                | ZoneOffset
         );
         if self.is_interval && needs_calendar {
             return Err(invalid("invalid format specification for an interval value")
@@ -72,7 +80,8 @@ impl<'a> Subject<'a> {
         if let Some((value, digits)) = self.number(pattern.field) {
             let is_fraction = matches!(pattern.field, Millisecond | Microsecond | Fraction(_));
             let counts_sign = is_fraction || matches!(pattern.field, Day | DayOfYear | WeekOfYear);
-            let width = if pattern.is_compact && !is_fraction { 0 } else { digits + usize::from(value < 0 && !counts_sign) };
+            let width =
+                if pattern.is_compact && !is_fraction { 0 } else { digits + usize::from(value < 0 && !counts_sign) };
             append(text, format_args!("{value:0width$}"));
         } else if pattern.field == YearWithComma {
             let year = self.displayed_year(self.date.year);

@@ -43,7 +43,8 @@ pub(super) enum Field {
     FixedFormat,
 }
 
-/// The patterns, each before those that it starts with. They match in upper or lower case, and names also as written here.
+/// The patterns, each before those that it starts with. They match in upper or lower case, and names also as written
+/// here.
 const PATTERNS: &[(&str, Field)] = &[
     ("YYYY", Field::Year(4)),
     ("MM", Field::Month),

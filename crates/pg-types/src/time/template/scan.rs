@@ -41,8 +41,17 @@ fn starts_with_digit(item: &Item<'_>) -> bool {
     match item {
         Item::Pattern(pattern) => !matches!(
             pattern.field,
-            Meridiem | Era | MonthName | ShortMonthName | RomanMonth | WeekdayName | ShortWeekdayName
-                | ZoneAbbreviation | ZoneHour | ZoneOffset | FixedFormat
+            Meridiem
+                | Era
+                | MonthName
+                | ShortMonthName
+                | RomanMonth
+                | WeekdayName
+                | ShortWeekdayName
+                | ZoneAbbreviation
+                | ZoneHour
+                | ZoneOffset
+                | FixedFormat
         ),
         Item::Separator(character) | Item::Literal(character) => character.is_ascii_digit(),
     }
@@ -108,7 +117,9 @@ impl Scanner<'_> {
             Field::ShortMonthName => (&mut fields.month, self.word(pattern, &MONTH_NAMES.map(|name| &name[..3]))?),
             Field::RomanMonth => (&mut fields.month, self.word(pattern, &ROMAN_MONTHS)?),
             Field::WeekdayName => (&mut fields.weekday, self.word(pattern, &WEEKDAY_NAMES)?),
-            Field::ShortWeekdayName => (&mut fields.weekday, self.word(pattern, &WEEKDAY_NAMES.map(|name| &name[..3]))?),
+            Field::ShortWeekdayName => {
+                (&mut fields.weekday, self.word(pattern, &WEEKDAY_NAMES.map(|name| &name[..3]))?)
+            }
             Field::ZoneAbbreviation | Field::ZoneOffset | Field::ZoneHour => {
                 return self.read_zone(pattern, is_delimited, fields);
             }
