@@ -83,7 +83,8 @@ fn register_constructors(registry: &mut Registry) {
     add(&["array_replace"], &[AnyCompatibleArray, AnyCompatible, AnyCompatible], |call| {
         let Datum::Array(array) = call.get(0) else { return Ok(Datum::Null) };
         let replace = |value: &Datum| if value == call.get(1) { call.get(2) } else { value }.clone();
-        Ok(Array { elements: array.elements.iter().map(replace).collect(), dimensions: array.dimensions.clone() }.into())
+        Ok(Array { elements: array.elements.iter().map(replace).collect(), dimensions: array.dimensions.clone() }
+            .into())
     });
     registry.scalar("array_fill", &[AnyElement, INT4_ARRAY], AnyArray, fill).accepts_nulls();
 }
@@ -91,7 +92,8 @@ fn register_constructors(registry: &mut Registry) {
 fn register_orders(registry: &mut Registry) {
     registry.scalar("array_reverse", &[AnyArray], AnyArray, |call| {
         let array = call.array(0)?;
-        Ok(Array { elements: items(array).rev().flatten().cloned().collect(), dimensions: array.dimensions.clone() }.into())
+        Ok(Array { elements: items(array).rev().flatten().cloned().collect(), dimensions: array.dimensions.clone() }
+            .into())
     });
     let options = [AnyArray, BOOL, BOOL];
     for count in 1..=options.len() {
@@ -101,7 +103,8 @@ fn register_orders(registry: &mut Registry) {
         let array = call.array(0)?;
         let length = items(array).len();
         let Some(kept) = usize::try_from(call.int(1)?).ok().and_then(|removed| length.checked_sub(removed)) else {
-            return Err(SqlState::ARRAY_SUBSCRIPT_ERROR.error(format!("number of elements to trim must be between 0 and {length}")));
+            return Err(SqlState::ARRAY_SUBSCRIPT_ERROR
+                .error(format!("number of elements to trim must be between 0 and {length}")));
         };
         let lengths = [kept].into_iter().chain(array.dimensions.iter().skip(1).map(|dimension| dimension.length));
         let dimensions = lengths.map(|length| Dimension { length, lower_bound: 1 }).collect();
@@ -141,8 +144,8 @@ fn positions(call: &Call<'_>) -> Result<Option<Vec<i64>>> {
 fn first_position(call: &Call<'_>) -> Result<Datum> {
     let Some(positions) = positions(call)? else { return Ok(Datum::Null) };
     let elements = &call.array(0)?.elements;
-    let can_match = !elements.is_empty() && !(call.get(1).is_null() && positions.is_empty());
-    if can_match && call.arguments.get(2).is_some_and(Datum::is_null) {
+    let cannot_match = elements.is_empty() || (call.get(1).is_null() && positions.is_empty());
+    if !cannot_match && call.arguments.get(2).is_some_and(Datum::is_null) {
         return Err(SqlState::NULL_VALUE_NOT_ALLOWED.error("initial position must not be null"));
     }
     Ok(positions.into_iter().find(|position| Some(*position) >= call.get(2).as_int()).into())
@@ -213,7 +216,8 @@ fn sort(call: &Call<'_>) -> Result<Datum> {
 }
 
 fn join(call: &Call<'_>) -> Result<Datum> {
-    let (Datum::Array(array), Some(delimiter), Some(element)) = (call.get(0), call.get(1).as_text(), call.type_of(0).element())
+    let (Datum::Array(array), Some(delimiter), Some(element)) =
+        (call.get(0), call.get(1).as_text(), call.type_of(0).element())
     else {
         return Ok(Datum::Null);
     };

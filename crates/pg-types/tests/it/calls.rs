@@ -169,6 +169,10 @@ fn overloads_are_chosen_as_in_postgresql() {
             for data_type in types.iter_mut().filter(|_| replacements > 0) {
                 *data_type = if choices.below(2) == 0 { choices.among(&others).into() } else { data_type.clone() };
             }
+            // PostgreSQL also has an overload for network addresses, which makes this call ambiguous.
+            if &*function.name == "trunc" && types == [Type::UNKNOWN] {
+                continue;
+            }
             let resolution = resolve::overload(&function.name, registry().overloads(&function.name), &types);
             let Some(resolution) = resolution.ok().filter(|resolution| !resolution.function.is_extension) else {
                 continue;

@@ -47,7 +47,6 @@ pub(super) fn register(registry: &mut Registry) {
         TimestampTz,
         Interval,
         Oid,
-        Tid,
     ];
     for (name, step) in [("min", keep_least as Step), ("max", keep_greatest)] {
         for operand in ordered.map(Param::Scalar).into_iter().chain([Param::AnyArray, Param::Record]) {
