@@ -3,6 +3,7 @@
 //! Invariant: each [`ColumnId`] is defined in one place of a query. An expression may refer to the columns of its node's
 //! inputs, and to those of any enclosing subquery expression or join, which makes it correlated.
 
+mod conditions;
 mod properties;
 mod traverse;
 

@@ -98,3 +98,13 @@ impl Relation {
         }
     }
 }
+
+impl Operand {
+    /// Returns what the operand uses without defining it.
+    pub fn references(&self) -> References {
+        let mut references = self.input.references();
+        let own_columns = self.input.output_columns();
+        references.columns.extend(self.columns.iter().filter(|column| !own_columns.contains(column)));
+        references
+    }
+}

@@ -1,0 +1,215 @@
+//! Computes the value of one window function for each row of a partition.
+
+use std::ops::Range;
+
+use weir_pg_types::{Accumulator, Body, Datum, Result, SqlState, WindowKind};
+
+use super::bounds::Bound;
+use super::{Partition, Position};
+use crate::execute::aggregate::{AggregateFunction, append_filtered};
+use crate::execute::buffer::KeyTable;
+use crate::execute::compiler::Compiler;
+use crate::execute::expression::Expression;
+use crate::execute::frame::Frame;
+use crate::execute::resources::Reservation;
+use crate::execute::sort::{Direction, Row};
+use crate::plan::{ColumnId, WindowCall};
+
+/// A call with `OVER`.
+pub(super) struct WindowFunction {
+    pub(super) column: ColumnId,
+    filter: Option<Expression>,
+    arguments: Vec<Expression>,
+    /// The positions of the arguments in a row. The result of the filter precedes them.
+    operands: Range<usize>,
+    bounds: [Bound; 2],
+    /// The frame of the previous row.
+    rows: Range<usize>,
+    /// With `IGNORE NULLS`: the positions of the rows whose first argument is not NULL.
+    candidates: Option<Vec<usize>>,
+    kind: Kind,
+}
+
+enum Kind {
+    BuiltIn(WindowKind),
+    Aggregate(Box<RunningAggregate>),
+}
+
+/// An aggregate that receives only the new rows of a frame whose start has not moved.
+struct RunningAggregate {
+    function: AggregateFunction,
+    /// The state, the rows that it has received, and its result.
+    progress: Option<(Box<dyn Accumulator>, Range<usize>, Datum)>,
+    /// With `DISTINCT`: the arguments that the state has received.
+    seen: Option<KeyTable>,
+    memory: Reservation,
+}
+
+impl Compiler {
+    /// Compiles a call whose operands follow `operand_count` others in a row, and adds their number to it.
+    pub(super) fn window_function(
+        &mut self,
+        column: ColumnId,
+        window: &WindowCall,
+        direction: Direction,
+        operand_count: &mut usize,
+    ) -> Result<WindowFunction> {
+        let call = &window.call;
+        let operands = *operand_count + 1..*operand_count + 1 + call.arguments.len();
+        *operand_count = operands.end;
+        let kind = match call.function.body {
+            Body::Window(kind) => Kind::BuiltIn(kind),
+            _ => Kind::Aggregate(Box::new(RunningAggregate {
+                function: AggregateFunction::new(&call.function, &call.arguments, self.column_type(column)),
+                progress: None,
+                seen: window.is_distinct.then(KeyTable::default),
+                memory: self.reservation(),
+            })),
+        };
+        Ok(WindowFunction {
+            column,
+            filter: self.optional(window.filter.as_ref())?,
+            arguments: self.expressions(&call.arguments)?,
+            operands,
+            bounds: [
+                self.bound(&window.start, window.unit, false, direction, operand_count)?,
+                self.bound(&window.end, window.unit, true, direction, operand_count)?,
+            ],
+            rows: 0..0,
+            candidates: (window.ignores_nulls && !call.arguments.is_empty()).then(Vec::new),
+            kind,
+        })
+    }
+}
+
+impl WindowFunction {
+    pub(super) fn open(&mut self, frame: &mut Frame) -> Result<()> {
+        self.bounds.iter_mut().try_for_each(|bound| bound.open(frame))
+    }
+
+    pub(super) fn append_operands(&self, frame: &mut Frame, row: &mut Row) -> Result<()> {
+        append_filtered(self.filter.as_ref(), &self.arguments, frame, row)?;
+        self.bounds.iter().try_for_each(|bound| bound.append_operands(frame, row))
+    }
+
+    pub(super) fn start_partition(&mut self, partition: &Partition) {
+        self.rows = 0..0;
+        if let Kind::Aggregate(aggregate) = &mut self.kind {
+            aggregate.progress = None;
+        }
+        if let Some(candidates) = &mut self.candidates {
+            let has_value = |position: &usize| !partition.rows[*position][self.operands.start].is_null();
+            *candidates = (0..partition.rows.len()).filter(has_value).collect();
+        }
+    }
+
+    /// Returns the value for a row. The rows of a partition are evaluated in order.
+    pub(super) fn evaluate(&mut self, partition: &Partition, current: Position, frame: &Frame) -> Result<Datum> {
+        // As in PostgreSQL, a bound never moves back, even where the subtraction of months does not keep the order.
+        let start = self.bounds[0].locate(partition, current).max(self.rows.start);
+        self.rows = start..self.bounds[1].locate(partition, current).max(self.rows.end).max(start);
+        match &mut self.kind {
+            Kind::Aggregate(aggregate) => aggregate.evaluate(partition, self.rows.clone(), &self.operands, frame),
+            &mut Kind::BuiltIn(kind) => self.built_in(kind, partition, current),
+        }
+    }
+
+    fn built_in(&self, kind: WindowKind, partition: &Partition, current: Position) -> Result<Datum> {
+        let arguments = &partition.rows[current.row][self.operands.clone()];
+        let row_count = partition.rows.len();
+        let peers = partition.peers(current.group);
+        let ordinal = |index: usize| Datum::Int(index as i64 + 1);
+        let first = self.candidates_before(self.rows.start);
+        let end = self.candidates_before(self.rows.end);
+        let in_frame = |index: Option<usize>| {
+            index.filter(|index| (first..end).contains(index)).and_then(|index| self.candidate(partition, index)).into()
+        };
+        Ok(match kind {
+            WindowKind::RowNumber => ordinal(current.row),
+            WindowKind::Rank => ordinal(peers.start),
+            WindowKind::DenseRank => ordinal(current.group),
+            WindowKind::PercentRank => (peers.start as f64 / (row_count - 1).max(1) as f64).into(),
+            WindowKind::CumeDist => (peers.end as f64 / row_count as f64).into(),
+            WindowKind::Ntile => {
+                let argument = &partition.rows[0][self.operands.start];
+                let bucket_count = positive(argument, "ntile", SqlState::INVALID_ARGUMENT_FOR_NTILE)?;
+                bucket_count.map(|bucket_count| ordinal(bucket(current.row, row_count, bucket_count))).into()
+            }
+            WindowKind::Lag | WindowKind::Lead => {
+                let Some(offset) = arguments.get(1).map_or(Some(1), Datum::as_int) else { return Ok(Datum::Null) };
+                let distance = usize::try_from(offset.unsigned_abs()).unwrap_or(usize::MAX);
+                let index = match offset {
+                    0 => return Ok(arguments[0].clone()),
+                    _ if (offset > 0) == (kind == WindowKind::Lag) => {
+                        self.candidates_before(current.row).checked_sub(distance)
+                    }
+                    _ => self.candidates_before(current.row + 1).checked_add(distance - 1),
+                };
+                index.and_then(|index| self.candidate(partition, index)).or_else(|| arguments.get(2).cloned()).into()
+            }
+            WindowKind::FirstValue => in_frame(Some(first)),
+            WindowKind::LastValue => in_frame(end.checked_sub(1)),
+            WindowKind::NthValue => {
+                let number = positive(&arguments[1], "nth_value", SqlState::INVALID_ARGUMENT_FOR_NTH_VALUE)?;
+                in_frame(number.and_then(|number| first.checked_add(number - 1)))
+            }
+        })
+    }
+
+    /// Returns the number of rows before a position whose value can be a result.
+    fn candidates_before(&self, position: usize) -> usize {
+        self.candidates.as_ref().map_or(position, |candidates| candidates.partition_point(|other| *other < position))
+    }
+
+    fn candidate(&self, partition: &Partition, index: usize) -> Option<Datum> {
+        let position = self.candidates.as_ref().map_or(Some(index), |candidates| candidates.get(index).copied())?;
+        Some(partition.rows.get(position)?[self.operands.start].clone())
+    }
+}
+
+/// Returns an argument that must be positive, unless it is NULL.
+fn positive(argument: &Datum, function: &str, state: SqlState) -> Result<Option<usize>> {
+    match argument.as_int() {
+        Some(..=0) => Err(state.error(format!("argument of {function} must be greater than zero"))),
+        value => Ok(value.map(|value| usize::try_from(value).unwrap_or(usize::MAX))),
+    }
+}
+
+/// Returns the zero-based bucket of a row. The first buckets have one row more than the others.
+fn bucket(row: usize, row_count: usize, bucket_count: usize) -> usize {
+    let size = row_count / bucket_count;
+    let large_count = row_count % bucket_count;
+    if row < large_count * (size + 1) { row / (size + 1) } else { (row - large_count) / size }
+}
+
+impl RunningAggregate {
+    fn evaluate(
+        &mut self,
+        partition: &Partition,
+        rows: Range<usize>,
+        operands: &Range<usize>,
+        frame: &Frame,
+    ) -> Result<Datum> {
+        let (mut state, received_end) = match self.progress.take() {
+            Some(progress) if progress.1 == rows => return Ok(self.progress.insert(progress).2.clone()),
+            Some((state, received, _)) if received.start == rows.start => (state, received.end),
+            _ => {
+                self.seen.iter_mut().for_each(|seen| *seen = KeyTable::default());
+                (self.function.start()?, rows.start)
+            }
+        };
+        for row in &partition.rows[received_end..rows.end] {
+            frame.cancellation.check()?;
+            if let [Datum::Bool(true), arguments @ ..] = &row[operands.start - 1..operands.end]
+                && !self.function.ignores(arguments)
+                && self.seen.as_mut().is_none_or(|seen| seen.insert(arguments).1)
+            {
+                self.function.update(&mut *state, arguments, &frame.context)?;
+            }
+        }
+        self.memory.require(state.size_bytes() + self.seen.as_ref().map_or(0, KeyTable::size_bytes))?;
+        let result = self.function.finish(&mut *state, &[], &frame.context)?;
+        self.progress = Some((state, rows, result.clone()));
+        Ok(result)
+    }
+}
