@@ -7,6 +7,7 @@
 
 mod calls;
 mod formats;
+mod json;
 mod numbers;
 mod oracle;
 mod patterns;

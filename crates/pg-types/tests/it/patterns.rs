@@ -7,7 +7,7 @@ use crate::calls::Choices;
 use crate::oracle::{Oracle, quoted};
 
 /// Calls a function with arguments of type `text`.
-fn call(name: &str, texts: &[&str]) -> Result<(Type, Vec<Datum>)> {
+pub(crate) fn call(name: &str, texts: &[&str]) -> Result<(Type, Vec<Datum>)> {
     let resolution = resolve::overload(name, registry().overloads(name), &vec![Type::TEXT; texts.len()])?;
     let arguments: Vec<Datum> = texts.iter().copied().map(Datum::from).collect();
     let result_type = &resolution.result_type;

@@ -86,7 +86,7 @@ const UUIDS: &[&str] = &[
     " a0eebc999c0b4ef8bb6d6bb9bd380a11",
 ];
 
-const LONG: &str = "123456789 123456789 123456789 123456789 123456789 123456789 12ä4";
+const LONG: &str = "This text is longer than a name, and is cut within this letterä.";
 
 pub(super) const SAMPLES: Samples = Samples {
     values: &[
