@@ -18,7 +18,7 @@ type Columns = &'static [(&'static str, Param)];
 const SELECTORS: [(&str, Param, Option<&str>, Selector); 3] = [
     ("->", TEXT, Some("object_field"), |document, call| document.field(call.text(1)?)),
     ("->", INT4, Some("array_element"), |document, call| document.element(call.int(1)?)),
-    ("#>", TEXT_ARRAY, None, |document, call| document.descend(&call.array(1)?.elements)),
+    ("#>", TEXT_ARRAY, None, follow_path),
 ];
 
 pub(super) fn register(registry: &mut Registry) {
@@ -80,6 +80,14 @@ fn register_extraction(registry: &mut Registry, prefix: &str, json: Param, colum
     registry.set(&format!("{prefix}_each{suffix}"), &[json], Param::Record, each).with_columns(columns);
     let elements = move |call: &Call<'_>| rows(call, Kind::Array, &|_, element| present(element));
     registry.set(&format!("{prefix}_array_elements{suffix}"), &[json], result, elements).with_columns(&columns[1..]);
+}
+
+fn follow_path<'a>(document: Document<'a>, call: &Call<'a>) -> Result<Option<Document<'a>>> {
+    match (&call.array(1)?.elements[..], call.get(0).as_text()) {
+        // PostgreSQL keeps the white space before a scalar that is the whole document.
+        ([], Some(text)) if document.kind().is_scalar() => Ok(Some(Document::Text(text.trim_ascii_end()))),
+        (path, _) => document.descend(path),
+    }
 }
 
 /// Returns a row for each part of the first argument.

@@ -9,7 +9,7 @@ use crate::{Call, Datum, Result, check_size};
 /// A JSON value, or a part of one.
 #[derive(Clone, Copy)]
 pub(super) enum Document<'a> {
-    /// Valid text without white space around it.
+    /// Valid text. Only a scalar may have white space, and only before it.
     Text(&'a str),
     Binary(&'a Json),
 }
@@ -19,13 +19,13 @@ impl<'a> Document<'a> {
     pub(super) fn argument(call: &Call<'a>) -> Result<Self> {
         match call.get(0) {
             Datum::Jsonb(json) => Ok(Self::Binary(json)),
-            _ => Ok(Self::Text(reader::trim(call.text(0)?))),
+            _ => Ok(Self::Text(call.text(0)?.trim_ascii())),
         }
     }
 
     pub(super) fn kind(self) -> Kind {
         match self {
-            Self::Text(text) => reader::kind(text),
+            Self::Text(text) => reader::kind(text.trim_ascii_start()),
             Self::Binary(json) => json.kind(),
         }
     }
@@ -54,7 +54,14 @@ impl<'a> Document<'a> {
         match self {
             Self::Binary(json) => Ok(json.field(key).map(Self::Binary)),
             Self::Text(_) if self.kind() != Kind::Object => Ok(None),
-            Self::Text(_) => Ok(self.parts(Kind::Object)?.into_iter().rfind(|part| part.0 == key).map(|part| part.1)),
+            Self::Text(text) => {
+let mut found = None;
+reader::visit_parts(text, &mut |name, value| {
+if name == key { found = Some(Self::Text(value)); }
+Ok(())
+})?;
+Ok(found)
+}
         }
     }
 
@@ -99,7 +106,7 @@ impl<'a> Document<'a> {
     pub(super) fn to_text(self) -> Result<Datum> {
         Ok(match (self, self.kind()) {
             (_, Kind::Null) => Datum::Null,
-            (Self::Text(text), Kind::String) => reader::unescape(&text[1..text.len() - 1])?.as_ref().into(),
+            (Self::Text(text), Kind::String) => reader::unescape(&text[..text.len() - 1].trim_ascii_start()[1..])?.as_ref().into(),
             (Self::Text(text), _) => text.into(),
             (Self::Binary(Json::String(string)), _) => string.clone().into(),
             (Self::Binary(json), _) => json.to_string().into(),

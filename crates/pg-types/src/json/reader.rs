@@ -7,7 +7,7 @@ use super::{DEPTH_MAX, too_deep};
 use crate::numbers::Numeric;
 use crate::{Error, Result, SqlState, check_size};
 
-const SPACES: [char; 4] = [' ', '\t', '\n', '\r'];
+
 
 impl Json {
     /// Parses the text of a `jsonb`.
@@ -25,10 +25,7 @@ pub(super) fn validate(text: &str) -> Result<()> {
     reader.finish()
 }
 
-/// Removes the white space around a value.
-pub(super) fn trim(text: &str) -> &str {
-    text.trim_matches(SPACES)
-}
+
 
 /// Returns the type of the value at the start of `text`, if it is valid.
 pub(super) fn kind(text: &str) -> Kind {

@@ -39,10 +39,12 @@ impl Evaluation {
     }
 }
 
-pub(super) fn evaluate(path: &Path, root: &Json, variables: Option<&Json>) -> Result<Evaluation> {
+/// Evaluates a path. A probe yields items only so that their existence can be tested.
+pub(super) fn evaluate(path: &Path, root: &Json, variables: Option<&Json>, is_probe: bool) -> Result<Evaluation> {
     let is_strict = path.is_strict;
     let steps = &Cell::new(0);
-    Scope { root, variables, is_strict, checks_structure: is_strict, current: root, last: 0, steps }.attempt(&path.expression)
+    let scope = Scope { root, variables, is_strict, checks_structure: is_strict, current: root, last: 0, steps };
+    if is_probe { scope.probe(&path.expression) } else { scope.attempt(&path.expression) }
 }
 
 /// Separates the errors in the data, which can be suppressed, from all others.
@@ -80,6 +82,15 @@ impl Scope<'_> {
         let mut items = Vec::new();
         let error = data_error(self.evaluate(expression, &mut items))?;
         Ok(Evaluation { items, error, is_strict: self.is_strict })
+    }
+
+    /// Evaluates an expression for a test of existence, in which a sign skips other items than numbers in lax mode.
+    fn probe(self, expression: &Expression) -> Result<Evaluation> {
+        let (Expression::Sign { operand, .. }, false) = (expression, self.is_strict) else { return self.attempt(expression) };
+        let mut items = Vec::new();
+        let error = data_error(self.operand(operand).map(|operands| items = operands))?;
+        items.retain(|item| item.kind() == Kind::Number);
+        Ok(Evaluation { items, error, is_strict: false })
     }
 
     /// Returns an item, or the elements of an array in lax mode.
@@ -124,14 +135,14 @@ impl Scope<'_> {
     }
 
     fn variable(self, name: &str) -> Result<Json> {
-        // The operators have no variables, and treat every one as null.
-        let value = self.variables.map_or(Some(&Json::Null), |variables| variables.field(name));
+        let value = self.variables.and_then(|variables| variables.field(name));
         value.cloned().ok_or_else(|| SqlState::UNDEFINED_OBJECT.error(format!("could not find jsonpath variable \"{name}\"")))
     }
 
     /// The error of a later accessor replaces that of an earlier one, because it concerns an earlier item.
     fn access_all(mut self, base: &Expression, accessors: &[Accessor], output: &mut Vec<Json>) -> Result<()> {
         let Evaluation { mut items, mut error, .. } = self.attempt(base)?;
+        let mut follows_descent = false;
         for accessor in accessors {
             let result = std::mem::take(&mut items).iter().try_for_each(|item| {
                 let count = items.len();
@@ -139,7 +150,16 @@ impl Scope<'_> {
                 self.spend(1 + items.len() - count)?;
                 check_size(size_of_val(&items[..]))
             });
-            error = data_error(result)?.or(error);
+            error = match data_error(result)? {
+                // Whether PostgreSQL continues after such an error depends on the level of the item.
+                Some(cause) if follows_descent => {
+                    return Err(Error::unsupported("an invalid item after .** in a jsonpath")
+                        .with_detail(cause.report().message.clone())
+                        .with_hint("Select the valid items with a filter."));
+                }
+                latest => latest.or(error),
+            };
+            follows_descent |= matches!(accessor, Accessor::Descendants(0, _));
             self.checks_structure &= !matches!(accessor, Accessor::Descendants(..));
         }
         output.append(&mut items);
@@ -220,7 +240,7 @@ impl Scope<'_> {
         match predicate {
             Expression::Not(operand) => Ok(self.test(operand)?.map(|truth| !truth)),
             Expression::IsUnknown(operand) => Ok(Some(self.test(operand)?.is_none())),
-            Expression::Exists(operand) => Ok(self.attempt(operand)?.exists().ok()),
+            Expression::Exists(operand) => Ok(self.probe(operand)?.exists().ok()),
             Expression::Binary(left, operator @ (Operator::And | Operator::Or), right) => {
                 let decisive = Some(*operator == Operator::Or);
                 let left = self.test(left)?;

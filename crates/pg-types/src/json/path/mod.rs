@@ -62,22 +62,22 @@ fn is_silent(call: &Call<'_>) -> bool {
 }
 
 /// Returns the evaluation of a call's path over its document.
-fn evaluate(call: &Call<'_>) -> Result<Evaluation> {
+fn evaluate(call: &Call<'_>, is_probe: bool) -> Result<Evaluation> {
     let variables = match call.get(2) {
         Datum::Jsonb(variables) if matches!(**variables, Json::Object(_)) => Some(&**variables),
         Datum::Jsonb(_) => return Err(invalid_argument("\"vars\" argument is not an object")),
         _ => None,
     };
-    evaluation::evaluate(&*cached(call.text(1)?)?, call.jsonb(0)?, variables)
+    evaluation::evaluate(&*cached(call.text(1)?)?, call.jsonb(0)?, variables, is_probe)
 }
 
 fn query(call: &Call<'_>) -> Result<Vec<Json>> {
-    let evaluation = evaluate(call)?;
+    let evaluation = evaluate(call, false)?;
     evaluation.error.filter(|_| !is_silent(call)).map_or(Ok(evaluation.items), Err)
 }
 
 fn exists(call: &Call<'_>) -> Result<Datum> {
-    match evaluate(call)?.exists() {
+    match evaluate(call, true)?.exists() {
         Err(_) if is_silent(call) => Ok(Datum::Null),
         result => result.map(Datum::from),
     }
