@@ -12,10 +12,14 @@ pub(super) fn register(registry: &mut Registry) {
     for (prefix, json) in [("json", JSON), ("jsonb", JSONB)] {
         registry.scalar(&format!("to_{prefix}"), &[Param::AnyElement], json, convert);
         for parameters in [&[][..], &[Param::Any]] {
-            registry.scalar(&format!("{prefix}_build_array"), parameters, json, build_array).accepts_nulls().is_variadic =
-                !parameters.is_empty();
-            registry.scalar(&format!("{prefix}_build_object"), parameters, json, build_object).accepts_nulls().is_variadic =
-                !parameters.is_empty();
+            registry
+                .scalar(&format!("{prefix}_build_array"), parameters, json, build_array)
+                .accepts_nulls()
+                .is_variadic = !parameters.is_empty();
+            registry
+                .scalar(&format!("{prefix}_build_object"), parameters, json, build_object)
+                .accepts_nulls()
+                .is_variadic = !parameters.is_empty();
         }
         registry.scalar(&format!("{prefix}_object"), &[TEXT_ARRAY], json, object_from_pairs);
         registry.scalar(&format!("{prefix}_object"), &[TEXT_ARRAY; 2], json, object_from_columns);
@@ -93,7 +97,13 @@ impl Writer<'_> {
         check_size(self.text.len())
     }
 
-    fn array(&mut self, elements: &[Datum], dimensions: &[Dimension], element_type: &Type, separator: &str) -> Result<()> {
+    fn array(
+        &mut self,
+        elements: &[Datum],
+        dimensions: &[Dimension],
+        element_type: &Type,
+        separator: &str,
+    ) -> Result<()> {
         let count = dimensions.first().map_or(0, |outer| outer.length);
         self.list(["[", separator, "]"], count, &|writer, index| {
             if dimensions.len() == 1 {
@@ -180,7 +190,9 @@ fn convert(call: &Call<'_>) -> Result<Datum> {
 
 fn build_array(call: &Call<'_>) -> Result<Datum> {
     build(call, &|writer| {
-        writer.list(["[", ", ", "]"], call.arguments.len(), &|writer, index| writer.value(call.get(index), call.type_of(index)))
+        writer.list(["[", ", ", "]"], call.arguments.len(), &|writer, index| {
+            writer.value(call.get(index), call.type_of(index))
+        })
     })
 }
 

@@ -36,9 +36,13 @@ pub(super) const JSONB_CODEC: Codec = Codec {
 pub(super) fn register(registry: &mut Registry) {
     registry.add_codec(Scalar::Json, JSON_CODEC);
     registry.add_codec(Scalar::Jsonb, JSONB_CODEC);
-    registry.add_cast(Scalar::Json, Scalar::Jsonb, CastContext::Assignment, |call| Ok(Json::parse(call.text(0)?)?.into()));
-    registry.add_cast(Scalar::Jsonb, Scalar::Json, CastContext::Assignment, |call| Ok(call.jsonb(0)?.to_string().into()));
-    for target in [Scalar::Bool, Scalar::Numeric, Scalar::Int2, Scalar::Int4, Scalar::Int8, Scalar::Float4, Scalar::Float8] {
+    registry
+        .add_cast(Scalar::Json, Scalar::Jsonb, CastContext::Assignment, |call| Ok(Json::parse(call.text(0)?)?.into()));
+    registry
+        .add_cast(Scalar::Jsonb, Scalar::Json, CastContext::Assignment, |call| Ok(call.jsonb(0)?.to_string().into()));
+    for target in
+        [Scalar::Bool, Scalar::Numeric, Scalar::Int2, Scalar::Int4, Scalar::Int8, Scalar::Float4, Scalar::Float8]
+    {
         registry.add_cast(Scalar::Jsonb, target, CastContext::Explicit, cast_scalar);
     }
     registry.scalar("jsonb_pretty", &[JSONB], TEXT, |call| {

@@ -55,13 +55,15 @@ impl<'a> Document<'a> {
             Self::Binary(json) => Ok(json.field(key).map(Self::Binary)),
             Self::Text(_) if self.kind() != Kind::Object => Ok(None),
             Self::Text(text) => {
-let mut found = None;
-reader::visit_parts(text, &mut |name, value| {
-if name == key { found = Some(Self::Text(value)); }
-Ok(())
-})?;
-Ok(found)
-}
+                let mut found = None;
+                reader::visit_parts(text, &mut |name, value| {
+                    if name == key {
+                        found = Some(Self::Text(value));
+                    }
+                    Ok(())
+                })?;
+                Ok(found)
+            }
         }
     }
 
@@ -106,7 +108,9 @@ Ok(found)
     pub(super) fn to_text(self) -> Result<Datum> {
         Ok(match (self, self.kind()) {
             (_, Kind::Null) => Datum::Null,
-            (Self::Text(text), Kind::String) => reader::unescape(&text[..text.len() - 1].trim_ascii_start()[1..])?.as_ref().into(),
+            (Self::Text(text), Kind::String) => {
+                reader::unescape(&text[..text.len() - 1].trim_ascii_start()[1..])?.as_ref().into()
+            }
             (Self::Text(text), _) => text.into(),
             (Self::Binary(Json::String(string)), _) => string.clone().into(),
             (Self::Binary(json), _) => json.to_string().into(),

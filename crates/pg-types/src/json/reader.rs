@@ -7,8 +7,6 @@ use super::{DEPTH_MAX, too_deep};
 use crate::numbers::Numeric;
 use crate::{Error, Result, SqlState, check_size};
 
-
-
 impl Json {
     /// Parses the text of a `jsonb`.
     pub fn parse(text: &str) -> Result<Self> {
@@ -24,8 +22,6 @@ pub(super) fn validate(text: &str) -> Result<()> {
     reader.fragment()?;
     reader.finish()
 }
-
-
 
 /// Returns the type of the value at the start of `text`, if it is valid.
 pub(super) fn kind(text: &str) -> Kind {

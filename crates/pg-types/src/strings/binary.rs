@@ -30,7 +30,8 @@ pub(super) fn register(registry: &mut Registry) {
             Ok(Datum::Bytes(bytes[start..bytes.len() - removed].into()))
         });
     }
-    registry.scalar("reverse", &[BYTEA], BYTEA, |call| Ok(Datum::Bytes(call.bytes(0)?.iter().rev().copied().collect())));
+    registry
+        .scalar("reverse", &[BYTEA], BYTEA, |call| Ok(Datum::Bytes(call.bytes(0)?.iter().rev().copied().collect())));
     registry.scalar("bit_count", &[BYTEA], INT8, |call| {
         Ok(integer(call.bytes(0)?.iter().map(|byte| byte.count_ones() as usize).sum()))
     });

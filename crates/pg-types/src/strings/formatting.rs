@@ -74,7 +74,9 @@ impl Formatter<'_> {
     fn position(&mut self) -> Result<Option<usize>> {
         let start = self.rest;
         match self.number()? {
-            Some(0) if self.accept('$') => Err(invalid("format specifies argument 0, but arguments are numbered from 1")),
+            Some(0) if self.accept('$') => {
+                Err(invalid("format specifies argument 0, but arguments are numbered from 1"))
+            }
             Some(position) if self.accept('$') => Ok(Some(clamp(position))),
             _ => {
                 self.rest = start;
@@ -120,7 +122,9 @@ impl Formatter<'_> {
         let value = match (kind, self.argument(position)?) {
             ('I', Some(name)) => quote_identifier(&name),
             ('I', None) => {
-                return Err(SqlState::NULL_VALUE_NOT_ALLOWED.error("null values cannot be formatted as an SQL identifier"));
+                return Err(
+                    SqlState::NULL_VALUE_NOT_ALLOWED.error("null values cannot be formatted as an SQL identifier")
+                );
             }
             ('L', value) => value.map_or("NULL".into(), |value| quote_literal(&value)),
             (_, value) => value.unwrap_or_default(),

@@ -75,7 +75,9 @@ fn matches(mut subject: &[u8], mut pattern: &[u8], is_text: bool) -> Result<bool
 }
 
 fn invalid_escape() -> Error {
-    SqlState::INVALID_ESCAPE_SEQUENCE.error("invalid escape string").with_hint("Escape string must be empty or one character.")
+    SqlState::INVALID_ESCAPE_SEQUENCE
+        .error("invalid escape string")
+        .with_hint("Escape string must be empty or one character.")
 }
 
 /// Rewrites a pattern so that its escape character is the backslash.

@@ -7,7 +7,6 @@ use super::{Keyword, KeywordCategory};
 use crate::params::{BOOL, TEXT, TEXT_ARRAY};
 use crate::{Call, Datum, Param, Registry, Result, SqlState, Type, cast, check_size};
 
-
 pub(super) fn register(registry: &mut Registry) {
     registry.scalar("quote_ident", &[TEXT], TEXT, |call| {
         check_size(call.text(0)?.len())?;

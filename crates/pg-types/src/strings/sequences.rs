@@ -24,9 +24,13 @@ pub(super) fn register(registry: &mut Registry) {
             concatenate(&[text(0)?, text(1)?], &Type::TEXT)
         });
     }
-    for (name, operand) in
-        [("length", BPCHAR), ("char_length", TEXT), ("char_length", BPCHAR), ("character_length", TEXT), ("character_length", BPCHAR)]
-    {
+    for (name, operand) in [
+        ("length", BPCHAR),
+        ("char_length", TEXT),
+        ("char_length", BPCHAR),
+        ("character_length", TEXT),
+        ("character_length", BPCHAR),
+    ] {
         registry.scalar(name, &[operand], INT4, |call| Ok(integer(length(call.get(0)))));
     }
     for operand in [TEXT, BPCHAR, BYTEA] {

@@ -20,7 +20,8 @@ pub(super) fn register(registry: &mut Registry) {
     }
     for parameters in [&[TEXT, INT4][..], &[TEXT, INT4, TEXT]] {
         registry.scalar("lpad", parameters, TEXT, |call| pad(call).map(|(text, padding)| (padding + text).into()));
-        registry.scalar("rpad", parameters, TEXT, |call| pad(call).map(|(text, padding)| [text, &padding].concat().into()));
+        registry
+            .scalar("rpad", parameters, TEXT, |call| pad(call).map(|(text, padding)| [text, &padding].concat().into()));
     }
     registry.scalar("left", &[TEXT, INT4], TEXT, |call| {
         let count = call.int(1)?;
@@ -131,6 +132,8 @@ fn chr(call: &Call<'_>) -> Result<Datum> {
     match char::from_u32(code) {
         Some('\0') => Err(SqlState::PROGRAM_LIMIT_EXCEEDED.error("null character not permitted")),
         Some(character) => Ok(character.to_string().into()),
-        None => Err(SqlState::PROGRAM_LIMIT_EXCEEDED.error(format!("requested character not valid for encoding: {code}"))),
+        None => {
+            Err(SqlState::PROGRAM_LIMIT_EXCEEDED.error(format!("requested character not valid for encoding: {code}")))
+        }
     }
 }

@@ -12,10 +12,11 @@ pub(crate) fn call(name: &str, texts: &[&str]) -> Result<(Type, Vec<Datum>)> {
 }
 
 fn call_as(name: &str, texts: &[&str], data_type: &Type) -> Result<(Type, Vec<Datum>)> {
-let resolution = resolve::overload(name, registry().overloads(name), &vec![data_type.clone(); texts.len()])?;
-let context = &Context::default();
-let arguments = texts.iter().zip(&resolution.argument_types).map(|(text, data_type)| io::input(text, data_type, context));
-let arguments = arguments.collect::<Result<Vec<_>>>()?;
+    let resolution = resolve::overload(name, registry().overloads(name), &vec![data_type.clone(); texts.len()])?;
+    let context = &Context::default();
+    let arguments =
+        texts.iter().zip(&resolution.argument_types).map(|(text, data_type)| io::input(text, data_type, context));
+    let arguments = arguments.collect::<Result<Vec<_>>>()?;
     let result_type = &resolution.result_type;
     let call = Call { arguments: &arguments, types: &resolution.argument_types, result_type, context };
     Ok((result_type.clone(), vec![resolution.function.evaluate(&call)?]))
@@ -38,7 +39,8 @@ fn regular_expression(choices: &mut Choices, depth: usize) -> String {
                     }
                     _ => choices.among(&["a", "b", ".", "[aä]"]).to_owned(),
                 };
-                pattern += choices.among(&["", "", "", "*", "+", "?", "*?", "+?", "??", "{2}", "{0,2}", "{1,2}?", "{1,1}"]);
+                pattern +=
+                    choices.among(&["", "", "", "*", "+", "?", "*?", "+?", "??", "{2}", "{0,2}", "{1,2}?", "{1,1}"]);
             }
         }
     }
@@ -49,8 +51,11 @@ fn regular_expression(choices: &mut Choices, depth: usize) -> String {
 fn generated_patterns_match_as_in_postgresql() {
     let mut choices = Choices::new("patterns");
     let mut oracle = Oracle::default();
-    let symbols: Vec<&str> = r"a b A 1 , - - [ [ ] ] ^ $ ( ) (?: { } {1 * ? + | . # \ \d \W \s \n \0 [:alpha:]".split(' ').chain([" "]).collect();
-let mut add = |name: &str, texts: &[&str]| {
+    let symbols: Vec<&str> = r"a b A 1 , - - [ [ ] ] ^ $ ( ) (?: { } {1 * ? + | . # \ \d \W \s \n \0 [:alpha:]"
+        .split(' ')
+        .chain([" "])
+        .collect();
+    let mut add = |name: &str, texts: &[&str]| {
         let arguments: Vec<String> = texts.iter().map(|text| format!("{}::text", quoted(text))).collect();
         oracle.add(name, format!("SELECT \"{name}\"({})", arguments.join(", ")), &|_| call(name, texts));
     };
@@ -59,8 +64,11 @@ let mut add = |name: &str, texts: &[&str]| {
         let pattern = regular_expression(&mut choices, 2);
         add("regexp_match", &[&subject, &pattern]);
         add("regexp_replace", &[&subject, &pattern, r"<\&>", "g"]);
-        add("regexp_replace", &["aA b-1]{^\n\\.", &word(&mut choices, &symbols, 6), r"<\&>", choices.among(&["g", "gi", "gnx"])]);
-add("like", &[&subject, &word(&mut choices, &["a", "b", "ä", "%", "%", "_", r"\a"], 5)]);
+        add(
+            "regexp_replace",
+            &["aA b-1]{^\n\\.", &word(&mut choices, &symbols, 6), r"<\&>", choices.among(&["g", "gi", "gnx"])],
+        );
+        add("like", &[&subject, &word(&mut choices, &["a", "b", "ä", "%", "%", "_", r"\a"], 5)]);
     }
     oracle.check();
 }
@@ -69,8 +77,21 @@ add("like", &[&subject, &word(&mut choices, &["a", "b", "ä", "%", "%", "_", r"\
 fn generated_json_paths_select_as_in_postgresql() {
     const DOCUMENT: &str = r#"{"a": [1, {"a": -2.5, "b": [[3], "x"]}, null], "b": {"a": "xy", "b": true}}"#;
     const ACCESSORS: &[&str] = &[
-        ".a", ".a", ".b", ".*", "[*]", "[0]", "[1 to last]", ".**", ".**{2}", ".size()", ".abs()", " ? (@ > 0)", " ? (@.a != null)",
-        " ? (exists (@.b[1]))", r#" ? (@ starts with "x")"#,
+        ".a",
+        ".a",
+        ".b",
+        ".*",
+        "[*]",
+        "[0]",
+        "[1 to last]",
+        ".**",
+        ".**{2}",
+        ".size()",
+        ".abs()",
+        " ? (@ > 0)",
+        " ? (@.a != null)",
+        " ? (exists (@.b[1]))",
+        r#" ? (@ starts with "x")"#,
     ];
     let mut choices = Choices::new("paths");
     let mut oracle = Oracle::default();
@@ -79,7 +100,9 @@ fn generated_json_paths_select_as_in_postgresql() {
         let path = prefix.to_owned() + &word(&mut choices, ACCESSORS, 4);
         let name = choices.among(&["jsonb_path_query_array", "jsonb_path_query_array", "jsonb_path_exists"]);
         let texts = [DOCUMENT, &path, "{}", choices.among(&["true", "false"])];
-        oracle.add(name, format!("SELECT {name}({})", texts.map(quoted).join(", ")), &|_| call_as(name, &texts, &Type::UNKNOWN));
+        oracle.add(name, format!("SELECT {name}({})", texts.map(quoted).join(", ")), &|_| {
+            call_as(name, &texts, &Type::UNKNOWN)
+        });
     }
     oracle.check();
 }

@@ -86,7 +86,9 @@ impl Scope<'_> {
 
     /// Evaluates an expression for a test of existence, in which a sign skips other items than numbers in lax mode.
     fn probe(self, expression: &Expression) -> Result<Evaluation> {
-        let (Expression::Sign { operand, .. }, false) = (expression, self.is_strict) else { return self.attempt(expression) };
+        let (Expression::Sign { operand, .. }, false) = (expression, self.is_strict) else {
+            return self.attempt(expression);
+        };
         let mut items = Vec::new();
         let error = data_error(self.operand(operand).map(|operands| items = operands))?;
         items.retain(|item| item.kind() == Kind::Number);
@@ -136,7 +138,9 @@ impl Scope<'_> {
 
     fn variable(self, name: &str) -> Result<Json> {
         let value = self.variables.and_then(|variables| variables.field(name));
-        value.cloned().ok_or_else(|| SqlState::UNDEFINED_OBJECT.error(format!("could not find jsonpath variable \"{name}\"")))
+        value
+            .cloned()
+            .ok_or_else(|| SqlState::UNDEFINED_OBJECT.error(format!("could not find jsonpath variable \"{name}\"")))
     }
 
     /// The error of a later accessor replaces that of an earlier one, because it concerns an earlier item.
@@ -199,7 +203,9 @@ impl Scope<'_> {
             Accessor::Method(Method::Size) => output.push(Json::Number((item.as_elements().len() as i64).into())),
             Accessor::Method(Method::Type) => output.push(Json::String(item.kind().name().into())),
             Accessor::Method(method) => {
-                elements.try_for_each(|element| convert(*method, element).map(|number| output.push(Json::Number(number))))?;
+                elements.try_for_each(|element| {
+                    convert(*method, element).map(|number| output.push(Json::Number(number)))
+                })?;
             }
             Accessor::Member(key) => {
                 for element in elements {
@@ -257,7 +263,11 @@ impl Scope<'_> {
                 let Some(items) = self.known_operand(operand)? else { return Ok(None) };
                 let prefixes = self.attempt(prefix)?.items;
                 let prefix = prefixes.first().and_then(Json::as_str);
-                self.any(&mut items.iter().map(|item| Ok(item.as_str().zip(prefix).map(|(text, prefix)| text.starts_with(prefix)))))
+                self.any(
+                    &mut items
+                        .iter()
+                        .map(|item| Ok(item.as_str().zip(prefix).map(|(text, prefix)| text.starts_with(prefix)))),
+                )
             }
             Expression::LikeRegex { operand, pattern, .. } => {
                 let Some(items) = self.known_operand(operand)? else { return Ok(None) };
@@ -337,5 +347,7 @@ fn convert(method: Method, item: &Json) -> Result<Numeric> {
         (Method::Double, Json::String(text)) => to_double(text).map(Numeric::from_f64),
         _ => None,
     };
-    number.ok_or_else(|| NON_NUMERIC_ITEM.error(format!("jsonpath item method .{}() needs a numeric value", method.name())))
+    number.ok_or_else(|| {
+        NON_NUMERIC_ITEM.error(format!("jsonpath item method .{}() needs a numeric value", method.name()))
+    })
 }

@@ -11,8 +11,19 @@ const OPERANDS_MAX: usize = 200;
 const PATH_BYTES_MAX: usize = 100_000;
 
 const UNSUPPORTED_METHODS: [&str; 13] = [
-    "bigint", "boolean", "date", "datetime", "decimal", "integer", "keyvalue", "number", "string", "time", "time_tz",
-    "timestamp", "timestamp_tz",
+    "bigint",
+    "boolean",
+    "date",
+    "datetime",
+    "decimal",
+    "integer",
+    "keyvalue",
+    "number",
+    "string",
+    "time",
+    "time_tz",
+    "timestamp",
+    "timestamp_tz",
 ];
 
 pub(super) fn parse(text: &str) -> Result<Path> {
@@ -21,7 +32,9 @@ pub(super) fn parse(text: &str) -> Result<Path> {
     }
     let mut parser = Parser { rest: text, operand_count: 0, filter_depth: 0, subscript_depth: 0 };
     if parser.peek().is_empty() {
-        return Err(SqlState::INVALID_TEXT_REPRESENTATION.error(format!("invalid input syntax for type jsonpath: \"{text}\"")));
+        return Err(
+            SqlState::INVALID_TEXT_REPRESENTATION.error(format!("invalid input syntax for type jsonpath: \"{text}\""))
+        );
     }
     let is_strict = !parser.accept_word("lax") && parser.accept_word("strict");
     let expression = parser.expression(0)?;
@@ -137,8 +150,11 @@ impl<'a> Parser<'a> {
             if minimum <= COMPARISON_PRECEDENCE && !left.is_predicate() {
                 left = self.string_predicate(left)?;
             }
-            let mut candidates = OPERATORS.into_iter().filter(|entry| entry.2 >= minimum && entry.0 != Operator::StartsWith);
-            let Some((operator, _, precedence)) = candidates.find(|entry| self.accept(entry.1)) else { return Ok(left) };
+            let mut candidates =
+                OPERATORS.into_iter().filter(|entry| entry.2 >= minimum && entry.0 != Operator::StartsWith);
+            let Some((operator, _, precedence)) = candidates.find(|entry| self.accept(entry.1)) else {
+                return Ok(left);
+            };
             let right = self.expression(precedence + 1)?;
             let is_logical = precedence < COMPARISON_PRECEDENCE;
             self.require(left.is_predicate() == is_logical && right.is_predicate() == is_logical)?;
@@ -172,7 +188,12 @@ impl<'a> Parser<'a> {
             is_expanded: false,
             is_literal,
         };
-        Ok(Expression::LikeRegex { operand: operand.into(), pattern: Pattern::cached(&source, options)?, source, flags })
+        Ok(Expression::LikeRegex {
+            operand: operand.into(),
+            pattern: Pattern::cached(&source, options)?,
+            source,
+            flags,
+        })
     }
 
     /// Parses an expression that must be a predicate, or must not be one.
@@ -228,7 +249,9 @@ impl<'a> Parser<'a> {
     fn primary(&mut self) -> Result<Expression> {
         match self.peek().as_bytes() {
             [b'"', ..] => return Ok(Expression::Literal(Json::String(self.string()?.into()))),
-            [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => return Ok(Expression::Literal(Json::Number(self.number()?))),
+            [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => {
+                return Ok(Expression::Literal(Json::Number(self.number()?)));
+            }
             _ => {}
         }
         if self.accept("(") {
@@ -304,8 +327,10 @@ impl<'a> Parser<'a> {
         let name = name.to_ascii_lowercase();
         match Method::ALL.into_iter().find(|method| method.name() == name) {
             Some(method) => self.expect(")").map(|()| Accessor::Method(method)),
-            None if UNSUPPORTED_METHODS.contains(&&*name) => Err(Error::unsupported(format!("the jsonpath method .{name}()"))
-                .with_hint("Convert the result of the path in SQL.")),
+            None if UNSUPPORTED_METHODS.contains(&&*name) => {
+                Err(Error::unsupported(format!("the jsonpath method .{name}()"))
+                    .with_hint("Convert the result of the path in SQL."))
+            }
             None => Err(self.syntax_error()),
         }
     }

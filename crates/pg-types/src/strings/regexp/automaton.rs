@@ -119,7 +119,12 @@ impl Automaton {
         parts.iter().zip(fragments).try_for_each(|(part, fragment)| self.build(part, fragment))
     }
 
-    pub(super) fn build_repetition(&mut self, operand: &Node, quantifier: Quantifier, fragment: Fragment) -> Result<()> {
+    pub(super) fn build_repetition(
+        &mut self,
+        operand: &Node,
+        quantifier: Quantifier,
+        fragment: Fragment,
+    ) -> Result<()> {
         let count = quantifier.maximum.unwrap_or(quantifier.minimum.max(1));
         for (number, copy) in (1..).zip(self.divide(fragment, count as usize)?) {
             let inner = self.add_branch(copy)?;
@@ -230,7 +235,9 @@ impl<'a> Scanner<'a> {
             let character = if is_forward { characters.next() } else { characters.next_back() };
             self.advance(goal, direction, position, character);
             if self.steps > STEPS_MAX {
-                return Err(SqlState::PROGRAM_LIMIT_EXCEEDED.error("the regular expression is too slow for this string"));
+                return Err(
+                    SqlState::PROGRAM_LIMIT_EXCEEDED.error("the regular expression is too slow for this string")
+                );
             }
             if self.visits[goal] == self.round && !report(position) {
                 break;

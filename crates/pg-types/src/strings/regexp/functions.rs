@@ -28,7 +28,12 @@ const FAMILIES: [Family; 6] = [
         result: TEXT_ARRAY,
         body: |call| Ok(Datum::array(split(call)?)),
     },
-    Family { name: "regexp_count", parameter_names: &["string", "pattern", "start", "flags"], result: INT4, body: count },
+    Family {
+        name: "regexp_count",
+        parameter_names: &["string", "pattern", "start", "flags"],
+        result: INT4,
+        body: count,
+    },
     Family {
         name: "regexp_instr",
         parameter_names: &["string", "pattern", "start", "N", "endoption", "flags", "subexpr"],
@@ -44,7 +49,9 @@ const FAMILIES: [Family; 6] = [
 ];
 
 pub(in crate::strings) fn register(registry: &mut Registry) {
-    for (symbol, is_negated, ignores_case) in [("~", false, false), ("!~", true, false), ("~*", false, true), ("!~*", true, true)] {
+    for (symbol, is_negated, ignores_case) in
+        [("~", false, false), ("!~", true, false), ("~*", false, true), ("!~*", true, true)]
+    {
         for operand in [TEXT, NAME, BPCHAR] {
             registry.scalar(symbol, &[operand, TEXT], BOOL, move |call| {
                 let pattern = Pattern::cached(call.text(1)?, Options { ignores_case, ..Options::default() })?;
@@ -59,11 +66,14 @@ pub(in crate::strings) fn register(registry: &mut Registry) {
     }
     for names in [&WITH_FLAGS[..2], WITH_FLAGS] {
         let parameters = parameters(names);
-        registry.set("regexp_matches", &parameters, TEXT_ARRAY, |call| all_matches(call).map(rows)).with_names(names, &[]);
+        registry
+            .set("regexp_matches", &parameters, TEXT_ARRAY, |call| all_matches(call).map(rows))
+            .with_names(names, &[]);
         registry.set("regexp_split_to_table", &parameters, TEXT, |call| split(call).map(rows)).with_names(names, &[]);
     }
     let longest: &[&str] = &["string", "pattern", "replacement", "start", "N", "flags"];
-    for names in [&longest[..3], &["string", "pattern", "replacement", "flags"], &longest[..4], &longest[..5], longest] {
+    for names in [&longest[..3], &["string", "pattern", "replacement", "flags"], &longest[..4], &longest[..5], longest]
+    {
         registry.scalar("regexp_replace", &parameters(names), TEXT, replace).with_names(names, &[]);
     }
     registry.scalar("substring", &[TEXT; 2], TEXT, |call| substring(call.text(0)?, call.text(1)?));
@@ -91,7 +101,9 @@ fn global_pattern(call: &Call<'_>, flags_index: usize) -> Result<(Rc<Pattern>, b
     let mut options = Options::default();
     for flag in flags.chars().filter(|flag| *flag != 'g') {
         if !options.apply(flag)? {
-            return Err(SqlState::INVALID_PARAMETER_VALUE.error(format!("invalid regular expression option: \"{flag}\"")));
+            return Err(
+                SqlState::INVALID_PARAMETER_VALUE.error(format!("invalid regular expression option: \"{flag}\""))
+            );
         }
     }
     Ok((Pattern::cached(call.text(1)?, options)?, flags.contains('g')))

@@ -80,13 +80,22 @@ impl Layout {
                 Segment::build(part, fragment, automaton)?
             } else {
                 automaton.build_sequence(run, fragment)?;
-                Segment { fragment, preference: run.iter().find_map(|part| part.traits().preference), layout: Self::Plain }
+                Segment {
+                    fragment,
+                    preference: run.iter().find_map(|part| part.traits().preference),
+                    layout: Self::Plain,
+                }
             });
         }
         Ok(Self::Sequence(segments))
     }
 
-    fn build_iteration(operand: &Node, quantifier: Quantifier, fragment: Fragment, automaton: &mut Automaton) -> Result<Self> {
+    fn build_iteration(
+        operand: &Node,
+        quantifier: Quantifier,
+        fragment: Fragment,
+        automaton: &mut Automaton,
+    ) -> Result<Self> {
         let copies = automaton.divide(fragment, quantifier.maximum.unwrap_or(1) as usize)?;
         let inner = automaton.add_branch(copies[0])?;
         let first = Box::new(Segment::build(operand, inner, automaton)?);
@@ -162,7 +171,8 @@ impl Segment {
         scanner: &mut Scanner<'_>,
     ) -> Result<Option<Range<usize>>> {
         if range.is_empty() {
-            let end = scanner.end(self.fragment, range.clone(), None, &|_| self.preference != Some(Preference::Shortest))?;
+            let end =
+                scanner.end(self.fragment, range.clone(), None, &|_| self.preference != Some(Preference::Shortest))?;
             return Ok(end.map(|_| range));
         }
         let mut remainders = remainders.iter();

@@ -54,7 +54,8 @@ pub(super) fn parse(source: &str, options: Options) -> Result<(Node, usize)> {
     if source.len() > PATTERN_BYTES_MAX {
         return Err(too_complex());
     }
-    let mut parser = Parser { rest: source, options, group_count: 0, range_count: 0, depth: 0, is_in_lookaround: false };
+    let mut parser =
+        Parser { rest: source, options, group_count: 0, range_count: 0, depth: 0, is_in_lookaround: false };
     parser.prefix()?;
     if parser.options.is_literal {
         let characters = parser.rest.chars().map(|character| parser.literal(character));
@@ -268,7 +269,9 @@ impl Parser<'_> {
         self.is_in_lookaround = was_in_lookaround;
         match lookaround {
             _ if !self.accept(")") => Err(unbalanced_parentheses()),
-            Some(kind) => Ok(Node::Lookaround { operand, is_behind: kind.contains('<'), is_negated: kind.contains('!') }),
+            Some(kind) => {
+                Ok(Node::Lookaround { operand, is_behind: kind.contains('<'), is_negated: kind.contains('!') })
+            }
             None if captures => Ok(Node::Group(number, operand)),
             None => Ok(*operand),
         }
@@ -281,7 +284,14 @@ impl Parser<'_> {
     /// Reads what follows a backslash.
     fn escape(&mut self) -> Result<Element> {
         const CHARACTERS: [(char, char); 9] = [
-            ('a', '\x07'), ('b', '\x08'), ('B', '\\'), ('e', '\x1b'), ('f', '\x0c'), ('n', '\n'), ('r', '\r'), ('t', '\t'),
+            ('a', '\x07'),
+            ('b', '\x08'),
+            ('B', '\\'),
+            ('e', '\x1b'),
+            ('f', '\x0c'),
+            ('n', '\n'),
+            ('r', '\r'),
+            ('t', '\t'),
             ('v', '\x0b'),
         ];
         const CLASSES: [(char, &str); 3] = [('d', "digit"), ('s', "space"), ('w', "word")];
@@ -367,7 +377,8 @@ impl Parser<'_> {
     }
 
     fn member(&mut self) -> Result<Element> {
-        let Some((_, closing)) = [("[:", ":]"), ("[.", ".]"), ("[=", "=]")].into_iter().find(|pair| self.accept(pair.0))
+        let Some((_, closing)) =
+            [("[:", ":]"), ("[.", ".]"), ("[=", "=]")].into_iter().find(|pair| self.accept(pair.0))
         else {
             let character = self.next_character().ok_or_else(unbalanced_brackets)?;
             return if character == '\\' { self.escape() } else { Ok(Element::Character(character)) };

@@ -38,7 +38,11 @@ pub(super) enum Node {
     /// One character of a set.
     Class(Rc<ClassUnicode>),
     Constraint(Constraint),
-    Lookaround { operand: Box<Node>, is_behind: bool, is_negated: bool },
+    Lookaround {
+        operand: Box<Node>,
+        is_behind: bool,
+        is_negated: bool,
+    },
     /// A capturing group with its number.
     Group(usize, Box<Node>),
     Repetition(Box<Node>, Quantifier),
