@@ -114,6 +114,12 @@ pub trait Accumulator: Send {
     /// Adds a row. A strict function receives no row that has a NULL argument.
     fn update(&mut self, call: &Call<'_>) -> Result<()>;
 
+    /// Removes the oldest row, which leaves a window frame. Returns false if the result would not be exact, and the state
+    /// must then be discarded.
+    fn retract(&mut self, _call: &Call<'_>) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Returns the result for the rows so far. More rows may follow. `call` has the types of [`Accumulator::update`], and as
     /// arguments only the direct ones of an ordered-set aggregate.
     fn finish(&mut self, call: &Call<'_>) -> Result<Datum>;

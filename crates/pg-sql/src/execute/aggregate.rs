@@ -45,6 +45,10 @@ impl AggregateFunction {
         state.update(&self.signature.call(arguments, context))
     }
 
+    pub(super) fn retract(&self, state: &mut dyn Accumulator, arguments: &[Datum], context: &Context) -> Result<bool> {
+        state.retract(&self.signature.call(arguments, context))
+    }
+
     pub(super) fn finish(&self, state: &mut dyn Accumulator, direct: &[Datum], context: &Context) -> Result<Datum> {
         state.finish(&self.signature.call(direct, context))
     }

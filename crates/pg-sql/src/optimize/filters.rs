@@ -126,6 +126,9 @@ fn add_filter(relation: &mut Relation, mut conditions: Vec<Expr>, statistics: &S
         if !lookup::use_index(relation, &conditions, 1.0, statistics) {
             add_cache(relation, &mut conditions);
         }
+        for condition in &mut conditions {
+            lookup::use_index_for_membership(condition, relation, statistics);
+        }
         relation.wrap(|input| Relation::Filter { input, condition: conjunction(conditions) });
     }
 }
@@ -139,7 +142,9 @@ fn add_cache(relation: &mut Relation, conditions: &mut Vec<Expr>) {
     }
     let references = relation.references();
     let keys = conditions.iter().filter_map(|condition| HashKey::new(condition, &columns));
-    let keys: Vec<_> = keys.filter(|key| is_correlated(&key.probe) && !key.probe.has_subquery()).collect();
+    let keys: Vec<_> = keys
+        .filter(|key| is_correlated(&key.probe) && !key.probe.has_subquery() && !key.stored.has_subquery())
+        .collect();
     let is_buffered = matches!(relation, Relation::Values { .. } | Relation::CteScan { .. });
     if references.is_volatile || !references.columns.is_empty() || (is_buffered && keys.is_empty()) {
         return;

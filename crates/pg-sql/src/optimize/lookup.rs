@@ -4,13 +4,15 @@
 
 use weir_pg_types::Type;
 
-use super::conditions::is_independent;
-use super::cost::Statistics;
+use super::conditions::{is_independent, take};
+use super::cost::{Statistics, node_count};
 use super::filters::substitute;
-use crate::plan::{ColumnId, ColumnSet, Expr, ExprKind, Relation, Subquery, SubqueryKind};
+use crate::plan::{ColumnId, ColumnSet, Expr, ExprKind, Node, Relation, Subquery, SubqueryKind};
 
 /// The number of rows that a scan reads in the time of one lookup.
 const LOOKUP_COST_ROWS: f64 = 8.0;
+/// The size of the largest subquery that is copied into a lookup. Without a limit, each level of nesting could double a plan.
+const SUBQUERY_NODES_MAX: usize = 200;
 
 /// Makes a relation look up the rows that can satisfy `conditions`, if it only filters and projects one table, and if
 /// `execution_count` executions are then cheaper than one scan. Returns whether it has done so.
@@ -49,6 +51,18 @@ pub(super) fn use_index(
     }
 }
 
+/// Makes a condition with `IN` look up its value for each row of `outer`, if that is cheaper than hashing the subquery. The
+/// result is then false instead of NULL, which a filter treats alike.
+pub(super) fn use_index_for_membership(condition: &mut Expr, outer: &Relation, statistics: &Statistics) {
+    if let ExprKind::Subquery(subquery) = &mut condition.kind
+        && let Subquery { input: Relation::Cache { input, .. }, kind: SubqueryKind::Any(test) } = &mut **subquery
+        && use_index(input, test.conjuncts(), statistics.rows(outer), statistics)
+    {
+        let input = Relation::Filter { input: Box::new(input.take()), condition: take(test) };
+        **subquery = Subquery { input, kind: SubqueryKind::Exists };
+    }
+}
+
 struct KeyFinder {
     index: Vec<ColumnId>,
     table_columns: ColumnSet,
@@ -60,10 +74,11 @@ impl KeyFinder {
         if let Some(arrays) = self.arrays(conditions) {
             return Some(vec![arrays]);
         }
-        conditions.iter().find_map(|condition| {
+        conditions.iter().enumerate().find_map(|(position, condition)| {
             let ExprKind::Or(alternatives) = &condition.kind else { return None };
+            let others = conditions[..position].iter().chain(&conditions[position + 1..]).copied();
             let with_others = |alternative: &Expr| {
-                self.arrays(&alternative.conjuncts().iter().chain(conditions.iter().copied()).collect::<Vec<_>>())
+                self.arrays(&alternative.conjuncts().iter().chain(others.clone()).collect::<Vec<_>>())
             };
             alternatives.iter().map(with_others).collect()
         })
@@ -71,8 +86,11 @@ impl KeyFinder {
 
     fn arrays(&self, conditions: &[&Expr]) -> Option<Vec<Expr>> {
         let array = |column: &ColumnId| {
+            let is_small = |array: &Expr| !array.has_subquery() || node_count(Node::Expr(array)) <= SUBQUERY_NODES_MAX;
             let arrays = conditions.iter().filter_map(|condition| allowed_values(condition, *column));
-            arrays.filter(|array| is_independent(array, &self.table_columns)).min_by_key(Expr::has_subquery)
+            arrays
+                .filter(|array| is_small(array) && is_independent(array, &self.table_columns))
+                .min_by_key(Expr::has_subquery)
         };
         self.index.iter().map(array).collect()
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use weir_pg_types::{Body, Call, Comparison, Context, Datum, Type, Volatility, cast, check_size};
+use weir_pg_types::{Call, Comparison, Context, Datum, Volatility, cast, check_size};
 
 use super::conditions::{boolean, constant, take};
 use crate::plan::{ColumnId, Expr, ExprKind, FunctionCall, Relation};
@@ -53,11 +53,6 @@ impl Simplifier<'_> {
     fn restructure(&self, expr: &mut Expr) -> Option<Expr> {
         match &mut expr.kind {
             ExprKind::Column(column) => return self.variables.get(column).cloned(),
-            ExprKind::Call(FunctionCall { function, arguments }) => {
-                if let (Body::Comparison(comparison), [left, right]) = (&function.body, &mut arguments[..]) {
-                    expr.kind = ExprKind::Compare(*comparison, Box::new(take(left)), Box::new(take(right)));
-                }
-            }
             ExprKind::Not(operand) => match &mut operand.kind {
                 ExprKind::Not(inner) => return Some(take(inner)),
                 ExprKind::Compare(comparison, ..) => {
@@ -93,25 +88,9 @@ impl Simplifier<'_> {
                     return Some(take(&mut operands[0]));
                 }
             }
-            ExprKind::AnyElement { array, element, test } => self.cast_elements(array, *element, test),
             _ => {}
         }
         None
-    }
-
-    /// Casts a constant array once, instead of each element in each comparison.
-    fn cast_elements(&self, array: &mut Expr, element: ColumnId, test: &mut Expr) {
-        if let ExprKind::Compare(_, left, right) = &mut test.kind
-            && matches!(&right.kind, ExprKind::Cast(operand) if operand.kind == ExprKind::Column(element))
-            && right.modifier.is_none()
-            && !left.references().columns.contains(&element)
-            && let Some(elements) = constant(array)
-            && let data_type = Type::array(right.data_type.clone())
-            && let Ok(elements) = cast::convert(elements, &array.data_type, &data_type, self.context)
-        {
-            *array = Expr { kind: ExprKind::Constant(elements), data_type, modifier: None };
-            right.kind = ExprKind::Column(element);
-        }
     }
 
     /// Returns the value of an expression if its constant operands determine it.

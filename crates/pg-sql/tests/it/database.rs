@@ -6,6 +6,7 @@ use weir_pg_catalog::{POSTGRES_VERSION, POSTGRES_VERSION_NUMBER, Session, System
 use weir_pg_sql::bind::{Environment, bind_query};
 use weir_pg_sql::execute::{Cancellation, Cursor, Resources};
 use weir_pg_sql::optimize::Plan;
+use weir_pg_sql::plan::Query;
 use weir_pg_sql::syntax::{CasedNames, Read, TableName, split};
 use weir_pg_types::time::{TimeZone, Timestamp};
 use weir_pg_types::{Context, Datum, Function, Result, io};
@@ -29,9 +30,16 @@ struct Statement {
     context: Context,
 }
 
+/// A query that is ready to run.
+pub(crate) struct Prepared {
+    pub(crate) query: Query,
+    pub(crate) plan: Plan,
+    pub(crate) context: Context,
+}
+
 impl Database {
-    /// Runs a query whose parameters are in the text format.
-    pub(crate) fn query(self: &Arc<Self>, sql: &str, parameters: &[&str], time_zone: &str) -> Result<Answer> {
+    /// Plans a query whose parameters are in the text format.
+    pub(crate) fn prepare(self: &Arc<Self>, sql: &str, parameters: &[&str], time_zone: &str) -> Result<Prepared> {
         let catalog = SystemCatalog::new(Arc::clone(self) as _);
         let context = Context {
             time_zone: TimeZone::parse(time_zone)?,
@@ -42,19 +50,28 @@ impl Database {
         };
         let tokens = split(sql, &CasedNames::new())?.remove(0).tokens;
         let Read::Query(parsed) = Read::parse(tokens)? else { panic!("{sql} is not a query") };
-        let query = bind_query(&parsed, &[], &Statement { database: Arc::clone(self), catalog, context: context.clone() })?;
-        let values = parameters.iter().zip(&query.parameter_types).map(|(text, data_type)| io::input(text, data_type, &context));
+        let query =
+            bind_query(&parsed, &[], &Statement { database: Arc::clone(self), catalog, context: context.clone() })?;
+        let values =
+            parameters.iter().zip(&query.parameter_types).map(|(text, data_type)| io::input(text, data_type, &context));
         let values: Vec<Datum> = values.collect::<Result<_>>()?;
+        Ok(Prepared { plan: Plan::new(&query, &values, &context), query, context })
+    }
+
+    /// Runs a query whose parameters are in the text format.
+    pub(crate) fn query(self: &Arc<Self>, sql: &str, parameters: &[&str], time_zone: &str) -> Result<Answer> {
+        let Prepared { query, plan, context } = self.prepare(sql, parameters, time_zone)?;
         let output = &query.output;
         let resources = Resources::new(256 << 20, std::env::temp_dir(), 0);
-        let mut cursor = Cursor::new(&Plan::new(&query, &values, &context), context.clone(), resources, Cancellation::default())?;
+        let mut cursor = Cursor::new(&plan, context.clone(), resources, Cancellation::default())?;
         let columns = output.iter().map(|column| [column.name.to_string(), column.data_type.to_string()]).collect();
         let mut rows = Vec::new();
         while let Some(batch) = cursor.next_batch(7)? {
             for row in batch.rows() {
-                let texts = row.iter().zip(output).map(|(value, column)| {
-                    (!value.is_null()).then(|| io::to_text(value, &column.data_type, &context))
-                });
+                let texts = row
+                    .iter()
+                    .zip(output)
+                    .map(|(value, column)| (!value.is_null()).then(|| io::to_text(value, &column.data_type, &context)));
                 rows.push(texts.collect());
             }
         }
@@ -70,7 +87,11 @@ impl Environment for Statement {
     fn table(&self, name: &TableName) -> Result<Option<Arc<dyn Table>>> {
         let Some((name, qualifiers)) = name.parts.split_last() else { return Ok(None) };
         let schema = qualifiers.last().map(String::as_str);
-        let own = self.database.tables.iter().find(|table| table.name() == name && schema.is_none_or(|schema| schema == "public"));
+        let own = self
+            .database
+            .tables
+            .iter()
+            .find(|table| table.name() == name && schema.is_none_or(|schema| schema == "public"));
         Ok(self.catalog.table(schema, name).or_else(|| own.cloned()))
     }
 

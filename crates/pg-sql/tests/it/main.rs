@@ -3,4 +3,8 @@
 #![cfg(test)]
 
 mod database;
+mod generated;
+mod indexed;
 mod oracle;
+mod plans;
+mod resources;

@@ -18,9 +18,9 @@ use weir_pg_types::{Context, Datum, Modifier, Scalar, Type, io};
 use weir_testkit::database::{DatabaseServer, Product};
 
 use crate::database::{Answer, Database};
+use crate::indexed::IndexedTable;
 
-const CREATE_DATABASE: &str =
-    "CREATE DATABASE oracle TEMPLATE template0 ENCODING 'UTF8' LOCALE 'C' LOCALE_PROVIDER builtin BUILTIN_LOCALE 'C.UTF-8'";
+const CREATE_DATABASE: &str = "CREATE DATABASE oracle TEMPLATE template0 ENCODING 'UTF8' LOCALE 'C' LOCALE_PROVIDER builtin BUILTIN_LOCALE 'C.UTF-8'";
 const TIME_ZONES: [&str; 3] = ["UTC", "America/New_York", "Asia/Kolkata"];
 /// The characters with which psql prints results. No value contains them.
 const FIELD_SEPARATOR: &str = "\x1f";
@@ -69,10 +69,14 @@ impl Oracle {
     /// Returns `None` if PostgreSQL is not installed.
     pub(crate) fn start() -> Option<Self> {
         let postgres = DatabaseServer::start(Product::Postgres)?;
-        postgres.sql(&format!("{CREATE_DATABASE};\n\\connect oracle\nSET TIME ZONE 'UTC';\n{}", include_str!("tables.sql")));
+        postgres.sql(&format!(
+            "{CREATE_DATABASE};\n\\connect oracle\nSET TIME ZONE 'UTC';\n{}",
+            include_str!("tables.sql")
+        ));
         let mut oracle = Self { postgres, weir: Arc::new(Database { tables: Vec::new() }) };
         let names = oracle.rows("SELECT tablename FROM pg_tables WHERE schemaname = 'public'");
-        oracle.weir = Arc::new(Database { tables: names.iter().flatten().flatten().map(|name| oracle.copy(name)).collect() });
+        oracle.weir =
+            Arc::new(Database { tables: names.iter().flatten().flatten().map(|name| oracle.copy(name)).collect() });
         Some(oracle)
     }
 
@@ -99,28 +103,42 @@ impl Oracle {
         let parse = |(text, column): (&Option<String>, &Column)| {
             text.as_ref().map_or(Datum::Null, |text| io::input(text, &column.data_type, &Context::default()).unwrap())
         };
-        let rows = self.rows(&format!("TABLE {name}")).iter().map(|row| row.iter().zip(&columns).map(parse).collect()).collect();
-        Arc::new(MemoryTable::new(name, columns, primary_key, rows))
+        let rows = self
+            .rows(&format!("TABLE {name}"))
+            .iter()
+            .map(|row| row.iter().zip(&columns).map(parse).collect())
+            .collect();
+        let table = Arc::new(MemoryTable::new(name, columns, primary_key, rows));
+        Arc::new(IndexedTable::new(Arc::clone(&table) as _, table.row_estimate()))
     }
 
     /// Runs all queries in one session of psql.
     fn ask(&self, cases: &[Case<'_>], time_zone: &str) -> Vec<Outcome> {
         let mut script = tempfile::tempfile().unwrap();
-        writeln!(script, "\\connect oracle\n\\set ON_ERROR_STOP off\nSET TIME ZONE '{time_zone}'; SET jit = off;").unwrap();
+        writeln!(script, "\\connect oracle\n\\set ON_ERROR_STOP off\nSET TIME ZONE '{time_zone}'; SET jit = off;")
+            .unwrap();
         for case in cases {
-            let values: String = case.parameters().iter().map(|value| format!(" '{}'", value.replace('\'', "''"))).collect();
+            let values: String =
+                case.parameters().iter().map(|value| format!(" '{}'", value.replace('\'', "''"))).collect();
             let sql = case.sql;
-            writeln!(script, "{sql} \\gdesc\n\\echo '{END}'\n{sql} \\bind{values} \\g\n\\echo '{END}':SQLSTATE'{END}'").unwrap();
+            writeln!(script, "{sql} \\gdesc\n\\echo '{END}'\n{sql} \\bind{values} \\g\n\\echo '{END}':SQLSTATE'{END}'")
+                .unwrap();
         }
         script.rewind().unwrap();
         let mut psql = self.postgres.client();
-        let output = psql.args(["-F", FIELD_SEPARATOR, "-R", ROW_SEPARATOR, "-P", &format!("null={NULL}")]).stdin(script).output().unwrap();
+        let output = psql
+            .args(["-F", FIELD_SEPARATOR, "-R", ROW_SEPARATOR, "-P", &format!("null={NULL}")])
+            .stdin(script)
+            .output()
+            .unwrap();
         let printed = String::from_utf8_lossy(&output.stdout).replace(&format!("{END}\n"), END);
         let parts: Vec<&str> = printed.split_terminator(END).collect();
         assert_eq!(parts.len(), 3 * cases.len(), "{}", String::from_utf8_lossy(&output.stderr));
         let outcome = |parts: &[&str]| {
-            let column = |row: Vec<Option<String>>| Some([row.first()?.clone()?, without_modifier(row.get(1)?.as_ref()?)]);
-            let answer = Answer { columns: table(parts[0]).into_iter().filter_map(column).collect(), rows: table(parts[1]) };
+            let column =
+                |row: Vec<Option<String>>| Some([row.first()?.clone()?, without_modifier(row.get(1)?.as_ref()?)]);
+            let answer =
+                Answer { columns: table(parts[0]).into_iter().filter_map(column).collect(), rows: table(parts[1]) };
             if parts[2] == "00000" { Ok(answer) } else { Err(parts[2].to_owned()) }
         };
         parts.chunks(3).map(outcome).collect()
@@ -167,8 +185,12 @@ fn compare(expected: &Answer, actual: &Answer) -> Option<String> {
     if expected.rows.len() != actual.rows.len() {
         write!(detail, "PostgreSQL has {} rows, and Weir {}. ", expected.rows.len(), actual.rows.len()).unwrap();
     }
-    if let Some((expected, actual)) = expected.rows.iter().zip(&actual.rows).find(|(expected, actual)| expected != actual) {
-        let text = |row: &[Option<String>]| row.iter().map(|value| value.as_deref().unwrap_or("NULL")).collect::<Vec<_>>().join("|");
+    if let Some((expected, actual)) =
+        expected.rows.iter().zip(&actual.rows).find(|(expected, actual)| expected != actual)
+    {
+        let text = |row: &[Option<String>]| {
+            row.iter().map(|value| value.as_deref().unwrap_or("NULL")).collect::<Vec<_>>().join("|")
+        };
         write!(detail, "PostgreSQL has the row {}, and Weir {}", text(expected), text(actual)).unwrap();
     }
     Some(detail).filter(|detail| !detail.is_empty())

@@ -35,9 +35,11 @@ enum Kind {
     Aggregate(Box<RunningAggregate>),
 }
 
-/// An aggregate that receives only the new rows of a frame whose start has not moved.
+/// An aggregate that follows the frame. It starts anew only if it cannot retract the rows that leave it.
 struct RunningAggregate {
     function: AggregateFunction,
+    /// The positions in a row of the result of the filter, and of the arguments.
+    operands: Range<usize>,
     /// The state, the rows that it has received, and its result.
     progress: Option<(Box<dyn Accumulator>, Range<usize>, Datum)>,
     /// With `DISTINCT`: the arguments that the state has received.
@@ -61,6 +63,7 @@ impl Compiler {
             Body::Window(kind) => Kind::BuiltIn(kind),
             _ => Kind::Aggregate(Box::new(RunningAggregate {
                 function: AggregateFunction::new(&call.function, &call.arguments, self.column_type(column)),
+                operands: operands.start - 1..operands.end,
                 progress: None,
                 seen: window.is_distinct.then(KeyTable::default),
                 memory: self.reservation(),
@@ -109,7 +112,7 @@ impl WindowFunction {
         let start = self.bounds[0].locate(partition, current).max(self.rows.start);
         self.rows = start..self.bounds[1].locate(partition, current).max(self.rows.end).max(start);
         match &mut self.kind {
-            Kind::Aggregate(aggregate) => aggregate.evaluate(partition, self.rows.clone(), &self.operands, frame),
+            Kind::Aggregate(aggregate) => aggregate.evaluate(partition, self.rows.clone(), frame),
             &mut Kind::BuiltIn(kind) => self.built_in(kind, partition, current),
         }
     }
@@ -183,25 +186,28 @@ fn bucket(row: usize, row_count: usize, bucket_count: usize) -> usize {
 }
 
 impl RunningAggregate {
-    fn evaluate(
-        &mut self,
-        partition: &Partition,
-        rows: Range<usize>,
-        operands: &Range<usize>,
-        frame: &Frame,
-    ) -> Result<Datum> {
-        let (mut state, received_end) = match self.progress.take() {
-            Some(progress) if progress.1 == rows => return Ok(self.progress.insert(progress).2.clone()),
-            Some((state, received, _)) if received.start == rows.start => (state, received.end),
-            _ => {
+    fn evaluate(&mut self, partition: &Partition, rows: Range<usize>, frame: &Frame) -> Result<Datum> {
+        let mut kept = None;
+        if let Some((mut state, received, result)) = self.progress.take() {
+            if received == rows {
+                return Ok(self.progress.insert((state, received, result)).2.clone());
+            }
+            if rows.start < received.end
+                && self.retract(&mut *state, &partition.rows[received.start..rows.start], frame)?
+            {
+                kept = Some((state, received.end));
+            }
+        }
+        let (mut state, received_end) = match kept {
+            Some(kept) => kept,
+            None => {
                 self.seen.iter_mut().for_each(|seen| *seen = KeyTable::default());
                 (self.function.start()?, rows.start)
             }
         };
         for row in &partition.rows[received_end..rows.end] {
             frame.cancellation.check()?;
-            if let [Datum::Bool(true), arguments @ ..] = &row[operands.start - 1..operands.end]
-                && !self.function.ignores(arguments)
+            if let Some(arguments) = self.arguments(row)
                 && self.seen.as_mut().is_none_or(|seen| seen.insert(arguments).1)
             {
                 self.function.update(&mut *state, arguments, &frame.context)?;
@@ -211,5 +217,21 @@ impl RunningAggregate {
         let result = self.function.finish(&mut *state, &[], &frame.context)?;
         self.progress = Some((state, rows, result.clone()));
         Ok(result)
+    }
+
+    /// Removes rows from a state, and returns whether it is still valid.
+    fn retract(&self, state: &mut dyn Accumulator, rows: &[Row], frame: &Frame) -> Result<bool> {
+        for arguments in rows.iter().filter_map(|row| self.arguments(row)) {
+            if self.seen.is_some() || !self.function.retract(state, arguments, &frame.context)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the arguments in a row, unless the function does not receive it.
+    fn arguments<'a>(&self, row: &'a [Datum]) -> Option<&'a [Datum]> {
+        let [Datum::Bool(true), arguments @ ..] = &row[self.operands.clone()] else { return None };
+        Some(arguments).filter(|arguments| !self.function.ignores(arguments))
     }
 }

@@ -75,6 +75,11 @@ impl Accumulator for Count {
         Ok(())
     }
 
+    fn retract(&mut self, _: &Call<'_>) -> Result<bool> {
+        self.0 -= 1;
+        Ok(true)
+    }
+
     fn finish(&mut self, _: &Call<'_>) -> Result<Datum> {
         Ok(self.0.into())
     }

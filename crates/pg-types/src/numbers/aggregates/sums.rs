@@ -12,7 +12,7 @@ pub(super) fn register(registry: &mut Registry) {
     registry.aggregate("sum", &[FLOAT4], FLOAT4, fold(|sum, call| add_float(sum, call, floats::narrow)));
     registry.aggregate("sum", &[FLOAT8], FLOAT8, fold(|sum, call| add_float(sum, call, Ok)));
     for integer in [INT2, INT4] {
-        registry.aggregate("sum", &[integer], INT8, fold(add_integer));
+        registry.aggregate("sum", &[integer], INT8, || Box::new(IntegerSum::default()));
     }
     for number in [INT8, NUMERIC] {
         registry.aggregate("sum", &[number], NUMERIC, || Box::new(Sum::new()));
@@ -35,11 +35,29 @@ fn add_float(state: &mut Datum, call: &Call<'_>, round: fn(f64) -> Result<f64>) 
     Ok(())
 }
 
-fn add_integer(state: &mut Datum, call: &Call<'_>) -> Result<()> {
-    if let Datum::Int(sum) = state {
-        *sum = Width::Int8.check(sum.checked_add(call.int(0)?))?;
+/// The sum of integers that are narrower than `bigint`.
+#[derive(Default)]
+struct IntegerSum {
+    count: i64,
+    sum: i64,
+}
+
+impl Accumulator for IntegerSum {
+    fn update(&mut self, call: &Call<'_>) -> Result<()> {
+        self.count += 1;
+        self.sum = Width::Int8.check(self.sum.checked_add(call.int(0)?))?;
+        Ok(())
     }
-    Ok(())
+
+    fn retract(&mut self, call: &Call<'_>) -> Result<bool> {
+        self.count -= 1;
+        self.sum = Width::Int8.check(self.sum.checked_sub(call.int(0)?))?;
+        Ok(true)
+    }
+
+    fn finish(&mut self, _: &Call<'_>) -> Result<Datum> {
+        Ok((self.count > 0).then_some(self.sum).into())
+    }
 }
 
 /// The exact sum of integers or of values of type `numeric`.
@@ -49,11 +67,13 @@ struct Sum {
     finite: Decimal,
     /// The sum of the infinities and NaNs, or zero.
     special: f64,
+    /// The number of finite values whose scale is the greatest, which is that of the sum.
+    finest_count: i64,
 }
 
 impl Sum {
     fn new() -> Self {
-        Self { count: 0, finite: Decimal::ZERO, special: 0.0 }
+        Self { count: 0, finite: Decimal::ZERO, special: 0.0, finest_count: 0 }
     }
 
     /// Adds the argument, and passes it to `observe` if it is finite.
@@ -70,6 +90,10 @@ impl Sum {
             },
             _ => &Decimal::integer(call.int(0)?.into()),
         };
+        if value.scale > self.finite.scale {
+            self.finest_count = 0;
+        }
+        self.finest_count += i64::from(value.scale >= self.finite.scale);
         self.finite += value;
         observe(value);
         Ok(())
@@ -89,6 +113,18 @@ impl Accumulator for Sum {
         self.add(call, |_| ())
     }
 
+    fn retract(&mut self, call: &Call<'_>) -> Result<bool> {
+        let value = match call.get(0) {
+            Datum::Numeric(number) => number.finite(),
+            _ => Some(&Decimal::integer(call.int(0)?.into())),
+        };
+        let Some(value) = value else { return Ok(false) };
+        self.count -= 1;
+        self.finest_count -= i64::from(value.scale == self.finite.scale);
+        self.finite = &self.finite - value;
+        Ok(self.finest_count > 0)
+    }
+
     fn finish(&mut self, _: &Call<'_>) -> Result<Datum> {
         Ok(self.total()?.into())
     }
@@ -103,6 +139,10 @@ struct Average(Sum);
 impl Accumulator for Average {
     fn update(&mut self, call: &Call<'_>) -> Result<()> {
         self.0.update(call)
+    }
+
+    fn retract(&mut self, call: &Call<'_>) -> Result<bool> {
+        self.0.retract(call)
     }
 
     fn finish(&mut self, _: &Call<'_>) -> Result<Datum> {

@@ -1,0 +1,159 @@
+//! Tests how much a query reads, instead of how long it takes.
+
+use std::sync::Arc;
+
+use weir_pg_catalog::{Column, MemoryTable};
+use weir_pg_sql::optimize::is_simple;
+use weir_pg_types::{Datum, Type};
+
+use crate::database::Database;
+use crate::indexed::IndexedTable;
+
+const ROWS: usize = 2_000;
+
+/// Three tables of [`ROWS`] rows whose `id` counts from 1. The key of `pairs` consists of `id` and `kind`.
+struct Fixture {
+    database: Arc<Database>,
+    tables: [Arc<IndexedTable>; 3],
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let tables = [("users", vec![0]), ("orders", vec![0]), ("pairs", vec![0, 2])].map(|(name, key)| {
+            let columns = ["id", "other", "kind"].map(|name| Column::new(name, Type::INT4));
+            let row = |id: i64| [id, ROWS as i64 + 1 - id, id % 4].map(Datum::Int).to_vec();
+            let table = MemoryTable::new(name, columns.into(), key, (1..=ROWS as i64).map(row).collect());
+            Arc::new(IndexedTable::new(Arc::new(table), ROWS as u64))
+        });
+        Self {
+            database: Arc::new(Database { tables: tables.iter().map(|table| Arc::clone(table) as _).collect() }),
+            tables,
+        }
+    }
+
+    /// Returns the number of rows of a query, and the number of values that it reads.
+    fn run(&self, sql: &str) -> (usize, usize) {
+        let answer = self.database.query(sql, &["7"], "UTC").expect(sql);
+        (answer.rows.len(), self.tables.iter().map(|table| table.take_values_read()).sum())
+    }
+
+    fn explain(&self, sql: &str) -> String {
+        self.database.prepare(sql, &["7"], "UTC").expect(sql).plan.explain().join("\n")
+    }
+}
+
+#[test]
+fn conditions_on_the_key_read_only_its_rows() {
+    let fixture = Fixture::new();
+    for (sql, row_count) in [
+        ("SELECT * FROM users WHERE id = $1", 1),
+        ("SELECT * FROM users WHERE 3 + 4 = id::bigint AND kind > 0", 1),
+        ("SELECT * FROM users WHERE id IN (1, 2, 2, NULL, 10000000000)", 2),
+        ("SELECT * FROM users WHERE id = ANY ('{1,5}')", 2),
+        ("SELECT * FROM users WHERE id = 1 OR (id = 2 AND kind = 2)", 2),
+        ("SELECT * FROM users WHERE $1::int IS NULL OR id = $1", 1),
+        ("SELECT * FROM users WHERE id IN (SELECT other FROM orders WHERE id = 1)", 1),
+        ("SELECT * FROM users WHERE id = (SELECT other FROM orders WHERE id = 1)", 1),
+        ("SELECT * FROM users WHERE id = 1 AND other IN (SELECT id FROM orders WHERE kind = 0)", 1),
+        ("SELECT * FROM users WHERE 1 = 0", 0),
+        ("SELECT * FROM users LIMIT 0", 0),
+        ("SELECT * FROM pairs WHERE id IN (1, 2, 5) AND kind = 1", 2),
+        ("SELECT * FROM pairs WHERE (id, kind) IN ((1, 1), (2, 2))", 2),
+        ("SELECT * FROM (SELECT id AS key, count(*) FROM users GROUP BY 1) s WHERE key = 3", 1),
+        ("SELECT * FROM (TABLE users UNION ALL TABLE orders) s WHERE id = 3", 2),
+        ("SELECT * FROM (SELECT DISTINCT id, rank() OVER (PARTITION BY id) FROM users) s WHERE id = 3", 1),
+        ("WITH u AS (SELECT * FROM users) SELECT * FROM u WHERE id = 3", 1),
+        (
+            "SELECT * FROM users u, pairs p, orders o WHERE u.id = o.other AND (p.id, p.kind) = (u.id, u.kind) AND o.id = 3",
+            1,
+        ),
+        ("SELECT * FROM orders o LEFT JOIN users u ON u.id = o.other WHERE o.id IN (3, 4)", 2),
+        ("SELECT * FROM orders o FULL JOIN users u ON u.id = o.id WHERE u.id = 3", 1),
+        ("SELECT * FROM unnest(ARRAY[1, 2]) k JOIN users ON id = k", 2),
+        ("SELECT (SELECT kind FROM users WHERE id = o.other) FROM orders o WHERE id = 3", 1),
+    ] {
+        let (rows, values_read) = fixture.run(sql);
+        assert_eq!(rows, row_count, "{sql}");
+        assert!(values_read <= 12, "{sql} reads {values_read} values:\n{}", fixture.explain(sql));
+    }
+}
+
+#[test]
+fn subqueries_do_not_read_their_tables_for_each_row() {
+    let fixture = Fixture::new();
+    for (sql, row_count) in [
+        ("SELECT id FROM users u WHERE EXISTS (SELECT * FROM orders WHERE other = u.id AND kind = 1)", ROWS / 4),
+        ("SELECT id FROM users u WHERE NOT EXISTS (SELECT FROM orders WHERE other = u.id + 1)", 1),
+        ("SELECT id FROM users WHERE other NOT IN (SELECT other FROM orders WHERE id > 1)", 1),
+        ("SELECT id FROM users WHERE id >= ALL (SELECT other FROM orders WHERE id < 5)", 1),
+        ("SELECT id FROM users WHERE id > (SELECT avg(id) FROM orders)", ROWS / 2),
+        ("SELECT id FROM users u WHERE id = (SELECT max(id) FROM users WHERE kind = u.kind)", 4),
+        ("SELECT (SELECT id FROM orders WHERE other = u.id ORDER BY id DESC LIMIT 1) FROM users u", ROWS),
+        ("SELECT * FROM users u, LATERAL (SELECT count(*) FROM orders WHERE other = u.id) s", ROWS),
+        ("SELECT (SELECT count(*) FROM orders o JOIN pairs p USING (other) WHERE o.other = u.id) FROM users u", ROWS),
+        ("WITH RECURSIVE r AS (SELECT 1 n UNION ALL SELECT n + 1 FROM r JOIN users ON other = n) TABLE r", ROWS + 1),
+    ] {
+        let (rows, values_read) = fixture.run(sql);
+        assert_eq!(rows, row_count, "{sql}");
+        assert!(values_read <= 10 * ROWS, "{sql} reads {values_read} values:\n{}", fixture.explain(sql));
+    }
+}
+
+#[test]
+fn unused_columns_and_subqueries_are_not_read() {
+    let sql = "SELECT kind FROM (SELECT *, (SELECT max(id) FROM orders), sum(other) OVER () FROM users) s";
+    assert_eq!(Fixture::new().run(sql), (ROWS, ROWS));
+}
+
+#[test]
+fn a_limit_postpones_subqueries() {
+    let sql = "SELECT id, (SELECT kind FROM orders WHERE id = u.id) FROM users u ORDER BY id DESC LIMIT 3";
+    assert_eq!(Fixture::new().run(sql), (3, ROWS + 3 * 2));
+}
+
+#[test]
+fn joins_avoid_cross_products_and_buffer_the_smaller_input() {
+    let sql = "SELECT FROM users u, orders o, pairs p WHERE u.other = p.other AND o.other = p.other AND u.kind = 1";
+    let expected = "\
+Hash Join  (rows=2000)
+  ->  Hash Join  (rows=2000)
+        ->  Seq Scan on pairs  (rows=2000)
+        ->  Filter  (rows=200)
+              ->  Seq Scan on users  (rows=2000)
+  ->  Seq Scan on orders  (rows=2000)";
+    assert_eq!(Fixture::new().explain(sql), expected);
+}
+
+#[test]
+fn only_cheap_work_on_a_few_keys_is_trivial() {
+    let fixture = Fixture::new();
+    for (sql, is_trivial) in [
+        ("SELECT 1", true),
+        ("SELECT id, other + 1 FROM users WHERE id = $1", true),
+        ("SELECT * FROM users u JOIN orders o ON o.id = u.other WHERE u.id IN (1, 2) ORDER BY 2 LIMIT 1", true),
+        ("SELECT * FROM users WHERE other = $1", false),
+        ("SELECT * FROM pairs WHERE id = $1", false),
+        ("SELECT repeat('x', other) FROM users WHERE id = $1", false),
+        ("SELECT repeat('x', 5)", false),
+        ("SELECT generate_series(1, other) FROM users WHERE id = $1", false),
+    ] {
+        let prepared = fixture.database.prepare(sql, &["7"], "UTC").unwrap();
+        assert_eq!(is_simple(&prepared.query) && prepared.plan.is_trivial(), is_trivial, "{sql}");
+    }
+}
+
+#[test]
+fn volatile_functions_are_evaluated_as_often_as_in_postgresql() {
+    let fixture = Fixture::new();
+    for (values, distinct_count) in [
+        ("SELECT random() FROM users", ROWS),
+        ("SELECT (SELECT random()) FROM users", 1),
+        ("SELECT (SELECT random() WHERE kind >= 0) FROM users", ROWS),
+        ("SELECT r FROM users, (SELECT random() r) s", 1),
+        ("SELECT r FROM users, LATERAL (SELECT random() + kind r) s", ROWS),
+        ("WITH s AS (SELECT random() r) TABLE s UNION ALL TABLE s", 1),
+        ("SELECT r < 0.5 FROM (SELECT random() r FROM users) s WHERE r < 0.5", 1),
+    ] {
+        assert_eq!(fixture.run(&format!("SELECT DISTINCT * FROM ({values}) s")).0, distinct_count, "{values}");
+    }
+}
