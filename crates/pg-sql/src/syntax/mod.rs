@@ -3,6 +3,9 @@
 //! The dialect is PostgreSQL's, with two additions for Weir's names: backticks quote them too, and an unquoted name
 //! keeps its case if a table or column is spelt that way.
 
+mod dialect;
+mod form;
+mod grammar;
 mod rewrite;
 mod survey;
 mod tokens;
@@ -16,11 +19,20 @@ use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 use weir_pg_types::{Error, Result, SqlState};
 
+use dialect::QueryDialect;
+pub(crate) use dialect::is_reserved;
+pub(crate) use form::{Form, VARIADIC, function, plain_arguments};
+pub(crate) use rewrite::is_moved_count;
 use survey::Survey;
+pub(crate) use survey::parameter_index;
 pub use tokens::{CasedNames, Statement, is_read, is_word, may_read_tables, split};
 
 /// The maximum number of keywords and operators in a query, which bounds the depth of its syntax tree.
 const OPERATORS_MAX: usize = 10_000;
+/// The maximum depth of expressions, and the maximum number of relations, because all later stages are recursive.
+const DEPTH_MAX: usize = 200;
+/// The maximum number of clauses that enclose each other. A subquery counts twice.
+const NESTING_MAX: usize = 50;
 
 /// A statement that returns rows of tables.
 #[derive(Debug)]
@@ -89,7 +101,8 @@ impl fmt::Display for TableName {
 impl Read {
     /// Parses the tokens of a [`Statement`].
     pub fn parse(tokens: Vec<TokenWithSpan>) -> Result<Self> {
-        let mut parser = query_parser(tokens)?;
+        let dialect = QueryDialect::default();
+        let mut parser = query_parser(&dialect, tokens)?;
         let read = if consume_word(&mut parser, "subscribe") {
             subscription(&mut parser).map_err(syntax_error)?
         } else {
@@ -113,17 +126,33 @@ impl Read {
 
 /// Parses a text that consists of one expression.
 pub(crate) fn parse_expression(text: &str) -> Result<ast::Expr> {
-    let Ok([statement]) = <[Statement<'_>; 1]>::try_from(split(text, &CasedNames::new())?) else {
-        return Err(SqlState::SYNTAX_ERROR.error("syntax error: expected one expression"));
-    };
-    let mut parser = query_parser(statement.tokens)?;
-    let expr = parser.parse_expr().map_err(syntax_error)?;
-    parser.expect_token(&Token::EOF).map_err(syntax_error)?;
+    let expr = parse_fragment(text, |dialect, parser| dialect.grammar(parser).expression())?;
     Survey::of(&expr)?;
     Ok(expr)
 }
 
-fn query_parser(tokens: Vec<TokenWithSpan>) -> Result<Parser<'static>> {
+/// Converts a type that sqlparser has read in a list of columns to the form that types have in expressions.
+pub(crate) fn normalize_type(data_type: &ast::DataType) -> Result<ast::DataType> {
+    parse_fragment(&data_type.to_string(), |dialect, parser| dialect.grammar(parser).data_type())
+}
+
+fn parse_fragment<T>(text: &str, parse: fn(&QueryDialect, &mut Parser<'_>) -> Result<T, ParserError>) -> Result<T> {
+    let Ok([statement]) = <[Statement<'_>; 1]>::try_from(split(text, &CasedNames::new())?) else {
+        return Err(SqlState::SYNTAX_ERROR.error("syntax error: expected one expression"));
+    };
+    let dialect = QueryDialect::default();
+    let mut parser = query_parser(&dialect, statement.tokens)?;
+    let fragment = parse(&dialect, &mut parser).map_err(syntax_error)?;
+    parser.expect_token(&Token::EOF).map_err(syntax_error)?;
+    Ok(fragment)
+}
+
+/// Returns the tables that a part of a query names, including the common table expressions that are defined outside of it.
+pub(crate) fn table_names(query: &ast::Query) -> Result<Vec<TableName>> {
+    Ok(Survey::of(query)?.tables)
+}
+
+fn query_parser(dialect: &QueryDialect, tokens: Vec<TokenWithSpan>) -> Result<Parser<'_>> {
     let is_operand = |token: &Token| match token {
         Token::Word(word) => word.keyword == Keyword::NoKeyword,
         Token::Comma | Token::Number(..) | Token::SingleQuotedString(_) | Token::Placeholder(_) => true,
@@ -132,7 +161,7 @@ fn query_parser(tokens: Vec<TokenWithSpan>) -> Result<Parser<'static>> {
     if tokens.iter().filter(|token| !is_operand(&token.token)).count() > OPERATORS_MAX {
         return Err(too_complex());
     }
-    Ok(parser(rewrite::rewrite(tokens)))
+    Ok(Parser::new(dialect).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(rewrite::rewrite(tokens)?))
 }
 
 fn subscription(parser: &mut Parser<'_>) -> Result<Read, ParserError> {

@@ -1,27 +1,174 @@
-//! Rewrites the clauses that sqlparser lacks as tokens that it accepts.
+//! Repairs the tokens that sqlparser splits differently from PostgreSQL, and rewrites the clauses that it lacks.
 
-use sqlparser::ast::Ident;
-use sqlparser::tokenizer::{Token, TokenWithSpan};
+use sqlparser::ast::{Expr, Ident, Value};
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::{Token, TokenWithSpan, Word};
+use weir_pg_types::{Error, Result};
 
-use super::is_word;
+use super::dialect::is_listed;
+use super::{Form, is_word};
 
-/// Rewrites `table AS OF SAVEPOINT 'name'` as `table.'name'`, which the parser accepts as a name.
-pub(super) fn rewrite(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
-    let mut marked: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
-    for token in tokens {
-        if let (Token::SingleQuotedString(_), [.., first, second, third]) = (&token.token, marked.as_slice())
-            && is_word(&first.token, "as")
-            && is_word(&second.token, "of")
-            && is_word(&third.token, "savepoint")
-        {
-            marked.splice(marked.len() - 3.., [TokenWithSpan::wrap(Token::Period)]);
-        }
-        marked.push(token);
-    }
-    marked
-}
+/// The words that start clauses of other dialects in sqlparser, and are names in PostgreSQL.
+const ORDINARY_WORDS: &str = "asof cluster connect connect_by_root distribute global match_recognize minus openjson \
+    pivot sample settings sort start straight_join top unnest unpivot value";
 
-/// Returns whether a part of a table's name is the savepoint that [`rewrite`] has appended.
+/// Stands in `FETCH` for a count in parentheses, which has moved to `LIMIT`.
+const MOVED_COUNT: &str = "$limit";
+
+/// Returns whether a part of a table's name is the savepoint of `AS OF SAVEPOINT`.
 pub(super) fn is_savepoint(part: &Ident) -> bool {
     part.quote_style == Some('\'')
+}
+
+/// Returns whether the count of `FETCH` is in the `LIMIT` clause.
+pub(crate) fn is_moved_count(count: &Expr) -> bool {
+    matches!(count, Expr::Value(value) if matches!(&value.value, Value::Placeholder(name) if name == MOVED_COUNT))
+}
+
+pub(super) fn rewrite(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpan>> {
+    let mut rewriter = Rewriter::default();
+    for token in tokens {
+        if let Some(token) = rewriter.merge(token) {
+            rewriter.push(token)?;
+        }
+    }
+    Ok(rewriter.tokens)
+}
+
+#[derive(Default)]
+struct Rewriter {
+    tokens: Vec<TokenWithSpan>,
+    /// The positions of the parentheses that are still open.
+    open: Vec<usize>,
+    /// The position of the parenthesis that was closed last.
+    last_closed: usize,
+    /// Whether the next comma ends the `TABLE name` of a window table function.
+    is_in_table_argument: bool,
+}
+
+impl Rewriter {
+    /// Appends a token to the previous one if both are one in PostgreSQL, and otherwise returns it.
+    fn merge(&mut self, next: TokenWithSpan) -> Option<TokenWithSpan> {
+        let Some(last) = self.tokens.last_mut() else { return Some(next) };
+        let is_adjacent = last.span.end == next.span.start;
+        match (&mut last.token, &next.token) {
+            (Token::Number(digits, _), Token::Word(word)) if is_adjacent && word.quote_style.is_none() => {
+                digits.push_str(&word.value);
+            }
+            (Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text), Token::SingleQuotedString(more))
+                if last.span.end.line < next.span.start.line =>
+            {
+                text.push_str(more);
+            }
+            (Token::Question, Token::Pipe) if is_adjacent => last.token = Token::QuestionPipe,
+            (Token::Question, Token::Ampersand) if is_adjacent => last.token = Token::QuestionAnd,
+            _ => return Some(next),
+        }
+        last.span.end = next.span.end;
+        None
+    }
+
+    fn push(&mut self, mut next: TokenWithSpan) -> Result<()> {
+        let width = next.span.end.column.saturating_sub(next.span.start.column);
+        match &mut next.token {
+            Token::Placeholder(name) if name == "?" => next.token = Token::Question,
+            // `0x1F` is one character shorter than `X'1F'`.
+            Token::HexStringLiteral(digits) if width == digits.len() as u64 + 2 => {
+                next.token = Token::Number(format!("0x{digits}"), false);
+            }
+            Token::Word(word) if is_listed(ORDINARY_WORDS, &word.value) => word.keyword = Keyword::NoKeyword,
+            _ => {}
+        }
+        self.rewrite_before(&next.token);
+        match next.token {
+            Token::LParen => self.open.push(self.tokens.len()),
+            Token::RParen => self.last_closed = self.open.pop().unwrap_or_default(),
+            _ => {}
+        }
+        self.tokens.push(next);
+        if self.ends_with(&["exclude", "no", "others"]) {
+            self.replace(3, []);
+        } else if self.ends_with(&["preceding following row", "exclude", "current group ties"]) {
+            return Err(Error::unsupported("EXCLUDE in a window frame").with_hint("Use FILTER, or change the bounds."));
+        }
+        Ok(())
+    }
+
+    /// Rewrites the last tokens if they form a clause together with the `next` one.
+    fn rewrite_before(&mut self, next: &Token) {
+        let keyword = Token::make_keyword;
+        let select_all = || [keyword("SELECT"), Token::Mul, keyword("FROM")];
+        match next {
+            // The parser accepts `table.'savepoint'` as a name.
+            Token::SingleQuotedString(_) if self.ends_with(&["as", "of", "savepoint"]) => {
+                self.replace(3, [Token::Period]);
+            }
+            Token::LParen if self.ends_with(&["from join lateral , (", "rows", "from"]) => {
+                self.replace(2, [name(Form::RowsFrom.name())]);
+            }
+            Token::Comma if std::mem::take(&mut self.is_in_table_argument) => self.replace(0, [Token::RParen]),
+            Token::Word(_) if self.ends_with(&["tumble hop cumulate", "(", "table"]) => {
+                self.replace(1, [Token::LParen].into_iter().chain(select_all()));
+                self.is_in_table_argument = true;
+            }
+            Token::Word(_) if self.ends_with(&["table"]) && self.is_query_start(self.tokens.len() - 1) => {
+                self.replace(1, select_all());
+            }
+            Token::Word(_) if self.ends_with(&["from join", "only"]) => self.replace(1, []),
+            Token::Word(word) if is_listed("row rows", &word.value) && self.ends_with(&[")"]) => self.move_count(),
+            Token::Word(_) => self.name_column_definitions(),
+            _ => {}
+        }
+    }
+
+    fn is_query_start(&self, position: usize) -> bool {
+        position == 0 || self.matches_before(position, &["( ) all analyze distinct except explain intersect union verbose"])
+    }
+
+    /// Rewrites `FETCH FIRST (count)` as `LIMIT (count) FETCH FIRST $limit`, because the parser expects a literal there.
+    fn move_count(&mut self) {
+        if self.matches_before(self.last_closed, &["fetch", "first next"]) {
+            let limit = TokenWithSpan::wrap(Token::make_keyword("LIMIT"));
+            let fetch: Vec<_> = self.tokens.splice(self.last_closed - 2..self.last_closed, [limit]).collect();
+            self.tokens.extend(fetch);
+            self.replace(0, [Token::Placeholder(MOVED_COUNT.to_owned())]);
+        }
+    }
+
+    /// Inserts an empty alias in `function() AS (column type)`, before the type.
+    fn name_column_definitions(&mut self) {
+        if let [.., TokenWithSpan { token: column @ Token::Word(_), .. }] = self.tokens.as_slice()
+            && !["select", "with", "values", "table"].iter().any(|word| is_word(column, word))
+            && self.matches_before(self.tokens.len() - 1, &[")", "as", "("])
+        {
+            self.tokens.insert(self.tokens.len() - 2, TokenWithSpan::wrap(name("")));
+        }
+    }
+
+    fn ends_with(&self, pattern: &[&str]) -> bool {
+        self.matches_before(self.tokens.len(), pattern)
+    }
+
+    /// Returns whether each of the tokens before `end` is one of the alternatives at its place in `pattern`.
+    fn matches_before(&self, end: usize, pattern: &[&str]) -> bool {
+        let tokens = end.checked_sub(pattern.len()).and_then(|start| self.tokens.get(start..end));
+        let is_match = |(token, alternatives): (&TokenWithSpan, &&str)| match &token.token {
+            Token::Word(word) => word.quote_style.is_none() && is_listed(alternatives, &word.value),
+            Token::LParen => is_listed(alternatives, "("),
+            Token::RParen => is_listed(alternatives, ")"),
+            Token::Comma => is_listed(alternatives, ","),
+            _ => false,
+        };
+        tokens.is_some_and(|tokens| tokens.iter().zip(pattern).rev().all(is_match))
+    }
+
+    /// Replaces the last `count` tokens.
+    fn replace(&mut self, count: usize, replacement: impl IntoIterator<Item = Token>) {
+        self.tokens.truncate(self.tokens.len() - count);
+        self.tokens.extend(replacement.into_iter().map(TokenWithSpan::wrap));
+    }
+}
+
+fn name(text: &str) -> Token {
+    Token::Word(Word { value: text.to_owned(), quote_style: None, keyword: Keyword::NoKeyword })
 }

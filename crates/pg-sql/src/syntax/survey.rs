@@ -6,10 +6,8 @@ use sqlparser::ast::{Expr, Query, SetExpr, TableFactor, Value, Visitor};
 use weir_pg_types::Result;
 use weir_sql_visit::SyntaxTree;
 
-use super::{TableName, too_complex};
+use super::{DEPTH_MAX, TableName, too_complex};
 
-/// The maximum depth of expressions, and the maximum number of relations, because all later stages are recursive.
-const DEPTH_MAX: usize = 200;
 /// The most parameters that the protocol can bind.
 const PARAMETERS_MAX: usize = u16::MAX as usize;
 

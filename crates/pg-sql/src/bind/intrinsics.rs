@@ -1,0 +1,97 @@
+//! The functions behind syntax that no function of the registry implements.
+
+use std::iter;
+use std::sync::Arc;
+
+use weir_pg_types::time::Timestamp;
+use weir_pg_types::{Body, Call, Datum, Function, Modifier, Param, Result, SqlState, Type, Values, cast, io};
+
+fn scalar(name: &str, body: impl Fn(&Call<'_>) -> Result<Datum> + Send + Sync + 'static) -> Arc<Function> {
+    Arc::new(Function::new(name, &[Param::Any], Param::Any, Body::Scalar(Arc::new(body))))
+}
+
+/// Returns the function that returns its argument, which lets any expression take the place of a call.
+pub(super) fn identity() -> Arc<Function> {
+    scalar("identity", |call| Ok(call.get(0).clone()))
+}
+
+pub(super) fn try_cast(modifier: Option<Modifier>) -> Arc<Function> {
+    scalar("try_cast", move |call| {
+        let converted = cast::convert(call.get(0), call.type_of(0), call.result_type, call.context);
+        let modified = converted.and_then(|value| match modifier {
+            Some(modifier) => cast::apply_modifier(&value, call.result_type, modifier),
+            None => Ok(value),
+        });
+        Ok(modified.unwrap_or_default())
+    })
+}
+
+/// Returns the function for `IS JSON`, where `kind` is `value`, `scalar`, `array` or `object`.
+pub(super) fn is_json(kind: &'static str) -> Arc<Function> {
+    scalar(&format!("is_json_{kind}"), move |call| {
+        let text = call.text(0)?;
+        let actual = match text.trim_start().chars().next() {
+            Some('[') => "array",
+            Some('{') => "object",
+            _ => "scalar",
+        };
+        Ok((["value", actual].contains(&kind) && io::input(text, &Type::JSON, call.context).is_ok()).into())
+    })
+}
+
+/// Returns a function that passes the elements of its last argument to a variadic `function`.
+pub(super) fn spread(function: Arc<Function>) -> Arc<Function> {
+    let name = format!("{}_variadic", function.name);
+    let template = Function::clone(&function);
+    let body = move |call: &Call<'_>| {
+        let Some((Datum::Array(array), fixed)) = call.arguments.split_last() else { return Ok(Datum::Null) };
+        let element = call.type_of(fixed.len()).element().unwrap_or(const { &Type::UNKNOWN });
+        let arguments: Vec<_> = fixed.iter().chain(&array.elements).cloned().collect();
+        let types = call.types.iter().take(fixed.len()).chain(iter::repeat_n(element, array.elements.len()));
+        function.evaluate(&Call { arguments: &arguments, types: &types.cloned().collect::<Vec<_>>(), ..*call })
+    };
+    Arc::new(Function { name: name.into(), body: Body::Scalar(Arc::new(body)), ..template })
+}
+
+/// Returns the function that lists the windows of a timestamp, each as its start, its end and its last millisecond. Its
+/// further arguments are the step, the size and the offset. Cumulating windows share their start, and the others slide.
+pub(super) fn time_windows(is_cumulating: bool) -> Arc<Function> {
+    let body = move |call: &Call<'_>| -> Result<Values> {
+        let time = i128::from(call.timestamp(0)?.microseconds);
+        let step = microseconds(call, 1)?;
+        let size = microseconds(call, 2)?;
+        let offset = microseconds(call, 3)?;
+        if step <= 0 || size < step || is_cumulating && size % step != 0 {
+            let message = "the step of a window must be positive and within its size, and divide that of CUMULATE";
+            return Err(SqlState::INVALID_PARAMETER_VALUE.error(message));
+        }
+        let floor = |length: i128| time - (time - offset).rem_euclid(length);
+        let latest = floor(step);
+        let common_start = floor(size);
+        let bounds = (0..).map(move |index: i128| match is_cumulating {
+            true => [common_start, latest + (index + 1) * step],
+            false => [latest - index * step, latest - index * step + size],
+        });
+        let bounds = bounds.take_while(move |[start, end]| *end > time && end - start <= size);
+        Ok(Box::new(bounds.map(|[start, end]| {
+            [start, end, end - 1000].into_iter().map(timestamp).collect::<Result<_>>().map(Datum::Record)
+        })))
+    };
+    let name = if is_cumulating { "cumulate" } else { "hop" };
+    Arc::new(Function::new(name, &[Param::Any; 4], Param::Record, Body::Set(Arc::new(body))))
+}
+
+fn microseconds(call: &Call<'_>, index: usize) -> Result<i128> {
+    const DAY_MICROSECONDS: i128 = 86_400_000_000;
+    let interval = call.interval(index)?;
+    if interval.months != 0 {
+        return Err(SqlState::INVALID_PARAMETER_VALUE.error("the intervals of a window must not have months or years"));
+    }
+    Ok(i128::from(interval.days) * DAY_MICROSECONDS + i128::from(interval.microseconds))
+}
+
+fn timestamp(microseconds: i128) -> Result<Datum> {
+    let microseconds =
+        i64::try_from(microseconds).map_err(|_| SqlState::DATETIME_FIELD_OVERFLOW.error("timestamp out of range"))?;
+    Ok(Timestamp { microseconds, nanoseconds: 0 }.into())
+}
