@@ -11,7 +11,7 @@ use super::from::rename;
 use super::query::{Rows, Tail, is_all, rows_of};
 use super::scope::Column;
 use crate::plan::{CteId, JoinKind, Node, Operand, Relation, SetOperator};
-use crate::syntax::table_names;
+use crate::syntax::{TableName, table_names};
 
 /// A common table expression in scope.
 pub(super) struct Cte {
@@ -29,22 +29,27 @@ impl Binder<'_> {
     /// Brings the definitions of `WITH` into scope, until they are passed to [`Binder::close_ctes`].
     pub(super) fn define_ctes(&mut self, with: Option<&ast::With>) -> Result<Vec<(CteId, Operand)>> {
         let Some(with) = with else { return Ok(Vec::new()) };
-        let mut pending = Vec::new();
+        let mut pending: Vec<(&str, &ast::Cte, Vec<TableName>)> = Vec::new();
         for cte in &with.cte_tables {
             let name = cte.alias.name.value.as_str();
             if pending.iter().any(|(other, ..)| *other == name) {
-                return Err(SqlState::DUPLICATE_ALIAS.error(format!("WITH query name \"{name}\" specified more than once")));
+                return Err(
+                    SqlState::DUPLICATE_ALIAS.error(format!("WITH query name \"{name}\" specified more than once"))
+                );
             }
             pending.push((name, cte, if with.recursive { table_names(&cte.query)? } else { Vec::new() }));
         }
         let mut definitions = Vec::new();
         while !pending.is_empty() {
             // With RECURSIVE, a definition can also use those after it.
-            let is_ready = |(name, _, used): &(&str, _, Vec<crate::syntax::TableName>)| {
-                pending.iter().all(|(other, ..)| other == name || used.iter().all(|table| table.as_simple() != Some(other)))
+            let is_ready = |(name, _, used): &(&str, _, Vec<TableName>)| {
+                pending
+                    .iter()
+                    .all(|(other, ..)| other == name || used.iter().all(|table| table.as_simple() != Some(other)))
             };
             let position = pending.iter().position(is_ready);
-            let (name, cte, used) = pending.remove(position.ok_or_else(|| Error::unsupported("mutual recursion between WITH items"))?);
+            let (name, cte, used) =
+                pending.remove(position.ok_or_else(|| Error::unsupported("mutual recursion between WITH items"))?);
             let mut rows = match used.iter().any(|table| table.as_simple() == Some(name)) {
                 true => self.recursive_cte(cte)?,
                 false => self.query(&cte.query).and_then(|rows| self.resolve_unknown_columns(rows))?,
@@ -76,9 +81,12 @@ impl Binder<'_> {
         let Some(Cte { id, columns, .. }) = self.ctes.iter().rfind(|cte| cte.name == name) else { return Ok(None) };
         let cte = *id;
         let Some(columns) = columns.clone() else {
-            return Err(invalid_recursion(format!("recursive reference to query \"{name}\" must be in its recursive term")));
+            return Err(invalid_recursion(format!(
+                "recursive reference to query \"{name}\" must be in its recursive term"
+            )));
         };
-        let scanned = |column: Column| Column { value: self.column_for(&column.value).1, name: Arc::clone(&column.name) };
+        let scanned =
+            |column: Column| Column { value: self.column_for(&column.value).1, name: Arc::clone(&column.name) };
         Ok(Some(rows_of(columns.into_iter().map(scanned).collect(), |columns| Relation::CteScan { cte, columns })))
     }
 
@@ -102,14 +110,19 @@ impl Binder<'_> {
         let mut initial = self.resolve_unknown_columns(initial)?;
         rename(&mut initial.columns, &cte.alias)?;
         // The recursive term may return values that do not satisfy the modifiers of the initial ones.
-        let unconstrained = |column: &Column| self.fresh_column(Arc::clone(&column.name), &column.value.data_type, None);
+        let unconstrained =
+            |column: &Column| self.fresh_column(Arc::clone(&column.name), &column.value.data_type, None);
         self.ctes[position].columns = Some(initial.columns.iter().map(unconstrained).collect());
         let step = self.body(right, Tail::default())?;
         check_step(&step.relation, working_table, name)?;
         let types = Self::common_types("UNION", &initial, &step)?;
         if let Some((own, common)) = initial.types().iter().zip(&types).find(|(own, common)| own != common) {
-            let message = format!("recursive query \"{name}\" has a column of type {own} in non-recursive term but type {common} overall");
-            return Err(SqlState::DATATYPE_MISMATCH.error(message).with_hint("Cast the output of the non-recursive term."));
+            let message = format!(
+                "recursive query \"{name}\" has a column of type {own} in non-recursive term but type {common} overall"
+            );
+            return Err(SqlState::DATATYPE_MISMATCH
+                .error(message)
+                .with_hint("Cast the output of the non-recursive term."));
         }
         let is_distinct = !is_all(*set_quantifier)?;
         types.iter().filter(|_| is_distinct).try_for_each(|data_type| check_comparable(data_type, "equality"))?;
@@ -129,7 +142,8 @@ impl Binder<'_> {
 
 /// Fails unless each row of a recursive term follows from one row of the working table.
 fn check_step(step: &Relation, working_table: CteId, name: &str) -> Result<()> {
-    let is_scan = |node: Node<'_>| matches!(node, Node::Relation(Relation::CteScan { cte, .. }) if *cte == working_table);
+    let is_scan =
+        |node: Node<'_>| matches!(node, Node::Relation(Relation::CteScan { cte, .. }) if *cte == working_table);
     let reads = |relation: &Relation| Node::Relation(relation).contains(&is_scan);
     let mut scans = 0;
     let mut place = None;
@@ -149,11 +163,11 @@ fn check_step(step: &Relation, working_table: CteId, name: &str) -> Result<()> {
             {
                 Some("within an outer join")
             }
-            Node::Relation(Relation::SetOperation { operator: SetOperator::Except | SetOperator::ExceptAll, operands, .. })
-                if operands.last().is_some_and(|subtracted| reads(&subtracted.input)) =>
-            {
-                Some("within EXCEPT")
-            }
+            Node::Relation(Relation::SetOperation {
+                operator: SetOperator::Except | SetOperator::ExceptAll,
+                operands,
+                ..
+            }) if operands.last().is_some_and(|subtracted| reads(&subtracted.input)) => Some("within EXCEPT"),
             _ => None,
         });
     });

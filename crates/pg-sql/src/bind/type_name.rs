@@ -87,8 +87,8 @@ fn modifier(data_type: &Type, numbers: &[i64]) -> Result<Option<Modifier>> {
         (Some(Numeric), [precision @ 1..=DECIMAL_DIGITS_MAX, scale]) if is_scale(scale) => {
             Modifier::Decimal(*precision as u16, *scale as i16)
         }
-        (Some(Interval), [digits @ 0..]) => Modifier::Precision((*digits).min(INTERVAL_DIGITS_MAX) as u8),
-        (Some(Time | TimeTz | Timestamp | TimestampTz), [digits @ 0..]) => {
+        (Some(Interval), [digits @ (0..)]) => Modifier::Precision((*digits).min(INTERVAL_DIGITS_MAX) as u8),
+        (Some(Time | TimeTz | Timestamp | TimestampTz), [digits @ (0..)]) => {
             Modifier::Precision((*digits).min(SECOND_DIGITS_MAX) as u8)
         }
         (Some(Varchar | Bpchar | Numeric | Interval | Time | TimeTz | Timestamp | TimestampTz), _) => {
@@ -142,13 +142,17 @@ impl Binder<'_> {
         let last_field = fields.rsplit(' ').next().unwrap_or(fields);
         let is_literal = match &operand.kind {
             ExprKind::Constant(value) if is_unknown(&operand) => {
-                operand = value.as_text().map_or(operand.clone(), |text| build::literal(&with_units(text, fields, last_field)));
+                operand = value
+                    .as_text()
+                    .map_or(operand.clone(), |text| build::literal(&with_units(text, fields, last_field)));
                 true
             }
             _ => false,
         };
         if target.data_type != Type::INTERVAL || !is_literal && operand.data_type.category() != Category::Timespan {
-            return Err(Error::unsupported(format!("this cast to interval {fields}")).with_hint("Multiply an interval."));
+            return Err(
+                Error::unsupported(format!("this cast to interval {fields}")).with_hint("Multiply an interval.")
+            );
         }
         let interval = self.cast(operand, &Type::INTERVAL, target.modifier)?;
         if matches!(last_field, "second" | "week") {
@@ -161,7 +165,8 @@ impl Binder<'_> {
     /// Evaluates a call whose arguments are constants, so that its result counts as a literal.
     fn fold(&self, expr: Expr) -> Result<Expr> {
         let ExprKind::Call(call) = &expr.kind else { return Ok(expr) };
-        let value = |argument: &Expr| if let ExprKind::Constant(value) = &argument.kind { Some(value.clone()) } else { None };
+        let value =
+            |argument: &Expr| if let ExprKind::Constant(value) = &argument.kind { Some(value.clone()) } else { None };
         let Some(arguments) = call.arguments.iter().map(value).collect::<Option<Vec<_>>>() else { return Ok(expr) };
         let result = call.function.evaluate(&weir_pg_types::Call {
             arguments: &arguments,
