@@ -15,6 +15,7 @@ use tokio::process::Command;
 use tokio::sync::watch;
 use tonic::Streaming;
 use tonic::transport::Channel;
+use weir_coordination::metadata::State;
 use weir_net::child::{self, SharedListener};
 use weir_proto::from_status;
 use weir_proto::pb::client::v1::ExecuteReply;
@@ -22,7 +23,8 @@ use weir_proto::pb::serving::v1 as pb;
 use weir_proto::pb::serving::v1::query_server_client::QueryServerClient;
 use weir_replication::Node;
 use weir_service::log::LogConfig;
-use weir_serving::{SETTINGS_VARIABLE, ServerSettings};
+use weir_serving::{CatalogChange, SETTINGS_VARIABLE, ServerSettings, ViewDeclaration};
+use weir_types::declared::ObjectKind;
 use weir_types::ids::JobId;
 use weir_types::materialized::{TableChangelog, TableJob};
 use weir_types::{Error, Result};
@@ -195,16 +197,40 @@ impl Supervisor {
     }
 }
 
-/// Returns the changes of the tables after each batch of log entries, beginning with all tables.
+/// Returns the changes of the tables and views after each batch of log entries, beginning with all of them.
 fn changes(node: Node<Machine>) -> impl Stream<Item = pb::TableChanges> + Send {
     let mut announced = BTreeMap::<JobId, TableJob>::new();
+    let mut announced_views = BTreeMap::new();
     tokio_stream::wrappers::WatchStream::new(node.applied()).map(move |log_index| {
-        let current: BTreeMap<JobId, TableJob> =
-            node.read(|Machine(state)| state.table_jobs().map(|job| (job.id.clone(), state.table_job(job))).collect());
+        let (current, views) = node.read(|Machine(state)| {
+            let jobs: BTreeMap<_, _> = state.table_jobs().map(|job| (job.id.clone(), state.table_job(job))).collect();
+            let views = views(state, &jobs);
+            (jobs, views)
+        });
         let changed = current.values().filter(|job| announced.get(&job.id) != Some(job));
-        let changed_jobs = changed.filter_map(|job| serde_json::to_vec(job).ok()).map(Into::into).collect();
+        let mut changes: Vec<_> = changed.cloned().map(CatalogChange::Job).collect();
+        for namespace in views.keys().chain(announced_views.keys().filter(|name| !views.contains_key(*name))) {
+            if views.get(namespace) != announced_views.get(namespace) {
+                changes
+                    .push(CatalogChange::Views(namespace.clone(), views.get(namespace).cloned().unwrap_or_default()));
+            }
+        }
+        let changed_jobs =
+            changes.iter().filter_map(|change| serde_json::to_vec(change).ok()).map(Into::into).collect();
         let removed_jobs = announced.keys().filter(|id| !current.contains_key(*id)).map(ToString::to_string).collect();
         announced = current;
+        announced_views = views;
         pb::TableChanges { log_index, changed_jobs, removed_jobs }
     })
+}
+
+/// Returns the views of each namespace that has materialized tables.
+fn views(state: &State, jobs: &BTreeMap<JobId, TableJob>) -> BTreeMap<String, Vec<ViewDeclaration>> {
+    let mut views: BTreeMap<_, _> = jobs.values().map(|job| (job.namespace.clone(), Vec::new())).collect();
+    for (namespace, record) in state.declared.iter().filter(|(_, record)| record.declaration.kind == ObjectKind::View) {
+        if let Some(views) = views.get_mut(namespace) {
+            views.push(ViewDeclaration { declaration: record.declaration.clone(), owner: record.owner.clone() });
+        }
+    }
+    views
 }

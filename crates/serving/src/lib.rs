@@ -19,6 +19,7 @@ mod server;
 mod settings;
 mod sql;
 
+pub use replica::{CatalogChange, ViewDeclaration};
 pub use server::run;
 pub use settings::{PostgresConfig, SETTINGS_VARIABLE, ServerSettings, TablesConfig};
 pub use weir_pg_sql::syntax::may_read_tables;

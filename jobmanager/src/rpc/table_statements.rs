@@ -105,6 +105,21 @@ impl Holder {
     }
 }
 
+/// Returns the names of a namespace's materialized tables, and of the views whose statements mention one of these names.
+fn served_names(state: &State, namespace: &str) -> Vec<String> {
+    let jobs = state.table_jobs().filter(|job| job.namespace == namespace);
+    let mut names: Vec<String> = jobs.flat_map(|job| MaterializedTable::names(&job.graph)).map(str::to_owned).collect();
+    let declarations =
+        state.declared.iter().filter(|(own, _)| *own == namespace).map(|(_, record)| &record.declaration);
+    let mut views: Vec<&Declaration> = declarations.filter(|declared| declared.kind == ObjectKind::View).collect();
+    let mut searched = 0;
+    while let Some(name) = names.get(searched).and_then(|name| name.rsplit('.').next()).map(str::to_owned) {
+        names.extend(views.extract_if(.., |view| view.text.contains(&name)).map(|view| view.name.clone()));
+        searched += 1;
+    }
+    names
+}
+
 /// Returns the warning for a query that has become a job, although it reads only materialized tables.
 pub(super) fn job_warning(graph: &JobGraph) -> Option<String> {
     let scans = graph.operators.iter().filter_map(|operator| match &operator.spec {
@@ -128,10 +143,7 @@ impl Statements {
     ) -> Result<Option<Replies>> {
         let namespace = or_default(submission.namespace.clone());
         let log_index = *self.node.applied().borrow();
-        let names: Vec<String> = self.node.read(|Machine(state)| {
-            let jobs = state.table_jobs().filter(|job| job.namespace == namespace);
-            jobs.flat_map(|job| MaterializedTable::names(&job.graph)).map(str::to_owned).collect()
-        });
+        let names = self.node.read(|Machine(state)| served_names(state, &namespace));
         // The planner rejects and audits the queries of a caller without the role.
         let may_query = context.caller.rights.reads_tables(&namespace);
         if !may_query || !weir_serving::may_read_tables(&submission.sql, names.iter().map(String::as_str)) {

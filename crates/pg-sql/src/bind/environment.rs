@@ -6,7 +6,7 @@ use weir_pg_catalog::Table;
 use weir_pg_types::{Context, Function, Result, Type};
 
 use crate::plan::{Expr, FunctionCall};
-use crate::syntax::TableName;
+use crate::syntax::{ParsedQuery, TableName};
 
 /// A call of a function that the registry does not have.
 #[derive(Clone, Debug)]
@@ -17,14 +17,29 @@ pub struct ForeignCall {
     pub result_type: Type,
 }
 
+/// A named query, which is bound like a subquery wherever it is read.
+pub struct View<'a> {
+    /// The query, which has no parameters.
+    pub query: &'a ParsedQuery,
+    /// The names of the first columns.
+    pub column_names: &'a [String],
+    /// The objects to which the names in the query refer.
+    pub environment: &'a dyn Environment,
+}
+
 /// The tables, functions and settings of a session.
 pub trait Environment {
     /// Returns the settings with which literals are converted.
     fn context(&self) -> &Context;
 
-    /// Returns one of the [`ParsedQuery::tables`](crate::syntax::ParsedQuery::tables), if it exists.
+    /// Returns one of the [`ParsedQuery::tables`], if it exists.
     fn table(&self, _name: &TableName) -> Result<Option<Arc<dyn Table>>> {
         Ok(None)
+    }
+
+    /// Returns one of the [`ParsedQuery::tables`], if it is a view.
+    fn view(&self, _name: &TableName) -> Option<View<'_>> {
+        None
     }
 
     /// Returns the overloads of a function that describes the session or its objects. They add to the registry's.

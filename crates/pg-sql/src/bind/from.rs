@@ -48,7 +48,9 @@ impl Item {
 /// Fails if two items have the same name, unless they are different tables.
 pub(super) fn check_names(left: &[Item], right: &[Item]) -> Result<()> {
     for item in right {
-        let conflicts = |other: &Item| other.name == item.name && (other.table == item.table || other.table.is_none() || item.table.is_none());
+        let conflicts = |other: &Item| {
+            other.name == item.name && (other.table == item.table || other.table.is_none() || item.table.is_none())
+        };
         if let Some(name) = item.name.as_ref().filter(|_| left.iter().any(conflicts)) {
             return Err(SqlState::DUPLICATE_ALIAS.error(format!("table name \"{name}\" specified more than once")));
         }
@@ -89,10 +91,18 @@ impl Binder<'_> {
             TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. } => {
                 Err(Error::unsupported("TABLESAMPLE").with_hint("Filter with random(), as in WHERE random() < 0.1."))
             }
-            TableFactor::Table { name, alias, args: None, with_ordinality: false, with_hints, .. } if with_hints.is_empty() => {
+            TableFactor::Table { name, alias, args: None, with_ordinality: false, with_hints, .. }
+                if with_hints.is_empty() =>
+            {
                 self.table(TableName::of(name), alias.as_ref())
             }
-            TableFactor::Table { name, alias, args: Some(ast::TableFunctionArgs { args, settings: None }), with_ordinality, .. }
+            TableFactor::Table {
+                name,
+                alias,
+                args: Some(ast::TableFunctionArgs { args, settings: None }),
+                with_ordinality,
+                ..
+            }
             | TableFactor::Function { name, args, with_ordinality, alias, .. } => {
                 let function = syntax::function(name.clone(), args.clone());
                 self.lateral(|binder| binder.table_function(&function, *with_ordinality, alias.as_ref()))
@@ -101,7 +111,9 @@ impl Binder<'_> {
             TableFactor::TableFunction { expr: ast::Expr::Function(function), alias } => {
                 self.lateral(|binder| binder.table_function(function, false, alias.as_ref()))
             }
-            TableFactor::Derived { lateral: true, subquery, alias, .. } => self.lateral(|binder| binder.derived(subquery, alias.as_ref())),
+            TableFactor::Derived { lateral: true, subquery, alias, .. } => {
+                self.lateral(|binder| binder.derived(subquery, alias.as_ref()))
+            }
             TableFactor::Derived { subquery, alias, .. } => self.derived(subquery, alias.as_ref()),
             TableFactor::NestedJoin { table_with_joins, alias } => {
                 let source = self.joined(table_with_joins)?;
@@ -138,6 +150,20 @@ impl Binder<'_> {
         if let Some(Rows { relation, columns }) = name.as_simple().map_or(Ok(None), |name| self.scan_cte(name))? {
             return self.source(relation, Item { name: own_name, columns, ..Item::default() }, alias);
         }
+        if let Some(view) = self.environment.view(&name) {
+            let environment = mem::replace(&mut self.environment, view.environment);
+            let ctes = mem::take(&mut self.ctes);
+            let rows = self.query(&view.query.query)?;
+            let Rows { relation, mut columns } = self.resolve_unknown_columns(rows)?;
+            self.environment = environment;
+            self.ctes = ctes;
+            columns.iter_mut().zip(view.column_names).for_each(|(column, name)| column.name = name.as_str().into());
+            return self.source(
+                relation,
+                Item { name: own_name, table: Some(name), columns, ..Item::default() },
+                alias,
+            );
+        }
         let undefined = || SqlState::UNDEFINED_TABLE.error(format!("relation \"{name}\" does not exist"));
         let table = TableRef(self.environment.table(&name)?.ok_or_else(undefined)?);
         let mut columns = Vec::new();
@@ -148,9 +174,13 @@ impl Binder<'_> {
             self.columns[id.0].origin = Some((table.clone(), position));
             scanned.push((id, position));
         }
-        let primary_key: Vec<_> = table.0.primary_key().iter().filter_map(|position| Some(scanned.get(*position)?.0)).collect();
+        let primary_key: Vec<_> =
+            table.0.primary_key().iter().filter_map(|position| Some(scanned.get(*position)?.0)).collect();
         let item = Item { name: own_name, table: Some(name), columns, ..Item::default() }.with_alias(alias)?;
-        Ok(Source { items: vec![self.expose(item, &primary_key)], relation: Relation::Scan { table, columns: scanned } })
+        Ok(Source {
+            items: vec![self.expose(item, &primary_key)],
+            relation: Relation::Scan { table, columns: scanned },
+        })
     }
 
     /// Records that the columns of an item are an input of the level.
@@ -159,7 +189,8 @@ impl Binder<'_> {
         for column in &item.columns {
             if let Some(id) = build::column_id(&column.value) {
                 let name = Arc::clone(&column.name);
-                self.columns[id.0].role = Role::Input { item: item.name.clone(), name, primary_key: Rc::clone(&primary_key) };
+                self.columns[id.0].role =
+                    Role::Input { item: item.name.clone(), name, primary_key: Rc::clone(&primary_key) };
                 self.columns[id.0].depth = self.depth();
             }
         }

@@ -32,7 +32,7 @@ use weir_pg_types::{Modifier, Result, SqlState, Type};
 use crate::plan::{ColumnId, Expr, ExprKind, OutputColumn, Query, TableRef};
 use crate::syntax::{self, ParsedQuery};
 use cte::Cte;
-pub use environment::{Environment, ForeignCall};
+pub use environment::{Environment, ForeignCall, View};
 use scope::{Clause, Level, Role};
 
 /// The most expressions that a query may expand to. Aliases and `(row).*` repeat theirs.

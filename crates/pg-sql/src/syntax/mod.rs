@@ -60,6 +60,12 @@ pub struct ParsedQuery {
     pub tables: Vec<TableName>,
 }
 
+impl fmt::Display for ParsedQuery {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.query.fmt(formatter)
+    }
+}
+
 /// The options of `EXPLAIN`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Explain {

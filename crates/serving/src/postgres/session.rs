@@ -231,7 +231,7 @@ impl<'a> Session<'a> {
         if let Some(message) = plan.stale_tables.first().filter(|_| self.scope.settings.rejects_stale_tables()) {
             return Err(Error::new(Code::FailedPrecondition, message).into());
         }
-        plan.stale_tables.iter().for_each(|message| self.warn(message));
+        plan.stale_tables.iter().chain(&plan.divergent_views).for_each(|message| self.warn(message));
         Ok(plan.start(&self.engine, parameters.values.clone()))
     }
 

@@ -11,6 +11,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod version;
+mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,6 +30,8 @@ use stalls::Stall;
 pub(crate) use store::RunStore;
 use store::Versions;
 pub(crate) use version::{Change, ChangeBatch, RowReader, TableVersion};
+pub use views::{CatalogChange, ViewDeclaration};
+pub(crate) use views::{View, Views};
 
 use crate::settings::TablesConfig;
 
@@ -40,22 +43,26 @@ const COLLECTION_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(crate) struct Namespace {
     pub(crate) tables: BTreeMap<String, Table>,
+    pub(crate) views: Arc<Views>,
     pub(crate) cased_names: CasedNames,
 }
 
 impl Namespace {
-    pub(crate) fn of(tables: impl Iterator<Item = Table>) -> Self {
-        let mut namespace = Self::default();
-        for table in tables {
-            let MaterializedTable { name, schema, .. } = table.definition();
-            let names = name.split('.').chain(schema.fields().iter().map(|field| field.name().as_str()));
-            for cased in names.filter(|name| name.chars().any(char::is_uppercase)) {
-                let tables = namespace.cased_names.entry(cased.to_owned()).or_default();
-                tables.extend(name.rsplit('.').next().map(str::to_owned));
+    pub(crate) fn of(tables: impl Iterator<Item = Table>, views: Arc<Views>) -> Self {
+        let tables: BTreeMap<_, _> = tables.map(|table| (table.definition().name.clone(), table)).collect();
+        let mut cased_names = CasedNames::new();
+        let mut add = |table: &str, own_names: Vec<&str>| {
+            for cased in table.split('.').chain(own_names).filter(|name| name.chars().any(char::is_uppercase)) {
+                cased_names.entry(cased.to_owned()).or_default().extend(table.rsplit('.').next().map(str::to_owned));
             }
-            namespace.tables.insert(name.clone(), table);
+        };
+        for (name, table) in &tables {
+            add(name, table.definition().schema.fields().iter().map(|field| field.name().as_str()).collect());
         }
-        namespace
+        for (name, view) in views.iter() {
+            add(name, view.cased_names.iter().map(String::as_str).collect());
+        }
+        Self { tables, views, cased_names }
     }
 }
 
@@ -106,6 +113,7 @@ pub(crate) struct Published {
     /// The last log entry whose tables and snapshots have been announced.
     pub(crate) log_index: u64,
     namespaces: BTreeMap<String, Arc<Namespace>>,
+    views: BTreeMap<String, Arc<Views>>,
 }
 
 impl Published {
@@ -166,12 +174,22 @@ impl Replica {
     }
 
     /// Applies the JobManager's changes up to the entry `log_index`.
-    pub(crate) fn announce(self: &Arc<Self>, log_index: u64, changed: Vec<TableJob>, removed: &[JobId]) {
+    pub(crate) fn announce(self: &Arc<Self>, log_index: u64, changes: Vec<CatalogChange>, removed: &[JobId]) {
         let mut jobs = self.jobs.lock();
         let previous_index = self.published.borrow().log_index;
         let removed = removed.iter().filter_map(|id| jobs.remove(id));
         let mut namespaces: BTreeSet<String> = removed.map(|followed| followed.job.namespace.clone()).collect();
-        for job in changed.into_iter().map(Arc::new) {
+        let mut changed_views = BTreeMap::new();
+        for change in changes {
+            let job = match change {
+                CatalogChange::Job(job) => Arc::new(job),
+                CatalogChange::Views(namespace, views) => {
+                    let views = views.into_iter().map(|view| (view.declaration.name.clone(), View::new(view)));
+                    namespaces.insert(namespace.clone());
+                    changed_views.insert(namespace, Arc::new(views.collect()));
+                    continue;
+                }
+            };
             namespaces.insert(job.namespace.clone());
             let followed = jobs.entry(job.id.clone()).or_insert_with(|| self.follow(&job));
             let previous = followed.announced.borrow().clone();
@@ -188,6 +206,8 @@ impl Replica {
         }
         self.published.send_modify(|published| {
             published.log_index = log_index;
+            published.views.extend(changed_views);
+            published.views.retain(|_, views| !views.is_empty());
             namespaces.iter().for_each(|namespace| publish(published, &jobs, namespace));
         });
     }
@@ -285,8 +305,8 @@ impl Replica {
 
 fn publish(published: &mut Published, jobs: &BTreeMap<JobId, FollowedJob>, name: &str) {
     let jobs = jobs.values().filter(|followed| followed.job.namespace == name);
-    let mut namespace =
-        Namespace::of(jobs.flat_map(|followed| (0..followed.job.tables.len()).map(|index| followed.table(index))));
+    let tables = jobs.flat_map(|followed| (0..followed.job.tables.len()).map(|index| followed.table(index)));
+    let mut namespace = Namespace::of(tables, published.views.get(name).cloned().unwrap_or_default());
     stalls::mark(&mut namespace.tables);
     if namespace.tables.is_empty() {
         published.namespaces.remove(name);

@@ -7,11 +7,14 @@ use weir_pg_catalog::{Column, Session, SystemCatalog, TableDescription};
 use weir_pg_types::time::Timestamp;
 use weir_pg_types::{Context, Type};
 
+use super::environment::{QueryEnvironment, Relation};
+use super::rows::ResultColumn;
 use super::scope::{Scope, schema_and_name};
 use super::session_settings::{SessionSettings, SettingChange};
 use super::table::{columns_of, is_nested};
+use super::views::Source;
 use crate::error::StatementResult;
-use crate::replica::{Namespace, Table};
+use crate::replica::{Namespace, Table, View};
 
 /// A session as one statement sees it.
 #[derive(Debug)]
@@ -42,6 +45,29 @@ impl SessionDescription {
         (catalog, context)
     }
 
+    /// Describes a view, if queries can read it.
+    fn describe_view(&self, tables: &Namespace, view: &View) -> Option<TableDescription> {
+        let (schema, name) = schema_and_name(&view.declaration.name);
+        let source = Source::find(&self.scope, tables, &[schema.to_owned(), name.to_owned()])?;
+        let (catalog, context) = Self::new(&self.scope, Arc::default()).begin_statement();
+        let Relation::View(bound) = QueryEnvironment::new(catalog, context).relation(&self.scope, source).ok()? else {
+            return None;
+        };
+        let column = |column: &ResultColumn| Column {
+            modifier: column.modifier.filter(|_| !column.is_sent_as_json),
+            ..Column::new(&column.name, column.client_type().clone())
+        };
+        Some(TableDescription {
+            schema: schema.to_owned(),
+            name: name.to_owned(),
+            owner: view.owner.clone(),
+            columns: bound.columns().ok()?.iter().map(column).collect(),
+            definition: Some(bound.query.to_string()),
+            is_view: true,
+            ..TableDescription::default()
+        })
+    }
+
     pub(super) fn take_changes(&self) -> Vec<SettingChange> {
         std::mem::take(&mut self.settings.lock().1)
     }
@@ -69,7 +95,9 @@ impl Session for SessionDescription {
     }
 
     fn tables(&self) -> Vec<TableDescription> {
-        self.scope.readable(Arc::clone(&self.tables)).tables.values().map(describe).collect()
+        let tables = self.scope.readable(Arc::clone(&self.tables));
+        let views = tables.views.values().filter_map(|view| self.describe_view(&tables, view));
+        tables.tables.values().map(describe).chain(views).collect()
     }
 
     fn settings(&self) -> Vec<(String, String)> {

@@ -6,43 +6,110 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use weir_pg_catalog::{SystemCatalog, Table};
-use weir_pg_sql::bind::{Environment, ForeignCall};
-use weir_pg_sql::plan::{Expr, OutputColumn, TableRef};
-use weir_pg_sql::syntax::TableName;
-use weir_pg_types::{Context, Function, Type};
+use weir_pg_sql::bind::{Environment, ForeignCall, View, bind_query};
+use weir_pg_sql::plan::{Expr, OutputColumn, Query, TableRef};
+use weir_pg_sql::syntax::{ParsedQuery, TableName};
+use weir_pg_types::{Context, Function, SqlState, Type};
 
 use super::foreign;
 use super::rows::ResultColumn;
+use super::scope::Scope;
 use super::table::StoredTable;
+use super::views::{Source, divergence};
 use crate::error::StatementResult;
 
-/// The table to which a name refers.
+/// The object to which a name refers.
 pub(super) enum Relation {
     System(Arc<dyn Table>),
     Stored(Arc<StoredTable>),
+    View(Box<PlainView>),
+}
+
+/// A view with the versions of its tables.
+pub(super) struct PlainView {
+    name: String,
+    column_names: Vec<String>,
+    pub(super) query: ParsedQuery,
+    environment: QueryEnvironment,
+}
+
+impl PlainView {
+    /// Returns the columns of the view.
+    pub(super) fn columns(&self) -> StatementResult<Vec<ResultColumn>> {
+        let query = self.environment.bind(&self.query, &[])?;
+        let mut columns: Vec<_> = query.output.iter().map(|column| self.environment.result_column(column)).collect();
+        columns.iter_mut().zip(&self.column_names).for_each(|(column, name)| column.name = name.as_str().into());
+        Ok(columns)
+    }
 }
 
 pub(super) struct QueryEnvironment {
     pub(super) context: Context,
-    catalog: Arc<SystemCatalog>,
+    pub(super) catalog: Arc<SystemCatalog>,
     relations: HashMap<TableName, Relation>,
     /// The `ROW` types that come from Weir's tables and functions, as opposed to the records that the query constructs.
     row_types: RefCell<HashSet<Type>>,
 }
 
 impl QueryEnvironment {
-    pub(super) fn new(context: Context, catalog: Arc<SystemCatalog>, relations: HashMap<TableName, Relation>) -> Self {
-        let environment = Self { context, catalog, relations, row_types: RefCell::default() };
-        let columns = environment.stored_tables().flat_map(|table| table.columns());
-        columns.for_each(|column| environment.record_row_types(&column.data_type));
-        environment
+    pub(super) fn new(catalog: Arc<SystemCatalog>, context: Context) -> Self {
+        Self { context, catalog, relations: HashMap::new(), row_types: RefCell::default() }
     }
 
-    fn stored_tables(&self) -> impl Iterator<Item = &Arc<StoredTable>> {
-        self.relations.values().filter_map(|relation| match relation {
-            Relation::Stored(table) => Some(table),
-            Relation::System(_) => None,
-        })
+    /// Makes a relation known under a name.
+    pub(super) fn add(&mut self, name: TableName, relation: Relation) {
+        if let Relation::Stored(table) = &relation {
+            table.columns().iter().for_each(|column| self.record_row_types(&column.data_type));
+        }
+        self.relations.insert(name, relation);
+    }
+
+    /// Chooses the versions that a session reads of a table, or of the tables of a view.
+    pub(super) fn relation(&self, scope: &Scope, source: Source<'_>) -> StatementResult<Relation> {
+        let name = source.name().to_owned();
+        let expansion = match source {
+            Source::Table(table) => return Ok(Relation::Stored(Arc::new(StoredTable::new(scope.version(table)?)))),
+            Source::View(expansion) => *expansion,
+        };
+        let mut environment = Self::new(Arc::clone(&self.catalog), self.context.clone());
+        for (name, source) in expansion.sources {
+            environment.add(name, self.relation(scope, source)?);
+        }
+        let view = PlainView { name, column_names: expansion.column_names, query: expansion.query, environment };
+        Ok(Relation::View(Box::new(view)))
+    }
+
+    pub(super) fn bind(&self, query: &ParsedQuery, parameter_types: &[Type]) -> StatementResult<Query> {
+        let mut query = bind_query(query, parameter_types, self)?;
+        foreign::adopt_strftime_patterns(&mut query, &self.context);
+        Ok(query)
+    }
+
+    /// Returns a warning for each view whose rows may be different in a job.
+    pub(super) fn divergent_views(&self) -> StatementResult<Vec<String>> {
+        let mut warnings = Vec::new();
+        for PlainView { name, query, environment, .. } in self.views() {
+            let query = environment.bind(query, &[]).map_err(|error| {
+                let error = SqlState::FEATURE_NOT_SUPPORTED
+                    .error(format!("only a job can read view {name}"))
+                    .with_detail(&error.report().message);
+                error.with_hint("Read it in `weir sql`, or create a materialized table from it.")
+            })?;
+            warnings.extend(divergence(&query).map(|part| {
+                format!("view {name} uses {part}, which follows PostgreSQL's rules here, but Flink's in a job")
+            }));
+        }
+        Ok(warnings)
+    }
+
+    fn views(&self) -> impl Iterator<Item = &PlainView> {
+        self.relations
+            .values()
+            .filter_map(|relation| if let Relation::View(view) = relation { Some(&**view) } else { None })
+    }
+
+    fn is_row_type(&self, record: &Type) -> bool {
+        self.row_types.borrow().contains(record) || self.views().any(|view| view.environment.is_row_type(record))
     }
 
     fn record_row_types(&self, data_type: &Type) {
@@ -61,7 +128,7 @@ impl QueryEnvironment {
     pub(super) fn result_column(&self, column: &OutputColumn) -> ResultColumn {
         let is_sent_as_json = match column.data_type.element().unwrap_or(&column.data_type) {
             Type::Scalar(_) => false,
-            record @ Type::Record(_) => self.row_types.borrow().contains(record),
+            record @ Type::Record(_) => self.is_row_type(record),
             Type::Array(_) | Type::Map(..) => true,
         };
         ResultColumn {
@@ -74,8 +141,13 @@ impl QueryEnvironment {
     }
 
     fn stored_type(&self, table: &TableRef, position: usize) -> Option<DataType> {
-        let table = self.stored_tables().find(|own| std::ptr::addr_eq(Arc::as_ptr(own), Arc::as_ptr(&table.0)))?;
-        Some(table.version.schema().fields().get(position)?.data_type().clone())
+        self.relations.values().find_map(|relation| match relation {
+            Relation::Stored(own) if std::ptr::addr_eq(Arc::as_ptr(own), Arc::as_ptr(&table.0)) => {
+                Some(own.version.schema().fields().get(position)?.data_type().clone())
+            }
+            Relation::View(view) => view.environment.stored_type(table, position),
+            _ => None,
+        })
     }
 }
 
@@ -85,10 +157,16 @@ impl Environment for QueryEnvironment {
     }
 
     fn table(&self, name: &TableName) -> StatementResult<Option<Arc<dyn Table>>> {
-        Ok(self.relations.get(name).map(|relation| match relation {
-            Relation::System(table) => Arc::clone(table),
-            Relation::Stored(table) => Arc::clone(table) as _,
-        }))
+        Ok(match self.relations.get(name) {
+            Some(Relation::System(table)) => Some(Arc::clone(table)),
+            Some(Relation::Stored(table)) => Some(Arc::clone(table) as _),
+            Some(Relation::View(_)) | None => None,
+        })
+    }
+
+    fn view(&self, name: &TableName) -> Option<View<'_>> {
+        let Relation::View(view) = self.relations.get(name)? else { return None };
+        Some(View { query: &view.query, column_names: &view.column_names, environment: &view.environment })
     }
 
     fn functions(&self, name: &str) -> Vec<Arc<Function>> {

@@ -14,19 +14,18 @@ mod scope;
 pub(crate) mod session_settings;
 mod subscribe;
 mod table;
+mod views;
 
-use std::collections::HashMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use sqlparser::tokenizer::TokenWithSpan;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
-use weir_pg_catalog::SystemCatalog;
-use weir_pg_sql::bind::bind_query;
 use weir_pg_sql::execute::Resources;
 use weir_pg_sql::scale::output_modifiers;
-use weir_pg_sql::syntax::{ParsedQuery, Read, TableName};
+use weir_pg_sql::syntax::{ParsedQuery, Read};
 use weir_pg_types::{Context, Datum, Modifier, SqlState, Type};
 use weir_types::access::Role;
 use weir_types::time::Millis;
@@ -41,6 +40,7 @@ pub(crate) use scope::{Scope, search_path_of};
 pub(crate) use session_settings::{SessionSettings, SettingChange, boolean};
 use subscribe::Subscription;
 use table::StoredTable;
+use views::Source;
 
 use crate::error::{StatementError, StatementResult};
 use crate::leader::LeaderClient;
@@ -92,6 +92,8 @@ pub(crate) struct Plan {
     pub(crate) parameter_types: Vec<Type>,
     /// A message for each table of the statement that is not being refreshed.
     pub(crate) stale_tables: Vec<String>,
+    /// A message for each view of the statement whose rows may be different in a job.
+    pub(crate) divergent_views: Vec<String>,
     kind: PlanKind,
 }
 
@@ -122,7 +124,7 @@ impl Engine {
         }
         let ready = |published: &Published| {
             let tables = scope.readable(published.namespace(&scope.namespace));
-            let named = names.iter().filter_map(|name| scope.find(&tables, name));
+            let named = tables_below(scope, &tables, names).into_iter();
             // A transaction cannot wait later, so it waits now for every table that is being brought up to date.
             let others = scope.pinned.iter().flat_map(|_| tables.tables.values()).filter(|table| table.has_version());
             let is_ready = named.chain(others).all(|table| table.version(scope.log_index).is_some());
@@ -161,12 +163,23 @@ impl Engine {
         let current: Vec<&[String]> = current.map(|name| &name.parts[..]).collect();
         let session = SessionDescription::new(scope, self.tables(scope, &current).await?);
         let (catalog, context) = session.begin_statement();
-        let mut relations = HashMap::new();
+        let mut environment = QueryEnvironment::new(catalog, context);
         for name in &query.tables {
-            relations.insert(name.clone(), self.relation(&session, &catalog, name).await?);
+            let relation = match (&name.savepoint, scope.system_table(&environment.catalog, &name.parts)) {
+                (Some(savepoint), _) => {
+                    let version = Box::pin(self.version_at(&session, savepoint, &name.parts)).await?;
+                    Relation::Stored(Arc::new(StoredTable::new(version)))
+                }
+                (None, Some(table)) => Relation::System(table),
+                (None, None) => {
+                    let source = Source::find(scope, &session.tables, &name.parts);
+                    environment.relation(scope, source.ok_or_else(|| undefined_table(scope, &name.parts))?)?
+                }
+            };
+            environment.add(name.clone(), relation);
         }
         let binding = Binding {
-            environment: QueryEnvironment::new(context, catalog, relations),
+            environment,
             stale_tables: stale_tables(scope, &session.tables, &current),
             session,
             parameter_types: parameter_types.to_vec(),
@@ -187,28 +200,15 @@ impl Engine {
 
     async fn plan_subscription(&self, scope: &Scope, name: &[String], after: Option<&str>) -> StatementResult<Plan> {
         let tables = self.tables(&scope.unpinned(), &[name]).await?;
-        let subscription = Subscription::new(&self.replica, &scope.namespace, version(scope, &tables, name)?, after)?;
+        let table = scope.find(&tables, name).ok_or_else(|| undefined_table(scope, name))?;
+        let subscription = Subscription::new(&self.replica, &scope.namespace, scope.version(table)?, after)?;
         Ok(Plan {
             columns: subscription.columns(),
             parameter_types: Vec::new(),
             stale_tables: stale_tables(scope, &tables, &[name]),
+            divergent_views: Vec::new(),
             kind: PlanKind::Subscription(Box::new(subscription)),
         })
-    }
-
-    async fn relation(
-        &self,
-        session: &SessionDescription,
-        catalog: &Arc<SystemCatalog>,
-        name: &TableName,
-    ) -> StatementResult<Relation> {
-        let scope = &session.scope;
-        let version = match (&name.savepoint, scope.system_table(catalog, &name.parts)) {
-            (Some(savepoint), _) => Box::pin(self.version_at(session, savepoint, &name.parts)).await?,
-            (None, Some(table)) => return Ok(Relation::System(table)),
-            (None, None) => version(scope, &session.tables, &name.parts)?,
-        };
-        Ok(Relation::Stored(Arc::new(StoredTable::new(version))))
     }
 
     async fn version_at(
@@ -244,7 +244,8 @@ struct Binding {
 impl Binding {
     fn bind(self, parsed: &ParsedQuery) -> StatementResult<Plan> {
         let Self { environment, session, parameter_types, stale_tables, resources } = self;
-        let query = bind_query(parsed, &parameter_types, &environment)?;
+        let divergent_views = environment.divergent_views()?;
+        let query = environment.bind(parsed, &parameter_types)?;
         let columns = match parsed.explain {
             Some(_) => [ResultColumn::text("QUERY PLAN")].into(),
             None => query.output.iter().map(|column| environment.result_column(column)).collect(),
@@ -252,7 +253,13 @@ impl Binding {
         let parameter_types = query.parameter_types.clone();
         let timeout = session.scope.timeout();
         let query = BoundQuery { query, explain: parsed.explain, context: environment.context, resources, timeout };
-        Ok(Plan { columns, parameter_types, stale_tables, kind: PlanKind::Query(Box::new(query), session) })
+        Ok(Plan {
+            columns,
+            parameter_types,
+            stale_tables,
+            divergent_views,
+            kind: PlanKind::Query(Box::new(query), session),
+        })
     }
 }
 
@@ -282,20 +289,18 @@ impl Plan {
     }
 }
 
-fn version(scope: &Scope, tables: &Namespace, parts: &[String]) -> StatementResult<Arc<TableVersion>> {
-    let name = || parts.join(".");
-    let Some(table) = scope.find(tables, parts) else {
-        let hint = format!(
-            "Only materialized tables can be read without a job. information_schema.tables lists those of namespace {}.",
-            scope.namespace
-        );
-        return Err(SqlState::UNDEFINED_TABLE.error(format!("relation \"{}\" does not exist", name())).with_hint(hint));
-    };
-    let began_earlier = || {
-        let message = format!("materialized table {} had no snapshot when the transaction began", name());
-        Error::new(Code::FailedPrecondition, message).with_hint("End the transaction, and read the table again.")
-    };
-    Ok(Arc::clone(table.version(scope.log_index).ok_or_else(began_earlier)??))
+fn undefined_table(scope: &Scope, name: &[String]) -> StatementError {
+    let hint = format!(
+        "Only materialized tables and their views can be read without a job. information_schema.tables lists those of \
+         namespace {}.",
+        scope.namespace
+    );
+    SqlState::UNDEFINED_TABLE.error(format!("relation \"{}\" does not exist", name.join("."))).with_hint(hint)
+}
+
+/// Returns the materialized tables to which names refer, directly or through views.
+fn tables_below<'a>(scope: &Scope, tables: &'a Namespace, names: &[&[String]]) -> Vec<&'a Table> {
+    names.iter().filter_map(|name| Source::find(scope, tables, name)).flat_map(|source| source.tables()).collect()
 }
 
 /// Returns a message for each of the named tables that is not being refreshed.
@@ -310,7 +315,7 @@ fn stale_tables(scope: &Scope, tables: &Namespace, names: &[&[String]]) -> Vec<S
             false => format!("materialized table {name} is stale: one of its inputs is not being refreshed"),
         })
     };
-    names.iter().filter_map(|name| describe(scope.find(tables, name)?)).collect()
+    BTreeSet::from_iter(tables_below(scope, tables, names).into_iter().filter_map(describe)).into_iter().collect()
 }
 
 fn not_ready(names: &[&[String]]) -> Error {

@@ -1,6 +1,6 @@
 //! Decides whether a statement from one of the JobManager's clients is answered here, or is left to the planner of jobs.
 //!
-//! Invariant: the decision depends only on the names and the syntax of the statement. A mistake in a query of materialized
+//! Invariant: the decision depends only on the names and the syntax of the statement and of its views. A mistake in a query of materialized
 //! tables is reported, and never starts a job.
 
 use sqlparser::tokenizer::{Token, TokenWithSpan};
@@ -8,6 +8,7 @@ use weir_pg_sql::syntax::{self, Read, TableName, is_word};
 use weir_types::Code;
 
 use super::description::SessionDescription;
+use super::views::Source;
 use super::{Engine, Plan, ReadStatement, Scope};
 use crate::error::StatementResult;
 
@@ -66,20 +67,21 @@ pub(crate) async fn plan(
     };
     let (catalog, _) = SessionDescription::new(scope, tables.clone()).begin_statement();
     let is_served = |name: &TableName| {
-        let table = scope.find(&tables, &name.parts);
         name.savepoint.is_some()
-            || table.is_some_and(|table| !shadowing_names.contains(&table.definition().name))
+            || Source::find(scope, &tables, &name.parts).is_some_and(|source| !source.mentions_any(shadowing_names))
             || scope.system_table(&catalog, &name.parts).is_some()
     };
     if names.is_empty() || !names.iter().all(is_served) {
         return Ok(None);
     }
-    let planned = async { engine.plan(scope, &parsed?, &[]).await }.await;
-    match planned {
-        Err(error) if matches!(error.report().code, Code::InvalidSql | Code::Unsupported) && needs_job(&tokens) => {
-            Ok(None)
-        }
-        planned => planned.map(Some),
+    let is_view = |name: &TableName| matches!(Source::find(scope, &tables, &name.parts), Some(Source::View(_)));
+    match async { engine.plan(scope, &parsed?, &[]).await }.await {
+        // These clients can run a job, so a view keeps the meaning that it has there.
+        Ok(plan) => Ok(Some(plan).filter(|plan| plan.divergent_views.is_empty())),
+        Err(error) => match error.report().code {
+            Code::InvalidSql | Code::Unsupported if needs_job(&tokens) || names.iter().any(is_view) => Ok(None),
+            _ => Err(error),
+        },
     }
 }
 

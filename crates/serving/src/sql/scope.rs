@@ -6,10 +6,11 @@ use std::time::Duration;
 use weir_pg_catalog::SystemCatalog;
 use weir_pg_types::time::Timestamp;
 use weir_types::access::Rights;
+use weir_types::{Code, Error, Result};
 
 use super::session_settings::{SessionSettings, quoted_schema};
 use crate::leader::Login;
-use crate::replica::{Namespace, Table};
+use crate::replica::{Namespace, Table, TableVersion};
 
 /// The name under which PostgreSQL clients see Weir's default database.
 pub(super) const DEFAULT_SCHEMA: &str = "public";
@@ -75,8 +76,11 @@ impl Scope {
         if self.rights.reads_all_tables(&self.namespace) {
             return tables;
         }
-        let granted = tables.tables.iter().filter(|(name, _)| self.rights.reads_table(&self.namespace, name));
-        Arc::new(Namespace::of(granted.map(|(_, table)| table.clone())))
+        let is_granted = |name: &String| self.rights.reads_table(&self.namespace, name);
+        let views = tables.views.iter().filter(|(name, _)| is_granted(name));
+        let views = Arc::new(views.map(|(name, view)| (name.clone(), view.clone())).collect());
+        let granted = tables.tables.iter().filter(|(name, _)| is_granted(name));
+        Arc::new(Namespace::of(granted.map(|(_, table)| table.clone()), views))
     }
 
     /// Returns the current database in the form of Weir's sessions.
@@ -101,9 +105,13 @@ impl Scope {
     pub(super) fn candidates(&self, parts: &[String]) -> Vec<String> {
         let (schema, table) = self.split_name(parts);
         let schemas = schema.as_ref().map_or(&self.settings.search_path[..], std::slice::from_ref);
-        let qualified =
-            |schema: &String| if is_default_schema(schema) { table.to_owned() } else { format!("{schema}.{table}") };
-        schemas.iter().map(qualified).collect()
+        schemas.iter().map(|schema| qualified(schema, table)).collect()
+    }
+
+    /// Returns Weir's name for the object to which a name refers if `database` is the current one.
+    pub(super) fn name_in(&self, database: &str, parts: &[String]) -> String {
+        let (schema, table) = self.split_name(parts);
+        qualified(schema.as_deref().unwrap_or(database), table)
     }
 
     /// Returns the table of `pg_catalog` or `information_schema` to which a name refers.
@@ -121,6 +129,20 @@ impl Scope {
     pub(super) fn find<'a>(&self, tables: &'a Namespace, parts: &[String]) -> Option<&'a Table> {
         self.candidates(parts).iter().find_map(|name| tables.tables.get(name))
     }
+
+    /// Returns the version of a table that the session reads.
+    pub(super) fn version(&self, table: &Table) -> Result<Arc<TableVersion>> {
+        let began_earlier = || {
+            let name = &table.definition().name;
+            let message = format!("materialized table {name} had no snapshot when the transaction began");
+            Error::new(Code::FailedPrecondition, message).with_hint("End the transaction, and read the table again.")
+        };
+        table.version(self.log_index).ok_or_else(began_earlier)?.cloned()
+    }
+}
+
+fn qualified(schema: &str, table: &str) -> String {
+    if is_default_schema(schema) { table.to_owned() } else { format!("{schema}.{table}") }
 }
 
 fn is_default_schema(name: &str) -> bool {

@@ -1,58 +1,102 @@
-//! Tests the expressions for which DataFusion's own result differs from that of PostgreSQL.
+//! Tests what queries of materialized tables have beyond PostgreSQL's dialect, and which of them become jobs.
 
 use weir_integration_tests::cluster::Cluster;
 
 use super::{LISTENER, Psql};
+use crate::support::capture::becomes;
 
-const TABLES: &str = "WITH t (id, i, d, day, instant) AS (VALUES
-        (1, 2000000000::int, 12.50, DATE '2024-03-10', '2024-03-10 23:30:00+00'::timestamptz),
-        (2, 3::int, 1.25, DATE '2024-03-11', '2024-03-11 02:00:00+00'::timestamptz)),
-    u (v) AS (VALUES (3), (NULL))";
+const VISITS: &str = "CREATE MATERIALIZED TABLE visits (PRIMARY KEY (id) NOT ENFORCED) AS
+    SELECT id, stars, CAST(price AS DECIMAL(8, 2)) AS price, CAST(seen AS TIMESTAMP(3)) AS seenAt,
+      CAST(ROW(city, id) AS ROW<city STRING, zip INT>) AS place, MAP['k', id] AS labels
+    FROM (VALUES (1, 4, 12.5, '2024-03-10 23:30:00', 'Oslo'), (2, 5, 1.25, '2024-03-11 02:00:00', 'Rome'))
+      AS t (id, stars, price, seen, city)";
+const JOB_WARNING: &str = "runs as a job";
+
+/// Returns the rows and the messages of `weir sql`. In batch mode, a query ends even if it becomes a job.
+fn shell(cluster: &Cluster, query: &str) -> (String, String) {
+    let script = format!("SET 'execution.runtime-mode' = 'batch'; SET 'table.local-time-zone' = 'GMT+02:00'; {query}");
+    let ran = cluster.weir(&["sql", "--format", "csv", "-e", &script]);
+    (ran.stdout.lines().skip(1).collect::<Vec<_>>().join(" "), ran.stderr)
+}
+
+fn start() -> Option<(Cluster, Psql)> {
+    let cluster = Cluster::start_with(1, 2, &[LISTENER]);
+    let psql = Psql::of(&cluster, "jobmanager")?;
+    psql.rows(VISITS);
+    becomes(["2"], || psql.rows("SELECT count(*) FROM visits"));
+    Some((cluster, psql))
+}
 
 #[test]
-fn a_query_returns_the_result_of_postgresql_or_is_rejected() {
-    let cluster = Cluster::start_with(1, 1, &[LISTENER]);
-    let Some(psql) = Psql::of(&cluster, "jobmanager") else { return };
-    let query = |select: &str| format!("SET TIME ZONE 'America/New_York'; {TABLES} {select}");
-    let results = [
-        ("SELECT instant AT TIME ZONE 'Europe/Berlin' FROM t", "2024-03-11 00:30:00, 2024-03-11 03:00:00"),
-        ("SELECT day::timestamp AT TIME ZONE 'UTC' FROM t", "2024-03-09 19:00:00-05, 2024-03-10 20:00:00-04"),
-        ("SELECT instant::timestamp FROM t", "2024-03-10 19:30:00, 2024-03-10 22:00:00"),
-        ("SELECT instant >= day, instant BETWEEN day AND day + 1 FROM t", "t|t, f|f"),
-        ("SELECT day + INTERVAL '1 hour' FROM t", "2024-03-10 01:00:00, 2024-03-11 01:00:00"),
-        ("SELECT to_char(instant, 'YYYY-MM-DD HH24:MI') FROM t", "2024-03-10 19:30, 2024-03-10 22:00"),
-        ("SELECT d::int, round(d / 7, 6) FROM t", "13|1.785714, 1|0.178571"),
-        ("SELECT rank() OVER (ORDER BY id) - rank() OVER (ORDER BY i) FROM t ORDER BY id", "-1, 1"),
-        ("SELECT id * 2, sum(i - 1) FROM t GROUP BY id * 2 ORDER BY 1", "2|1999999999, 4|2"),
-        ("SELECT id FROM t ORDER BY id DESC FETCH FIRST ROW ONLY", "2"),
-        ("SELECT count(*) FROM t WHERE i NOT IN (SELECT v FROM u)", "0"),
-        ("SELECT id FROM t WHERE id = 1 OR i NOT IN (SELECT v FROM u)", "1"),
-        ("SELECT count(*) FROM t WHERE 3 NOT IN (SELECT v FROM u WHERE v IS NULL OR v = id)", "0"),
-        ("SELECT sum(9223372036854775807 - id) FROM t", "18446744073709551611"),
-        ("SELECT d > '9.5' FROM t", "t, f"),
-        ("SELECT extract(second FROM TIMESTAMP '2024-03-10 01:02:03.5') = 3.5", "t"),
-        ("SELECT 'abcdef'::varchar(3), '2024-03-10 01:02:03.6'::timestamp(0)", "abc|2024-03-10 01:02:04"),
-        ("SELECT '2024-03-10 01:02:03.4567'::timestamp(3)", "2024-03-10 01:02:03.457"),
+fn a_query_has_weirs_types_and_functions_and_becomes_a_job_only_if_it_must() {
+    let Some((cluster, psql)) = start() else { return };
+    let first = |columns: &str| format!("SELECT {columns} FROM visits WHERE id = 1");
+    let for_postgres_clients = [
+        ("place, labels, ROW(id, place.city)", r#"{"city":"Oslo","zip":1}|{"k":1}|(1,Oslo)"#),
+        (
+            "DATE_FORMAT(seenAt, 'HH:mm'), DATE_FORMAT(seenAt, 'yyyy'), TIMESTAMPADD(DAY, 1, seenAt)",
+            "23:30|2024|2024-03-11 23:30:00",
+        ),
+        ("nvl(price, 0), array_has(ARRAY[1, 2], id), to_char(seenAt, '%Y-%m')", "12.50|t|2024-03"),
+    ];
+    for (columns, expected) in for_postgres_clients {
+        assert_eq!(psql.rows(&first(columns)), [expected], "{columns}");
+    }
+    assert_eq!(psql.rows("SELECT median(n), approx_distinct(n % 3) FROM generate_series(1, 1001) n"), ["501|3"]);
+    psql.fails(&first("DATE_FORMAT(id)"), "42883");
+
+    let for_the_shell = [
+        (first("price, price * 2, price / 3, ifnull(price, 0)"), "12.50,25.00,4.1666666666666667,12.50"),
+        (first("'NaN'::numeric, 1e40, date 'infinity'"), "NaN,10000000000000000000000000000000000000000,infinity"),
+        (first("extract(hour FROM timestamptz '2024-03-10 12:00+00')"), "14"),
         // The HTTP API writes its parameters with these types.
-        ("SELECT id FROM t WHERE instant > CAST('2024-03-11T00:00:00Z' AS TIMESTAMP_LTZ(6))", "2"),
-        ("SELECT CAST(X'00ff' AS BYTES)", "\\x00ff"),
-        ("SELECT day::timestamp::text FROM t", "2024-03-10 00:00:00, 2024-03-11 00:00:00"),
+        (first("seenAt::time = CAST('23:30:00' AS TIME(3)), length(CAST(X'00ff' AS BYTES))"), "true,2"),
+        (first("seenAt < CAST('2024-03-11T00:00:00Z' AS TIMESTAMP_LTZ(6))"), "true"),
+        ("SELECT avg(stars), max(DATE_FORMAT(seenAt, 'dd')) FROM visits".to_owned(), "4.5000000000000000,11"),
     ];
-    for (select, expected) in results {
-        assert_eq!(psql.rows(&query(select)).join(", "), expected, "{select}");
+    for (query, expected) in for_the_shell {
+        assert_eq!(shell(&cluster, &query), (expected.to_owned(), String::new()), "{query}");
     }
-    psql.fails(&query("SELECT i + i FROM t"), "22003");
-    psql.fails(&query("SELECT nope FROM u"), "Columns are v.");
-    let rejected = [
-        "SELECT i FROM t EXCEPT ALL SELECT v FROM u",
-        "SELECT id FROM t a FULL JOIN t b USING (id)",
-        "SELECT 'ab' SIMILAR TO 'a%'",
-        "SELECT id FROM t TABLESAMPLE SYSTEM (1)",
-        "SELECT to_char(day, 'Q') FROM t",
+    let failures = [
+        (first("(1 / 3.0) * (1 / 7.0)"), "has been rounded"),
+        (first("missing"), "column \"missing\" does not exist"),
+        (first("id +* 1,"), "syntax error"),
     ];
-    for select in rejected {
-        psql.fails(&query(select), "0A000");
+    for (query, expected) in failures {
+        let (_, messages) = shell(&cluster, &query);
+        assert!(messages.contains(expected) && !messages.contains(JOB_WARNING), "{query}: {messages}");
     }
-    assert_eq!(psql.rows("SHOW MATERIALIZED TABLES"), [""; 0]);
-    psql.fails("BEGIN READ ONLY; DROP MATERIALIZED TABLE IF EXISTS t", "25006");
+
+    psql.rows("CREATE FUNCTION twice(n INT) RETURNS INT RETURN 2 * n");
+    let (rows, messages) = shell(&cluster, &first("twice(stars)"));
+    assert!(rows == "8" && messages.contains(JOB_WARNING), "{rows}: {messages}");
+}
+
+#[test]
+fn a_view_of_materialized_tables_is_read_without_a_job_unless_its_meaning_could_change() {
+    let Some((cluster, psql)) = start() else { return };
+    let statements = [
+        "CREATE VIEW liked (visitId, total) AS SELECT id, price * 2 FROM visits WHERE stars > 4",
+        "CREATE VIEW overall AS SELECT SUM(total) AS grandTotal FROM liked",
+        "CREATE VIEW rating AS SELECT AVG(stars) AS mean FROM visits",
+        "CREATE VIEW constants AS SELECT 1 AS n",
+        "WITH visits AS (SELECT 0) SELECT public.liked.total, visitId, grandTotal FROM public.liked, overall",
+    ];
+    assert_eq!(psql.run(&statements).unwrap(), ["2.50|2|2.50"]);
+    let columns =
+        "SELECT table_name, column_name, data_type FROM information_schema.views JOIN information_schema.columns
+        USING (table_schema, table_name) WHERE table_schema = 'public' ORDER BY 1, 2";
+    let expected =
+        ["liked|total|numeric", "liked|visitId|integer", "overall|grandTotal|numeric", "rating|mean|numeric"];
+    assert_eq!(psql.rows(columns), expected);
+    assert_eq!(shell(&cluster, "SELECT * FROM overall"), ("2.50".to_owned(), String::new()));
+
+    let rating = psql.command(&["SELECT round(mean, 1) FROM rating"]).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&rating.stdout), "4.5\n");
+    assert!(String::from_utf8_lossy(&rating.stderr).contains("view rating uses avg"));
+    let (rows, messages) = shell(&cluster, "SELECT * FROM rating");
+    assert!(rows == "4" && messages.contains(JOB_WARNING), "{rows}: {messages}");
+
+    psql.fails("SELECT * FROM constants", "42P01");
+    psql.fails("DROP VIEW overall; SELECT * FROM overall", "42P01");
 }

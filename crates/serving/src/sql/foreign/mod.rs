@@ -9,9 +9,10 @@ use arrow::array::ArrayRef;
 use arrow::array::timezone::Tz;
 use arrow::datatypes::DataType;
 use weir_pg_sql::bind::ForeignCall;
-use weir_pg_sql::plan::{Expr, ExprKind, FunctionCall};
+use weir_pg_sql::plan::{Expr, ExprKind, FunctionCall, Query};
 use weir_pg_sql::scale::expression_modifier;
 use weir_pg_types::arrow::{arrow_type, read_column, type_of, write_column};
+use weir_pg_types::resolve::{Resolution, overload};
 use weir_pg_types::{Body, Call, Context, Datum, Function, Param, SqlState, Type, Volatility, registry};
 
 use crate::error::{StatementError, StatementResult};
@@ -19,6 +20,11 @@ use crate::error::{StatementError, StatementResult};
 /// Resolves a call. If both libraries accept it, DataFusion's function is used, except for `date_format`, whose patterns
 /// differ.
 pub(super) fn function(name: &str, arguments: &[Expr], context: &Context) -> StatementResult<Option<ForeignCall>> {
+    if let ("approx_percentile_cont" | "quantile_cont", [fraction, _]) = (name, arguments)
+        && constant(fraction).is_some()
+    {
+        return percentile(arguments).map(Some);
+    }
     let of_datafusion = (name != "date_format").then(|| datafusion::resolve(name, arguments, context)).flatten();
     let resolved = match of_datafusion {
         Some(Ok(implementation)) => Some(Ok(implementation)),
@@ -32,9 +38,39 @@ pub(super) fn function(name: &str, arguments: &[Expr], context: &Context) -> Sta
     }
 }
 
+/// Resolves DataFusion's names for `percentile_cont(fraction) WITHIN GROUP (ORDER BY value)`.
+fn percentile(arguments: &[Expr]) -> StatementResult<ForeignCall> {
+    const NAME: &str = "percentile_cont";
+    let types: Vec<Type> = arguments.iter().map(|argument| argument.data_type.clone()).collect();
+    let Resolution { function, argument_types, result_type } = overload(NAME, registry().overloads(NAME), &types)?;
+    let cast = |(argument, data_type): (&Expr, Type)| Expr {
+        kind: ExprKind::Cast(Box::new(argument.clone())),
+        data_type,
+        modifier: None,
+    };
+    let arguments = arguments.iter().zip(argument_types).map(cast).collect();
+    Ok(ForeignCall { call: FunctionCall { function, arguments }, result_type })
+}
+
 /// Resolves an expression of Flink's dialect, whose parameters stand for the `operands`.
 pub(super) fn syntax(sql: &str, operands: &[Expr], context: &Context) -> StatementResult<ForeignCall> {
     Ok(flink::expression(sql, operands, context)?.into_call(sql, operands))
+}
+
+/// Makes DataFusion evaluate the calls whose pattern has a field of `strftime`, such as `%Y`. PostgreSQL would copy it.
+pub(super) fn adopt_strftime_patterns(query: &mut Query, context: &Context) {
+    let has_field =
+        |pattern: &str| ["%Y", "%y", "%m", "%d", "%H", "%F", "%T"].iter().any(|field| pattern.contains(field));
+    query.root.rewrite(&mut |expr| {
+        if let ExprKind::Call(FunctionCall { function, arguments }) = &expr.kind
+            && ["to_char", "to_date", "to_timestamp"].contains(&&*function.name)
+            && arguments.get(1).and_then(constant).and_then(Datum::as_text).is_some_and(has_field)
+            && let Some(Ok(implementation)) = datafusion::resolve(&function.name, arguments, context)
+            && type_of(&implementation.result_type).0 == expr.data_type
+        {
+            expr.kind = ExprKind::Call(implementation.into_call(&function.name, arguments).call);
+        }
+    });
 }
 
 fn mismatch(name: &str, arguments: &[Expr], reason: &StatementError) -> StatementError {
