@@ -17,7 +17,8 @@ pub enum Param {
     Array(Scalar),
     /// Any type, independently of the other parameters. A literal stays `unknown`.
     Any,
-    /// Any record. As a result, it is the record of [`Function::columns`].
+    /// Any record. As a result, it is the record of [`Function::columns`], or the type of the only argument if that is
+    /// a record.
     Record,
     /// Any type, which is the same in all such positions.
     AnyElement,

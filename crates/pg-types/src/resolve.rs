@@ -77,7 +77,8 @@ pub fn common_type(construct: &str, operands: &[Type]) -> Result<Type> {
     let mut known = operands.iter().filter(|operand| is_known(operand));
     let Some(mut common) = known.next().cloned() else { return Ok(Type::TEXT) };
     for next in known.clone() {
-        let mismatch = || SqlState::DATATYPE_MISMATCH.error(format!("{construct} types {common} and {next} cannot be matched"));
+        let mismatch =
+            || SqlState::DATATYPE_MISMATCH.error(format!("{construct} types {common} and {next} cannot be matched"));
         common = match (&common, next) {
             _ if next.category() != common.category() => return Err(mismatch()),
             (Type::Record(left), Type::Record(right)) if left.len() != right.len() => return Err(mismatch()),
@@ -94,7 +95,9 @@ pub fn common_type(construct: &str, operands: &[Type]) -> Result<Type> {
         };
     }
     match operands.iter().find(|operand| !is_implicit(operand, &common)) {
-        Some(other) => Err(SqlState::CANNOT_COERCE.error(format!("{construct} could not convert type {other} to {common}"))),
+        Some(other) => {
+            Err(SqlState::CANNOT_COERCE.error(format!("{construct} could not convert type {other} to {common}")))
+        }
         None => Ok(common),
     }
 }
@@ -202,7 +205,9 @@ impl<'a> Candidate<'a> {
         let positions = 0..arguments.len().max(self.function.parameters.len());
         let argument_type = |index| match (self.parameter(index), arguments.get(index).unwrap_or(&Type::UNKNOWN)) {
             (Param::Any, argument) => Ok(argument.clone()),
-            (Param::Record, _) if matches!(self.function.body, Body::Comparison(_)) => common_type("comparison", arguments),
+            (Param::Record, _) if matches!(self.function.body, Body::Comparison(_)) => {
+                common_type("comparison", arguments)
+            }
             (Param::Record, argument) if is_known(argument) => Ok(argument.clone()),
             (Param::Record, _) => Err(Error::unsupported("the input of an anonymous record")),
             (Param::AnyArray, argument) if is_known(argument) => Ok(argument.clone()),
@@ -216,6 +221,8 @@ impl<'a> Candidate<'a> {
             Ok(Field { name: (*name).into(), data_type: substitution.type_of(*parameter)? })
         };
         let result_type = match self.function.result {
+            // `min` and `max` return one of their records.
+            Param::Record if self.function.parameters == [Param::Record] => argument_types[0].clone(),
             Param::Record => Type::Record(self.function.columns.iter().map(column).collect::<Result<_>>()?),
             result => substitution.type_of(result)?,
         };
@@ -279,7 +286,11 @@ fn keep_best_for_unknown_arguments(candidates: &mut Vec<Candidate<'_>>, argument
         let unanimous = categories().next().filter(|first| categories().all(|category| category == *first));
         let category = categories().find(|category| *category == Category::String).or(unanimous)?;
         let mut parameters = candidates.iter().map(|candidate| candidate.parameter(index));
-        Some((index, category, parameters.any(|parameter| parameter.category() == category && parameter.is_preferred())))
+        Some((
+            index,
+            category,
+            parameters.any(|parameter| parameter.category() == category && parameter.is_preferred()),
+        ))
     };
     if let Some(choices) = unknown.map(choose).collect::<Option<Vec<_>>>() {
         keep_best(candidates, &|candidate| {
