@@ -55,6 +55,11 @@ impl Binder<'_> {
                 false => self.query(&cte.query).and_then(|rows| self.resolve_unknown_columns(rows))?,
             };
             rename(&mut rows.columns, &cte.alias)?;
+            if cte.materialized == Some(ast::CteAsMaterialized::Materialized) {
+                // No condition of the query moves below a limit.
+                let input = Box::new(rows.relation);
+                rows.relation = Relation::Limit { input, offset: None, count: None, ties: Vec::new() };
+            }
             definitions.push((self.push_cte(name, Some(rows.columns.clone())), rows.into_operand()));
         }
         Ok(definitions)

@@ -48,11 +48,11 @@ fn temporary_files_do_not_change_a_result() {
         format!("SELECT i % 90, array_agg(t), string_agg(t, ',' ORDER BY k) FROM {NUMBERS} GROUP BY 1 ORDER BY 1"),
         format!("SELECT count(DISTINCT k), count(DISTINCT t) FROM {NUMBERS}"),
         format!("SELECT i, sum(k) OVER (PARTITION BY t ORDER BY i) FROM {NUMBERS}"),
-        "SELECT NULL, i > 5, -i, i * -1e15::bigint, i / -3::float8, 'NaN'::float8, round(i / 7.0, i % 5), i::char(6), int4send(i),
+        "SELECT NULL, i > 5, -i, i * -1e15::bigint, i / -3::float8, 'NaN'::float8, round(i / 7.0, i % 5), i::char(6), t::bytea,
            jsonb_build_object('a', ARRAY[i * 1.50]), date '1969-01-01' + i, time '1:02:03.4', timetz '1:02-03:30',
            timestamp '-infinity', to_timestamp(i), i * interval '1 month -1 day 1 second', '[2:3][0:0]={{a},{NULL}}'::text[],
            ROW(i, ROW('é'::text))
-         FROM generate_series(1, 500) i ORDER BY i DESC".to_owned(),
+         FROM generate_series(1, 500) i, md5(i::text) t ORDER BY i DESC".to_owned(),
     ] {
         assert_eq!(run(&sql, &pool(SMALL_POOL_BYTES, 0)).unwrap_err().state(), SqlState::OUT_OF_MEMORY, "{sql}");
         let spilled = run(&sql, &pool(SMALL_POOL_BYTES, u64::MAX)).expect(&sql);

@@ -106,11 +106,9 @@ impl Bound {
         if !bound.is_offset_valid && !key.is_null() {
             return Err(offset_error("invalid preceding or following size in window function".into()));
         }
-        let limit = match (bound.limit.evaluate(frame), &key) {
-            (Err(error), _) if OVERFLOWS.contains(&error.state()) => Datum::Null,
-            // An infinite offset from the opposite infinity includes every number.
-            (Ok(Datum::Float(limit)), Datum::Float(key)) if limit.is_nan() && !key.is_nan() => Datum::Null,
-            (limit, _) => limit?,
+        let limit = match bound.limit.evaluate(frame) {
+            Err(error) if OVERFLOWS.contains(&error.state()) => Datum::Null,
+            limit => limit?,
         };
         row.extend([key, limit]);
         Ok(())
@@ -133,9 +131,10 @@ impl Bound {
                     if other.is_null() {
                         bound.direction.has_nulls_first
                     } else if limit.is_null() {
-                        // NaN is greater than even an infinite limit.
-                        let is_nan = matches!(other, Datum::Float(other) if other.is_nan());
-                        if is_nan { bound.direction.is_descending } else { !bound.is_preceding }
+                        !bound.is_preceding
+                    } else if is_nan(limit) && !is_nan(key) {
+                        // An infinite offset from the opposite infinity includes every number.
+                        if is_nan(other) { bound.direction.is_descending } else { self.is_end }
                     } else {
                         let order = bound.direction.compare(other, limit);
                         order.is_lt() || (order.is_eq() && self.is_end)
@@ -144,6 +143,14 @@ impl Bound {
                 _ => partition.group_start(current.group + step),
             },
         }
+    }
+}
+
+fn is_nan(value: &Datum) -> bool {
+    match value {
+        Datum::Float(value) => value.is_nan(),
+        Datum::Numeric(value) => value.is_nan(),
+        _ => false,
     }
 }
 

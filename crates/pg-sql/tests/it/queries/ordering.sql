@@ -44,3 +44,4 @@ SELECT id FROM loans l WHERE EXISTS (SELECT FROM members WHERE l.books > 1 AND i
 SELECT id, (SELECT count(*) FROM items WHERE copies + m.id > m.id AND 6 / copies = m.id) FROM members m
 SELECT id, CASE WHEN id < 0 THEN (SELECT id FROM loans) END FROM members
 SELECT (SELECT id FROM loans WHERE member = m.id) FROM members m -- fails
+WITH w AS MATERIALIZED (SELECT l.books FROM loans l JOIN members m ON m.id + 1 = l.books) SELECT * FROM w WHERE 6 / (books - 1) = 3

@@ -18,7 +18,7 @@ SELECT id, lag(id, books, -id) OVER w, lead(id, member) OVER w, lag(id, 21474836
 SELECT id, lent - lag(lent) OVER (PARTITION BY member ORDER BY lent) FROM loans
 SELECT id, first_value(title) OVER w, last_value(title) OVER w, nth_value(title, 3) OVER w FROM books WINDOW w AS (ORDER BY id)
 SELECT id, first_value(id) OVER w, last_value(id) OVER w, nth_value(id, 2) OVER w FROM members WINDOW w AS (ORDER BY id ROWS BETWEEN 2 FOLLOWING AND 4 FOLLOWING)
-SELECT id, last_value(books) OVER (ORDER BY books), nth_value(id, member) OVER (ORDER BY id) FROM loans
+SELECT id, last_value(books) OVER (ORDER BY books), nth_value(id, books) OVER (ORDER BY id) FROM loans
 SELECT nth_value(id, 0) OVER () FROM loans -- fails
 
 -- Frames of rows and of groups.
