@@ -7,6 +7,7 @@ use weir_pg_types::{Category, Error, Result, SqlState, Type, arrays};
 
 use super::coerce::{common_modifier, is_unknown};
 use super::scope::{Column, identifiers, record};
+use super::select::check_width;
 use super::{Binder, build};
 use crate::plan::{Expr, ExprKind};
 
@@ -35,7 +36,8 @@ impl Binder<'_> {
             match self.expansion(field)? {
                 Some(columns) => values.extend(columns.into_iter().map(|column| column.value)),
                 None => values.push(self.expr(field)?),
-            }
+}
+check_width(values.len())?;
         }
         Ok(values)
     }

@@ -3,14 +3,14 @@
 use sqlparser::ast::{self, FunctionArgumentClause, FunctionArgumentList, OrderByExpr, OrderBySort};
 use weir_pg_types::{Body, Error, Result, SqlState, Type};
 
-use super::call::wrong_kind;
+use super::call::{TOO_MANY_ARGUMENTS, wrong_kind};
 use super::coerce::check_comparable;
 use super::scope::{Clause, Level, Role};
 use super::{Binder, ForeignCall, build};
-use crate::plan::{AggregateCall, ColumnId, Expr, SortKey};
+use crate::plan::{AggregateCall, ColumnId, Expr, ExprKind, SortKey};
 use crate::syntax::name_parts;
 
-const TOO_MANY_ARGUMENTS: SqlState = SqlState("54023");
+
 /// The result of `GROUPING` has a bit for each argument.
 const GROUPING_ARGUMENTS_MAX: usize = 31;
 
@@ -162,7 +162,7 @@ fn check_distinct(aggregate: &AggregateCall) -> Result<()> {
     arguments.iter().try_for_each(|argument| check_comparable(&argument.data_type, "equality"))?;
     let is_argument = |key: &SortKey| {
         arguments.iter().any(|argument| match &argument.kind {
-            crate::plan::ExprKind::Cast(operand) if build::is_same(operand, &key.value) => true,
+            ExprKind::Cast(operand) if build::is_same(operand, &key.value) => true,
             _ => build::is_same(argument, &key.value),
         })
     };

@@ -12,21 +12,26 @@ use super::{Binder, ForeignCall, build, intrinsics};
 use crate::plan::{Expr, ExprKind, FunctionCall};
 use crate::syntax::{Form, VARIADIC, name_parts, plain_arguments};
 
-const TOO_MANY_ARGUMENTS: SqlState = SqlState("54023");
+pub(super) const TOO_MANY_ARGUMENTS: SqlState = SqlState("54023");
 const ARGUMENTS_MAX: usize = 1000;
 
-/// The words of the standard for the state of a session, with the functions that return it.
-const SYNONYMS: [(&str, &str); 3] =
-    [("current_catalog", "current_database"), ("current_role", "current_user"), ("user", "current_user")];
+/// The names of functions in the standard, with those that PostgreSQL gives them.
+const SYNONYMS: [(&str, &str); 6] = [
+    ("current_catalog", "current_database"),
+    ("current_role", "current_user"),
+    ("json_arrayagg", "json_agg_strict"),
+    ("json_objectagg", "json_object_agg"),
+    ("json_scalar", "to_json"),
+    ("user", "current_user"),
+];
 
 /// The bound arguments of a call.
 #[derive(Default)]
-pub(super) struct Arguments {
-    pub(super) positional: Vec<Expr>,
+struct Arguments { positional: Vec<Expr>,
     named: Vec<(String, Expr)>,
     /// Whether the last argument is an array after `VARIADIC`.
     is_variadic: bool,
-    pub(super) is_star: bool,
+    is_star: bool,
 }
 
 pub(super) fn wrong_kind(message: String) -> Error {
@@ -150,6 +155,10 @@ impl Binder<'_> {
     /// Returns the type that a call such as `date(x)` casts to, unless a function has exactly this parameter.
     fn cast_target(&self, name: &str, arguments: &[Expr]) -> Option<Type> {
         let [argument] = arguments else { return None };
+        // PostgreSQL reads `name(row)` as the selection of a field.
+        if let Type::Record(_) = argument.data_type {
+            return None;
+        }
         let target = type_named(name).filter(|target| cast::context(&argument.data_type, target).is_some())?;
         let is_exact = |function: &Arc<Function>| {
             matches!(function.parameters[..], [parameter] if parameter.fixed_type().as_ref() == Some(&argument.data_type))

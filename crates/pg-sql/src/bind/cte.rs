@@ -10,7 +10,7 @@ use super::coerce::check_comparable;
 use super::from::rename;
 use super::query::{Rows, Tail, is_all, rows_of};
 use super::scope::Column;
-use crate::plan::{CteId, JoinKind, Node, Operand, Relation, SetOperator};
+use crate::plan::{CteId, ExprKind, JoinKind, Node, Operand, Relation, SetOperator};
 use crate::syntax::{TableName, table_names};
 
 /// A common table expression in scope.
@@ -75,8 +75,8 @@ impl Binder<'_> {
     }
 
     fn push_cte(&mut self, name: &str, columns: Option<Vec<Column>>) -> CteId {
-        let id = CteId(self.cte_count);
-        self.cte_count += 1;
+        let id = CteId(self.counts.ctes);
+self.counts.ctes += 1;
         self.ctes.push(Cte { name: name.to_owned(), id, columns });
         id
     }
@@ -156,7 +156,7 @@ fn check_step(step: &Relation, working_table: CteId, name: &str) -> Result<()> {
         scans += usize::from(is_scan(node));
         place = place.or(match node {
             _ if scans > 1 => Some("more than once"),
-            Node::Expr(expr) if matches!(expr.kind, crate::plan::ExprKind::Subquery(_)) && node.contains(&is_scan) => {
+            Node::Expr(expr) if matches!(expr.kind, ExprKind::Subquery(_)) && node.contains(&is_scan) => {
                 Some("within a subquery")
             }
             Node::Relation(Relation::Aggregate { input, calls, .. }) if !calls.is_empty() && reads(input) => {

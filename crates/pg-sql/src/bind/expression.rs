@@ -4,7 +4,7 @@ use std::slice;
 use std::sync::Arc;
 
 use sqlparser::ast::{self, BinaryOperator, CaseWhen, Expr as Syntax, JsonPredicateType, UnaryOperator, Value};
-use weir_pg_types::{Category, Error, Modifier, Result, Scalar, SqlState, Type, arrays, greatest, io, least};
+use weir_pg_types::{Category, Error, Result, Scalar, SqlState, Type, arrays, greatest, io, least};
 
 use super::build::{self, Variables};
 use super::coerce::{check_comparable, common_modifier, is_unknown};
@@ -12,7 +12,7 @@ use super::column_name::foreign_text;
 use super::query::Rows;
 use super::scope::{Role, identifiers};
 use super::type_name::TypeName;
-use super::{Binder, intrinsics};
+use super::{Binder, ForeignCall, intrinsics};
 use crate::plan::{Expr, ExprKind, Relation, Subquery, SubqueryKind};
 use crate::syntax::{Form, VARIADIC, name_parts, parameter_index};
 
@@ -82,10 +82,21 @@ impl Binder<'_> {
             Value::SingleQuotedString(text) => Ok(build::literal(text)),
             Value::NationalStringLiteral(text) => self.coerce(build::literal(text), &Scalar::Bpchar.into()),
             Value::Number(digits, _) => self.number(digits),
-            // As an extension, this is a `bytea`. PostgreSQL reads it as a bit string.
-            Value::HexStringLiteral(digits) => self.coerce(build::literal(&format!("\\x{digits}")), &Type::BYTEA),
+            Value::HexStringLiteral(_) | Value::SingleQuotedByteStringLiteral(_) => {
+                Err(Error::unsupported("a bit string").with_hint("Write bytes as '\\x1f'::bytea."))
+            }
             Value::Placeholder(name) => self.parameter(name),
             other => Err(Error::unsupported(format!("the literal {other}"))),
+        }
+    }
+
+    /// As an extension, `X'1F'` is a `bytea` where PostgreSQL's bit string would be converted or compared to one.
+    pub(super) fn expr_or_bytes(&mut self, expr: &Syntax) -> Result<Expr> {
+        match expr {
+            Syntax::Value(value) if let Value::HexStringLiteral(digits) = &value.value => {
+                self.coerce(build::literal(&format!("\\x{digits}")), &Type::BYTEA)
+            }
+            other => self.expr(other),
         }
     }
 
@@ -235,6 +246,7 @@ impl Binder<'_> {
             (Form::BetweenSymmetric, [value, low, high]) => self.between(value, low, high, true),
             (Form::Coalesce | Form::Greatest | Form::Least, [_, ..]) => self.choice(form, operands),
             (Form::NullIf, [value, excluded]) => self.null_if(value, excluded),
+            (Form::JsonArray | Form::JsonObject, _) => self.json_constructor(form, operands),
             (Form::Grouping, [_, ..]) => self.grouping_call(operands),
             (Form::CurrentDate, []) => self.current_time(Scalar::Date, operands),
             (Form::CurrentTime, [] | [_]) => self.current_time(Scalar::TimeTz, operands),
@@ -256,7 +268,7 @@ impl Binder<'_> {
             return self.without_sets(Expr { kind: ExprKind::Coalesce(operands), data_type, modifier }, &construct);
         }
         check_comparable(&data_type, "ordering")?;
-        let function: Arc<_> = if form == Form::Greatest { greatest() } else { least() };
+        let function = if form == Form::Greatest { greatest() } else { least() };
         Ok(Expr { modifier, ..build::call(function, operands, data_type) })
     }
 
@@ -267,14 +279,27 @@ impl Binder<'_> {
         let value = variables.share(self, value);
         let excluded = self.expr(excluded)?;
         let is_equal = self.operator("=", value.clone(), excluded)?;
-        let value = is_equal.operands().first().map_or(value, |operand| Expr::clone(operand));
+        // PostgreSQL compares a date with a timestamp without a cast.
+        let operand = is_equal.operands().into_iter().next().filter(|_| value.data_type.category() != Category::DateTime);
+        let value = operand.cloned().unwrap_or(value);
         Ok(variables.around(build::null_if(is_equal, value)))
+    }
+
+    fn json_constructor(&mut self, form: Form, operands: &[&Syntax]) -> Result<Expr> {
+        let operands = self.exprs(operands.iter().copied())?;
+        let is_binary = operands.iter().any(|operand| operand.data_type == Type::JSONB);
+        let name = format!("{}_build_{}", if is_binary { "jsonb" } else { "json" }, if form == Form::JsonArray { "array" } else { "object" });
+        let mut constructor = self.builtin(&name, operands)?;
+        if let (Form::JsonArray, ExprKind::Call(call)) = (form, &mut constructor.kind) {
+            call.function = intrinsics::without_nulls(Arc::clone(&call.function));
+        }
+        Ok(constructor)
     }
 
     fn current_time(&mut self, scalar: Scalar, precision: &[&Syntax]) -> Result<Expr> {
         let digits = precision.iter().map(ToString::to_string).collect();
         let name = ast::DataType::Custom(ast::Ident::new(scalar.entry().name).into(), digits);
-        let modifier: Option<Modifier> = TypeName::resolve(&name)?.modifier;
+        let modifier = TypeName::resolve(&name)?.modifier;
         let now = self.builtin("now", Vec::new())?;
         self.cast(now, &scalar.into(), modifier)
     }
@@ -289,7 +314,7 @@ impl Binder<'_> {
     }
 
     /// Casts each literal and parameter among the arguments of a foreign call.
-    pub(super) fn adopt(&mut self, mut foreign: super::ForeignCall) -> Result<super::ForeignCall> {
+    pub(super) fn adopt(&mut self, mut foreign: ForeignCall) -> Result<ForeignCall> {
         for argument in &mut foreign.call.arguments {
             *argument = match &argument.kind {
                 ExprKind::Cast(operand) if is_unknown(operand) => {

@@ -8,8 +8,8 @@ use sqlparser::ast::{self, TableAlias, TableFactor, TableWithJoins};
 use weir_pg_types::{Error, Result, SqlState};
 
 use super::query::Rows;
-use super::scope::{Clause, Column, Item, Role, visible_columns};
-use super::{Binder, build};
+use super::scope::{Clause, Column, Item, Level, Role, visible_columns};
+use super::{Binder, View, build};
 use crate::plan::{ColumnId, JoinKind, Relation, TableRef};
 use crate::syntax::{self, TableName};
 
@@ -87,7 +87,8 @@ impl Binder<'_> {
     }
 
     pub(super) fn factor(&mut self, factor: &TableFactor) -> Result<Source> {
-        match factor {
+self.count_relation()?;
+match factor {
             TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. } => {
                 Err(Error::unsupported("TABLESAMPLE").with_hint("Filter with random(), as in WHERE random() < 0.1."))
             }
@@ -151,13 +152,7 @@ impl Binder<'_> {
             return self.source(relation, Item { name: own_name, columns, ..Item::default() }, alias);
         }
         if let Some(view) = self.environment.view(&name) {
-            let environment = mem::replace(&mut self.environment, view.environment);
-            let ctes = mem::take(&mut self.ctes);
-            let rows = self.query(&view.query.query)?;
-            let Rows { relation, mut columns } = self.resolve_unknown_columns(rows)?;
-            self.environment = environment;
-            self.ctes = ctes;
-            columns.iter_mut().zip(view.column_names).for_each(|(column, name)| column.name = name.as_str().into());
+            let Rows { relation, columns } = self.view(&view)?;
             return self.source(
                 relation,
                 Item { name: own_name, table: Some(name), columns, ..Item::default() },
@@ -176,17 +171,32 @@ impl Binder<'_> {
         }
         let primary_key: Vec<_> =
             table.0.primary_key().iter().filter_map(|position| Some(scanned.get(*position)?.0)).collect();
-        let item = Item { name: own_name, table: Some(name), columns, ..Item::default() }.with_alias(alias)?;
+        let system_columns = columns.split_off(table.0.visible_column_count().min(columns.len()));
+let item = Item { name: own_name, table: Some(name), columns, system_columns, ..Item::default() }.with_alias(alias)?;
         Ok(Source {
             items: vec![self.expose(item, &primary_key)],
             relation: Relation::Scan { table, columns: scanned },
         })
     }
 
+    /// Binds the query of a view, which sees none of the names around it.
+    fn view(&mut self, view: &View<'_>) -> Result<Rows> {
+        let mut inner = Binder::new(view.environment, Vec::new());
+        inner.outer_levels.resize_with(self.depth(), Level::default);
+        mem::swap(&mut inner.columns, &mut self.columns);
+        inner.counts = self.counts;
+        let rows = inner.query(&view.query.query)?;
+        let mut rows = inner.resolve_unknown_columns(rows)?;
+        self.columns = inner.columns;
+        self.counts = inner.counts;
+        rows.columns.iter_mut().zip(view.column_names).for_each(|(column, name)| column.name = name.as_str().into());
+        Ok(rows)
+    }
+
     /// Records that the columns of an item are an input of the level.
     pub(super) fn expose(&mut self, item: Item, primary_key: &[ColumnId]) -> Item {
         let primary_key: Rc<[ColumnId]> = primary_key.into();
-        for column in &item.columns {
+        for column in item.columns.iter().chain(&item.system_columns) {
             if let Some(id) = build::column_id(&column.value) {
                 let name = Arc::clone(&column.name);
                 self.columns[id.0].role =

@@ -7,12 +7,12 @@ use weir_pg_types::{Body, Comparison, Error, Result, SqlState, Type};
 
 use super::coerce::check_comparable;
 use super::scope::{Clause, Role};
-use super::select::Target;
+use super::select::{TOO_MANY_COLUMNS, Target, check_width};
 use super::{Binder, build};
 use crate::plan::{ColumnId, Expr, ExprKind, Relation};
 use crate::syntax::Form;
 
-const TOO_MANY_COLUMNS: SqlState = SqlState("54011");
+
 const CUBE_ELEMENTS_MAX: usize = 12;
 const GROUPING_SETS_MAX: usize = 4096;
 
@@ -72,6 +72,7 @@ impl Binder<'_> {
                 for element in elements {
                     let sets = self.grouping_sets(element, targets, &mut grouping)?;
                     grouping.sets = product(&grouping.sets, &sets)?;
+self.count_expressions(grouping.sets.iter().map(Vec::len).sum())?;
                 }
             }
             // As an extension, ALL stands for the select list without its aggregates.
@@ -115,6 +116,7 @@ impl Binder<'_> {
     /// Binds an expression, or a list of them in parentheses.
     fn grouping_set(&mut self, element: &Syntax, targets: &mut [Target<'_>], grouping: &mut Grouping) -> Result<Vec<usize>> {
         if let Syntax::Tuple(elements) = element {
+check_width(elements.len())?;
             let sets = elements.iter().map(|element| self.grouping_set(element, targets, grouping));
             return Ok(sets.collect::<Result<Vec<_>>>()?.concat());
         }
@@ -137,6 +139,7 @@ impl Binder<'_> {
 
     fn add_key(&mut self, key: Expr, grouping: &mut Grouping) -> Result<usize> {
         check_comparable(&key.data_type, "equality")?;
+check_width(grouping.keys.len())?;
         Ok(grouping.position(&key).unwrap_or_else(|| {
             grouping.keys.push((self.column_for(&key).0, key));
             grouping.keys.len() - 1

@@ -53,6 +53,18 @@ pub(super) fn spread(function: Arc<Function>) -> Arc<Function> {
     Arc::new(Function { name: name.into(), body: Body::Scalar(Arc::new(body)), ..template })
 }
 
+/// Returns a function that passes those of its arguments that are not NULL to a variadic `function`.
+pub(super) fn without_nulls(function: Arc<Function>) -> Arc<Function> {
+    let name = format!("{}_strict", function.name);
+    let template = Function::clone(&function);
+    let body = move |call: &Call<'_>| {
+        let typed = call.arguments.iter().cloned().zip(call.types.iter().cloned());
+        let (arguments, types): (Vec<_>, Vec<_>) = typed.filter(|(argument, _)| !argument.is_null()).unzip();
+        function.evaluate(&Call { arguments: &arguments, types: &types, ..*call })
+    };
+    Arc::new(Function { name: name.into(), body: Body::Scalar(Arc::new(body)), ..template })
+}
+
 /// Returns the function that lists the windows of a timestamp, each as its start, its end and its last millisecond. Its
 /// further arguments are the step, the size and the offset. Cumulating windows share their start, and the others slide.
 pub(super) fn time_windows(is_cumulating: bool) -> Arc<Function> {

@@ -141,14 +141,14 @@ impl Binder<'_> {
             }
             let left_value = take_column(&mut left, &name, "left")?;
             let right_value = take_column(&mut right, &name, "right")?;
-            let (mut values, data_type) = self.unify("JOIN/USING", vec![left_value.clone(), right_value.clone()])?;
-            let is_left_cast = left_value.data_type != data_type;
-            conditions.push(self.operator("=", left_value, right_value)?);
+            conditions.push(self.operator("=", left_value.clone(), right_value.clone())?);
+let left_type = left_value.data_type.clone();
+let (mut values, data_type) = self.unify("JOIN/USING", vec![left_value, right_value])?;
             let modifier = common_modifier(&values);
             let value = match kind {
                 JoinKind::Full => Expr { kind: ExprKind::Coalesce(values), data_type, modifier },
                 JoinKind::Right => values.remove(1),
-                JoinKind::Inner if is_left_cast => values.remove(1),
+                JoinKind::Inner if left_type != data_type => values.remove(1),
                 JoinKind::Inner | JoinKind::Left => values.remove(0),
             };
             columns.push(Column { name, value });

@@ -27,7 +27,8 @@ mod window;
 use std::mem;
 use std::sync::Arc;
 
-use weir_pg_types::{Modifier, Result, SqlState, Type};
+use sqlparser::ast;
+use weir_pg_types::{Error, Modifier, Result, SqlState, Type};
 
 use crate::plan::{ColumnId, Expr, ExprKind, OutputColumn, Query, TableRef};
 use crate::syntax::{self, ParsedQuery};
@@ -37,6 +38,8 @@ use scope::{Clause, Level, Role};
 
 /// The most expressions that a query may expand to. Aliases and `(row).*` repeat theirs.
 const EXPRESSIONS_MAX: usize = 1 << 20;
+/// The most items in FROM and subqueries that a query may expand to, with those of its views.
+const RELATIONS_MAX: usize = 400;
 
 /// Binds a query. The type of a parameter is inferred if it is `unknown` or missing in `parameter_types`.
 pub fn bind_query(query: &ParsedQuery, parameter_types: &[Type], environment: &dyn Environment) -> Result<Query> {
@@ -78,7 +81,7 @@ pub fn bind_expression(
     let expr = binder.expr(&syntax::parse_expression(sql)?)?;
     let expr = binder.resolve_unknown(expr)?;
     if expr.has_subquery() {
-        return Err(weir_pg_types::Error::unsupported("a subquery in this expression"));
+        return Err(Error::unsupported("a subquery in this expression"));
     }
     Ok(BoundExpression { expr, column_types: binder.column_types() })
 }
@@ -105,6 +108,14 @@ struct ColumnInfo {
     depth: usize,
 }
 
+/// The size of the plan so far.
+#[derive(Clone, Copy, Default)]
+struct Counts {
+    ctes: usize,
+    expressions: usize,
+    relations: usize,
+}
+
 struct Binder<'a> {
     environment: &'a dyn Environment,
     parameters: Vec<Parameter>,
@@ -115,8 +126,7 @@ struct Binder<'a> {
     outer_levels: Vec<Level>,
     /// The common table expressions in scope, from the outermost one.
     ctes: Vec<Cte>,
-    cte_count: usize,
-    expression_count: usize,
+    counts: Counts,
     /// The name of the column of the scalar subquery that was bound last.
     subquery_name: Arc<str>,
 }
@@ -130,8 +140,7 @@ impl<'a> Binder<'a> {
             level: Level::default(),
             outer_levels: Vec::new(),
             ctes: Vec::new(),
-            cte_count: 0,
-            expression_count: 0,
+            counts: Counts::default(),
             subquery_name: Arc::default(),
         }
     }
@@ -149,7 +158,7 @@ impl<'a> Binder<'a> {
         self.level = self.outer_levels.pop().unwrap_or_default();
     }
 
-    fn expr_in(&mut self, clause: Clause, expr: &sqlparser::ast::Expr) -> Result<Expr> {
+    fn expr_in(&mut self, clause: Clause, expr: &ast::Expr) -> Result<Expr> {
         let enclosing = mem::replace(&mut self.level.clause, clause);
         let bound = self.expr(expr);
         self.level.clause = enclosing;
@@ -175,8 +184,13 @@ impl<'a> Binder<'a> {
     }
 
     fn count_expressions(&mut self, count: usize) -> Result<()> {
-        self.expression_count += count;
-        if self.expression_count > EXPRESSIONS_MAX { Err(syntax::too_complex()) } else { Ok(()) }
+        self.counts.expressions += count;
+        if self.counts.expressions > EXPRESSIONS_MAX { Err(syntax::too_complex()) } else { Ok(()) }
+    }
+
+    fn count_relation(&mut self) -> Result<()> {
+        self.counts.relations += 1;
+        if self.counts.relations > RELATIONS_MAX { Err(syntax::too_complex()) } else { Ok(()) }
     }
 
     fn column_types(self) -> Vec<Type> {

@@ -8,6 +8,7 @@ use super::build::{self, Variables};
 use super::coerce::{is_unknown, types_of};
 use super::expression::subquery;
 use super::query::Rows;
+use super::scope::Role;
 use crate::plan::{Expr, ExprKind, SubqueryKind};
 
 /// The most fields of rows that `<` and its relatives compare, because each adds two levels to the expression.
@@ -81,7 +82,7 @@ impl Binder<'_> {
     fn operand(&mut self, expr: &Syntax) -> Result<Operand> {
         match expr {
             Syntax::Tuple(fields) => self.row_values(fields).map(Operand::Row),
-            other => self.expr(other).map(Operand::Value),
+            other => self.expr_or_bytes(other).map(Operand::Value),
         }
     }
 
@@ -194,7 +195,7 @@ impl Binder<'_> {
         // After a cast of the whole array, the test has a form by which rows can be looked up.
         let element_type = &resolution.argument_types[1];
         let array = Box::new(self.coerce(array, &Type::array(element_type.clone()))?);
-        let element = self.new_column(element_type, super::Role::Internal);
+        let element = self.new_column(element_type, Role::Internal);
         let mut variables = Variables::default();
         let left = variables.share(self, left);
         let test = self.operator(symbol, left, self.reference(element))?;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use sqlparser::ast::{self, LimitClause, OrderByExpr, OrderByKind, SetExpr, SetQuantifier};
-use weir_pg_types::{Error, Result, SqlState, Type, resolve};
+use weir_pg_types::{Error, Modifier, Result, SqlState, Type, resolve};
 
 use super::coerce::{check_comparable, common_modifier, is_unknown, types_of};
-use super::scope::{Clause, Column, Item};
+use super::scope::{Clause, Column, Item, Role};
 use super::select::Target;
 use super::{Binder, build};
 use crate::plan::{ColumnId, Expr, Operand, Relation, SetOperator};
@@ -64,7 +64,8 @@ impl<'s> Tail<'s> {
 
 impl Binder<'_> {
     pub(super) fn query(&mut self, query: &ast::Query) -> Result<Rows> {
-        let definitions = self.define_ctes(query.with.as_ref())?;
+        self.count_relation()?;
+let definitions = self.define_ctes(query.with.as_ref())?;
         let rows = self.body(&query.body, Tail::of(query)?)?;
         Ok(Rows { relation: self.close_ctes(definitions, rows.relation), ..rows })
     }
@@ -107,7 +108,8 @@ impl Binder<'_> {
         for (index, row) in values.rows.iter().enumerate() {
             let row = self.row_values(row)?;
             if index == 0 {
-                lists.resize(row.len(), Vec::new());
+                
+lists.resize(row.len(), Vec::new());
             } else if row.len() != lists.len() {
                 return Err(SqlState::SYNTAX_ERROR.error("VALUES lists must all be the same length"));
             }
@@ -124,8 +126,8 @@ impl Binder<'_> {
         Ok(rows_of(columns, |columns| Relation::Values { columns, rows }))
     }
 
-    pub(super) fn fresh_column(&mut self, name: Arc<str>, data_type: &Type, modifier: Option<weir_pg_types::Modifier>) -> Column {
-        let id = self.new_column(data_type, super::Role::Internal);
+    pub(super) fn fresh_column(&mut self, name: Arc<str>, data_type: &Type, modifier: Option<Modifier>) -> Column {
+        let id = self.new_column(data_type, Role::Internal);
         Column { name, value: Expr { modifier, ..self.reference(id) } }
     }
 

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use sqlparser::ast::{self, Ident};
+use weir_pg_types::strings::quote_identifier;
 use weir_pg_types::{Error, Field, Result, SqlState, Type};
 
 use super::window::Window;
@@ -99,7 +100,9 @@ pub(super) struct Item {
     /// The full name of a table that has no alias.
     pub(super) table: Option<TableName>,
     pub(super) columns: Vec<Column>,
-    /// Whether the columns need the item's name, because those of a join stand for them.
+    /// The columns that `*` does not stand for, such as `tableoid`.
+pub(super) system_columns: Vec<Column>,
+/// Whether the columns need the item's name, because those of a join stand for them.
     pub(super) is_merged: bool,
     /// Whether the item is a function with one value, for which its name stands.
     pub(super) is_scalar: bool,
@@ -167,7 +170,7 @@ impl Binder<'_> {
         // As an extension, the names after that of a column select the fields of a row.
         for length in (1..parts.len().min(4)).rev() {
             if let Some(item) = self.find_item(&parts[..length])? {
-                let column = find_column(item.columns.iter(), &parts[length].value)?;
+                let column = find_column(item.columns.iter().chain(&item.system_columns), &parts[length].value)?;
                 let column = column.ok_or_else(|| undefined_column(&join(&parts[..=length]), item.columns.iter()))?;
                 return parts[length + 1..].iter().try_fold(column, |row, name| self.field(row, &name.value));
             }
@@ -208,7 +211,11 @@ impl Binder<'_> {
     }
 
     fn unqualified_column(&self, name: &str) -> Result<Option<Expr>> {
-        self.levels().find_map(|level| find_column(visible_columns(&level.items), name).transpose()).transpose()
+        let find = |level: &Level| {
+let system_columns = level.items.iter().filter(|item| !item.is_merged).flat_map(|item| &item.system_columns);
+find_column(visible_columns(&level.items).chain(system_columns), name).transpose()
+};
+self.levels().find_map(find).transpose()
     }
 
     fn find_item(&self, name: &[Ident]) -> Result<Option<&Item>> {
@@ -267,7 +274,7 @@ fn missing_item(name: &[Ident]) -> Error {
 /// Returns the error for an unknown column. Its hint omits the names that a table's definition has generated for expressions.
 fn undefined_column<'a>(name: &str, columns: impl Iterator<Item = &'a Column>) -> Error {
     let (unnamed, named): (Vec<_>, Vec<_>) = columns.partition(|column| column.name.starts_with("EXPR$"));
-    let mut names: Vec<_> = named.into_iter().map(|column| quote(&column.name)).collect();
+    let mut names: Vec<_> = named.into_iter().map(|column| quote_identifier(&column.name)).collect();
     names.sort();
     names.dedup();
     let list = (!names.is_empty()).then(|| format!("Columns are {}.", names.join(", ")));
@@ -275,10 +282,4 @@ fn undefined_column<'a>(name: &str, columns: impl Iterator<Item = &'a Column>) -
     let hint = list.into_iter().chain(advice).reduce(|first, second| format!("{first} {second}"));
     let error = SqlState::UNDEFINED_COLUMN.error(format!("column {name} does not exist"));
     hint.into_iter().fold(error, Error::with_hint)
-}
-
-fn quote(name: &str) -> String {
-    let is_plain = name.starts_with(|first: char| !first.is_ascii_digit())
-        && name.chars().all(|character| matches!(character, 'a'..='z' | '0'..='9' | '_'));
-    if is_plain { name.to_owned() } else { Ident::with_quote('"', name).to_string() }
 }

@@ -13,14 +13,14 @@ use super::aggregate::sort_key;
 use super::coerce::{check_comparable, is_unknown};
 use super::grouping::Grouping;
 use super::query::{Rows, Tail};
-use super::scope::{Clause, Column, identifiers, visible_columns};
+use super::scope::{Clause, Column, Role, identifiers, visible_columns};
 use super::window::Window;
 use super::{Binder, build};
 use crate::plan::{ColumnId, ColumnSet, Expr, ExprKind, FunctionCall, Relation, SortKey};
 use crate::syntax::name_parts;
 
-const TOO_MANY_COLUMNS: SqlState = SqlState("54011");
-const TARGETS_MAX: usize = 1664;
+pub(super) const TOO_MANY_COLUMNS: SqlState = SqlState("54011");
+const COLUMNS_MAX: usize = 1664;
 
 /// An entry of the select list, or a further value by which its rows are sorted.
 pub(super) struct Target<'s> {
@@ -39,10 +39,17 @@ impl From<Column> for Target<'_> {
 }
 
 /// The keys of `ORDER BY` and `DISTINCT`, as positions of targets.
-#[derive(Default)]
 pub(super) struct Ordering<'s> {
     keys: Vec<(usize, &'s OrderByExpr)>,
     distinct: Option<Vec<usize>>,
+}
+
+/// Fails if a list of columns or keys is too long.
+pub(super) fn check_width(count: usize) -> Result<()> {
+    if count > COLUMNS_MAX {
+        return Err(TOO_MANY_COLUMNS.error(format!("target lists can have at most {COLUMNS_MAX} entries")));
+    }
+    Ok(())
 }
 
 /// Returns the input of an operator that is later placed on top of another.
@@ -147,9 +154,7 @@ impl Binder<'_> {
                 other => return Err(Error::unsupported(format!("the select item {other}"))),
             };
             targets.extend(columns.into_iter().map(Target::from));
-            if targets.len() > TARGETS_MAX {
-                return Err(TOO_MANY_COLUMNS.error(format!("target lists can have at most {TARGETS_MAX} entries")));
-            }
+            check_width(targets.len())?;
         }
         Ok(targets)
     }
@@ -218,7 +223,8 @@ impl Binder<'_> {
                 })
             }
         };
-        self.resolve_target(&mut targets[index])?;
+        check_width(targets.len())?;
+self.resolve_target(&mut targets[index])?;
         Ok(index)
     }
 
@@ -235,7 +241,8 @@ impl Binder<'_> {
         distinct: Option<&'s Distinct>,
         targets: &mut Vec<Target<'s>>,
     ) -> Result<Ordering<'s>> {
-        let keys = order.iter().map(|key| Ok((self.sort_target(&key.expr, targets)?, key))).collect::<Result<Vec<_>>>()?;
+        check_width(order.len())?;
+let keys = order.iter().map(|key| Ok((self.sort_target(&key.expr, targets)?, key))).collect::<Result<Vec<_>>>()?;
         let invalid = |message: &str| Err(SqlState::INVALID_COLUMN_REFERENCE.error(message));
         let distinct: Vec<usize> = match distinct {
             None | Some(Distinct::All) => return Ok(Ordering { keys, distinct: None }),
@@ -248,6 +255,12 @@ impl Binder<'_> {
             }
             Some(Distinct::On(items)) => items.iter().map(|item| self.sort_target(item, targets)).collect::<Result<_>>()?,
         };
+        // PostgreSQL then evaluates the functions for the rows that remain, unless the query has no ORDER BY.
+        let uses_sets = |index: &usize| self.uses(&targets[*index].value, self.depth(), |role| *role == Role::Set);
+        if !self.level.set_calls.is_empty() && !distinct.iter().chain(keys.iter().map(|(index, _)| index)).any(uses_sets) {
+            let error = Error::unsupported("a set-returning function in the select list of DISTINCT ON");
+            return Err(error.with_hint("Move DISTINCT ON into a subquery."));
+        }
         let leading: Vec<usize> = keys.iter().map(|(index, _)| *index).take_while(|index| distinct.contains(index)).collect();
         if leading.len() < keys.len() && !distinct.iter().all(|index| leading.contains(index)) {
             return invalid("SELECT DISTINCT ON expressions must match initial ORDER BY expressions");
@@ -299,7 +312,7 @@ impl Binder<'_> {
         let calls: Vec<_> = self.level.set_calls.extract_if(.., |(id, _)| needed.contains(id)).collect();
         for (id, call) in &calls {
             let name = Arc::clone(&call.function.name);
-            self.columns[id.0].role = super::Role::Input { item: None, name, primary_key: [].into() };
+            self.columns[id.0].role = Role::Input { item: None, name, primary_key: [].into() };
         }
         calls
     }

@@ -1,9 +1,9 @@
 //! Resolves the names of types, and binds the casts to them.
 
 use sqlparser::ast::{self, ArrayElemTypeDef, CastKind, DataType};
-use weir_pg_types::{Category, Error, Modifier, Result, Scalar, SqlState, Type, cast};
+use weir_pg_types::{Call, Category, Error, Modifier, Result, Scalar, SqlState, Type, cast};
 
-use super::coerce::is_unknown;
+use super::coerce::{is_unknown, types_of};
 use super::{Binder, build, intrinsics};
 use crate::plan::{Expr, ExprKind};
 use crate::syntax::name_parts;
@@ -116,7 +116,8 @@ impl Binder<'_> {
         let target = TypeName::resolve(target)?;
         let operand = match (operand, &target.data_type) {
             (ast::Expr::Array(array), Type::Array(element)) => self.array(&array.elem, Some(element))?,
-            _ => self.expr(operand)?,
+            (_, data_type) if *data_type == Type::BYTEA => self.expr_or_bytes(operand)?,
+_ => self.expr(operand)?,
         };
         if *kind == CastKind::TryCast {
             return self.try_cast(operand, target);
@@ -168,9 +169,9 @@ impl Binder<'_> {
         let value =
             |argument: &Expr| if let ExprKind::Constant(value) = &argument.kind { Some(value.clone()) } else { None };
         let Some(arguments) = call.arguments.iter().map(value).collect::<Option<Vec<_>>>() else { return Ok(expr) };
-        let result = call.function.evaluate(&weir_pg_types::Call {
+        let result = call.function.evaluate(&Call {
             arguments: &arguments,
-            types: &super::coerce::types_of(&call.arguments),
+            types: &types_of(&call.arguments),
             result_type: &expr.data_type,
             context: self.environment.context(),
         })?;

@@ -7,16 +7,9 @@ use sqlparser::ast::Expr;
 use sqlparser::dialect::{Dialect, PostgreSqlDialect};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
+use weir_pg_types::strings::{self, KeywordCategory};
 
 use super::grammar::Grammar;
-
-/// The words that PostgreSQL does not accept as the name of a table or a column.
-const RESERVED_WORDS: &str = "all analyse analyze and any array as asc asymmetric authorization binary both case cast \
-    check collate collation column concurrently constraint create cross default deferrable desc distinct do else end \
-    except false fetch for foreign freeze from full grant group having ilike in initially inner intersect into is isnull \
-    join lateral leading left like limit natural not notnull null offset on only or order outer overlaps placing primary \
-    references returning right select similar some symmetric table tablesample then to trailing true union unique using \
-    variadic verbose when where window with";
 
 /// The words that can follow a select list.
 const CLAUSE_WORDS: &str = "except fetch for from group having intersect into limit offset order qualify union where \
@@ -24,7 +17,9 @@ const CLAUSE_WORDS: &str = "except fetch for from group having intersect into li
 
 /// Returns whether a word must be quoted to serve as a name.
 pub(crate) fn is_reserved(word: &str) -> bool {
-    is_listed(RESERVED_WORDS, word)
+    strings::Keyword::all().any(|keyword| {
+        matches!(keyword.category, KeywordCategory::Reserved | KeywordCategory::TypeOrFunctionName) && keyword.word.eq_ignore_ascii_case(word)
+    })
 }
 
 /// Returns whether a list that is separated by spaces has a word, in any case.
@@ -107,7 +102,11 @@ impl Dialect for QueryDialect {
         true
     }
 
-    fn supports_select_wildcard_replace(&self) -> bool {
+    fn supports_select_wildcard_with_alias(&self) -> bool {
+ true
+}
+
+fn supports_select_wildcard_replace(&self) -> bool {
         true
     }
 }

@@ -18,6 +18,10 @@ pub(crate) enum Form {
     Greatest,
     Grouping,
     GroupingSets,
+    /// The standard's `JSON_ARRAY`, without clauses.
+    JsonArray,
+    /// The standard's `JSON_OBJECT`, without clauses. The arguments are keys and values in turn.
+    JsonObject,
     Least,
     LocalTime,
     LocalTimestamp,
@@ -29,7 +33,7 @@ pub(crate) enum Form {
 }
 
 /// A name with a space cannot be written without quotes, so only the grammar produces it.
-const NAMES: [(Form, &str); 16] = [
+const NAMES: [(Form, &str); 18] = [
     (Form::BetweenSymmetric, "between symmetric"),
     (Form::Coalesce, "coalesce"),
     (Form::Cube, "cube"),
@@ -39,7 +43,7 @@ const NAMES: [(Form, &str); 16] = [
     (Form::Greatest, "greatest"),
     (Form::Grouping, "grouping"),
     (Form::GroupingSets, "grouping sets"),
-    (Form::Least, "least"),
+    (Form::JsonArray, "json array"),(Form::JsonObject, "json object"),(Form::Least, "least"),
     (Form::LocalTime, "localtime"),
     (Form::LocalTimestamp, "localtimestamp"),
     (Form::NullIf, "nullif"),

@@ -12,6 +12,18 @@ use super::{Form, is_word};
 const ORDINARY_WORDS: &str = "asof cluster connect connect_by_root distribute global match_recognize minus openjson \
     pivot sample settings sort start straight_join top unnest unpivot value";
 
+/// The clauses of PostgreSQL that Weir lacks, each with the words by which it is recognised, and a hint.
+const MISSING_CLAUSES: [(&str, &[&str], &str); 4] = [
+    ("EXCLUDE in a window frame", &["preceding following row", "exclude", "current group ties"], "Change the bounds."),
+    ("GROUP BY DISTINCT", &["group", "by", "distinct"], "List each grouping set once."),
+    ("SEARCH", &[")", "search", "breadth depth", "first"], "Compute the path or the depth in a column."),
+    ("COLLATION FOR", &["collation", "for", "("], "All strings have the same collation."),
+];
+
+/// The values that can be the only item in `FROM`, where the parser needs parentheses after them.
+const SESSION_VALUES: &str = "current_catalog current_date current_role current_schema current_time current_timestamp \
+    current_user localtime localtimestamp session_user";
+
 /// Stands in `FETCH` for a count in parentheses, which has moved to `LIMIT`.
 const MOVED_COUNT: &str = "$limit";
 
@@ -32,7 +44,8 @@ pub(super) fn rewrite(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpan>> 
             rewriter.push(token)?;
         }
     }
-    Ok(rewriter.tokens)
+    rewriter.rewrite_before(&Token::EOF);
+Ok(rewriter.tokens)
 }
 
 #[derive(Default)]
@@ -77,6 +90,10 @@ impl Rewriter {
                 next.token = Token::Number(format!("0x{digits}"), false);
             }
             Token::Word(word) if is_listed(ORDINARY_WORDS, &word.value) => word.keyword = Keyword::NoKeyword,
+            // The parser takes no key word for the name of a window.
+            Token::Word(word) if self.ends_with(&["over", "("]) && !is_listed("groups order partition range rows", &word.value) => {
+                word.keyword = Keyword::NoKeyword;
+            }
             _ => {}
         }
         self.rewrite_before(&next.token);
@@ -88,16 +105,20 @@ impl Rewriter {
         self.tokens.push(next);
         if self.ends_with(&["exclude", "no", "others"]) {
             self.replace(3, []);
-        } else if self.ends_with(&["preceding following row", "exclude", "current group ties"]) {
-            return Err(Error::unsupported("EXCLUDE in a window frame").with_hint("Use FILTER, or change the bounds."));
         }
-        Ok(())
+        match MISSING_CLAUSES.iter().find(|(_, words, _)| self.ends_with(words)) {
+            Some((clause, _, hint)) => Err(Error::unsupported(clause).with_hint(*hint)),
+            None => Ok(()),
+        }
     }
 
     /// Rewrites the last tokens if they form a clause together with the `next` one.
     fn rewrite_before(&mut self, next: &Token) {
         let keyword = Token::make_keyword;
         let select_all = || [keyword("SELECT"), Token::Mul, keyword("FROM")];
+        if !matches!(next, Token::LParen | Token::Period) && self.ends_with(&["from join", SESSION_VALUES]) {
+            self.replace(0, [Token::LParen, Token::RParen]);
+        }
         match next {
             // The parser accepts `table.'savepoint'` as a name.
             Token::SingleQuotedString(_) if self.ends_with(&["as", "of", "savepoint"]) => {

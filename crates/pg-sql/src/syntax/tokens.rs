@@ -169,3 +169,25 @@ fn is_change(text: &str) -> bool {
     let verbs = ["alter", "begin", "create", "drop", "execute", "insert", "set", "show"];
     first.is_some_and(|first| verbs.iter().any(|verb| first.eq_ignore_ascii_case(verb)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::syntax::Read;
+
+    #[test]
+    fn statements_end_at_semicolons_outside_strings_and_comments() {
+        let text = "SELECT 'ä;' ;\n; -- ;\nCREATE `a;` $$;$$ /*+ h */;SELECT 2";
+        let texts: Vec<&str> = split(text, &CasedNames::new()).unwrap().iter().map(|statement| statement.text).collect();
+        assert_eq!(texts, ["SELECT 'ä;'", "-- ;\nCREATE `a;` $$;$$ /*+ h */", "SELECT 2"]);
+    }
+
+    #[test]
+    fn an_unquoted_name_keeps_its_case_only_if_a_table_has_it() {
+        let names = [("userId", "t"), ("Count", "t"), ("USERID", "elsewhere")];
+        let names = CasedNames::from(names.map(|(name, table)| (name.to_owned(), vec![table.to_owned()])));
+        let mut statements = split("SELECT userId, USERID, `Other`, Count(Count) FROM T", &names).unwrap();
+        let Read::Query(query) = Read::parse(statements.remove(0).tokens).unwrap() else { panic!("not a query") };
+        assert_eq!(query.query.to_string(), r#"SELECT userId, userid, "Other", count(Count) FROM t"#);
+    }
+}

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod binding;
 mod database;
 mod generated;
 mod indexed;

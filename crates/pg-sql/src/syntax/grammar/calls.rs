@@ -10,6 +10,7 @@ use sqlparser::tokenizer::Token;
 
 use super::operands::{cast, string_text};
 use super::{Grammar, Parsed, Precedence, string};
+use crate::syntax::dialect::is_listed;
 use crate::syntax::form::{Form, VARIADIC, call, function};
 
 impl Grammar<'_, '_> {
@@ -21,7 +22,8 @@ impl Grammar<'_, '_> {
         if self.parser.consume_token(&Token::Mul) {
             arguments.push(FunctionArg::Unnamed(FunctionArgExpr::Wildcard));
         } else if *self.peek(0) != Token::RParen {
-            while arguments.is_empty() || self.parser.consume_token(&Token::Comma) {
+            let takes_pair = name.to_string() == "json_objectagg";
+            while arguments.is_empty() || self.parser.consume_token(&Token::Comma) || takes_pair && self.accept_pair_separator() {
                 arguments.push(self.argument()?);
             }
         }
@@ -33,6 +35,10 @@ impl Grammar<'_, '_> {
         self.expect(&Token::RParen)?;
         self.call_clauses(&mut function)?;
         Ok(Expr::Function(function))
+    }
+
+    fn accept_pair_separator(&mut self) -> bool {
+        self.parser.consume_token(&Token::Colon) || self.accept("value")
     }
 
     fn argument(&mut self) -> Parsed<FunctionArg> {
@@ -194,11 +200,11 @@ impl Grammar<'_, '_> {
         Ok(call(name, arguments))
     }
 
-    /// Parses a call that may have words between its operands, and keeps them as text. Without any, it is an ordinary call.
+    /// Parses a call that may have words between its operands, and keeps as text those that only Flink's dialect implements.
     fn flink_call(&mut self, name: &str) -> Parsed<Expr> {
         let mut text = format!("{}(", name.to_uppercase());
         let mut operands = Vec::new();
-        let mut has_words = false;
+        let mut separators = Vec::new();
         let mut expects_operand = !name.starts_with("timestamp");
         let mut depth = 0;
         while depth > 0 || !matches!(self.peek(0), Token::RParen | Token::EOF) {
@@ -219,12 +225,19 @@ impl Grammar<'_, '_> {
                 Token::Word(_) | Token::Number(..) => expects_operand = self.is_at(0, "default key value"),
                 _ => return self.expected(")"),
             }
-            has_words |= *self.peek(0) != Token::Comma;
-            text.push_str(&format!("{} ", self.peek(0).to_string().to_uppercase()));
+            let separator = self.peek(0).to_string().to_uppercase();
+            text.push_str(&format!("{separator} "));
+            separators.push(separator);
             self.skip(1);
         }
-        if !has_words {
-            return Ok(call(name, operands));
+        let is_list = separators.iter().all(|separator| separator == ",");
+        let is_pair_list = operands.len().is_multiple_of(2)
+            && separators.iter().zip([": VALUE", ","].iter().cycle()).all(|(separator, expected)| is_listed(expected, separator));
+        match name {
+            "json_object" if is_pair_list => return Ok(call(Form::JsonObject.name(), operands)),
+            "json_array" if is_list => return Ok(call(Form::JsonArray.name(), operands)),
+            _ if is_list => return Ok(call(name, operands)),
+            _ => {}
         }
         operands.insert(0, string(&format!("{})", text.trim_end())));
         Ok(call(Form::Foreign.name(), operands))

@@ -5,7 +5,7 @@ use sqlparser::ast::{self, AccessExpr, CaseWhen, CastKind, DataType, Expr, Funct
 use sqlparser::tokenizer::Token;
 
 use super::{Grammar, Parsed, string};
-use crate::syntax::form::{call, function};
+use crate::syntax::form::{Form, call, function};
 
 /// The functions that are called without parentheses.
 const VALUE_FUNCTIONS: &str = "current_catalog current_date current_role current_schema current_time current_timestamp \
@@ -114,7 +114,11 @@ impl Grammar<'_, '_> {
             return Ok(subquery);
         }
         let mut list = self.list_until(&Token::RParen)?;
-        Ok(if list.len() == 1 { list.remove(0) } else { Expr::Tuple(list) })
+        Ok(match list.len() {
+            0 => call(Form::GroupingSets.name(), vec![Expr::Tuple(list)]),
+            1 => list.remove(0),
+            _ => Expr::Tuple(list),
+        })
     }
 
     pub(super) fn subquery(&mut self) -> Parsed<Expr> {

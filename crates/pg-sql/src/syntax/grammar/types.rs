@@ -70,6 +70,7 @@ impl Grammar<'_, '_> {
             return Ok(DataType::Custom(name, self.modifiers()?));
         };
         self.skip(1);
+        let word = if word == "national" { self.accept_any("char character").unwrap_or(word) } else { word };
         let is_string = matches!(word.as_str(), "char" | "character" | "nchar");
         let is_varying = is_string && self.accept("varying");
         if word == "double" {

@@ -66,3 +66,6 @@ SELECT (due, due + 2) OVERLAPS (date '2024-03-05', date '2024-03-08'), (opens, i
 SELECT normalize('a'), normalize('a', NFKD), 'a' IS NORMALIZED, 'a' IS NOT NFD NORMALIZED, ceil(1.5), ceiling(1.5), floor(-1.5)
 SELECT make_interval(days => 2), make_interval(1, hours := 3), make_interval(), make_date(day => 3, year => 2024, month => 2), jsonb_set('{}', '{a}', '1', create_if_missing => false)
 SELECT concat_ws('-', VARIADIC tags), format('%s %s', VARIADIC ARRAY[1, 2]), jsonb_extract_path(details, VARIADIC '{author,name}'), concat(1, 'a', NULL) FROM books
+SELECT json_object('a': id, 'b' VALUE city), json_array(id, city, 'x'), json_object(), json_array(), json_scalar(id), json_object('{a,1}') FROM members
+SELECT json_object('a': details), json_array(details, NULL) FROM books
+SELECT json_arrayagg(city ORDER BY id), json_objectagg(id: city) FILTER (WHERE id = 2) FROM members

@@ -11,7 +11,7 @@ SELECT m.*, count(l.id) FROM members m LEFT JOIN loans l ON l.member = m.id GROU
 SELECT to_jsonb(m), count(*) FROM visits LEFT JOIN members m ON m.id = member GROUP BY m.id
 SELECT notes, count(*) FROM books GROUP BY id
 SELECT book FROM items GROUP BY position, loan
-SELECT m FROM members m GROUP BY m
+SELECT m::text FROM members m GROUP BY m
 SELECT title::text, fee::numeric FROM books, loans GROUP BY title, fee
 SELECT count(*) FROM nothing
 SELECT count(*) FROM nothing GROUP BY label
@@ -51,6 +51,7 @@ SELECT id, count(*) OVER (ORDER BY fee RANGE 2.7 PRECEDING), count(*) OVER (ORDE
 SELECT id, count(*) OVER (ORDER BY due RANGE '3 days' PRECEDING), count(*) OVER (ORDER BY lent RANGE INTERVAL '1' DAY PRECEDING), count(*) OVER (ORDER BY opens RANGE '2 days'::interval PRECEDING) FROM loans
 SELECT id, count(*) OVER (ORDER BY closes RANGE BETWEEN CURRENT ROW AND '5 hours' FOLLOWING), count(*) OVER (ORDER BY id RANGE 9223372036854775807 PRECEDING) FROM books
 SELECT id FROM members ORDER BY row_number() OVER (ORDER BY name DESC)
+SELECT sum(id) OVER (name ORDER BY id) FROM members WINDOW name AS ()
 
 -- DISTINCT, ORDER BY and limits
 SELECT DISTINCT state, books % 2 FROM loans ORDER BY books % 2, loans.state

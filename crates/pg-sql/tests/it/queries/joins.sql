@@ -12,6 +12,9 @@ SELECT j.name, j.minutes FROM (members m JOIN visits v ON v.member = m.id) AS j
 SELECT j.* FROM (members JOIN visits ON member = id) j (a, b)
 SELECT public.members.id, members.name FROM public.members
 SELECT * FROM ONLY members
+SELECT m.* AS ignored FROM members m
+SELECT c.tableoid, tableoid, nspname FROM pg_namespace c WHERE nspname = 'public'
+SELECT * FROM pg_namespace a JOIN pg_namespace b USING (oid) -- any rows
 SELECT x, name FROM members AS m (x)
 SELECT sample.id top, start.id global FROM members sample JOIN members start ON sample.id = start.id + 1
 
@@ -48,6 +51,7 @@ SELECT * FROM unnest(ARRAY[1, 2, 3], ARRAY['a', 'b'])
 SELECT * FROM unnest(ARRAY[1, 2], ARRAY['a']) WITH ORDINALITY u (a, b)
 SELECT * FROM ROWS FROM (generate_series(1, 3), upper('a'), jsonb_each('{"a": 1}')) WITH ORDINALITY
 SELECT * FROM upper('a')
+SELECT * FROM current_date -- any rows
 SELECT * FROM coalesce(NULL, 2) WITH ORDINALITY c
 SELECT id, e.key, e.value FROM books, jsonb_each(details) e
 SELECT e, value, e.value FROM jsonb_array_elements('[1, {"a": 2}]') e
@@ -56,7 +60,7 @@ SELECT * FROM jsonb_to_recordset('[{"a": 1, "b": "xyz"}, {"c": [1.5]}]') AS r (a
 SELECT * FROM json_to_record('{"a": 1.256}') AS (a numeric(4, 1), b timestamp with time zone)
 
 -- Whole rows
-SELECT m FROM members m
+SELECT m::text FROM members m
 SELECT to_jsonb(m), row_to_json(m.*) FROM members m
 SELECT m.id, to_jsonb(l), l IS NULL FROM members m LEFT JOIN loans l ON l.member = m.id AND l.id < 4
 SELECT m.id, count(v), count(v.*) FROM members m LEFT JOIN visits v ON v.member = m.id GROUP BY m.id
