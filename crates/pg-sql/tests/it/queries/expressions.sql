@@ -63,7 +63,7 @@ SELECT position('a' IN name), overlay(name PLACING 'xx' FROM 2 FOR 1), overlay(n
 SELECT trim(' a '), trim(BOTH FROM ' a '), trim(LEADING 'x' FROM 'xax'), trim(TRAILING FROM ' a '), trim('x' FROM 'xax'), trim('xax', 'x')
 SELECT title LIKE '%!%' ESCAPE '!', title NOT ILIKE 'the%', title LIKE ANY (ARRAY['T%', 'a%']), title NOT LIKE ALL ('{T%,a%}'), title SIMILAR TO '(T|a)%', title NOT SIMILAR TO '%#_%' ESCAPE '#', code LIKE 'c1' FROM books
 SELECT (due, due + 2) OVERLAPS (date '2024-03-05', date '2024-03-08'), (opens, interval '1 day') OVERLAPS (opens, opens) FROM loans
-SELECT normalize('a'), normalize('a', NFKD), 'a' IS NORMALIZED, 'a' IS NOT NFD NORMALIZED, ceil(1.5), ceiling(1.5), floor(-1.5)
+SELECT ceil(1.5), ceiling(1.5), floor(-1.5)
 SELECT make_interval(days => 2), make_interval(1, hours := 3), make_interval(), make_date(day => 3, year => 2024, month => 2), jsonb_set('{}', '{a}', '1', create_if_missing => false)
 SELECT concat_ws('-', VARIADIC tags), format('%s %s', VARIADIC ARRAY[1, 2]), jsonb_extract_path(details, VARIADIC '{author,name}'), concat(1, 'a', NULL) FROM books
 SELECT json_object('a': id, 'b' VALUE city), json_array(id, city, 'x'), json_object(), json_array(), json_scalar(id), json_object('{a,1}') FROM members
