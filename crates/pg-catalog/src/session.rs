@@ -26,7 +26,7 @@ pub trait Session: Send + Sync {
     /// Returns the tables that the user may read. It is called at most once for each statement.
     fn tables(&self) -> Vec<TableDescription>;
 
-    /// Returns the names and the values of all run-time parameters, including `server_version`.
+    /// Returns the names and the values of all run-time parameters, with the names as clients see them.
     fn settings(&self) -> Vec<(String, String)>;
 
     /// Returns the value of the parameter with a lower-case name. It reflects earlier calls of [`Session::set_config`].

@@ -4,9 +4,6 @@ use super::{Row, UTF8_ENCODING};
 use crate::SystemCatalog;
 use crate::oids::{DEFAULT_TABLESPACE_OID, database_oid, role_oid};
 
-/// The parameters whose names are not in lower case.
-const CAPITALISED_SETTINGS: [&str; 3] = ["DateStyle", "IntervalStyle", "TimeZone"];
-
 pub(super) fn databases(catalog: &SystemCatalog) -> Vec<Row> {
     let session = &catalog.session;
     vec![row! {
@@ -46,14 +43,13 @@ pub(super) fn users(catalog: &SystemCatalog) -> Vec<Row> {
 
 pub(super) fn settings(catalog: &SystemCatalog) -> Vec<Row> {
     let row = |(name, value): (String, String)| {
-        let spelling = CAPITALISED_SETTINGS.into_iter().find(|spelling| spelling.eq_ignore_ascii_case(&name));
         let value_type = match value.as_str() {
             "on" | "off" => "bool",
             number if number.parse::<i64>().is_ok() => "integer",
             _ => "string",
         };
         row! {
-            name: spelling.unwrap_or(&name), setting: value, category: "Client Connection Defaults", short_desc: "",
+            name: name, setting: value, category: "Client Connection Defaults", short_desc: "",
             context: "user", vartype: value_type, source: "session", pending_restart: false,
         }
     };
@@ -68,4 +64,8 @@ pub(super) fn activity(catalog: &SystemCatalog) -> Vec<Row> {
         usesysid: role_oid(session.user()), usename: session.user(),
         application_name: session.setting("application_name"), state: "active", backend_type: "client backend",
     }]
+}
+
+pub(super) fn database_statistics(catalog: &SystemCatalog) -> Vec<Row> {
+    vec![row! { datid: database_oid(catalog.session.database()), datname: catalog.session.database() }]
 }

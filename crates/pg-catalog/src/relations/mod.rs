@@ -60,6 +60,7 @@ const CATALOG_GENERATORS: &[Generator] = &[
     ("pg_stat_activity", cluster::activity),
     ("pg_stat_all_indexes", tables::index_statistics),
     ("pg_stat_all_tables", tables::table_statistics),
+    ("pg_stat_database", cluster::database_statistics),
     ("pg_stat_user_indexes", tables::index_statistics),
     ("pg_stat_user_tables", tables::table_statistics),
     ("pg_statio_all_tables", tables::input_statistics),

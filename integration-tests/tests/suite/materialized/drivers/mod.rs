@@ -1,4 +1,5 @@
-//! Runs the drivers of Python, Node.js and Java against one table with every type. Their scripts are in this directory.
+//! Runs the drivers and tools of Python, Node.js and Java, and `pg_dump`, against one table with every type. The scripts
+//! are in this directory.
 
 use std::path::Path;
 use std::process::Command;
@@ -31,14 +32,35 @@ fn drivers_read_every_type_and_reflect_the_tables() {
     becomes(["300|15"], || psql.rows("SELECT count(*), (SELECT sum(total) FROM totals) FROM things"));
 
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/suite/materialized/drivers");
-    let mut python = Command::new(drivers.join("bin/python"));
-    python.arg(scripts.join("clients.py"));
-    let mut node = Command::new("node");
-    node.env("NODE_PATH", drivers.join("node_modules")).arg(scripts.join("client.cjs"));
+    let [python_tools, python] = ["tools.py", "clients.py"].map(|script| {
+        let mut python = Command::new(drivers.join("bin/python"));
+        python.arg(scripts.join(script));
+        python
+    });
+    let [node, mappers] = ["client.cjs", "mappers.cjs"].map(|script| {
+        let mut node = Command::new("node");
+        node.env("NODE_PATH", drivers.join("node_modules")).arg(scripts.join(script));
+        node
+    });
     let mut java = Command::new("java");
     java.args(["-ea", "-cp"]).arg(drivers.join("jars/*")).arg(scripts.join("Client.java"));
-    for mut client in [node, java, python] {
+    check_dump(&psql);
+    for mut client in [node, mappers, java, python_tools, python] {
         let output = client.arg(&psql.url).output().expect("an interpreter");
         assert!(output.status.success(), "{client:?}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+}
+
+fn check_dump(psql: &Psql) {
+    let output = Command::new(psql.program.with_file_name("pg_dump")).env_clear().arg(&psql.url).output().expect("pg_dump");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let dump = String::from_utf8_lossy(&output.stdout);
+    for expected in [
+        "CREATE TABLE public.things (\n    id bigint NOT NULL,\n    name text,\n    price numeric(10,2),\n",
+        "COPY public.totals (customer, total) FROM stdin;\n",
+        "\n1\tté'a\t-12.50\t0.25\tt\t1999-12-31\t",
+        "ADD CONSTRAINT things_pkey PRIMARY KEY (id);",
+    ] {
+        assert!(dump.contains(expected), "{expected} is not in {dump}");
     }
 }
