@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 
-use weir_pg_types::{Body, Function, Param, Scalar, Volatility, registry};
+use weir_pg_types::{Body, Function, Param, Type, Volatility, registry};
 
 use crate::functions;
 use crate::objects::{CATALOG_SCHEMA, INFORMATION_SCHEMA};
@@ -134,14 +134,18 @@ impl Routine {
 /// Returns the input and output functions of a type. Queries cannot call them, but drivers join `pg_type` to them.
 fn format_routines(description: &TypeDescription) -> [Routine; 4] {
     let oid = if description.is_array() { ANY_ARRAY_OID } else { description.oid };
-    let bytea = Scalar::Bytea.entry().oid;
-    let signatures =
-        [("in", CSTRING_OID, oid), ("out", oid, CSTRING_OID), ("recv", INTERNAL_OID, oid), ("send", oid, bytea)];
-    signatures.map(|(suffix, parameter_oid, result_oid)| Routine {
+    let extra: &[u32] = if description.has_input_arguments() { &[Type::OID.oid(), Type::INT4.oid()] } else { &[] };
+    let signatures = [
+        ("in", [&[CSTRING_OID], extra].concat(), oid),
+        ("out", vec![oid], CSTRING_OID),
+        ("recv", [&[INTERNAL_OID], extra].concat(), oid),
+        ("send", vec![oid], Type::BYTEA.oid()),
+    ];
+    signatures.map(|(suffix, parameter_oids, result_oid)| Routine {
         oid: 0,
         name: format!("{}{suffix}", description.routine_prefix).into(),
         kind: RoutineKind::Scalar,
-        parameter_oids: vec![parameter_oid],
+        parameter_oids,
         parameter_names: &[],
         defaults: &[],
         is_variadic: false,

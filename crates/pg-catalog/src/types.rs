@@ -19,14 +19,18 @@ const ANY_COMPATIBLE_OID: u32 = 5077;
 const ANY_COMPATIBLE_ARRAY_OID: u32 = 5078;
 
 /// The ids, names and lengths of the types that are not a [`Scalar`].
-const PSEUDO_TYPES: [(u32, &str, i16); 9] = [
+const PSEUDO_TYPES: [(u32, &str, i16); 13] = [
     (RECORD_OID, "record", -1),
     (CSTRING_OID, "cstring", -2),
     (ANY_OID, "any", 4),
     (ANY_ARRAY_OID, "anyarray", -1),
+    (2279, "trigger", 4),
+    (2280, "language_handler", 4),
     (INTERNAL_OID, "internal", 8),
     (ANY_ELEMENT_OID, "anyelement", 4),
     (ANY_NON_ARRAY_OID, "anynonarray", 4),
+    (3115, "fdw_handler", 4),
+    (3838, "event_trigger", 4),
     (ANY_COMPATIBLE_OID, "anycompatible", 4),
     (ANY_COMPATIBLE_ARRAY_OID, "anycompatiblearray", -1),
 ];
@@ -140,6 +144,12 @@ impl TypeDescription {
 
     pub(crate) fn is_array(&self) -> bool {
         self.scalar.is_none() && self.element_oid != 0
+    }
+
+    /// Returns whether the input functions also receive a type and a modifier.
+    pub(crate) fn has_input_arguments(&self) -> bool {
+        let has_modifier = self.scalar.is_some_and(|scalar| decode_modifier(scalar, HEADER_BYTES).is_some());
+        has_modifier || self.is_array() || self.oid == RECORD_OID
     }
 
     pub(crate) fn is_passed_by_value(&self) -> bool {

@@ -58,6 +58,7 @@ const ABSENT_OBJECTS: &[(&str, &[Param], Param)] = &[
 
 const PARTITION_COLUMNS: &[(&str, Param)] =
     &[("relid", REGCLASS), ("parentrelid", REGCLASS), ("isleaf", BOOL), ("level", INT4)];
+const EXTENSION_COLUMNS: &[(&str, Param)] = &[("name", NAME), ("default_version", TEXT), ("comment", TEXT)];
 const SEQUENCE_COLUMNS: &[(&str, Param)] = &[("last_value", INT8), ("is_called", BOOL)];
 
 pub(super) fn register(library: &mut Library) {
@@ -72,6 +73,7 @@ pub(super) fn register(library: &mut Library) {
     for (name, parameters, result) in ABSENT_OBJECTS {
         library.constant(name, parameters, *result, Datum::Null);
     }
+    library.set("pg_available_extensions", &[], EXTENSION_COLUMNS, |_, _| Ok(Vec::new()));
     library.set("pg_partition_ancestors", &[REGCLASS], &[("relid", REGCLASS)], |_, _| Ok(Vec::new()));
     library.set("pg_partition_tree", &[REGCLASS], PARTITION_COLUMNS, |_, _| Ok(Vec::new()));
     library.set("pg_get_sequence_data", &[REGCLASS], SEQUENCE_COLUMNS, |_, _| {

@@ -63,7 +63,8 @@ fn function(routine: &Routine) -> Row {
     let mut row = row! {
         oid: routine.oid, proname: &*routine.name, pronamespace: schema_oid(routine.schema()),
         proowner: SYSTEM_ROLE_OID, prolang: INTERNAL_LANGUAGE_OID, procost: 1.0, provariadic: variadic_oid.unwrap_or(0),
-        prokind: kind, proisstrict: routine.is_strict, proretset: routine.kind == RoutineKind::Set,
+        prokind: kind, proisstrict: routine.is_strict && kind != "a",
+        proretset: routine.kind == RoutineKind::Set,
         provolatile: volatility, proparallel: "s", pronargs: count(inputs.len()),
         pronargdefaults: count(routine.defaults.len()), prorettype: routine.result_oid,
         proargtypes: vector(inputs.iter().copied()), prosrc: &*routine.name,
