@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use sqlparser::ast::{AccessExpr, Expr as Syntax, Subscript};
-use weir_pg_types::{Category, Error, Result, SqlState, Type, arrays};
+use weir_pg_types::{Category, Error, Result, Scalar, SqlState, Type, arrays};
 
 use super::coerce::{common_modifier, is_unknown};
 use super::scope::{Column, identifiers, record};
 use super::select::check_width;
-use super::{Binder, build};
+use super::{Binder, build, intrinsics};
 use crate::plan::{Expr, ExprKind};
 
 const DIMENSIONS_MAX: usize = 6;
@@ -36,8 +36,8 @@ impl Binder<'_> {
             match self.expansion(field)? {
                 Some(columns) => values.extend(columns.into_iter().map(|column| column.value)),
                 None => values.push(self.expr(field)?),
-}
-check_width(values.len())?;
+            }
+            check_width(values.len())?;
         }
         Ok(values)
     }
@@ -48,7 +48,8 @@ check_width(values.len())?;
     }
 
     pub(super) fn row_of(&mut self, values: Vec<Expr>) -> Result<Expr> {
-        let column = |(index, value)| Ok(Column { name: format!("f{}", index + 1).into(), value: self.resolve_unknown(value)? });
+        let column =
+            |(index, value)| Ok(Column { name: format!("f{}", index + 1).into(), value: self.resolve_unknown(value)? });
         values.into_iter().enumerate().map(column).collect::<Result<_>>().map(record)
     }
 
@@ -66,14 +67,18 @@ check_width(values.len())?;
 
     pub(super) fn field(&self, row: Expr, name: &str) -> Result<Expr> {
         let Type::Record(fields) = row.data_type.clone() else {
-            let message = format!("column notation .{name} applied to type {}, which is not a composite type", row.data_type);
+            let message =
+                format!("column notation .{name} applied to type {}, which is not a composite type", row.data_type);
             return Err(SqlState::WRONG_OBJECT_TYPE.error(message));
         };
         // As an extension, the field of a ROW column is found in any case, because only the names of columns keep theirs.
         let exact = fields.iter().position(|field| *field.name == *name);
         match exact.or_else(|| fields.iter().position(|field| field.name.eq_ignore_ascii_case(name))) {
             Some(position) => Ok(field_at(row, position, &fields[position].data_type)),
-            None => Err(SqlState::UNDEFINED_COLUMN.error(format!("could not identify column \"{name}\" in record data type"))),
+            None => {
+                Err(SqlState::UNDEFINED_COLUMN
+                    .error(format!("could not identify column \"{name}\" in record data type")))
+            }
         }
     }
 
@@ -131,7 +136,14 @@ check_width(values.len())?;
                 let key = self.require(key, &key_type, "a map subscript")?;
                 build::call(arrays::map_value(), vec![value, key], Type::clone(&value_type))
             }
-            (data_type, [Subscript::Index { index }, ..]) if data_type == Type::JSONB => self.json_subscript(value, index)?,
+            (data_type, [Subscript::Index { index }, ..]) if data_type == Type::JSONB => {
+                self.json_subscript(value, index)?
+            }
+            (Type::Scalar(Scalar::Name), [Subscript::Index { index }, ..]) => {
+                let position = self.expr(index)?;
+                let position = self.require(position, &Type::INT4, "an array subscript")?;
+                build::call(intrinsics::name_byte(), vec![value, position], Scalar::Char.into())
+            }
             // As an extension, a string selects the field of a ROW column.
             (Type::Record(_), [Subscript::Index { index }, ..]) if let Some(name) = self.string_literal(index)? => {
                 self.field(value, &name)?
@@ -160,7 +172,8 @@ check_width(values.len())?;
         let index = self.expr(index)?;
         let is_integer = [Type::INT2, Type::INT4].contains(&index.data_type);
         if !is_integer && !is_unknown(&index) && index.data_type.category() != Category::String {
-            let error = SqlState::DATATYPE_MISMATCH.error(format!("subscript type {} is not supported", index.data_type));
+            let error =
+                SqlState::DATATYPE_MISMATCH.error(format!("subscript type {} is not supported", index.data_type));
             return Err(error.with_hint("A subscript of jsonb must be an integer or a string."));
         }
         let path = build::typed(ExprKind::Array(vec![self.coerce(index, &Type::TEXT)?]), Type::array(Type::TEXT));
@@ -183,7 +196,9 @@ check_width(values.len())?;
         for subscript in subscripts {
             let (lower, default, upper) = match subscript {
                 Subscript::Index { index } => (None, 1, Some(index)),
-                Subscript::Slice { lower_bound, upper_bound, .. } => (lower_bound.as_ref(), i32::MIN, upper_bound.as_ref()),
+                Subscript::Slice { lower_bound, upper_bound, .. } => {
+                    (lower_bound.as_ref(), i32::MIN, upper_bound.as_ref())
+                }
             };
             if is_slice {
                 push(lower, default)?;

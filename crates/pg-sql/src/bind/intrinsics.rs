@@ -15,6 +15,14 @@ pub(super) fn identity() -> Arc<Function> {
     scalar("identity", |call| Ok(call.get(0).clone()))
 }
 
+/// Returns the function for a subscript of a `name`, which is an array of 64 bytes that is padded with zeros.
+pub(super) fn name_byte() -> Arc<Function> {
+    scalar("name_byte", |call| match usize::try_from(call.int(1)?) {
+        Ok(position @ 0..64) => io::receive(&[call.text(0)?.bytes().nth(position).unwrap_or(0)], call.result_type),
+        _ => Ok(Datum::Null),
+    })
+}
+
 pub(super) fn try_cast(modifier: Option<Modifier>) -> Arc<Function> {
     scalar("try_cast", move |call| {
         let converted = cast::convert(call.get(0), call.type_of(0), call.result_type, call.context);
