@@ -78,6 +78,8 @@ pub(crate) struct Planner {
     has_authentication: bool,
     /// The caller's access to Python and Java functions. Without it, a script cannot call them.
     functions: Option<Arc<FunctionAccess>>,
+    /// The materialized tables that have Flink's rules in the snapshot that the script restores.
+    restored_flink_tables: BTreeSet<String>,
 }
 
 impl Planner {
@@ -94,6 +96,7 @@ impl Planner {
             checkpoint_root: config.snapshot_roots()?.0,
             has_authentication: config.security.is_on(),
             functions: None,
+            restored_flink_tables: BTreeSet::new(),
         })
     }
 
@@ -195,9 +198,12 @@ impl Planner {
         let mut request = request.clone();
         request.options.extend(computes_windows.then(|| fit::COMPUTED_WINDOWS.option()));
         let request = &request;
-        if !uid_aliases.is_empty() || computes_windows {
+        let restored_flink_tables = held.plan.iter().flat_map(weir_sql::flink_tables).collect();
+        let planner = &Self { restored_flink_tables, ..self.clone() };
+        let keeps_dialects = !planner.restored_flink_tables.is_subset(&weir_sql::flink_tables(&fresh.1).collect());
+        if !uid_aliases.is_empty() || computes_windows || keeps_dialects {
             let sizes = fresh.1.options.table_rows();
-            let mut planned = self.plan_with(request, Joins::Anew, sizes, uid_aliases.clone(), schemas).await?;
+            let mut planned = planner.plan_with(request, Joins::Anew, sizes, uid_aliases.clone(), schemas).await?;
             let graph = planned.graph.take().ok_or_else(|| Error::internal("the script no longer has a job"))?;
             fresh = (planned, graph);
         }
@@ -205,7 +211,7 @@ impl Planner {
             let mut request = request.clone();
             request.options.extend(options);
             let uid_aliases = uid_aliases.clone();
-            async move { self.plan_with(&request, joins, held.manifest.table_rows.clone(), uid_aliases, schemas).await }
+            async move { planner.plan_with(&request, joins, held.manifest.table_rows.clone(), uid_aliases, schemas).await }
         };
         let (mut planned, graph) = fit::fitted(held, |key: &str| mentions_option(request, key), fresh, plan).await;
         planned.warnings.extend(computes_windows.then(|| fit::COMPUTED_WINDOWS.warning()));
@@ -292,6 +298,11 @@ impl Planner {
             let tables = jobs.flat_map(|job| MaterializedTable::all(&job.graph)).collect();
             (state.declared.of(&namespace), tables, self.functions.as_ref().map(|access| access.resolver(state)))
         });
+        let mut flink_tables = self.restored_flink_tables.clone();
+        self.node.read(|Machine(state)| {
+            let jobs = state.table_jobs().filter(|job| job.namespace == namespace);
+            flink_tables.extend(jobs.flat_map(|job| weir_sql::flink_tables(&job.graph)));
+        });
         let job_name = request.options.get("pipeline.name").or(request.name.as_ref());
         let context = PlanContext {
             overrides,
@@ -300,6 +311,7 @@ impl Planner {
             job_name: request.name.clone().filter(|n| !n.is_empty()),
             catalogue,
             materialized_tables,
+            flink_tables,
             changelog_prefix: self.node.read(|Machine(state)| changelogs::prefix(state, &namespace, job_name)),
             functions,
             session: request.session.clone().map(TryInto::try_into).transpose()?,

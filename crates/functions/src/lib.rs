@@ -11,6 +11,7 @@ pub mod definition;
 pub mod failure;
 pub mod nulls;
 pub mod pattern;
+pub mod postgres;
 pub mod registry;
 pub mod scan;
 pub mod shape;

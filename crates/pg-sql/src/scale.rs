@@ -259,3 +259,31 @@ impl Scales {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use weir_pg_types::Context;
+
+    use super::*;
+    use crate::bind::bind_query;
+    use crate::syntax::{CasedNames, Read, split};
+
+    #[test]
+    fn a_column_has_the_scale_that_its_plan_implies() {
+        for (query, expected) in [
+            ("SELECT sum(price * 1.5 + n) FROM t", 3),
+            ("SELECT max(CASE WHEN n > 1 THEN 0 ELSE price END) OVER () FROM t", 2),
+            ("SELECT (SELECT round(avg(n), 4) FROM t)", 4),
+            ("SELECT sum(n::bigint) FROM t UNION SELECT trunc(price) FROM t", 0),
+            ("SELECT extract(second FROM TIME '01:02:03') - extract(year FROM now())", 6),
+            ("SELECT price / n FROM t", 16),
+            ("SELECT n::float8::numeric FROM t", 16),
+        ] {
+            let text = format!("WITH t (n, price) AS (VALUES (1, 2.5), (2, 0.25)) {query}");
+            let tokens = split(&text, &CasedNames::new()).unwrap().remove(0).tokens;
+            let Read::Query(parsed) = Read::parse(tokens).unwrap() else { panic!("{query}") };
+            let bound = bind_query(&parsed, &[], &Context::default()).unwrap();
+            assert_eq!(output_modifiers(&bound), [Some(Modifier::Decimal(38, expected))], "{query}");
+        }
+    }
+}

@@ -116,6 +116,12 @@ impl Error {
         &self.0.1
     }
 
+    /// Returns the error without its SQLSTATE. As a `From` conversion, it would make the error type of `?` ambiguous in every
+    /// crate that depends on this one.
+    pub fn into_report(self) -> weir_types::Error {
+        self.0.1
+    }
+
     /// Adds a detail.
     #[must_use]
     pub fn with_detail(mut self, detail: impl Into<String>) -> Self {
@@ -151,12 +157,6 @@ impl From<weir_types::Error> for Error {
             _ => "55000",
         };
         Self::new(SqlState(state), error)
-    }
-}
-
-impl From<Error> for weir_types::Error {
-    fn from(error: Error) -> Self {
-        error.0.1
     }
 }
 

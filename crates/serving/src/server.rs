@@ -199,7 +199,7 @@ type RemainingEvents = Option<(ArrowRows, client::StatementDone)>;
 
 async fn next_event(remaining: RemainingEvents) -> Result<Option<(Event, RemainingEvents)>> {
     let Some((mut rows, mut done)) = remaining else { return Ok(None) };
-    let Some(batch) = rows.next().await? else {
+    let Some(batch) = rows.next().await.map_err(weir_pg_types::Error::into_report)? else {
         done.warnings.extend(rows.warnings());
         return Ok(Some((Event::Done(done), None)));
     };

@@ -57,6 +57,7 @@ mod planner;
 pub use explain::with_current_parallelism;
 pub use flink_expression::{FlinkExpression, flink_expression, is_flink_function};
 pub use optimize::Joins;
+pub use planner::dialects::flink_tables;
 pub use planner::jobs::UID_ALIAS;
 pub use planner::limits::run as run_within_limits;
 pub use planner::materialized::{alter_script, materialized_definition, use_statement};
@@ -66,7 +67,7 @@ pub use relations::text::text as expression_text;
 pub use settings::names as setting_names;
 pub use settings::{
     AGGREGATE_STATE, APPLY_DIGEST, Fixtures, KEYLESS_TABLES, LEGACY_TYPES, PERCENTILE_PUSHDOWN, RESTORE_PATHS,
-    RestoreOptions, TEMPORAL_FILTERS, UPSERT_TABLES, WINDOW_ASSIGNER, WORKING_DIRECTORY,
+    RestoreOptions, TEMPORAL_FILTERS, UPSERT_TABLES, VIEW_TIME_ZONE, WINDOW_ASSIGNER, WORKING_DIRECTORY,
 };
 pub use syntax::assignments::{assigned_settings, check_tokens};
 pub use syntax::comments::block_comment_length;

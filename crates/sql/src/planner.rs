@@ -3,6 +3,7 @@
 mod batch;
 mod declare;
 mod describe;
+pub(crate) mod dialects;
 mod expected_rows;
 mod functions;
 mod inherited;
@@ -70,6 +71,9 @@ pub struct PlanContext {
     pub catalogue: Vec<Declaration>,
     /// The materialized tables of the namespace.
     pub materialized_tables: Vec<MaterializedTable>,
+    /// The materialized tables that exist with Flink's rules, in the namespace or in the snapshot to restore. See
+    /// [`crate::flink_tables`].
+    pub flink_tables: BTreeSet<String>,
     /// The beginning of the names of the streams through which jobs read them.
     pub changelog_prefix: String,
     /// The state of the SQL shell session, if the script is a statement from the shell.

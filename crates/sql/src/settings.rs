@@ -50,6 +50,8 @@ pub(crate) struct Settings {
     pub(crate) expires_keyed_rows: bool,
     /// `table.exec.state.watermark-cleanup`.
     pub(crate) frees_passed_keys: bool,
+    /// See [`VIEW_TIME_ZONE`].
+    pub(crate) view_time_zone: Option<String>,
     /// See [`LEGACY_TYPES`].
     pub(crate) has_legacy_types: bool,
     /// Whether [`PERCENTILE_PUSHDOWN`] is disabled.
@@ -112,6 +114,9 @@ const DML_SYNC: &str = "table.dml-sync";
 /// The option that restores the behaviour of earlier releases: some decimals are narrower, and writes are not
 /// truncated.
 pub const LEGACY_TYPES: &str = "table.legacy-types";
+
+/// The option that replaces the session time zone in materialized views. The query server sets it to a client's `TimeZone`.
+pub const VIEW_TIME_ZONE: &str = "table.materialized-view.time-zone";
 
 /// The option that computes the percentiles of an aggregation before the subqueries and `OVER` calls of its query. Earlier
 /// releases passed the lists of values through these operators, which stored them.
@@ -190,6 +195,10 @@ const TEXTS: &[TextKey] = &[
     ("table.local-time-zone", "an IANA name such as 'Europe/Berlin'", |settings, value| {
         let zone = if value == "default" { "UTC" } else { value };
         settings.options.local_time_zone = weir_functions::time::zone(zone)?.name().to_owned();
+        Some(())
+    }),
+    (VIEW_TIME_ZONE, "an IANA name such as 'Europe/Berlin'", |settings, value| {
+        settings.view_time_zone = Some(weir_functions::time::zone(value)?.name().to_owned());
         Some(())
     }),
     ("table.optimizer.agg-phase-strategy", "'AUTO', 'TWO_PHASE' or 'ONE_PHASE'", |settings, value| {

@@ -56,6 +56,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Definition> {
         ordered::FUNCTIONS,
         equality::FUNCTIONS,
         percentile::FUNCTIONS,
+        crate::postgres::FUNCTIONS,
         printf::FUNCTIONS,
         random::FUNCTIONS,
         regular::FUNCTIONS,

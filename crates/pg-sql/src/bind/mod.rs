@@ -28,7 +28,7 @@ use std::mem;
 use std::sync::Arc;
 
 use sqlparser::ast;
-use weir_pg_types::{Error, Modifier, Result, SqlState, Type};
+use weir_pg_types::{Context, Error, Modifier, Result, SqlState, Type};
 
 use crate::plan::{ColumnId, Expr, ExprKind, OutputColumn, Query, TableRef};
 use crate::syntax::{self, ParsedQuery};
@@ -84,6 +84,11 @@ pub fn bind_expression(
         return Err(Error::unsupported("a subquery in this expression"));
     }
     Ok(BoundExpression { expr, column_types: binder.column_types() })
+}
+
+/// Returns the name of the column for an expression without an alias and without subqueries.
+pub fn column_name(sql: &str) -> Result<Arc<str>> {
+    Ok(Binder::new(&Context::default(), Vec::new()).column_name(&syntax::parse_expression(sql)?))
 }
 
 #[derive(Clone)]

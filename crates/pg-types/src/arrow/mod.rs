@@ -30,3 +30,6 @@ fn nanoseconds_per(unit: TimeUnit) -> i64 {
 fn arrow_error(error: ArrowError) -> Error {
     SqlState::DATA_EXCEPTION.error("a column cannot be converted").with_detail(error.to_string())
 }
+
+#[cfg(test)]
+mod tests;

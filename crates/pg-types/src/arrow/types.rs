@@ -78,12 +78,14 @@ pub fn arrow_type(data_type: &Type, modifier: Option<Modifier>) -> DataType {
     let field = |name: &str, data_type: &Type| ArrowField::new(name, arrow_type(data_type, None), true);
     match data_type {
         Type::Scalar(scalar) => scalar_type(*scalar, modifier),
-        Type::Array(element) => DataType::new_list(arrow_type(element, modifier), true),
+        Type::Array(element) => {
+            DataType::List(Arc::new(ArrowField::new("element", arrow_type(element, modifier), true)))
+        }
         Type::Record(fields) => {
             DataType::Struct(fields.iter().map(|part| field(&part.name, &part.data_type)).collect())
         }
         Type::Map(key, value) => {
-            let parts = vec![field("key", key).with_nullable(false), field("value", value)];
+            let parts = vec![field("keys", key).with_nullable(false), field("values", value)];
             DataType::Map(Arc::new(ArrowField::new_struct("entries", parts, false)), false)
         }
     }

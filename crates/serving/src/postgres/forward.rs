@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use serde_json::{Map, Value};
-use weir_pg_types::Datum;
+use weir_pg_types::{Context, Datum};
+use weir_sql::VIEW_TIME_ZONE;
 use weir_types::declared;
 use weir_types::{Code, Error};
 
@@ -12,7 +13,7 @@ use super::session::Session;
 use crate::error::{StatementError, StatementResult, state};
 use crate::leader::Executed;
 use crate::sql::session_settings::SEARCH_PATH;
-use crate::sql::{Rows, SettingChange, search_path_of};
+use crate::sql::{Rows, SettingChange, search_path_of, zone_name};
 
 /// The maximum length of a statement set, which is that of a script.
 const SET_BYTES_MAX: usize = 1 << 20;
@@ -99,12 +100,17 @@ impl Session<'_> {
 
     async fn execute_at_leader(&mut self, text: &str) -> StatementResult<Executed> {
         let database = self.scope.database().to_owned();
-        let session = declared::Session { database: database.clone(), ..self.leader_session.session.clone() };
+        let mut session = declared::Session { database: database.clone(), ..self.leader_session.session.clone() };
+        let time_zone = zone_name(&Context { time_zone: self.scope.settings.time_zone.clone(), ..Context::default() });
+        let adds_time_zone =
+            &*time_zone != "UTC" && may_create_view(text) && !session.settings.contains_key(VIEW_TIME_ZONE);
+        session.settings.extend(adds_time_zone.then(|| (VIEW_TIME_ZONE.to_owned(), time_zone.to_string())));
         let call = self.engine.leader.execute(&self.scope.login, &self.scope.namespace, session, text.to_owned());
         let mut executed =
             output::interruptible(self.wire, &self.cancellation, async { Ok(Box::pin(call).await?) }).await?;
         executed.warnings.iter().for_each(|warning| self.warn(warning));
-        if let Some(session) = executed.session.take() {
+        if let Some(mut session) = executed.session.take() {
+            session.settings.retain(|key, _| !adds_time_zone || key != VIEW_TIME_ZONE);
             let path = search_path_of(&session.database);
             if path != search_path_of(&database) {
                 let change = SettingChange { name: SEARCH_PATH.to_owned(), value: Some(path), is_local: false };
@@ -114,4 +120,9 @@ impl Session<'_> {
         }
         Ok(executed)
     }
+}
+
+/// Other statements must not store the client's time zone with their jobs.
+fn may_create_view(text: &str) -> bool {
+    ["materialized", "view"].iter().all(|wanted| text.split_whitespace().any(|word| word.eq_ignore_ascii_case(wanted)))
 }

@@ -34,6 +34,7 @@ use weir_types::{Code, Error};
 pub(crate) use arrow_rows::ArrowRows;
 use description::SessionDescription;
 use environment::{QueryEnvironment, Relation};
+pub(crate) use foreign::zone_name;
 use query::{BoundQuery, Computation};
 pub(crate) use rows::{Columns, ResultColumn, RowBatch, Rows};
 pub(crate) use scope::{Scope, search_path_of};

@@ -121,7 +121,7 @@ pub(crate) struct SessionSettings {
     values: BTreeMap<String, String>,
     /// The values with which the session began.
     initial_values: BTreeMap<String, String>,
-    pub(super) time_zone: TimeZone,
+    pub(crate) time_zone: TimeZone,
     pub(super) interval_style: IntervalStyle,
     pub(super) search_path: Vec<String>,
     /// The statement timeout, which is zero if the session has none of its own.

@@ -18,6 +18,7 @@ use super::navigation::Navigation;
 use super::scope::{Outer, Scope};
 use crate::error::start;
 use crate::relations::{Call, OverWindow, Role, Sort};
+use crate::syntax::dialect::Dialect;
 
 /// A bound expression with its type.
 #[derive(Debug)]
@@ -92,6 +93,9 @@ pub(crate) struct Context<'a> {
     pub(crate) depth: u16,
     /// Whether operators must not copy their operands. See [`super::copies`].
     pub(crate) avoids_copies: bool,
+    pub(crate) dialect: Dialect,
+    /// The values of `$1` to `$n` in a node whose operands [`super::postgres`] has already bound.
+    pub(crate) operands: &'a [Value],
 }
 
 impl<'a> Context<'a> {
@@ -117,6 +121,8 @@ impl<'a> Context<'a> {
             accumulators: Accumulators::Never,
             depth: 0,
             avoids_copies: false,
+            dialect: Dialect::Flink,
+            operands: &[],
         }
     }
 

@@ -1,5 +1,5 @@
 //! The binder, which converts sqlparser expressions into typed DataFusion expressions over column indexes, following
-//! Flink's rules.
+//! Flink's rules. For materialized views, [`postgres`] applies PostgreSQL's.
 //!
 //! Invariants:
 //! - Every syntax tree variant is either bound or rejected with its source location.
@@ -23,6 +23,7 @@ mod named_arguments;
 pub(crate) mod navigation;
 mod operators;
 pub(crate) mod over;
+pub(crate) mod postgres;
 mod predicates;
 mod respelled;
 mod scope;
@@ -32,6 +33,7 @@ mod user_calls;
 use crate::advice;
 use crate::error::{invalid, nearest, refuse_if, start, unsupported};
 use crate::relations::{column, internal, substitute};
+use crate::syntax::dialect::Dialect;
 use crate::syntax::places::{CATALOG, DATABASE};
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
@@ -67,81 +69,98 @@ pub(crate) fn is_subquery(expr: &ast::Expr) -> bool {
 impl<'a> Context<'a> {
     /// Binds an expression.
     pub(crate) fn bind(self, expr: &ast::Expr) -> Result<Value> {
+        match self.dialect {
+            Dialect::Flink => self.enter(expr)?.bind_flink(expr),
+            Dialect::Postgres => self.bind_postgres(expr),
+        }
+    }
+
+    /// Returns the context of an expression's root.
+    fn enter(self, expr: &ast::Expr) -> Result<Self> {
         budget::charge(size_of::<Expr>());
         if self.depth > DEPTH_MAX {
             return Err(invalid(self.at, format!("the expression is nested more than {DEPTH_MAX} levels deep"))
                 .with_hint("Split it with a view, or write IN (…) for a chain of ORs."));
         }
         let avoids_copies = self.avoids_copies || copies::are_too_many(expr);
-        let cx = Self { depth: self.depth + 1, avoids_copies, ..self.at(expr) };
+        Ok(Self { depth: self.depth + 1, avoids_copies, ..self.at(expr) })
+    }
+
+    /// Binds the root of an expression by Flink's rules, and its operands in the dialect of the context.
+    fn bind_flink(self, expr: &ast::Expr) -> Result<Value> {
         match expr {
-            ast::Expr::Identifier(name) => cx.identifier(name),
-            ast::Expr::CompoundIdentifier(parts) => cx.compound(parts),
-            ast::Expr::CompoundFieldAccess { root, access_chain } => cx.access(root, access_chain),
-            ast::Expr::Nested(inner) => cx.bind(inner),
-            ast::Expr::Value(value) => cx.value(&value.value),
-            ast::Expr::TypedString(typed) => cx.typed_string(typed),
-            ast::Expr::Interval(interval) => cx.interval(interval),
-            ast::Expr::BinaryOp { left, op, right } => cx.binary(left, op, right),
-            ast::Expr::UnaryOp { op, expr } => cx.unary(op, expr),
-            ast::Expr::IsNull(inner) => Ok(Value::bool(cx.bind(inner)?.expr.is_null(), false)),
-            ast::Expr::IsNotNull(inner) => Ok(Value::bool(cx.bind(inner)?.expr.is_not_null(), false)),
-            ast::Expr::IsTrue(inner) => Ok(Value::bool(cx.condition(inner)?.expr.is_true(), false)),
-            ast::Expr::IsNotTrue(inner) => Ok(Value::bool(cx.condition(inner)?.expr.is_not_true(), false)),
-            ast::Expr::IsFalse(inner) => Ok(Value::bool(cx.condition(inner)?.expr.is_false(), false)),
-            ast::Expr::IsNotFalse(inner) => Ok(Value::bool(cx.condition(inner)?.expr.is_not_false(), false)),
-            ast::Expr::IsUnknown(inner) => Ok(Value::bool(cx.condition(inner)?.expr.is_null(), false)),
-            ast::Expr::IsNotUnknown(inner) => Ok(Value::bool(cx.condition(inner)?.expr.is_not_null(), false)),
-            ast::Expr::IsDistinctFrom(left, right) => cx.distinct_from(left, right, true),
-            ast::Expr::IsNotDistinctFrom(left, right) => cx.distinct_from(left, right, false),
-            ast::Expr::InList { expr, list, negated } => cx.in_list(expr, list, *negated),
-            ast::Expr::Between { expr, negated, low, high } => cx.between(expr, *negated, low, high),
+            ast::Expr::Identifier(name) => self.identifier(name),
+            ast::Expr::CompoundIdentifier(parts) => self.compound(parts),
+            ast::Expr::CompoundFieldAccess { root, access_chain } => self.access(root, access_chain),
+            ast::Expr::Nested(inner) => self.bind(inner),
+            ast::Expr::Value(value) => self.value(&value.value),
+            ast::Expr::TypedString(typed) => self.typed_string(typed),
+            ast::Expr::Interval(interval) => self.interval(interval),
+            ast::Expr::BinaryOp { left, op, right } => self.binary(left, op, right),
+            ast::Expr::UnaryOp { op, expr } => self.unary(op, expr),
+            ast::Expr::IsNull(inner) => Ok(Value::bool(self.bind(inner)?.expr.is_null(), false)),
+            ast::Expr::IsNotNull(inner) => Ok(Value::bool(self.bind(inner)?.expr.is_not_null(), false)),
+            ast::Expr::IsTrue(inner) => Ok(Value::bool(self.condition(inner)?.expr.is_true(), false)),
+            ast::Expr::IsNotTrue(inner) => Ok(Value::bool(self.condition(inner)?.expr.is_not_true(), false)),
+            ast::Expr::IsFalse(inner) => Ok(Value::bool(self.condition(inner)?.expr.is_false(), false)),
+            ast::Expr::IsNotFalse(inner) => Ok(Value::bool(self.condition(inner)?.expr.is_not_false(), false)),
+            ast::Expr::IsUnknown(inner) => Ok(Value::bool(self.condition(inner)?.expr.is_null(), false)),
+            ast::Expr::IsNotUnknown(inner) => Ok(Value::bool(self.condition(inner)?.expr.is_not_null(), false)),
+            ast::Expr::IsDistinctFrom(left, right) => self.distinct_from(left, right, true),
+            ast::Expr::IsNotDistinctFrom(left, right) => self.distinct_from(left, right, false),
+            ast::Expr::InList { expr, list, negated } => self.in_list(expr, list, *negated),
+            ast::Expr::Between { expr, negated, low, high } => self.between(expr, *negated, low, high),
             ast::Expr::Like { negated, any, expr, pattern, escape_char } => {
-                refuse_if(*any, cx.at, "LIKE ANY", "Combine LIKEs with OR.")?;
-                cx.like(expr, pattern, escape_char.as_deref(), *negated)
+                refuse_if(*any, self.at, "LIKE ANY", "Combine LIKEs with OR.")?;
+                self.like(expr, pattern, escape_char.as_deref(), *negated)
             }
             ast::Expr::Case { case_token: _, end_token: _, operand, conditions, else_result } => {
-                cx.case(operand.as_deref(), conditions, else_result.as_deref())
+                self.case(operand.as_deref(), conditions, else_result.as_deref())
             }
             ast::Expr::Cast { kind, expr, data_type, format } => {
-                refuse_if(format.is_some(), cx.at, "CAST with FORMAT", "Write CAST(x AS type).")?;
-                cx.explicit_cast(kind, expr, data_type)
+                refuse_if(format.is_some(), self.at, "CAST with FORMAT", "Write CAST(x AS type).")?;
+                self.explicit_cast(kind, expr, data_type)
             }
-            ast::Expr::Function(function) => cx.function(function),
-            ast::Expr::Extract { field, syntax: ast::ExtractSyntax::From, expr } => cx.extract(field, expr),
-            ast::Expr::Ceil { expr, field } => cx.ceil_or_floor("ceil", expr, field),
-            ast::Expr::Floor { expr, field } => cx.ceil_or_floor("floor", expr, field),
-            ast::Expr::Position { expr, r#in } => cx.call("position", vec![cx.bind(expr)?, cx.bind(r#in)?]),
+            ast::Expr::Function(function) => self.function(function),
+            ast::Expr::Extract { field, syntax: ast::ExtractSyntax::From, expr } => self.extract(field, expr),
+            ast::Expr::Ceil { expr, field } => self.ceil_or_floor("ceil", expr, field),
+            ast::Expr::Floor { expr, field } => self.ceil_or_floor("floor", expr, field),
+            ast::Expr::Position { expr, r#in } => self.call("position", vec![self.bind(expr)?, self.bind(r#in)?]),
             ast::Expr::Substring { expr, substring_from, substring_for, special: _, shorthand: _ } => {
-                let mut arguments = vec![cx.bind(expr)?];
+                let mut arguments = vec![self.bind(expr)?];
                 for part in [substring_from, substring_for].into_iter().flatten() {
-                    arguments.push(cx.bind(part)?);
+                    arguments.push(self.bind(part)?);
                 }
-                cx.call("substring", arguments)
+                self.call("substring", arguments)
             }
             ast::Expr::Trim { trim_where, trim_what, expr, trim_characters } => {
-                refuse_if(trim_characters.is_some(), cx.at, "TRIM(text, characters)", "Write TRIM(BOTH x FROM text).")?;
-                cx.trim(trim_where.as_ref(), trim_what.as_deref(), expr)
+                refuse_if(
+                    trim_characters.is_some(),
+                    self.at,
+                    "TRIM(text, characters)",
+                    "Write TRIM(BOTH x FROM text).",
+                )?;
+                self.trim(trim_where.as_ref(), trim_what.as_deref(), expr)
             }
             ast::Expr::Overlay { expr, overlay_what, overlay_from, overlay_for } => {
-                let mut arguments = vec![cx.bind(expr)?, cx.bind(overlay_what)?, cx.bind(overlay_from)?];
+                let mut arguments = vec![self.bind(expr)?, self.bind(overlay_what)?, self.bind(overlay_from)?];
                 if let Some(length) = overlay_for {
-                    arguments.push(cx.bind(length)?);
+                    arguments.push(self.bind(length)?);
                 }
-                cx.call("overlay", arguments)
+                self.call("overlay", arguments)
             }
             ast::Expr::SimilarTo { negated, expr, pattern, escape_char } => {
-                cx.similar(expr, pattern, escape_char.as_deref(), *negated)
+                self.similar(expr, pattern, escape_char.as_deref(), *negated)
             }
             // Ignore a prefix such as `_UTF8'…'`, because all strings are UTF-8.
-            ast::Expr::Prefixed { prefix, value } if is_character_set(&prefix.value) => cx.bind(value),
-            ast::Expr::Tuple(parts) => cx.row(parts),
-            ast::Expr::Array(array) => cx.array(&array.elem),
-            _ if is_subquery(expr) => match cx.scalars {
-                Some(scalars) => scalars.bind(cx, expr),
-                None => Err(cx.refuse(expr)),
+            ast::Expr::Prefixed { prefix, value } if is_character_set(&prefix.value) => self.bind(value),
+            ast::Expr::Tuple(parts) => self.row(parts),
+            ast::Expr::Array(array) => self.array(&array.elem),
+            _ if is_subquery(expr) => match self.scalars {
+                Some(scalars) => scalars.bind(self, expr),
+                None => Err(self.refuse(expr)),
             },
-            other => Err(cx.refuse(other)),
+            other => Err(self.refuse(other)),
         }
     }
 

@@ -267,19 +267,7 @@ impl Planner<'_> {
 
     /// Converts window bounds to local timestamps, for a table that takes its columns from the query.
     pub(super) fn as_shown(&self, rel: Arc<Rel>, at: Location) -> Result<Arc<Rel>> {
-        if !rel.columns.iter().any(|column| column.is_shown_local) {
-            return Ok(rel);
-        }
-        let cx = Context::new(Scope::nameless(&rel.columns), at, self.time_zone());
-        let shown = |(index, column): (usize, &Column)| {
-            if !column.is_shown_local {
-                return Ok((cx.column(index).expr, column.clone()));
-            }
-            let Value { expr, data_type, .. } = cx.local(cx.column(index))?;
-            Ok((expr, Column { data_type, role: Role::Plain, is_shown_local: false, ..column.clone() }))
-        };
-        let shown = rel.columns.iter().enumerate().map(shown).collect::<Result<Vec<_>>>()?;
-        Ok(rel.project(shown))
+        as_shown_in(self.time_zone(), rel, at)
     }
 
     pub(super) fn create_view(&mut self, view: &CreateView, at: Location) -> Result<()> {
@@ -398,4 +386,21 @@ fn columns_as_selected(
         found.ok_or_else(|| invalid(name.span.start, format!("the query has no column {}", name.value)))
     };
     definition.order.iter().map(named).collect()
+}
+
+/// Converts the window bounds that are stored as instants to local times in a time zone.
+pub(super) fn as_shown_in(time_zone: &str, rel: Arc<Rel>, at: Location) -> Result<Arc<Rel>> {
+    if !rel.columns.iter().any(|column| column.is_shown_local) {
+        return Ok(rel);
+    }
+    let cx = Context::new(Scope::nameless(&rel.columns), at, time_zone);
+    let shown = |(index, column): (usize, &Column)| {
+        if !column.is_shown_local {
+            return Ok((cx.column(index).expr, column.clone()));
+        }
+        let Value { expr, data_type, .. } = cx.local(cx.column(index))?;
+        Ok((expr, Column { data_type, role: Role::Plain, is_shown_local: false, ..column.clone() }))
+    };
+    let shown = rel.columns.iter().enumerate().map(shown).collect::<Result<Vec<_>>>()?;
+    Ok(rel.project(shown))
 }

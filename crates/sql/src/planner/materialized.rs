@@ -13,6 +13,7 @@ use weir_types::graph::JobOptions;
 use weir_types::materialized::{FRESHNESS_DEFAULT_MS, MaterializedTable, TypeDetails};
 use weir_types::{Error, Result};
 
+use super::dialects::{self, Contents};
 use super::inherited::Inherited;
 use super::{PlanContext, Planner, Write};
 use crate::bind::cast::Assignment;
@@ -92,10 +93,10 @@ impl Planner<'_> {
         if freshness.is_some_and(|ms| ms < FRESHNESS_MIN_MS) {
             return Err(invalid(at, format!("FRESHNESS must be at least {FRESHNESS_MIN_MS} milliseconds")));
         }
-        let rel = self.as_shown(self.written_query(&statement.query, at)?, at)?;
-        let rel = self.with_declared_columns(rel, &statement.definition, at)?;
-        let key = statement.definition.primary_key.iter().map(|column| position(&rel, column));
-        let table = sink_table(&name.value, &rel, key.collect::<Result<_>>()?, at);
+        let Contents { rel, definition, dialect } = self.contents(statement, at)?;
+        let key = definition.primary_key.iter().map(|column| position(&rel, column));
+        let mut table = sink_table(&name.value, &rel, key.collect::<Result<_>>()?, at);
+        dialects::record(&mut table.connector, dialect);
         let rows = if table.primary_key.is_empty() { Arc::clone(&rel) } else { stored_rows(&table, Arc::clone(&rel))? };
         self.catalog.materialized.insert(name.value.clone(), Entry::View(rows));
         self.freshness.insert(name.value.clone(), freshness);
@@ -135,7 +136,12 @@ impl Planner<'_> {
     }
 
     /// Renames the query's columns if the definition lists names, and converts those that it lists with types.
-    fn with_declared_columns(&self, rel: Arc<Rel>, definition: &CreateTable, at: Location) -> Result<Arc<Rel>> {
+    pub(super) fn with_declared_columns(
+        &self,
+        rel: Arc<Rel>,
+        definition: &CreateTable,
+        at: Location,
+    ) -> Result<Arc<Rel>> {
         let names: Vec<&Ident> = definition.order.iter().collect();
         let rel = if names.is_empty() { rel } else { with_names(rel, &names)? };
         let mut seen = BTreeSet::new();
@@ -238,9 +244,11 @@ pub fn alter_script(
     // A whole new definition without FRESHNESS returns to the default.
     let freshness = if new.head.is_some() { new.freshness } else { new.freshness.or(old.freshness) };
     let freshness = freshness.map(|interval| format!(" FRESHNESS = {interval}")).unwrap_or_default();
+    let is_view = if new.head.is_some() { new.is_view } else { old.is_view };
+    let kind = if is_view { "VIEW" } else { "TABLE" };
     let head = new.head.or(old.head).unwrap_or_default();
     let query = new.query.or(old.query).unwrap_or_default();
-    Ok(format!("{before}CREATE MATERIALIZED TABLE {head}{freshness} AS {query}{after}"))
+    Ok(format!("{before}CREATE MATERIALIZED {kind} {head}{freshness} AS {query}{after}"))
 }
 
 fn creation(script: &str, catalogue: Vec<Declaration>, table: &str) -> Result<CreateMaterialized> {

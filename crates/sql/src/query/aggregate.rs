@@ -59,11 +59,7 @@ impl Binder<'_> {
         if groups.is_empty() && !filters_aggregates && !selection.items.iter().any(aggregates) {
             return Ok(None);
         }
-        let groups = &written_out(
-            Context::new(source.scope(), at, self.time_zone).with_functions(&self.catalog.functions),
-            groups,
-            &selection.items,
-        );
+        let groups = &written_out(self.uncorrelated_context(source.scope(), at), groups, &selection.items);
         let of_rows = Scalars::new(self);
         let calls = RefCell::new(Vec::new());
         let overs = Overs::new(windows);

@@ -4,19 +4,22 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use arrow::datatypes::DataType;
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, Ident, TableAlias};
 use sqlparser::tokenizer::Location;
+use weir_functions::types;
 use weir_types::graph::JoinKind;
 use weir_types::spelling::plural;
 use weir_types::{Error, Result};
 
 use crate::advice;
-use crate::bind::{Context, Outer, Relation, Scope};
+use crate::bind::{Context, Outer, Relation, Scope, postgres};
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::join::join;
 use crate::relations::outer::OuterRow;
 use crate::relations::{Column, Kind, Rel, column};
+use crate::syntax::dialect::Dialect;
 use crate::tables::{Catalog, Entry, inferred};
 
 /// Binds queries against the catalog.
@@ -30,6 +33,7 @@ pub(crate) struct Binder<'a> {
     pub(crate) nested: bool,
     /// The scopes of the enclosing queries.
     outer: Option<Rc<Outer>>,
+    pub(super) dialect: Dialect,
 }
 
 /// A bound FROM clause, with the columns of all its relations.
@@ -58,7 +62,11 @@ impl Source {
 
 impl<'a> Binder<'a> {
     pub(crate) fn new(catalog: &'a Catalog, time_zone: &'a str) -> Self {
-        Self { catalog, time_zone, ctes: BTreeMap::new(), nested: false, outer: None }
+        Self { catalog, time_zone, ctes: BTreeMap::new(), nested: false, outer: None, dialect: Dialect::Flink }
+    }
+
+    pub(crate) fn in_dialect(self, dialect: Dialect) -> Self {
+        Self { dialect, ..self }
     }
 
     /// Returns a binder for a nested query, such as a subquery or a view.
@@ -78,9 +86,22 @@ impl<'a> Binder<'a> {
 
     /// Returns the context for binding an expression in `scope`.
     pub(super) fn context<'c>(&'c self, scope: Scope<'c>, at: Location) -> Context<'c> {
+        Context { outer: self.outer.as_deref(), ..self.uncorrelated_context(scope, at) }
+    }
+
+    /// Returns the context for an expression that cannot refer to enclosing queries.
+    pub(super) fn uncorrelated_context<'c>(&'c self, scope: Scope<'c>, at: Location) -> Context<'c> {
         Context {
-            outer: self.outer.as_deref(),
+            dialect: self.dialect,
             ..Context::new(scope, at, self.time_zone).with_functions(&self.catalog.functions)
+        }
+    }
+
+    /// Returns the type of a column of `UNION` or `VALUES`.
+    pub(super) fn common_type(&self, left: &DataType, right: &DataType) -> Option<DataType> {
+        match self.dialect {
+            Dialect::Flink => types::common(left, right),
+            Dialect::Postgres => postgres::common_type(left, right),
         }
     }
 

@@ -12,7 +12,7 @@ use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::logical_expr::{BinaryExpr, Operator};
 use datafusion::prelude::Expr;
 use weir_functions::shape::ExprType;
-use weir_functions::types;
+use weir_functions::{postgres, types};
 use weir_types::graph::AggregateFunction;
 
 use crate::relations::{Call, Column, Correlate, Kind, OnEmpty, Rel, columns_of, numbered_schema};
@@ -59,6 +59,14 @@ impl CountDivisors {
     /// Replaces the divisors that depend on a count. Returns whether the expression has such a divisor.
     pub(super) fn guard(&self, expr: &mut Expr) -> bool {
         let guarded = expr.clone().transform_up(|mut part| {
+            if let Expr::ScalarFunction(call) = &mut part
+                && let Some((text, _, operands)) = postgres::call_parts(call)
+                && text.contains(['/', '%'])
+                && operands.iter().any(|operand| self.dependency_of(operand) != Dependency::None)
+            {
+                postgres::tolerate_division_by_zero(call);
+                return Ok(Transformed::yes(part));
+            }
             let Some(divisor) = divisor_of(&mut part) else { return Ok(Transformed::no(part)) };
             let Some(nullable) = self.null_if_zero(divisor) else { return Ok(Transformed::no(part)) };
             *divisor = nullable;

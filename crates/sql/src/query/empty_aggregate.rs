@@ -47,6 +47,11 @@ pub(crate) fn with_rows_for_empty_inputs(queries: &[Arc<Rel>]) -> Vec<Arc<Rel>> 
     queries.iter().map(|query| marking.of(query)).collect()
 }
 
+/// Returns the query of a materialized view, in which every aggregate without keys has a row even if its input is empty.
+pub(crate) fn with_all_rows_of_aggregates(query: Arc<Rel>) -> Arc<Rel> {
+    with_nullable_quotients(&Marking { skipped: None, done: HashMap::new() }.of(&query))
+}
+
 /// Returns the keyless aggregate at the top of `rel`, ignoring filters and projections.
 fn top_aggregate(rel: &Rel) -> Option<&Rel> {
     match &rel.kind {

@@ -12,7 +12,7 @@ use weir_types::graph::{Frame, RankFunction};
 
 use super::binder::Binder;
 use super::order::Order;
-use crate::bind::{Context, Scope};
+use crate::bind::Scope;
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::over::{Time, aggregated, by_time, ranked};
 use crate::relations::{Column, Kind, OverWindow, Ranking, Rel, Sort, internal};
@@ -93,8 +93,7 @@ impl Binder<'_> {
             ast::SetExpr::Select(select) => self.selected(select, sorts)?,
             body => {
                 let rel = self.body(body, at)?;
-                let cx = Context::new(Scope::nameless(&rel.columns), place, self.time_zone)
-                    .with_functions(&self.catalog.functions);
+                let cx = self.uncorrelated_context(Scope::nameless(&rel.columns), place);
                 let by = sorts.iter().map(|sort| cx.sort_result(sort)).collect::<Result<_>>()?;
                 (rel, Order { by, hidden: 0 })
             }

@@ -112,10 +112,7 @@ impl Binder<'_> {
         relations.push(Relation::new(Some(alias), width..all.len()));
         let scope = Scope { columns: &all, relations: &relations };
         let place = start(condition.span(), at);
-        let bound = Context::new(scope, place, self.time_zone)
-            .with_functions(&self.catalog.functions)
-            .condition(condition)?
-            .expr;
+        let bound = self.uncorrelated_context(scope, place).condition(condition)?.expr;
         let Parts { mut keys, filter, rest, of_row } = Parts::of(&bound, width);
         if keys.is_empty() {
             return Err(invalid(place, "a lookup join needs an equality with a column of the table").with_hint(EXAMPLE));

@@ -50,7 +50,7 @@ use scalar::{Scalars, with_scalars};
 
 pub(crate) use aggregate::distinct;
 pub(crate) use binder::{Binder, with_names};
-pub(crate) use empty_aggregate::with_rows_for_empty_inputs;
+pub(crate) use empty_aggregate::{with_all_rows_of_aggregates, with_rows_for_empty_inputs};
 pub(crate) use limit::SortedRel;
 
 impl<'a> Binder<'a> {

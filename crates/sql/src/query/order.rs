@@ -10,6 +10,7 @@ use super::projection::{Item, ItemExpr};
 use crate::bind::{Context, Scope, Value};
 use crate::error::{invalid, start};
 use crate::relations::{Column, Sort, column};
+use crate::syntax::dialect::Dialect;
 
 /// The sort order of a relation.
 #[derive(Debug, Default)]
@@ -56,7 +57,10 @@ impl<'e> Selection<'e> {
         let results =
             Context { functions: cx.functions, ..Context::new(Scope::nameless(&columns), cx.at, cx.time_zone) };
         for sort in self.sorts {
+            // To PostgreSQL, a name within a sort expression is a column of the input.
+            let is_expression = !matches!(sort.expr, ast::Expr::Identifier(_) | ast::Expr::Value(_));
             let by = match results.sort_result(sort) {
+                _ if is_expression && cx.dialect == Dialect::Postgres => self.add(cx, sort, &mut values)?,
                 Err(_) if number(&sort.expr).is_none() => self.add(cx, sort, &mut values)?,
                 by => by?,
             };
@@ -103,6 +107,9 @@ impl<'e> Selection<'e> {
         let mut ambiguous = None;
         written.rewrite_expressions(|part| {
             let ast::Expr::Identifier(name) = &*part else { return };
+            if cx.dialect == Dialect::Postgres && cx.column_named(&name.value).is_ok() {
+                return;
+            }
             let mut named = self.items.iter().filter(|item| item.name() == Some(name.value.as_str()));
             match (named.next().map(|item| &item.expr), named.next()) {
                 (Some(_), Some(_)) => _ = ambiguous.get_or_insert_with(|| name.clone()),

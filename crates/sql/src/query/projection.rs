@@ -76,7 +76,7 @@ impl Binder<'_> {
         };
         let parts: Vec<Ident> = name.0.iter().filter_map(|part| part.as_ident().cloned()).collect();
         let at = parts.first().map_or(at, |part| start(part.span, at));
-        let cx = Context::new(source.scope(), at, self.time_zone).with_functions(&self.catalog.functions);
+        let cx = self.uncorrelated_context(source.scope(), at);
         if let [alias] = parts.as_slice()
             && let Some(relation) = cx.relation(&alias.value)?
         {

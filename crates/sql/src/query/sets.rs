@@ -74,7 +74,7 @@ impl Binder<'_> {
                 "A view is inlined wherever it is used: read it once, and group or join its rows.",
             ));
         }
-        let columns = common(&left.columns, &right.columns, &what, (self.time_zone, right_at))?;
+        let columns = common(&left.columns, &right.columns, &what, (self, right_at))?;
         let left = self.cast_columns(left, &columns, right_at)?;
         let right = self.cast_columns(right, &columns, right_at)?;
         match (op, all) {
@@ -94,20 +94,20 @@ impl Binder<'_> {
 }
 
 /// Returns the result columns of a set operation, unifying the types of both sides by position.
-fn common(left: &[Column], right: &[Column], what: &str, (time_zone, at): (&str, Location)) -> Result<Vec<Column>> {
+fn common(left: &[Column], right: &[Column], what: &str, (binder, at): (&Binder<'_>, Location)) -> Result<Vec<Column>> {
     if left.len() != right.len() {
         let message =
             format!("{what} cannot combine {} and {}", plural(left.len(), "column"), plural(right.len(), "column"));
         return Err(invalid(at, message).with_hint("Select the same number of columns on both sides."));
     }
     let pair = |(a, b): (&Column, &Column)| {
-        let Some(data_type) = types::common(&a.data_type, &b.data_type) else {
+        let Some(data_type) = binder.common_type(&a.data_type, &b.data_type) else {
             let typed = |column: &Column| format!("column {} {}", column.name, types::name(&column.data_type));
             return Err(invalid(at, format!("{what} cannot combine {} and {}", typed(a), typed(b)))
                 .with_hint("CAST them to a common type."));
         };
         // Converting between instants and local time shifts values but not watermarks, so the time attribute is lost.
-        let moves = time_zone != "UTC" && is_instant(a) != is_instant(b);
+        let moves = binder.time_zone != "UTC" && is_instant(a) != is_instant(b);
         let role = match (a.role.without_window(), b.role.without_window()) {
             (a, b) if a == b && !moves => a,
             _ => Role::Plain,

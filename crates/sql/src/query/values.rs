@@ -14,6 +14,7 @@ use super::unnest::rows_of;
 use crate::bind::{Context, Scope, Value};
 use crate::error::{invalid, start};
 use crate::relations::{Column, Kind, Origin, Rel, Table, internal};
+use crate::syntax::dialect::Dialect;
 use crate::tables::Catalog;
 
 impl Catalog {
@@ -51,7 +52,7 @@ impl Binder<'_> {
         let mut columns: Vec<Vec<Value>> = Vec::new();
         for row in &values.rows {
             let place = start(row.opening_token.0.span, at);
-            let cx = Context::new(Scope::nameless(&[]), place, self.time_zone).with_functions(&self.catalog.functions);
+            let cx = self.uncorrelated_context(Scope::nameless(&[]), place);
             if columns.is_empty() {
                 columns = vec![Vec::with_capacity(values.rows.len()); row.content.len()];
             }
@@ -70,7 +71,9 @@ impl Binder<'_> {
         let cx = Context::new(Scope::nameless(&[]), at, self.time_zone);
         let mut named = Vec::with_capacity(columns.len());
         for (index, values) in columns.iter_mut().enumerate() {
-            let Some(common) = types::common_all(values.iter().map(|value| &value.data_type)) else {
+            let common =
+                values.iter().try_fold(DataType::Null, |common, value| self.common_type(&common, &value.data_type));
+            let Some(common) = common else {
                 let given: Vec<DataType> = values.iter().map(|value| value.data_type.clone()).collect();
                 let message = format!("column {} of VALUES has incompatible types: {}", index + 1, types::list(&given));
                 return Err(invalid(at, message).with_hint("CAST them to a common type."));
@@ -80,7 +83,11 @@ impl Binder<'_> {
             let cast = std::mem::take(values).into_iter().map(|value| cx.cast(value, &common));
             *values = cast.collect::<Result<_>>()?;
             let nullable = values.iter().any(|value| value.nullable);
-            named.push(Column { at: Some(at), ..Column::plain(format!("EXPR${index}"), common, nullable) });
+            let name = match self.dialect {
+                Dialect::Flink => format!("EXPR${index}"),
+                Dialect::Postgres => format!("column{}", index + 1),
+            };
+            named.push(Column { at: Some(at), ..Column::plain(name, common, nullable) });
         }
         let input = self.single_row();
         if let [_] = values.rows.as_slice() {

@@ -85,8 +85,7 @@ impl Binder<'_> {
         let at = start(condition.span(), at);
         let all = both(&left, &right);
         let relations = relations(&left, &right);
-        let cx = Context::new(Scope { columns: &all, relations: &relations }, at, self.time_zone)
-            .with_functions(&self.catalog.functions);
+        let cx = self.uncorrelated_context(Scope { columns: &all, relations: &relations }, at);
         let on = vec![cx.condition(condition)?.expr];
         self.versioned(kind, [left, right], (&versions, time_of_left), on, at)
     }
@@ -103,8 +102,7 @@ impl Binder<'_> {
         let &Versions { ref key, time, has_ends, .. } = versions;
         let all = both(&left, &right);
         let relations = relations(&left, &right);
-        let cx = Context::new(Scope { columns: &all, relations: &relations }, at, self.time_zone)
-            .with_functions(&self.catalog.functions);
+        let cx = self.uncorrelated_context(Scope { columns: &all, relations: &relations }, at);
         let width = left.rel.columns.len();
         let (mut keys, mut rest): (Vec<Key>, Vec<Expr>) = (Vec::new(), Vec::new());
         for condition in on.iter().flat_map(conjuncts) {

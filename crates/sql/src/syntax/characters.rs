@@ -6,14 +6,14 @@ use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer, TokenizerE
 use weir_types::Result;
 
 use super::comments;
-use super::dialect::FlinkDialect;
+use super::dialect::Dialect;
 use crate::error::{invalid, lower_first};
 
 /// Tokenizes a script, recording the location of each token.
 pub(crate) fn tokens(script: &str) -> Result<Vec<TokenWithSpan>> {
     let mut tokens = Vec::new();
     let tokenized =
-        Tokenizer::new(&FlinkDialect, &comments::for_tokenizer(script)).tokenize_with_location_into_buf(&mut tokens);
+        Tokenizer::new(&Dialect::Flink, &comments::for_tokenizer(script)).tokenize_with_location_into_buf(&mut tokens);
     comments::restore_hints(&mut tokens);
     // Report stray characters first, because a typographic quote can be the cause of an unterminated string.
     let tokens = rewrite_tokens(tokens)?;

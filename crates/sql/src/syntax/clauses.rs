@@ -112,7 +112,7 @@ pub(crate) fn infix(parser: &mut Parser, left: &Expr) -> Option<Parsed> {
     if words(parser, &["NOT", "BETWEEN", "SYMMETRIC"]) {
         return Some(symmetric(parser, left, span).map(not));
     }
-    quantified(parser, left)
+    None
 }
 
 fn words(parser: &mut Parser, wanted: &[&str]) -> bool {
@@ -168,7 +168,7 @@ pub(crate) fn arguments(function: &ast::Function) -> Vec<&Expr> {
 }
 
 /// Parses ALL or ANY over a value list, as in `x > ALL (1, 2)`, into one comparison per value.
-fn quantified(parser: &mut Parser, left: &Expr) -> Option<Parsed> {
+pub(super) fn quantified(parser: &mut Parser, left: &Expr) -> Option<Parsed> {
     let op = match parser.peek_token_ref().token {
         Token::Eq => BinaryOperator::Eq,
         Token::Neq => BinaryOperator::NotEq,

@@ -9,7 +9,7 @@ use sqlparser::tokenizer::{Location, Token, Tokenizer};
 use weir_functions::types;
 use weir_types::{Error, Result};
 
-use super::dialect::FlinkDialect;
+use super::dialect::Dialect;
 use super::reader::{Reader, is_word};
 use crate::error::{invalid, unsupported};
 
@@ -73,9 +73,9 @@ pub(crate) fn parse_type(text: &str, location: Location) -> Result<SqlType> {
 
 fn read_type(text: &str, location: Location) -> Result<(SqlType, Vec<Length>)> {
     let unknown = || invalid(location, format!("{text} is not a type")).with_hint(TYPES);
-    let tokens = Tokenizer::new(&FlinkDialect, text).tokenize().map_err(|_| unknown())?;
+    let tokens = Tokenizer::new(&Dialect::Flink, text).tokenize().map_err(|_| unknown())?;
     let mut parser = TypeParser {
-        parser: Parser::new(&FlinkDialect).with_tokens(tokens),
+        parser: Parser::new(&Dialect::Flink).with_tokens(tokens),
         closed: 0,
         depth: 0,
         place: Some(location),
@@ -423,7 +423,7 @@ pub(crate) fn nesting(data_type: &DataType) -> usize {
 impl Reader<'_> {
     pub(super) fn sql_type(&mut self) -> Result<SqlType> {
         // Temporarily move the parser into the type parser, so that both share one position in the tokens.
-        let parser = std::mem::replace(&mut self.parser, Parser::new(&FlinkDialect));
+        let parser = std::mem::replace(&mut self.parser, Parser::new(&Dialect::Flink));
         let mut types = TypeParser { parser, closed: 0, depth: 0, place: None, digits: None, lengths: Vec::new() };
         let result = types.parse();
         let closed = types.closed;

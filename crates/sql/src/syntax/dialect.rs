@@ -1,28 +1,55 @@
-//! Flink's dialect for sqlparser: backticks quote identifiers, and `TABLE t` is an expression that names a table.
+//! The dialects of scripts for sqlparser. Backticks quote identifiers, and `TABLE t` is an expression that names a table.
 //!
-//! It identifies itself as the generic dialect, because sqlparser enables many features by checking the dialect's type.
+//! Both identify themselves as the generic dialect, because sqlparser enables many features by checking the dialect's type.
 
 use std::any::TypeId;
 
 use sqlparser::ast::{Expr, Ident};
-use sqlparser::dialect::{Dialect, GenericDialect};
+use sqlparser::dialect::{GenericDialect, Precedence};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::Token;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 use weir_functions::budget;
 
 use super::clauses;
 
-/// The prefix under which [`FlinkDialect`] wraps the table of `TABLE t`.
+/// The prefix under which [`Dialect`] wraps the table of `TABLE t`.
 pub(crate) const TABLE_PREFIX: &str = "TABLE";
 /// The prefix for `TABLE t PARTITION BY …`, which wraps a tuple of the table and the partition columns.
 pub(crate) const PARTITIONED_PREFIX: &str = "PARTITIONED TABLE";
 
-/// The sqlparser dialect for Flink SQL.
-#[derive(Debug)]
-pub(crate) struct FlinkDialect;
+/// The maximum recursion depth of the parser. It allows an expression of the maximum depth inside nested queries.
+const RECURSION_MAX: usize = 256;
 
-impl Dialect for FlinkDialect {
+/// The rules by which a query is parsed and bound.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// The rules of jobs and materialized tables.
+    Flink,
+    /// The rules of materialized views: PostgreSQL's, with Flink's syntax and functions in addition.
+    Postgres,
+}
+
+impl Dialect {
+    pub(super) fn parser(&self, tokens: Vec<TokenWithSpan>) -> Parser<'_> {
+        Parser::new(self).with_recursion_limit(RECURSION_MAX).with_tokens_with_locations(tokens)
+    }
+}
+
+/// Returns the precedence of an operator that binds differently in PostgreSQL than in the generic dialect.
+fn postgres_precedence(operator: &Token) -> Option<Precedence> {
+    use Token::{Ampersand, ExclamationMarkTilde, ExclamationMarkTildeAsterisk, ShiftLeft, ShiftRight, StringConcat};
+    match operator {
+        Token::Caret => Some(Precedence::AtTz),
+        Token::Tilde | Token::TildeAsterisk | ExclamationMarkTilde | ExclamationMarkTildeAsterisk => {
+            Some(Precedence::PgOther)
+        }
+        Ampersand | ShiftLeft | ShiftRight | StringConcat => Some(Precedence::PgOther),
+        _ => None,
+    }
+}
+
+impl sqlparser::dialect::Dialect for Dialect {
     fn dialect(&self) -> TypeId {
         TypeId::of::<GenericDialect>()
     }
@@ -77,12 +104,16 @@ impl Dialect for FlinkDialect {
 
     /// `GLOB` is an operator of SQLite. After an expression of this dialect, the word is an alias.
     fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
+        if let (Self::Postgres, Some(precedence)) = (self, postgres_precedence(&parser.peek_token_ref().token)) {
+            return Some(Ok(self.prec_value(precedence)));
+        }
         parser.peek_keyword(Keyword::GLOB).then(|| Ok(self.prec_unknown()))
     }
 
     fn parse_infix(&self, parser: &mut Parser, expr: &Expr, _precedence: u8) -> Option<Result<Expr, ParserError>> {
         budget::charge(size_of::<Expr>());
-        clauses::infix(parser, expr)
+        // To PostgreSQL, the parentheses after ANY or ALL hold an array instead of a list.
+        clauses::infix(parser, expr).or_else(|| (*self == Self::Flink).then(|| clauses::quantified(parser, expr))?)
     }
 
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {

@@ -1,12 +1,13 @@
-//! Parses the statements about materialized tables. `MATERIALIZED VIEW` is a synonym of `MATERIALIZED TABLE`.
+//! Parses the statements about materialized tables. `VIEW` can replace `TABLE`, which in `CREATE` selects a dialect.
 
 use std::ops::Range;
 
-use sqlparser::ast::{Expr, Ident, Query};
+use sqlparser::ast::{Expr, Ident};
 use sqlparser::tokenizer::{Location, Token};
 use weir_types::Result;
 
 use super::jobs::JobStatement;
+use super::postgres::Readings;
 use super::reader::{Reader, offset};
 use super::statement::{CreateTable, StatementKind};
 use crate::error::{invalid, unsupported};
@@ -17,7 +18,7 @@ pub(crate) struct CreateMaterialized {
     /// The name, and the columns and the primary key if the statement lists them.
     pub(crate) definition: CreateTable,
     pub(crate) freshness: Option<Expr>,
-    pub(crate) query: Box<Query>,
+    pub(crate) query: Readings,
     /// The start of the enclosing statement set, if any.
     pub(crate) statement_set: Option<Location>,
     /// The database in which the query's names are resolved.
@@ -32,6 +33,8 @@ pub(crate) struct CreateMaterialized {
 pub struct DefinitionText {
     /// The name, the columns and the comment.
     pub head: Option<String>,
+    /// Whether `MATERIALIZED VIEW` precedes the head.
+    pub is_view: bool,
     /// The interval after `FRESHNESS =`.
     pub freshness: Option<String>,
     /// The query.
@@ -71,7 +74,12 @@ impl Reader<'_> {
     }
 
     /// Parses the rest of the statement that begins at `start`, after `CREATE MATERIALIZED TABLE`.
-    pub(super) fn create_materialized(&mut self, start: Location, replaces: bool) -> Result<StatementKind> {
+    pub(super) fn create_materialized(
+        &mut self,
+        start: Location,
+        replaces: bool,
+        is_view: bool,
+    ) -> Result<StatementKind> {
         let if_not_exists = self.words(&["IF", "NOT", "EXISTS"]);
         let head_start = self.here();
         let name = self.table_name()?;
@@ -101,7 +109,8 @@ impl Reader<'_> {
             self.expect_word("CONTINUOUS")?;
         }
         self.expect_word("AS")?;
-        let (query, query_text, end) = self.query_with_text()?;
+        let in_flink = |reader: &mut Self| Ok(Readings { flink: Ok(reader.query()?), postgres: None });
+        let (query, query_text, end) = self.with_text(if is_view { Self::query_in_both_dialects } else { in_flink })?;
         Ok(StatementKind::CreateMaterialized(Box::new(CreateMaterialized {
             definition,
             freshness,
@@ -109,7 +118,7 @@ impl Reader<'_> {
             statement_set: None,
             database: self.places.current().to_owned(),
             range: offset(self.script, start)..offset(self.script, end),
-            text: DefinitionText { head: Some(head), freshness: freshness_text, query: Some(query_text) },
+            text: DefinitionText { head: Some(head), is_view, freshness: freshness_text, query: Some(query_text) },
         })))
     }
 
@@ -133,7 +142,8 @@ impl Reader<'_> {
         } else if self.word("RESUME") {
             TableAction::Resume
         } else if self.word("AS") {
-            TableAction::Alter(DefinitionText { query: Some(self.query_with_text()?.1), ..DefinitionText::default() })
+            let (_, query, _) = self.with_text(Self::query_in_both_dialects)?;
+            TableAction::Alter(DefinitionText { query: Some(query), ..DefinitionText::default() })
         } else if self.words(&["SET", "FRESHNESS"]) {
             TableAction::Alter(DefinitionText { freshness: Some(self.freshness()?.1), ..DefinitionText::default() })
         } else {

@@ -20,6 +20,8 @@ mod mistakes;
 pub(crate) mod normal_form;
 pub(crate) mod parameters;
 pub(crate) mod places;
+pub(crate) mod postgres;
+pub(crate) mod postgres_clauses;
 mod reader;
 pub(crate) mod replicate;
 pub(crate) mod script;

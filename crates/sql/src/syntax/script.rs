@@ -1,11 +1,10 @@
 //! Parses a script into statements. Tokens keep their original locations, so errors point into the user's text.
 
-use sqlparser::ast::{Expr, Ident, Query};
-use sqlparser::parser::Parser;
+use sqlparser::ast::{Expr, Ident};
 use sqlparser::tokenizer::{Location, Token, Whitespace};
 use weir_types::Result;
 
-use super::dialect::FlinkDialect;
+use super::dialect::Dialect;
 use super::places::Places;
 use super::reader::{Reader, is_word, slice};
 use super::statement::{CreateTable, CreateView, Insert, Statement, StatementKind};
@@ -17,9 +16,6 @@ const STATEMENT_TOKENS_MAX: usize = 20_000;
 
 /// The maximum number of statements in a script. It bounds the nesting depth of views.
 const STATEMENTS_MAX: usize = 1000;
-
-/// The maximum recursion depth of the parser. It allows an expression of the maximum depth inside nested queries.
-const RECURSION_MAX: usize = 256;
 
 /// Parses a whole script, starting with the databases in `places`.
 pub(crate) fn parse(script: &str, places: Places) -> Result<Vec<Statement>> {
@@ -46,7 +42,7 @@ fn parse_statements(script: &str, places: Places) -> Result<Vec<Statement>> {
     }
     let hints = table_hints::behind_names(&tokens)?;
     table_hints::quote_hinted_paths(&mut tokens, &hints);
-    let parser = Parser::new(&FlinkDialect).with_recursion_limit(RECURSION_MAX).with_tokens_with_locations(tokens);
+    let parser = Dialect::Flink.parser(tokens);
     let mut reader = Reader { parser, script, last: start, places };
     let mut statements = Vec::new();
     let mut in_set: Option<Location> = None;
@@ -92,7 +88,7 @@ fn parse_statements(script: &str, places: Places) -> Result<Vec<Statement>> {
 /// Parses a text that consists of one expression.
 pub(crate) fn parse_expression(text: &str) -> Result<Expr> {
     let tokens = characters::tokens(text)?;
-    let parser = Parser::new(&FlinkDialect).with_recursion_limit(RECURSION_MAX).with_tokens_with_locations(tokens);
+    let parser = Dialect::Flink.parser(tokens);
     let mut reader = Reader { parser, script: text, last: Location::new(1, 1), places: Places::default() };
     let expr = reader.expr()?;
     if reader.at_end() { Ok(expr) } else { reader.expected("the end of the expression") }
@@ -197,8 +193,9 @@ impl Reader<'_> {
     fn create(&mut self, location: Location) -> Result<StatementKind> {
         let here = self.here();
         let replace = self.words(&["OR", "REPLACE"]) || self.words(&["OR", "ALTER"]);
+        let is_view = is_word(self.parser.peek_nth_token_ref(1), "VIEW");
         if self.materialized() {
-            return self.create_materialized(location, replace);
+            return self.create_materialized(location, replace, is_view);
         }
         let is_temporary = self.word("TEMPORARY");
         if replace && !self.peek_word("VIEW") && !self.peek_word("TABLE") {
@@ -247,14 +244,14 @@ impl Reader<'_> {
 
     /// Parses the query of a view, after `AS`.
     fn view(&mut self, name: Ident, (replace, if_not_exists): (bool, bool), columns: Vec<Ident>) -> Result<CreateView> {
-        let (query, written, _) = self.query_with_text()?;
+        let (query, written, _) = self.with_text(Self::query)?;
         Ok(CreateView { name, is_temporary: false, replace, altered: false, written, if_not_exists, columns, query })
     }
 
-    /// Parses a query, and returns it with its source text and the location of its end.
-    pub(super) fn query_with_text(&mut self) -> Result<(Box<Query>, String, Location)> {
+    /// Parses a query with `parse`, and returns it with its source text and the location of its end.
+    pub(super) fn with_text<T>(&mut self, parse: fn(&mut Self) -> Result<T>) -> Result<(T, String, Location)> {
         let from = self.here();
-        let query = self.query()?;
+        let query = parse(self)?;
         // A hint after the last table name is a comment to the parser, but belongs to the query.
         let following = (self.parser.index()..).map(|index| self.parser.token_at(index));
         let hints = following.take_while(|token| matches!(token.token, Token::Whitespace(_))).filter(|token| matches!(&token.token, Token::Whitespace(Whitespace::MultiLineComment(text)) if text.starts_with('+')));

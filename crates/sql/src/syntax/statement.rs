@@ -83,7 +83,9 @@ impl StatementKind {
             Self::CreateTable(table) => table.each_expression(visit),
             Self::AlterTable(Alter { change: Change::Items { items, .. }, .. }) => items.each_expression(visit),
             Self::CreateView(view) => view.query.rewrite_expressions(&mut *visit),
-            Self::CreateMaterialized(table) => table.query.rewrite_expressions(&mut *visit),
+            Self::CreateMaterialized(table) => {
+                table.query.queries_mut().for_each(|query| query.rewrite_expressions(&mut *visit))
+            }
             Self::Insert(insert) => insert.query.rewrite_expressions(&mut *visit),
             Self::Explain(inserts) => {
                 inserts.iter_mut().for_each(|insert| insert.query.rewrite_expressions(&mut *visit))

@@ -9,7 +9,7 @@ use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer, Whitespace
 use weir_types::Result;
 use weir_types::access::Secret;
 
-use super::dialect::FlinkDialect;
+use super::dialect::Dialect;
 use super::masking::shown_hint;
 use super::reader::{is_word, string_literal};
 use super::statement::{Statement, TableHint, TableOption};
@@ -55,7 +55,7 @@ pub(super) fn quote_hinted_paths(tokens: &mut [TokenWithSpan], hints: &[TableHin
 /// Parses `OPTIONS('key' = 'value', …)`.
 fn options(text: &str, at: Location) -> Result<Vec<(TableOption, Secret)>> {
     let refused = || unsupported(at, format!("the hint {} here", shown_hint(text)), PLACES);
-    let mut tokens = Tokenizer::new(&FlinkDialect, text).tokenize().map_err(|_| refused())?;
+    let mut tokens = Tokenizer::new(&Dialect::Flink, text).tokenize().map_err(|_| refused())?;
     tokens.retain(|token| !matches!(token, Token::Whitespace(_)));
     let [Token::Word(name), Token::LParen, options @ .., Token::RParen] = tokens.as_slice() else {
         return Err(refused());

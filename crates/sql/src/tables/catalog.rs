@@ -132,6 +132,17 @@ impl Catalog {
         }
     }
 
+    /// Binds a query whose plan is discarded, so that it leaves neither warnings nor marks on the tables that it reads.
+    pub(crate) fn without_effects<T>(&self, bind: impl FnOnce() -> T) -> T {
+        let before = (self.remarks.borrow().clone(), self.materialized_read.borrow().clone(), self.numbers.get());
+        let result = bind();
+        let (remarks, materialized_read, numbers) = before;
+        self.remarks.replace(remarks);
+        self.materialized_read.replace(materialized_read);
+        self.numbers.set(numbers);
+        result
+    }
+
     /// Returns the `rows` of a change table such that an event that is delivered again has no effect. Equal scans share one
     /// relation, and therefore their state.
     pub(crate) fn without_repeated_changes(&self, table: &Table, rows: Arc<Rel>) -> Result<Arc<Rel>> {

@@ -30,4 +30,6 @@ mod uids;
 #[cfg(test)]
 mod user_functions;
 #[cfg(test)]
+mod views;
+#[cfg(test)]
 mod windows;

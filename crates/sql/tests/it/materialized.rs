@@ -76,7 +76,7 @@ fn an_edit_replaces_only_its_part_of_one_statement() {
     let query = DefinitionText { query: Some("SELECT 3".to_owned()), ..DefinitionText::default() };
     assert_eq!(
         alter_script(script, Vec::new(), "a", Some((query, ""))).unwrap(),
-        script.replace("VIEW", "TABLE").replace("SELECT 1", "SELECT 3")
+        script.replace("SELECT 1", "SELECT 3")
     );
     assert_eq!(
         alter_script(script, Vec::new(), "b", None).unwrap(),

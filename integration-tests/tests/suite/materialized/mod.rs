@@ -10,6 +10,7 @@ mod readers;
 mod security;
 mod sessions;
 mod temporal_filters;
+mod views;
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -80,7 +80,7 @@ fn mismatch(name: &str, arguments: &[Expr], reason: &StatementError) -> Statemen
 }
 
 /// Returns the name by which Arrow and Flink know the session's time zone.
-pub(super) fn zone_name(context: &Context) -> Arc<str> {
+pub(crate) fn zone_name(context: &Context) -> Arc<str> {
     let name = context.time_zone.name();
     if name.starts_with(char::is_alphabetic) && name.parse::<Tz>().is_ok() {
         return name.into();

@@ -5,9 +5,11 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, Tr
 use datafusion::common::{DFSchema, Result as DataFusionResult, ScalarValue};
 use datafusion::logical_expr::expr::InList;
 use datafusion::logical_expr::{Between, BinaryExpr, Case, Expr, ExprSchemable, Operator, binary_expr};
+use weir_functions::postgres::{self, PostgresExpression};
 use weir_functions::reads_watermark;
 use weir_types::Result;
 
+use super::trend::Trend;
 use crate::relations::simplify::{can_fail, conjunction, simplify};
 use crate::relations::{Column, column, internal, numbered_schema};
 
@@ -73,11 +75,13 @@ pub(crate) fn rising_with_clock(function: Expr) -> Result<Option<Expr>> {
         .transpose()
 }
 
-/// Returns whether an expression adds months, which maps the last days of a month to one day, so that its times recur.
+/// Returns whether an expression may add months, which maps the last days of a month to one day, so that its times recur.
 fn adds_months(expr: &Expr) -> bool {
     let is_months = |node: &Expr| match node {
         Expr::Literal(ScalarValue::IntervalYearMonth(_), _) => true,
         Expr::Literal(ScalarValue::IntervalMonthDayNano(interval), _) => interval.is_some_and(|it| it.months != 0),
+        // Only the text tells which intervals it adds.
+        Expr::ScalarFunction(call) if postgres::call_parts(call).is_some() => true,
         Expr::ScalarFunction(call) if ["$timestamp_add", "$instant_add"].contains(&call.func.name()) => {
             call.args.first().and_then(string_of).is_some_and(|unit| ["MONTH", "QUARTER", "YEAR"].contains(&unit))
         }
@@ -93,31 +97,6 @@ pub(super) fn replace_operands(condition: Expr, mut replace: impl FnMut(Expr) ->
         false => Ok(Transformed::no(node)),
     };
     condition.transform_down(visit).data().map_err(internal)
-}
-
-/// The direction in which the value of an expression moves as time passes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Trend {
-    Constant,
-    Rising,
-    Falling,
-}
-
-impl Trend {
-    fn plus(self, other: Self) -> Option<Self> {
-        match (self, other) {
-            (Self::Constant, trend) | (trend, Self::Constant) => Some(trend),
-            _ => (self == other).then_some(self),
-        }
-    }
-
-    fn minus(self, other: Self) -> Option<Self> {
-        self.plus(match other {
-            Self::Constant => Self::Constant,
-            Self::Rising => Self::Falling,
-            Self::Falling => Self::Rising,
-        })
-    }
 }
 
 /// The conditions that have been extracted from the expressions over one input.
@@ -249,10 +228,18 @@ impl<'a> ClockConditions<'a> {
                 ("date_format" | "$format_instant", [time, format, ..]) if is_sortable(string_of(format)?) => {
                     self.trend(time)
                 }
-                _ => None,
+                _ => self.trend_in_postgres(postgres::call_parts(call)?),
             },
             _ => None,
         }
+    }
+
+    fn trend_in_postgres(&self, (text, time_zone, operands): (&str, &str, &[Expr])) -> Option<Trend> {
+        let operand_types =
+            operands.iter().map(|operand| operand.get_type(&self.schema).ok()).collect::<Option<_>>()?;
+        let trends = operands.iter().map(|operand| self.trend(operand)).collect::<Option<Vec<_>>>()?;
+        let expression = PostgresExpression { text: text.to_owned(), time_zone: time_zone.to_owned(), operand_types };
+        Trend::of_postgres(&expression.bind().ok()?, &trends)
     }
 
     fn trend_of_cast(&self, cast: &Expr, value: &Expr) -> Option<Trend> {

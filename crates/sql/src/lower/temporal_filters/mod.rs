@@ -5,6 +5,7 @@ mod conditions;
 mod consumers;
 mod joins;
 mod split;
+mod trend;
 
 use datafusion::common::tree_node::TreeNode;
 use datafusion::logical_expr::Expr;

@@ -1,0 +1,170 @@
+//! Computes PostgreSQL's aggregates and window functions from those that the operators have.
+
+use arrow::datatypes::DataType;
+use sqlparser::ast::{
+    self, DuplicateTreatment, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
+    OrderByExpr, OrderByOptions,
+};
+use weir_functions::types;
+use weir_pg_types::{Body, Type, registry};
+use weir_types::Result;
+
+use super::term::{Term, placeholder};
+use crate::bind::aggregates::Aggregate;
+use crate::bind::{Context, Value};
+use crate::error::unsupported;
+use crate::syntax::clauses::arguments;
+use crate::syntax::script::parse_expression;
+
+/// The variances of exact numbers, from their count, their sum and the sum of their squares.
+const SAMPLE_VARIANCE: &str = "($1 * $3 - $2::numeric * $2) / nullif($1::numeric * ($1 - 1), 0)";
+const POPULATION_VARIANCE: &str = "($1 * $3 - $2::numeric * $2) / nullif($1::numeric * $1, 0)";
+
+/// The greatest scale of numbers whose squares a column holds exactly.
+const SQUARED_SCALE_MAX: i8 = 10;
+
+/// A call of an aggregate or a window function with one argument.
+#[derive(Clone, Copy)]
+struct Aggregation<'a> {
+    call: &'a ast::Function,
+    /// The context of the result.
+    groups: Context<'a>,
+    /// The context of the argument.
+    rows: Context<'a>,
+}
+
+impl Context<'_> {
+    /// Binds an aggregate or a window function. Returns `None` for any other call.
+    pub(super) fn aggregate_term(self, call: &ast::Function) -> Result<Option<Term>> {
+        let name = call.name.to_string().to_lowercase();
+        if call.over.is_none() && Aggregate::named(&name.to_uppercase()).is_none() && name != "grouping" {
+            if registry().overloads(&name).iter().any(|it| matches!(it.body, Body::Aggregate(_) | Body::OrderedSet(_)))
+            {
+                let hint = "Keep its arguments in the view, and aggregate them in a query of the view.";
+                return Err(unsupported(self.at, format!("the aggregate {name} in a materialized view"), hint));
+            }
+            return Ok(None);
+        }
+        let rows = match call.over {
+            Some(_) => Self { overs: None, scalars: None, ..self },
+            None => Self { calls: None, scalars: self.scalars.and_then(|scalars| scalars.of_rows()), ..self },
+        };
+        let aggregation = Aggregation { call, groups: self, rows };
+        let term = match (name.as_str(), arguments(call).as_slice()) {
+            ("ntile" | "grouping", _) => self.formula("$1::int4", [self.function(call)?])?,
+            ("sum" | "avg" | "min" | "max", [argument]) => aggregation.summary(&name, &rows.term(argument)?)?,
+            ("stddev" | "stddev_pop" | "stddev_samp" | "var_pop" | "var_samp" | "variance", [argument]) => {
+                aggregation.dispersion(&name, rows.bind(argument)?)?
+            }
+            ("array_agg", [argument]) => aggregation.array(&rows.term(argument)?)?,
+            ("first_value" | "last_value", [argument]) if call.over.is_some() && call.null_treatment.is_none() => {
+                // The operators skip NULL, but not a row that contains it.
+                let row = aggregation.native(&name, rows.row_of(vec![rows.bind(argument)?])?)?;
+                Term::Native(self.field(row, "EXPR$0")?)
+            }
+            _ => Term::Native(self.function(call)?),
+        };
+        Ok(Some(term))
+    }
+
+    /// Binds an expression over `$1` to `$n` by PostgreSQL's rules.
+    fn formula(self, text: &str, operands: impl IntoIterator<Item = Value>) -> Result<Term> {
+        let terms: Vec<Term> = operands.into_iter().map(Term::Native).collect();
+        Ok(Term::Text(Box::new(self.fused(&parse_expression(text)?, &terms)?)).parenthesized())
+    }
+}
+
+impl Aggregation<'_> {
+    /// Binds one of the operators' aggregates, with the clauses of the call.
+    fn native(self, name: &str, argument: Value) -> Result<Value> {
+        let mut call = ast::Function { name: vec![Ident::new(name)].into(), ..self.call.clone() };
+        if let FunctionArguments::List(list) = &mut call.args {
+            list.args = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(placeholder(0)))];
+        }
+        Context { operands: &[argument], ..self.groups }.function(&call)
+    }
+
+    fn is_distinct(self) -> bool {
+        matches!(&self.call.args, FunctionArguments::List(list) if list.duplicate_treatment == Some(DuplicateTreatment::Distinct))
+    }
+
+    /// The sum of integers has a wider type than they have.
+    fn sum(self, value: Value) -> Result<Value> {
+        let widened = match value.data_type {
+            DataType::Int8 | DataType::Int16 | DataType::Int32 => DataType::Int64,
+            DataType::Int64 => DataType::Decimal128(types::DECIMAL_PRECISION_MAX, 0),
+            _ => value.data_type.clone(),
+        };
+        self.native("sum", self.rows.cast(value, &widened)?)
+    }
+
+    /// Binds `sum`, `avg`, `min` or `max`.
+    fn summary(self, name: &str, argument: &Term) -> Result<Term> {
+        let value = self.rows.stored(argument)?;
+        match name {
+            _ if matches!(value.data_type, DataType::Duration(_)) => {
+                let microseconds = self.rows.formula("(extract(epoch FROM $1) * 1000000)::int8", [value])?;
+                let summary =
+                    self.groups.stored(&self.summary(name, &Term::Native(self.rows.stored(&microseconds)?))?)?;
+                self.groups.formula("$1::float8 * INTERVAL '1 microsecond'", [summary])
+            }
+            "sum" => self.sum(value).map(Term::Native),
+            "avg" if types::is_exact(&value.data_type) => {
+                self.groups.formula("$1::numeric / $2", [self.sum(value.clone())?, self.native("count", value)?])
+            }
+            "avg" => self.native(name, self.in_double_precision(value)?).map(Term::Native),
+            _ => self.groups.restored(self.native(name, value)?, &argument.data_type()),
+        }
+    }
+
+    fn in_double_precision(self, value: Value) -> Result<Value> {
+        if types::is_numeric(&value.data_type) { self.rows.cast(value, &DataType::Float64) } else { Ok(value) }
+    }
+
+    /// Binds a variance or a standard deviation.
+    fn dispersion(self, name: &str, value: Value) -> Result<Term> {
+        let scale = types::decimal_of(&value.data_type).map(|(_, scale)| scale);
+        // Distinct numbers can have equal squares.
+        if self.is_distinct() || scale.is_none_or(|scale| scale > SQUARED_SCALE_MAX) {
+            let result = self.native(name, self.in_double_precision(value)?)?;
+            return if scale.is_some() {
+                self.groups.formula("$1::numeric", [result])
+            } else {
+                Ok(Term::Native(result))
+            };
+        }
+        let square = self.rows.stored(&self.rows.formula("$1::numeric * $1", [value.clone()])?)?;
+        let sums = [self.native("count", value.clone())?, self.sum(value)?, self.sum(square)?];
+        let variance = if name.ends_with("_pop") { POPULATION_VARIANCE } else { SAMPLE_VARIANCE };
+        self.groups
+            .formula(&if name.starts_with("stddev") { format!("sqrt({variance})") } else { variance.to_owned() }, sums)
+    }
+
+    /// Binds `array_agg`. With DISTINCT, PostgreSQL sorts the elements and keeps one NULL, whereas the operators do neither.
+    fn array(self, argument: &Term) -> Result<Term> {
+        let value = self.rows.stored(argument)?;
+        let array_type = Type::array(argument.data_type());
+        let mut sorted = self.call.clone();
+        let (FunctionArguments::List(list), true) = (&mut sorted.args, self.is_distinct()) else {
+            return self.groups.restored(self.native("array_agg", value)?, &array_type);
+        };
+        let clauses = std::mem::take(&mut list.clauses);
+        let options = match clauses.as_slice() {
+            [FunctionArgumentClause::OrderBy(keys)] => keys.first().map(|key| key.options.clone()),
+            _ => None,
+        };
+        let options = options.unwrap_or(OrderByOptions { sort: None, nulls_first: Some(false) });
+        let add_null =
+            if options.nulls_first == Some(true) { "array_prepend(NULL, $1)" } else { "array_append($1, NULL)" };
+        let is_null = Value::bool(value.expr.clone().is_null(), false);
+        let has_null = Aggregation { call: &sorted, ..self }.native("max", is_null)?;
+        if let FunctionArguments::List(list) = &mut sorted.args {
+            let order = OrderByExpr { expr: placeholder(0), options, with_fill: None };
+            list.clauses =
+                if clauses.is_empty() { vec![FunctionArgumentClause::OrderBy(vec![order])] } else { clauses };
+        }
+        let elements = Aggregation { call: &sorted, ..self }.native("array_agg", value)?;
+        let array = self.groups.formula(&format!("CASE WHEN $2 THEN {add_null} ELSE $1 END"), [elements, has_null])?;
+        self.groups.restored(self.groups.stored(&array)?, &array_type)
+    }
+}

@@ -1,0 +1,97 @@
+//! The operations on which both dialects agree, and which therefore stay visible to the planner.
+
+use arrow::datatypes::DataType;
+use datafusion::common::tree_node::TreeNode;
+use datafusion::prelude::Expr;
+use sqlparser::ast::{self, BinaryOperator};
+use weir_functions::types;
+use weir_pg_sql::scale::has_bounded_scale;
+use weir_pg_types::{Scalar, Type};
+use weir_types::Result;
+
+use super::term::Term;
+use crate::bind::{Context, Value};
+use crate::error::unsupported;
+
+/// The groups of types whose values both dialects compare alike. Floats are absent, because only PostgreSQL orders NaN.
+const COMPARABLE_TYPES: [&[Scalar]; 8] = [
+    &[Scalar::Int2, Scalar::Int4, Scalar::Int8, Scalar::Numeric],
+    &[Scalar::Text, Scalar::Varchar],
+    &[Scalar::Date, Scalar::Timestamp, Scalar::TimestampTz],
+    &[Scalar::Bool],
+    &[Scalar::Bytea],
+    &[Scalar::Interval],
+    &[Scalar::Time],
+    &[Scalar::Uuid],
+];
+
+impl Context<'_> {
+    /// Binds a node natively, if that gives PostgreSQL's result for these operands.
+    pub(super) fn agreed(self, node: &ast::Expr, terms: &[Term]) -> Result<Option<Value>> {
+        use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, Minus, NotEq, Plus};
+        let agrees = match (node, terms) {
+            (
+                ast::Expr::BinaryOp { op: Eq | NotEq | Lt | LtEq | Gt | GtEq, .. }
+                | ast::Expr::IsDistinctFrom(..)
+                | ast::Expr::IsNotDistinctFrom(..)
+                | ast::Expr::Between { .. }
+                | ast::Expr::InList { .. },
+                _,
+            ) => return self.agreed_comparison(node, terms),
+            // A row is NULL to PostgreSQL if all its fields are.
+            (ast::Expr::IsNull(_) | ast::Expr::IsNotNull(_), [Term::Native(value)]) => {
+                !matches!(value.data_type, DataType::Struct(_))
+            }
+            (ast::Expr::BinaryOp { op: Plus | Minus, .. }, [Term::Native(time), Term::Text(interval)])
+            | (ast::Expr::BinaryOp { op: Plus, .. }, [Term::Text(interval), Term::Native(time)]) => {
+                let has_equal_days = !types::is_instant(&time.data_type) || self.time_zone == "UTC";
+                let has_fixed_length = self.constant_interval(interval)?.is_some_and(|interval| {
+                    interval.months == 0 && interval.microseconds % 1000 == 0 && (interval.days == 0 || has_equal_days)
+                });
+                has_fixed_length && matches!(time.data_type, DataType::Timestamp(..))
+            }
+            _ => false,
+        };
+        agrees.then(|| self.natively(node, terms)).transpose()
+    }
+
+    fn agreed_comparison(self, node: &ast::Expr, terms: &[Term]) -> Result<Option<Value>> {
+        if !terms.iter().flat_map(Term::operands).any(|operand| reads_clock(&operand.expr)) {
+            let is_exact = |term: &Term| if let Term::Text(it) = term { has_bounded_scale(&it.plan) } else { true };
+            let is_alike = terms.iter().all(is_exact) && have_comparable_types(terms);
+            return Ok(is_alike.then(|| self.compared_natively(node, terms).ok()).flatten());
+        }
+        // Only a native comparison can follow the clock. Rounding its operands moves the time of a change imperceptibly.
+        self.compared_natively(node, terms).map(Some).map_err(|error| {
+            let hint = "Compare a time with the clock, as in t > now() - interval '1 month'.";
+            unsupported(self.at, "this comparison with the current time", hint).with_detail(error.message)
+        })
+    }
+
+    /// Binds a comparison natively, after PostgreSQL has converted its string literals to the type of the other operands.
+    fn compared_natively(self, node: &ast::Expr, terms: &[Term]) -> Result<Value> {
+        let target = terms.iter().map(Term::data_type).find(|data_type| *data_type != Type::UNKNOWN);
+        let target = target.filter(|target| *target != Type::TEXT);
+        let typed = |term: &Term| match &target {
+            Some(target) if term.data_type() == Type::UNKNOWN => {
+                Ok(Term::Text(Box::new(self.converted(term, target)?)))
+            }
+            _ => Ok(term.clone()),
+        };
+        self.natively(node, &terms.iter().map(typed).collect::<Result<Vec<_>>>()?)
+    }
+}
+
+fn have_comparable_types(terms: &[Term]) -> bool {
+    let types: Vec<Type> = terms.iter().map(Term::data_type).filter(|data_type| *data_type != Type::UNKNOWN).collect();
+    let has_all = |group: &&[Scalar]| types.iter().all(|it| it.scalar().is_some_and(|scalar| group.contains(&scalar)));
+    COMPARABLE_TYPES.iter().any(has_all)
+}
+
+fn reads_clock(expr: &Expr) -> bool {
+    let is_clock = |node: &Expr| match node {
+        Expr::ScalarFunction(call) => ["current_timestamp", "unix_timestamp"].contains(&call.func.name()),
+        _ => false,
+    };
+    expr.exists(|node| Ok(is_clock(node))).unwrap_or(false)
+}

@@ -1,0 +1,179 @@
+//! Binds expressions by PostgreSQL's rules, for materialized views.
+//!
+//! The binder of queries decides the type and the meaning of each operation. It receives the largest possible part of an
+//! expression as SQL text, whose operands are bound here: columns, aggregates, subqueries and Flink's functions. An
+//! operation that it rejects follows Flink's rules, which no query can contradict.
+//!
+//! Invariant: an operation becomes a native expression only where both dialects agree. The planner needs those to find join
+//! keys, rank limits, time bounds and conditions on the clock.
+
+mod aggregates;
+mod agreement;
+mod storage;
+mod term;
+
+use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
+use weir_functions::budget;
+use weir_pg_sql::plan::{ExprKind, Node};
+use weir_pg_types::time::Timestamp;
+use weir_pg_types::{Volatility, registry};
+use weir_sql_visit::SyntaxTree;
+use weir_types::Result;
+
+use super::context::{Context, Value};
+use super::{is_subquery, listed};
+use crate::error::{placed, unsupported};
+use crate::reference;
+use crate::relations::simplify::can_fail;
+use term::{Fragment, Term, operand_index, take_operands};
+
+pub(crate) use storage::common_type;
+
+/// The calls that PostgreSQL's binder resolves without its registry.
+const SPECIAL_FORMS: [&str; 5] = ["coalesce", "greatest", "least", "nullif", "row"];
+
+/// The functions that read the clock of the job.
+const CLOCKS: [&str; 6] = ["current_date", "current_time", "current_timestamp", "localtime", "localtimestamp", "now"];
+
+/// A time on another day than the Unix epoch.
+const LATER_TIME: Timestamp = Timestamp { microseconds: 1 << 50, nanoseconds: 0 };
+
+impl Context<'_> {
+    /// Binds an expression by PostgreSQL's rules.
+    pub(super) fn bind_postgres(self, expr: &ast::Expr) -> Result<Value> {
+        self.at(expr).stored(&self.term(expr)?)
+    }
+
+    fn term(self, expr: &ast::Expr) -> Result<Term> {
+        let cx = self.enter(expr)?;
+        if let Some(operand) = operand_index(expr).and_then(|index| cx.operands.get(index)) {
+            return Ok(Term::Native(operand.clone()));
+        }
+        if let Some(literal) = Term::of_literal(expr) {
+            return Ok(literal);
+        }
+        if let ast::Expr::Function(call) = expr
+            && !cx.is_user_call(call)
+            && let Some(term) = cx.aggregate_term(call)?
+        {
+            return Ok(term);
+        }
+        match expr {
+            ast::Expr::Nested(inner) => cx.term(inner).map(Term::parenthesized),
+            _ if cx.is_native(expr) => cx.bind_flink(expr).map(Term::Native),
+            _ => cx.operation(expr),
+        }
+    }
+
+    fn is_user_call(self, call: &ast::Function) -> bool {
+        self.functions.is_some_and(|functions| functions.find(&call.name).is_some())
+    }
+
+    /// Returns whether Flink's rules apply to a node, whatever its operands are.
+    fn is_native(self, expr: &ast::Expr) -> bool {
+        use ast::Expr::{IsFalse, IsNotFalse, IsNotTrue, IsNotUnknown, IsTrue, IsUnknown};
+        match expr {
+            ast::Expr::Identifier(_)
+            | ast::Expr::CompoundIdentifier(_)
+            | ast::Expr::BinaryOp { op: BinaryOperator::And | BinaryOperator::Or, .. }
+            | ast::Expr::UnaryOp { op: UnaryOperator::Not, .. } => true,
+            IsTrue(_) | IsNotTrue(_) | IsFalse(_) | IsNotFalse(_) | IsUnknown(_) | IsNotUnknown(_) => true,
+            ast::Expr::CompoundFieldAccess { access_chain, .. } => {
+                access_chain.iter().any(|part| matches!(part, ast::AccessExpr::Dot(_)))
+            }
+            ast::Expr::Case { conditions, .. } => conditions.iter().any(|when| listed(&when.condition).is_some()),
+            ast::Expr::Function(call) => {
+                let name = call.name.to_string().to_lowercase();
+                let is_of_flink = name.starts_with('$') || reference::lookup(&name).is_some();
+                let is_of_postgres = SPECIAL_FORMS.contains(&&*name) || !registry().overloads(&name).is_empty();
+                self.is_user_call(call) || CLOCKS.contains(&&*name) || (is_of_flink && !is_of_postgres)
+            }
+            _ => is_subquery(expr),
+        }
+    }
+
+    /// Binds an operator, a cast or a call of a scalar function.
+    fn operation(self, expr: &ast::Expr) -> Result<Term> {
+        let (node, operands) = take_operands(expr);
+        let terms = operands.iter().map(|operand| self.term(operand)).collect::<Result<Vec<_>>>()?;
+        if let Some(value) = self.agreed(&node, &terms)? {
+            return Ok(Term::Native(value));
+        }
+        let fragment = match self.fused(&node, &terms) {
+            Ok(fragment) => fragment,
+            Err(error) => return self.natively(&node, &terms).map(Term::Native).map_err(|_| error),
+        };
+        self.check_repeatable(&fragment, expr)?;
+        let is_key =
+            |value: &Value| self.grouping.iter().flat_map(|it| &it.keys).any(|key| key.value.expr == value.expr);
+        let value = match self.lazily(&node, &terms, &fragment) {
+            // Only as an operand is a grouping key recognised.
+            None if self.calls.is_some() => self.stored_fragment(&fragment).ok().filter(is_key),
+            value => value,
+        };
+        match value {
+            Some(value) => self.restored(value, &fragment.plan.data_type),
+            None => Ok(Term::Text(Box::new(fragment))),
+        }
+    }
+
+    /// Binds a node, whose operands are placeholders for `terms`, by PostgreSQL's rules.
+    fn fused(self, node: &ast::Expr, terms: &[Term]) -> Result<Fragment> {
+        let (syntax, operands) = term::substitute(node, terms);
+        let expression = self.expression(&syntax, &operands);
+        budget::charge(expression.text.len());
+        let plan = expression.bind().map_err(|error| placed(self.at, error.into_report()))?;
+        Ok(Fragment { syntax, operands, plan })
+    }
+
+    /// Binds a node, whose operands are placeholders for `terms`, by Flink's rules.
+    fn natively(self, node: &ast::Expr, terms: &[Term]) -> Result<Value> {
+        let operands = terms.iter().map(|term| self.stored(term)).collect::<Result<Vec<_>>>()?;
+        let mut node = node.clone();
+        node.rewrite_expressions(|part| {
+            if let Some(Term::Literal(literal)) = operand_index(part).and_then(|index| terms.get(index)) {
+                *part = ast::Expr::value(literal.clone());
+            }
+        });
+        Context { operands: &operands, ..self }.bind_flink(&node)
+    }
+
+    /// Binds a CASE or COALESCE natively if it guards an operand that can fail, because a fragment evaluates all its
+    /// operands for every row.
+    fn lazily(self, node: &ast::Expr, terms: &[Term], whole: &Fragment) -> Option<Value> {
+        let results: Vec<usize> = match node {
+            ast::Expr::Case { conditions, else_result, .. } => conditions
+                .iter()
+                .map(|when| &when.result)
+                .chain(else_result.as_deref())
+                .filter_map(operand_index)
+                .collect(),
+            ast::Expr::Function(call) if call.name.to_string() == "coalesce" => (0..terms.len()).collect(),
+            _ => return None,
+        };
+        if !terms.iter().skip(1).flat_map(Term::operands).any(|operand| can_fail(&operand.expr)) {
+            return None;
+        }
+        let column_type = self.column_type(whole).ok()?;
+        let mut terms = terms.to_vec();
+        for index in results {
+            let result = self.converted(&terms[index], &whole.plan.data_type).ok()?;
+            terms[index] = Term::Native(self.stored_as(&result, column_type.clone()).ok()?);
+        }
+        self.natively(node, &terms).ok()
+    }
+
+    /// Rejects an expression whose value depends on when or where it is evaluated.
+    fn check_repeatable(self, fragment: &Fragment, written: &ast::Expr) -> Result<()> {
+        let varies = |node: Node<'_>| {
+            let Node::Expr(expr) = node else { return false };
+            matches!(&expr.kind, ExprKind::Call(call) if call.function.volatility != Volatility::Immutable)
+        };
+        let later = self.expression(&fragment.syntax, &fragment.operands).bind_at(LATER_TIME);
+        if Node::Expr(&fragment.plan).contains(&varies) || !later.is_ok_and(|later| later == fragment.plan) {
+            let hint = "Its value can change without a change of the rows. Use now() or current_date for the time.";
+            return Err(unsupported(self.at, format!("{written} in a materialized view"), hint));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,142 @@
+//! Converts terms to expressions of the job, whose values must fit its columns.
+//!
+//! A `numeric` gets a fixed scale, an `interval` a fixed length, and a type that Arrow lacks its text format.
+
+use arrow::datatypes::{DataType, IntervalUnit, TimeUnit};
+use datafusion::prelude::Expr;
+use sqlparser::ast::{self, CastKind, Ident};
+use weir_functions::postgres::PostgresExpression;
+use weir_functions::{failure, types};
+use weir_pg_sql::plan::{self, ExprKind};
+use weir_pg_sql::scale::expression_modifier;
+use weir_pg_types::arrow::{arrow_type, type_of};
+use weir_pg_types::time::Interval;
+use weir_pg_types::{Datum, Scalar, Type};
+use weir_types::Result;
+
+use super::term::{Fragment, Term, placeholder};
+use crate::bind::{Context, Value};
+use crate::error::{invalid, placed, unsupported};
+use crate::relations::internal;
+
+/// The functions whose intervals have no months unless their arguments have.
+const DAY_TIME_FUNCTIONS: [&str; 9] =
+    ["+", "-", "*", "/", "date_trunc", "greatest", "justify_hours", "least", "nullif"];
+
+impl Context<'_> {
+    pub(super) fn expression(self, syntax: &ast::Expr, operands: &[Value]) -> PostgresExpression {
+        let text = if let ast::Expr::Nested(inner) = syntax { inner.to_string() } else { syntax.to_string() };
+        let operand_types = operands.iter().map(|operand| operand.data_type.clone()).collect();
+        PostgresExpression { text, time_zone: self.time_zone.to_owned(), operand_types }
+    }
+
+    pub(super) fn stored(self, term: &Term) -> Result<Value> {
+        match term {
+            Term::Native(value) => Ok(value.clone()),
+            Term::Literal(literal) => self.value(literal),
+            Term::Text(fragment) => self.stored_fragment(fragment),
+        }
+    }
+
+    pub(super) fn stored_fragment(self, fragment: &Fragment) -> Result<Value> {
+        self.stored_as(fragment, self.column_type(fragment)?)
+    }
+
+    pub(super) fn stored_as(self, fragment: &Fragment, data_type: DataType) -> Result<Value> {
+        let operands = fragment.operands.iter().map(|operand| operand.expr.clone());
+        let call =
+            self.expression(&fragment.syntax, &fragment.operands).call(&data_type, operands).map_err(internal)?;
+        if fragment.operands.iter().any(|operand| !matches!(operand.expr, Expr::Literal(..))) {
+            return Ok(Value::new(call, data_type, true));
+        }
+        weir_functions::evaluate(call).map(Value::literal).map_err(|error| invalid(self.at, failure::reason(&error)))
+    }
+
+    /// Returns the type of the column that holds the values of a fragment.
+    pub(super) fn column_type(self, fragment: &Fragment) -> Result<DataType> {
+        let Fragment { operands, plan, .. } = fragment;
+        let data_type = match self.constant_interval(fragment)? {
+            Some(Interval { months: 0, microseconds, .. }) if microseconds % 1000 == 0 => {
+                DataType::Duration(TimeUnit::Millisecond)
+            }
+            Some(Interval { days: 0, microseconds: 0, .. }) => DataType::Interval(IntervalUnit::YearMonth),
+            _ if plan.data_type == Type::INTERVAL && is_day_time(plan, operands) => {
+                DataType::Duration(TimeUnit::Microsecond)
+            }
+            _ => arrow_type(&plan.data_type, expression_modifier(plan)),
+        };
+        Some(data_type).filter(is_storable).ok_or_else(|| {
+            let what = "a column of intervals that can have both months and days";
+            unsupported(self.at, what, "Cast the interval to text, or extract its fields.")
+        })
+    }
+
+    /// Returns the value of a fragment, if it is an interval without operands.
+    pub(super) fn constant_interval(self, fragment: &Fragment) -> Result<Option<Interval>> {
+        if fragment.plan.data_type != Type::INTERVAL || !fragment.operands.is_empty() {
+            return Ok(None);
+        }
+        let value =
+            self.expression(&fragment.syntax, &[]).constant().map_err(|error| placed(self.at, error.into_report()))?;
+        Ok(if let Datum::Interval(interval) = value { Some(interval) } else { None })
+    }
+
+    /// Casts a term to a type, without a modifier.
+    pub(super) fn converted(self, term: &Term, target: &Type) -> Result<Fragment> {
+        let name = match (target.scalar(), target.element().and_then(Type::scalar)) {
+            (Some(scalar), _) => scalar.entry().name.to_owned(),
+            (_, Some(element)) => format!("{}[]", element.entry().name),
+            _ => return self.fused(&placeholder(0), std::slice::from_ref(term)),
+        };
+        let data_type = ast::DataType::Custom(vec![Ident::new(name)].into(), Vec::new());
+        let cast = ast::Expr::Cast { kind: CastKind::Cast, expr: Box::new(placeholder(0)), data_type, format: None };
+        self.fused(&cast, std::slice::from_ref(term))
+    }
+
+    /// Returns a stored value under the type that it had before, such as `jsonb` for its text.
+    pub(super) fn restored(self, value: Value, original: &Type) -> Result<Term> {
+        let is_same = type_of(&value.data_type).0 == *original;
+        let is_plain = matches!(original.element().unwrap_or(original).scalar(), None | Some(Scalar::Unknown));
+        let term = Term::Native(value);
+        if is_same || is_plain { Ok(term) } else { Ok(Term::Text(Box::new(self.converted(&term, original)?))) }
+    }
+}
+
+/// Returns whether no interval in an expression has months.
+fn is_day_time(expr: &plan::Expr, operands: &[Value]) -> bool {
+    let is_own_part_day_time = match &expr.kind {
+        _ if expr.data_type != Type::INTERVAL => return true,
+        ExprKind::Constant(value) => matches!(value, Datum::Null | Datum::Interval(Interval { months: 0, .. })),
+        ExprKind::Parameter(index) => {
+            operands.get(*index).is_some_and(|it| matches!(it.data_type, DataType::Duration(_)))
+        }
+        ExprKind::Call(call) if &*call.function.name == "make_interval" => {
+            call.arguments.iter().take(2).all(|count| matches!(count.kind, ExprKind::Constant(Datum::Int(0))))
+        }
+        ExprKind::Call(call) => DAY_TIME_FUNCTIONS.contains(&&*call.function.name),
+        ExprKind::Cast(operand) => [Type::INTERVAL, Type::TIME].contains(&operand.data_type),
+        ExprKind::Case { .. } | ExprKind::Coalesce(_) | ExprKind::Let { .. } | ExprKind::Column(_) => true,
+        _ => false,
+    };
+    is_own_part_day_time && expr.operands().into_iter().all(|operand| is_day_time(operand, operands))
+}
+
+/// Jobs have no type for an interval of both months and days.
+fn is_storable(data_type: &DataType) -> bool {
+    match data_type {
+        DataType::Interval(IntervalUnit::MonthDayNano) => false,
+        DataType::List(part) | DataType::Map(part, _) => is_storable(part.data_type()),
+        DataType::Struct(fields) => fields.iter().all(|field| is_storable(field.data_type())),
+        _ => true,
+    }
+}
+
+/// Returns the type of a column of `UNION` or `VALUES`. Unlike Flink's rule, it never drops fractional digits.
+pub(crate) fn common_type(left: &DataType, right: &DataType) -> Option<DataType> {
+    let scale = |data_type| types::decimal_of(data_type).map_or(0, |(_, scale)| scale);
+    Some(match types::common(left, right)? {
+        DataType::Decimal128(precision, _) => DataType::Decimal128(precision, scale(left).max(scale(right))),
+        DataType::Float64 if ![left, right].contains(&&DataType::Float64) => DataType::Float32,
+        common => common,
+    })
+}

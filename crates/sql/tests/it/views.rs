@@ -1,0 +1,105 @@
+//! Tests the plans of materialized views, which follow PostgreSQL's rules.
+
+use weir_functions::types;
+use weir_sql::{PlanContext, Planned, flink_tables, plan};
+use weir_types::materialized::MaterializedTable;
+
+const TABLES: &str = "
+    CREATE TABLE orders (id INT, customerId BIGINT, price DECIMAL(8, 2), note STRING, placed TIMESTAMP_LTZ(3),
+        WATERMARK FOR placed AS placed) WITH ('connector' = 'datagen');
+    CREATE TABLE rates (id INT PRIMARY KEY NOT ENFORCED, rate DECIMAL(6, 4), valid TIMESTAMP_LTZ(3),
+        WATERMARK FOR valid AS valid) WITH ('connector' = 'stream-store', 'stream' = 'a/b', 'format' = 'debezium-json');";
+
+fn planned(kind: &str, query: &str, context: &PlanContext) -> weir_types::Result<Planned> {
+    plan(&format!("{TABLES} CREATE MATERIALIZED {kind} v AS {query}"), context)
+}
+
+/// Plans a view that has PostgreSQL's rules, and no warning.
+#[track_caller]
+fn view(query: &str) -> Planned {
+    let planned = planned("VIEW", query, &PlanContext::default()).unwrap_or_else(|error| panic!("{query}: {error}"));
+    assert_eq!(planned.warnings, [""; 0], "{query}");
+    assert_eq!(flink_tables(planned.graph.as_ref().unwrap()).count(), 0, "{query}");
+    planned
+}
+
+fn columns(planned: &Planned) -> String {
+    let [table] = MaterializedTable::all(planned.graph.as_ref().unwrap()).try_into().unwrap();
+    let column = |field: &arrow::datatypes::FieldRef| format!("{} {}", field.name(), types::name(field.data_type()));
+    table.schema.fields().iter().map(column).collect::<Vec<_>>().join(", ")
+}
+
+#[test]
+fn columns_have_the_names_and_types_of_a_query() {
+    for (items, expected) in [
+        ("SUM(id), sum(customerId), AVG(id)", "sum BIGINT, sum0 DECIMAL(38, 0), avg DECIMAL(38, 16)"),
+        ("sum(price::numeric) AS Spent, round(avg(price), 3)", "spent DECIMAL(38, 2), round DECIMAL(38, 3)"),
+        ("price * 1.5, price::numeric(5, 1), NULL AS n", "?column? DECIMAL(38, 3), price DECIMAL(5, 1), n STRING"),
+        ("customerId, \"id\" AS \"Id\", note::jsonb -> 'a' AS a", "customerId BIGINT, Id INT, a STRING"),
+        ("YEAR(placed) / 2.0 AS half, placed::date", "half DECIMAL(38, 16), placed DATE"),
+    ] {
+        assert_eq!(columns(&view(&format!("SELECT {items} FROM orders"))), expected);
+    }
+    let union = view("SELECT sum(price) AS n FROM orders UNION ALL SELECT avg(price) FROM orders");
+    assert_eq!(columns(&union), "n DECIMAL(38, 16)");
+}
+
+#[test]
+fn the_planner_sees_keys_ranks_time_bounds_and_the_clock() {
+    let operators = |planned: Planned| {
+        let graph = planned.graph.unwrap();
+        let kinds = graph.operators.iter().filter_map(|operator| operator.name.split(['(', ' ']).next());
+        kinds.filter(|kind| *kind != "Calc").map(str::to_owned).collect::<Vec<_>>()
+    };
+    for query in [
+        "SELECT o.id, rate FROM orders o JOIN rates FOR SYSTEM_TIME AS OF o.placed r ON r.id = o.id",
+        "SELECT a.id FROM orders a JOIN orders b ON a.id = b.id + 1
+            AND b.placed BETWEEN a.placed - INTERVAL '1' HOUR AND a.placed + INTERVAL '1 day'",
+        "SELECT window_end, COUNT(*) AS n FROM TABLE(TUMBLE(TABLE orders, DESCRIPTOR(placed), INTERVAL '1' MINUTE))
+            GROUP BY window_start, window_end",
+        "SELECT TUMBLE_END(placed, INTERVAL '1' DAY) AS e, MAX(id) AS m FROM orders GROUP BY TUMBLE(placed, INTERVAL '1' DAY)",
+        "SELECT * FROM (SELECT id, ROW_NUMBER() OVER (PARTITION BY note ORDER BY price DESC) AS n FROM orders) WHERE n <= 3",
+        "SELECT id FROM orders WHERE placed > NOW() - INTERVAL '1' MONTH",
+        "SELECT id FROM orders WHERE NOW() - placed > INTERVAL '30' DAY",
+        "SELECT id FROM orders WHERE placed >= DATE_TRUNC('day', NOW()) AND CAST(placed AS DATE) > CURRENT_DATE - 7",
+        "SELECT id FROM orders WHERE EXTRACT(EPOCH FROM NOW()) / 60 > customerId",
+    ] {
+        let table = planned("TABLE", query, &PlanContext::default()).unwrap();
+        assert_eq!(operators(view(query)), operators(table), "{query}");
+    }
+}
+
+#[test]
+fn a_view_that_could_differ_from_its_select_is_rejected_or_has_a_warning() {
+    for (items, expected) in [
+        ("random()", "random() in a materialized view is not supported"),
+        ("placed > date 'today'", "in a materialized view is not supported"),
+        ("age(placed, timestamptz '2020-01-01')", "both months and days"),
+        ("corr(id, id)", "the aggregate corr in a materialized view"),
+        ("now() - placed > interval '1 month 1 day'", "this comparison with the current time"),
+    ] {
+        let result = planned("VIEW", &format!("SELECT {items} FROM orders"), &PlanContext::default());
+        let error = result.map(|planned| planned.warnings).expect_err(items);
+        assert!(error.message.contains(expected) && error.hint.is_some(), "{items}: {error}");
+    }
+    let of_flink = planned("VIEW", "SELECT id > ALL (1, 2) AS large FROM orders", &PlanContext::default()).unwrap();
+    assert!(of_flink.warnings.concat().contains("view v follows Flink's rules"), "{:?}", of_flink.warnings);
+    assert_eq!(flink_tables(&of_flink.graph.unwrap()).collect::<Vec<_>>(), ["v"]);
+}
+
+#[test]
+fn tables_and_existing_views_keep_flinks_rules() {
+    let query = "SELECT note, AVG(id) AS Mean, SUM(id) AS total FROM orders GROUP BY note";
+    let table = planned("TABLE", query, &PlanContext::default()).unwrap();
+    let [warning] = table.warnings.as_slice() else { panic!("{:?}", table.warnings) };
+    assert!(
+        warning.starts_with("column Mean of materialized table v is INT by Flink's rules, but numeric"),
+        "{warning}"
+    );
+
+    let context =
+        PlanContext { flink_tables: flink_tables(table.graph.as_ref().unwrap()).collect(), ..Default::default() };
+    let existing = planned("VIEW", query, &context).unwrap();
+    assert_eq!(existing.graph, table.graph);
+    assert!(existing.warnings.concat().contains("view v keeps Flink's rules"), "{:?}", existing.warnings);
+}
