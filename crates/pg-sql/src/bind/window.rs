@@ -3,8 +3,8 @@
 use std::mem;
 
 use sqlparser::ast::{
-    self, FunctionArgumentList, NamedWindowDefinition, NamedWindowExpr, NullTreatment, WindowFrameBound, WindowFrameUnits,
-    WindowSpec, WindowType,
+    self, FunctionArgumentList, NamedWindowDefinition, NamedWindowExpr, NullTreatment, WindowFrameBound,
+    WindowFrameUnits, WindowSpec, WindowType,
 };
 use weir_pg_types::{Body, CastContext, Error, Result, Scalar, SqlState, Type, cast};
 
@@ -14,6 +14,7 @@ use super::coerce::{check_comparable, is_unknown};
 use super::scope::{Clause, Role};
 use super::{Binder, ForeignCall, build};
 use crate::plan::{ColumnId, Expr, FrameBound, FrameUnit, SortKey, WindowCall};
+use crate::syntax::base_and_exclusion;
 
 /// A window, with the calls over it.
 pub(super) struct Window {
@@ -40,11 +41,11 @@ fn rank(bound: &WindowFrameBound) -> u8 {
 impl Binder<'_> {
     pub(super) fn define_windows(&mut self, definitions: &[NamedWindowDefinition]) -> Result<()> {
         for NamedWindowDefinition(name, definition) in definitions {
-            if self.named_window(name).is_ok() {
+            if self.named_window(&name.value).is_ok() {
                 return Err(windowing_error(format!("window \"{}\" is already defined", name.value)));
             }
             let window = match definition {
-                NamedWindowExpr::NamedWindow(other) => self.named_window(other)?,
+                NamedWindowExpr::NamedWindow(other) => self.named_window(&other.value)?,
                 NamedWindowExpr::WindowSpec(window) => self.complete_window(window)?,
             };
             self.level.named_windows.push((name.value.clone(), window));
@@ -52,17 +53,19 @@ impl Binder<'_> {
         Ok(())
     }
 
-    fn named_window(&self, name: &ast::Ident) -> Result<WindowSpec> {
-        let found = self.level.named_windows.iter().find(|(defined, _)| *defined == name.value);
-        let undefined = || SqlState::UNDEFINED_OBJECT.error(format!("window \"{}\" does not exist", name.value));
+    fn named_window(&self, name: &str) -> Result<WindowSpec> {
+        let found = self.level.named_windows.iter().find(|(defined, _)| defined == name);
+        let undefined = || SqlState::UNDEFINED_OBJECT.error(format!("window \"{name}\" does not exist"));
         found.map(|(_, window)| window.clone()).ok_or_else(undefined)
     }
 
     /// Adds the clauses of the window that a definition copies.
     fn complete_window(&self, window: &WindowSpec) -> Result<WindowSpec> {
-        let Some(name) = &window.window_name else { return Ok(window.clone()) };
+        let (name, _) = base_and_exclusion(window);
+        if name.is_empty() {
+            return Ok(window.clone());
+        }
         let mut base = self.named_window(name)?;
-        let name = &name.value;
         if !window.partition_by.is_empty() {
             return Err(windowing_error(format!("cannot override PARTITION BY clause of window \"{name}\"")));
         } else if !window.order_by.is_empty() && !base.order_by.is_empty() {
@@ -71,7 +74,7 @@ impl Binder<'_> {
             return Err(windowing_error(format!("cannot copy window \"{name}\" because it has a frame clause")));
         }
         base.order_by.extend_from_slice(&window.order_by);
-        Ok(WindowSpec { window_frame: window.window_frame.clone(), ..base })
+        Ok(WindowSpec { partition_by: base.partition_by, order_by: base.order_by, ..window.clone() })
     }
 
     pub(super) fn window_call(
@@ -83,7 +86,7 @@ impl Binder<'_> {
     ) -> Result<Expr> {
         self.check_window_call(&resolved, function, list)?;
         let written = match window {
-            WindowType::NamedWindow(name) => self.named_window(name)?,
+            WindowType::NamedWindow(name) => self.named_window(&name.value)?,
             WindowType::WindowSpec(window) => self.complete_window(window)?,
         };
         let filter = self.filter_clause(function)?;
@@ -97,23 +100,37 @@ impl Binder<'_> {
         // DISTINCT and IGNORE NULLS are extensions.
         let is_distinct = list.duplicate_treatment.is_some();
         let ignores_nulls = function.null_treatment == Some(NullTreatment::IgnoreNulls);
-        let call = WindowCall { call: resolved.call, filter, is_distinct, ignores_nulls, unit, start, end };
+        let (_, exclusion) = base_and_exclusion(&written);
+        let call = WindowCall { call: resolved.call, filter, is_distinct, ignores_nulls, unit, start, end, exclusion };
         Ok(self.add_window_call(Window { partition, order, calls: Vec::new() }, call, &resolved.result_type))
     }
 
-    fn check_window_call(&self, resolved: &ForeignCall, function: &ast::Function, list: &FunctionArgumentList) -> Result<()> {
+    fn check_window_call(
+        &self,
+        resolved: &ForeignCall,
+        function: &ast::Function,
+        list: &FunctionArgumentList,
+    ) -> Result<()> {
         let name = &resolved.call.function.name;
         let is_distinct = list.duplicate_treatment.is_some();
         match resolved.call.function.body {
-            Body::OrderedSet(_) => return Err(Error::unsupported(format!("OVER for the ordered-set aggregate {name}"))),
+            Body::OrderedSet(_) => {
+                return Err(Error::unsupported(format!("OVER for the ordered-set aggregate {name}")));
+            }
             Body::Window(_) if function.filter.is_some() || is_distinct => {
                 return Err(Error::unsupported(format!("FILTER or DISTINCT for the window function {name}")));
             }
             Body::Aggregate(_) if function.null_treatment.is_some() => {
-                return Err(Error::unsupported(format!("a treatment of NULL for {name} with OVER")).with_hint("Use FILTER."));
+                return Err(
+                    Error::unsupported(format!("a treatment of NULL for {name} with OVER")).with_hint("Use FILTER.")
+                );
             }
             Body::Window(_) | Body::Aggregate(_) if function.within_group.is_empty() => {}
-            _ => return Err(wrong_kind(format!("OVER specified, but {name} is not a window function nor an aggregate function"))),
+            _ => {
+                return Err(wrong_kind(format!(
+                    "OVER specified, but {name} is not a window function nor an aggregate function"
+                )));
+            }
         }
         if !list.clauses.is_empty() {
             return Err(Error::unsupported("ORDER BY among the arguments of a call with OVER"));
@@ -147,17 +164,26 @@ impl Binder<'_> {
         self.reference(id)
     }
 
-    fn frame(&mut self, frame: Option<&ast::WindowFrame>, order: &[SortKey]) -> Result<(FrameUnit, FrameBound, FrameBound)> {
+    fn frame(
+        &mut self,
+        frame: Option<&ast::WindowFrame>,
+        order: &[SortKey],
+    ) -> Result<(FrameUnit, FrameBound, FrameBound)> {
         let Some(frame) = frame else { return Ok((FrameUnit::Range, FrameBound::Unbounded, FrameBound::CurrentRow)) };
         let start = &frame.start_bound;
         let end = frame.end_bound.as_ref().unwrap_or(&WindowFrameBound::CurrentRow);
-        if rank(start) > rank(end) || *start == WindowFrameBound::Following(None) || *end == WindowFrameBound::Preceding(None) {
+        if rank(start) > rank(end)
+            || *start == WindowFrameBound::Following(None)
+            || *end == WindowFrameBound::Preceding(None)
+        {
             return Err(windowing_error(format!("a frame cannot start at {start} and end at {end}")));
         }
         let unit = match frame.units {
             WindowFrameUnits::Rows => FrameUnit::Rows,
             WindowFrameUnits::Range => FrameUnit::Range,
-            WindowFrameUnits::Groups if order.is_empty() => return Err(windowing_error("GROUPS mode requires an ORDER BY clause")),
+            WindowFrameUnits::Groups if order.is_empty() => {
+                return Err(windowing_error("GROUPS mode requires an ORDER BY clause"));
+            }
             WindowFrameUnits::Groups => FrameUnit::Groups,
         };
         Ok((unit, self.frame_bound(start, unit, order)?, self.frame_bound(end, unit, order)?))
@@ -184,7 +210,10 @@ impl Binder<'_> {
         use Scalar::{Date, Float4, Float8, Int2, Int4, Int8, Interval, Numeric, Time, Timestamp, TimestampTz};
         let key_type = &key.value.data_type;
         let unsupported = || {
-            Error::unsupported(format!("RANGE with an offset of type {} for a column of type {key_type}", offset.data_type))
+            Error::unsupported(format!(
+                "RANGE with an offset of type {} for a column of type {key_type}",
+                offset.data_type
+            ))
         };
         // The limit is computed in a type that neither overflows nor wraps around at midnight.
         let (offset_type, limit_type) = match key_type.scalar() {
@@ -211,7 +240,9 @@ impl Binder<'_> {
     pub(super) fn row_independent(&mut self, expr: &ast::Expr, construct: &str) -> Result<Expr> {
         let bound = self.expr_in(Clause::Limit, expr)?;
         if self.uses(&bound, self.depth(), |role| *role != Role::Internal) {
-            return Err(SqlState::INVALID_COLUMN_REFERENCE.error(format!("argument of {construct} must not contain variables")));
+            return Err(
+                SqlState::INVALID_COLUMN_REFERENCE.error(format!("argument of {construct} must not contain variables"))
+            );
         }
         Ok(bound)
     }

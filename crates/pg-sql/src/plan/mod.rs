@@ -233,6 +233,15 @@ pub enum FrameBound {
     Value { key: Expr, limit: Expr, offset: Expr, is_preceding: bool },
 }
 
+/// The rows that `EXCLUDE` removes from a window frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names are those of SQL")]
+pub enum FrameExclusion {
+    CurrentRow,
+    Group,
+    Ties,
+}
+
 /// A call with `OVER`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WindowCall {
@@ -250,6 +259,8 @@ pub struct WindowCall {
     pub start: FrameBound,
     /// The end of the frame.
     pub end: FrameBound,
+    /// The rows between those bounds that are not part of the frame.
+    pub exclusion: Option<FrameExclusion>,
 }
 
 /// An equality by which rows are found in a hash table.

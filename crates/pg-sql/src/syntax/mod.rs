@@ -22,10 +22,10 @@ use weir_pg_types::{Error, Result, SqlState};
 use dialect::QueryDialect;
 pub(crate) use dialect::is_reserved;
 pub(crate) use form::{Form, VARIADIC, function, plain_arguments};
-pub(crate) use rewrite::is_moved_count;
+pub(crate) use rewrite::{base_and_exclusion, is_moved_count};
 use survey::Survey;
 pub(crate) use survey::parameter_index;
-pub use tokens::{CasedNames, Statement, is_read, is_word, may_read_tables, split};
+pub use tokens::{CasedNames, Statement, is_read, is_word, may_read_tables, split, text_from};
 
 /// The maximum number of keywords and operators in a query, which bounds the depth of its syntax tree.
 const OPERATORS_MAX: usize = 10_000;
@@ -58,12 +58,6 @@ pub struct ParsedQuery {
     pub parameter_count: usize,
     /// The distinct tables that the query names, without its common table expressions.
     pub tables: Vec<TableName>,
-}
-
-impl fmt::Display for ParsedQuery {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.query.fmt(formatter)
-    }
 }
 
 /// The options of `EXPLAIN`.

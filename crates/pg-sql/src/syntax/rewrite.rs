@@ -1,20 +1,20 @@
 //! Repairs the tokens that sqlparser splits differently from PostgreSQL, and rewrites the clauses that it lacks.
 
-use sqlparser::ast::{Expr, Ident, Value};
+use sqlparser::ast::{Expr, Ident, Value, WindowSpec};
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Word};
 use weir_pg_types::{Error, Result};
 
 use super::dialect::is_listed;
 use super::{Form, is_word};
+use crate::plan::FrameExclusion;
 
 /// The words that start clauses of other dialects in sqlparser, and are names in PostgreSQL.
 const ORDINARY_WORDS: &str = "asof cluster connect connect_by_root distribute global match_recognize minus openjson \
     pivot sample settings sort start straight_join top unnest unpivot value";
 
 /// The clauses of PostgreSQL that Weir lacks, each with the words by which it is recognised, and a hint.
-const MISSING_CLAUSES: [(&str, &[&str], &str); 4] = [
-    ("EXCLUDE in a window frame", &["preceding following row", "exclude", "current group ties"], "Change the bounds."),
+const MISSING_CLAUSES: [(&str, &[&str], &str); 3] = [
     ("GROUP BY DISTINCT", &["group", "by", "distinct"], "List each grouping set once."),
     ("SEARCH", &[")", "search", "breadth depth", "first"], "Compute the path or the depth in a column."),
     ("COLLATION FOR", &["collation", "for", "("], "All strings have the same collation."),
@@ -26,6 +26,22 @@ const SESSION_VALUES: &str = "current_catalog current_date current_role current_
 
 /// Stands in `FETCH` for a count in parentheses, which has moved to `LIMIT`.
 const MOVED_COUNT: &str = "$limit";
+
+/// Separates the name of a window from the `EXCLUDE` clause that has moved there. No text of a statement contains it.
+const EXCLUSION_MARK: char = '\0';
+
+/// Returns the name of the window that a definition copies, or an empty one, and the rows that its frame excludes.
+pub(crate) fn base_and_exclusion(window: &WindowSpec) -> (&str, Option<FrameExclusion>) {
+    let name = window.window_name.as_ref().map_or("", |name| &name.value);
+    let (base, clause) = name.split_once(EXCLUSION_MARK).unwrap_or((name, ""));
+    let exclusion = match clause {
+        "current row" => Some(FrameExclusion::CurrentRow),
+        "group" => Some(FrameExclusion::Group),
+        "ties" => Some(FrameExclusion::Ties),
+        _ => None,
+    };
+    (base, exclusion)
+}
 
 /// Returns whether a part of a table's name is the savepoint of `AS OF SAVEPOINT`.
 pub(super) fn is_savepoint(part: &Ident) -> bool {
@@ -45,7 +61,7 @@ pub(super) fn rewrite(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpan>> 
         }
     }
     rewriter.rewrite_before(&Token::EOF);
-Ok(rewriter.tokens)
+    Ok(rewriter.tokens)
 }
 
 #[derive(Default)]
@@ -91,7 +107,9 @@ impl Rewriter {
             }
             Token::Word(word) if is_listed(ORDINARY_WORDS, &word.value) => word.keyword = Keyword::NoKeyword,
             // The parser takes no key word for the name of a window.
-            Token::Word(word) if self.ends_with(&["over", "("]) && !is_listed("groups order partition range rows", &word.value) => {
+            Token::Word(word)
+                if self.ends_with(&["over", "("]) && !is_listed("groups order partition range rows", &word.value) =>
+            {
                 word.keyword = Keyword::NoKeyword;
             }
             _ => {}
@@ -103,9 +121,7 @@ impl Rewriter {
             _ => {}
         }
         self.tokens.push(next);
-        if self.ends_with(&["exclude", "no", "others"]) {
-            self.replace(3, []);
-        }
+        self.move_exclusion();
         match MISSING_CLAUSES.iter().find(|(_, words, _)| self.ends_with(words)) {
             Some((clause, _, hint)) => Err(Error::unsupported(clause).with_hint(*hint)),
             None => Ok(()),
@@ -143,7 +159,8 @@ impl Rewriter {
     }
 
     fn is_query_start(&self, position: usize) -> bool {
-        position == 0 || self.matches_before(position, &["( ) all analyze distinct except explain intersect union verbose"])
+        position == 0
+            || self.matches_before(position, &["( ) all analyze distinct except explain intersect union verbose"])
     }
 
     /// Rewrites `FETCH FIRST (count)` as `LIMIT (count) FETCH FIRST $limit`, because the parser expects a literal there.
@@ -153,6 +170,25 @@ impl Rewriter {
             let fetch: Vec<_> = self.tokens.splice(self.last_closed - 2..self.last_closed, [limit]).collect();
             self.tokens.extend(fetch);
             self.replace(0, [Token::Placeholder(MOVED_COUNT.to_owned())]);
+        }
+    }
+
+    /// Appends the `EXCLUDE` clause of a frame to the name of the window that it copies, which may be empty.
+    fn move_exclusion(&mut self) {
+        let ends_frame = |words: &&[&str]| {
+            self.ends_with(words)
+                && self.matches_before(self.tokens.len() - words.len(), &["following preceding row", "exclude"])
+        };
+        let clauses: [&[&str]; 4] = [&["current", "row"], &["group"], &["ties"], &["no", "others"]];
+        let (Some(words), Some(start)) = (clauses.into_iter().find(ends_frame), self.open.last().map(|open| open + 1))
+        else {
+            return;
+        };
+        self.replace(words.len() + 1, []);
+        let suffix = format!("{EXCLUSION_MARK}{}", words.join(" "));
+        match &mut self.tokens[start].token {
+            Token::Word(word) if word.keyword == Keyword::NoKeyword => word.value.push_str(&suffix),
+            _ => self.tokens.insert(start, TokenWithSpan::wrap(name(&suffix))),
         }
     }
 

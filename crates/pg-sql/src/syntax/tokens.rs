@@ -95,6 +95,11 @@ pub fn split<'a>(text: &'a str, cased_names: &CasedNames) -> Result<Vec<Statemen
     Ok(statements)
 }
 
+/// Returns the rest of a text that has been split, from one of its tokens.
+pub fn text_from<'a>(text: &'a str, token: &TokenWithSpan) -> &'a str {
+    &text[Offsets { text, offset: 0, location: Location::new(1, 1) }.advance_to(token.span.start)..]
+}
+
 /// Converts ascending locations to byte offsets.
 struct Offsets<'a> {
     text: &'a str,
@@ -178,7 +183,8 @@ mod tests {
     #[test]
     fn statements_end_at_semicolons_outside_strings_and_comments() {
         let text = "SELECT 'ä;' ;\n; -- ;\nCREATE `a;` $$;$$ /*+ h */;SELECT 2";
-        let texts: Vec<&str> = split(text, &CasedNames::new()).unwrap().iter().map(|statement| statement.text).collect();
+        let texts: Vec<&str> =
+            split(text, &CasedNames::new()).unwrap().iter().map(|statement| statement.text).collect();
         assert_eq!(texts, ["SELECT 'ä;'", "-- ;\nCREATE `a;` $$;$$ /*+ h */", "SELECT 2"]);
     }
 

@@ -23,10 +23,16 @@ pub(super) fn register(registry: &mut Registry) {
         }
         registry.scalar(&format!("{prefix}_object"), &[TEXT_ARRAY], json, object_from_pairs);
         registry.scalar(&format!("{prefix}_object"), &[TEXT_ARRAY; 2], json, object_from_columns);
-        for (name, parameters, brackets) in
-            [("agg", &[Param::AnyElement][..], ["[", "]"]), ("object_agg", &[Param::Any; 2], ["{ ", " }"])]
-        {
-            let create = move || Box::new(Collection { brackets, parts: String::new() }) as Box<dyn Accumulator>;
+        for (name, parameters, brackets) in [
+            ("agg", &[Param::AnyElement][..], ["[", "]"]),
+            ("agg_strict", &[Param::AnyElement], ["[", "]"]),
+            ("object_agg", &[Param::Any; 2], ["{ ", " }"]),
+        ] {
+            let skips_nulls = name == "agg_strict";
+            let create = move || {
+                Box::new(Collection { brackets, skips_nulls, has_rows: false, parts: String::new() })
+                    as Box<dyn Accumulator>
+            };
             registry.aggregate(&format!("{prefix}_{name}"), parameters, json, create).accepts_nulls();
         }
     }
@@ -238,11 +244,17 @@ fn object_from_strings(call: &Call<'_>, members: &[(&Datum, &Datum)]) -> Result<
 /// The state of an aggregate that collects one argument in an array, or two in an object.
 struct Collection {
     brackets: [&'static str; 2],
+    skips_nulls: bool,
+    has_rows: bool,
     parts: String,
 }
 
 impl Accumulator for Collection {
     fn update(&mut self, call: &Call<'_>) -> Result<()> {
+        self.has_rows = true;
+        if self.skips_nulls && call.get(0).is_null() {
+            return Ok(());
+        }
         if !self.parts.is_empty() {
             self.parts.push_str(if is_composite(call.get(0)) { ", \n " } else { ", " });
         }
@@ -251,7 +263,7 @@ impl Accumulator for Collection {
     }
 
     fn finish(&mut self, call: &Call<'_>) -> Result<Datum> {
-        if self.parts.is_empty() {
+        if !self.has_rows {
             return Ok(Datum::Null);
         }
         build(call, &|writer| {

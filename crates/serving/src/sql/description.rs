@@ -62,7 +62,7 @@ impl SessionDescription {
             name: name.to_owned(),
             owner: view.owner.clone(),
             columns: bound.columns().ok()?.iter().map(column).collect(),
-            definition: Some(bound.query.to_string()),
+            definition: Some(bound.text.clone()),
             is_view: true,
             ..TableDescription::default()
         })

@@ -29,7 +29,9 @@ pub(super) enum Relation {
 pub(super) struct PlainView {
     name: String,
     column_names: Vec<String>,
-    pub(super) query: ParsedQuery,
+    /// The source text of the query.
+    pub(super) text: String,
+    query: ParsedQuery,
     environment: QueryEnvironment,
 }
 
@@ -75,7 +77,13 @@ impl QueryEnvironment {
         for (name, source) in expansion.sources {
             environment.add(name, self.relation(scope, source)?);
         }
-        let view = PlainView { name, column_names: expansion.column_names, query: expansion.query, environment };
+        let view = PlainView {
+            name,
+            column_names: expansion.column_names,
+            text: expansion.text.to_owned(),
+            query: expansion.query,
+            environment,
+        };
         Ok(Relation::View(Box::new(view)))
     }
 

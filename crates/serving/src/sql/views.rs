@@ -32,6 +32,8 @@ pub(super) struct Expansion<'a> {
     view: &'a View,
     /// The declared names of the columns, or none.
     pub(super) column_names: Vec<String>,
+    /// The source text of the query.
+    pub(super) text: &'a str,
     pub(super) query: ParsedQuery,
     pub(super) sources: HashMap<TableName, Source<'a>>,
 }
@@ -85,13 +87,14 @@ impl<'a> Resolver<'a, '_> {
         let mut head = syntax::split(&view.declaration.text, &self.tables.cased_names).ok()?.pop()?.tokens;
         self.tokens_left = self.tokens_left.checked_sub(head.len()).filter(|_| depth < NESTING_MAX)?;
         let body = head.split_off(head.iter().position(|token| is_word(&token.token, "as"))? + 1);
+        let text = syntax::text_from(&view.declaration.text, body.first()?);
         let Read::Query(query) = Read::parse(body).ok()? else { return None };
         let mut sources = HashMap::new();
         for name in &query.tables {
             let candidate = self.scope.name_in(&view.declaration.database, &name.parts);
             sources.insert(name.clone(), self.first(vec![candidate], depth + 1)?);
         }
-        (!sources.is_empty()).then(|| Expansion { view, column_names: column_names(&head), query, sources })
+        (!sources.is_empty()).then(|| Expansion { view, column_names: column_names(&head), text, query, sources })
     }
 }
 

@@ -13,7 +13,7 @@ use crate::execute::expression::Expression;
 use crate::execute::frame::Frame;
 use crate::execute::resources::Reservation;
 use crate::execute::sort::{Direction, Row};
-use crate::plan::{ColumnId, WindowCall};
+use crate::plan::{ColumnId, FrameExclusion, WindowCall};
 
 /// A call with `OVER`.
 pub(super) struct WindowFunction {
@@ -23,6 +23,7 @@ pub(super) struct WindowFunction {
     /// The positions of the arguments in a row. The result of the filter precedes them.
     operands: Range<usize>,
     bounds: [Bound; 2],
+    exclusion: Option<FrameExclusion>,
     /// The frame of the previous row.
     rows: Range<usize>,
     /// With `IGNORE NULLS`: the positions of the rows whose first argument is not NULL.
@@ -78,6 +79,7 @@ impl Compiler {
                 self.bound(&window.start, window.unit, false, direction, operand_count)?,
                 self.bound(&window.end, window.unit, true, direction, operand_count)?,
             ],
+            exclusion: window.exclusion,
             rows: 0..0,
             candidates: (window.ignores_nulls && !call.arguments.is_empty()).then(Vec::new),
             kind,
@@ -111,22 +113,42 @@ impl WindowFunction {
         // As in PostgreSQL, a bound never moves back, even where the subtraction of months does not keep the order.
         let start = self.bounds[0].locate(partition, current).max(self.rows.start);
         self.rows = start..self.bounds[1].locate(partition, current).max(self.rows.end).max(start);
+        let parts = self.parts(partition, current);
         match &mut self.kind {
+            Kind::Aggregate(aggregate) if self.exclusion.is_some() => aggregate.evaluate_parts(partition, parts, frame),
             Kind::Aggregate(aggregate) => aggregate.evaluate(partition, self.rows.clone(), frame),
-            &mut Kind::BuiltIn(kind) => self.built_in(kind, partition, current),
+            &mut Kind::BuiltIn(kind) => self.built_in(kind, partition, current, parts),
         }
     }
 
-    fn built_in(&self, kind: WindowKind, partition: &Partition, current: Position) -> Result<Datum> {
+    /// Returns the rows of the frame before the excluded ones, among them, and after them.
+    fn parts(&self, partition: &Partition, current: Position) -> [Range<usize>; 3] {
+        let own = current.row..current.row + 1;
+        let (excluded, kept) = match self.exclusion {
+            None => (0..0, 0..0),
+            Some(FrameExclusion::CurrentRow) => (own, 0..0),
+            Some(FrameExclusion::Group) => (partition.peers(current.group), 0..0),
+            Some(FrameExclusion::Ties) => (partition.peers(current.group), own),
+        };
+        let clamp = |position: usize| position.clamp(self.rows.start, self.rows.end);
+        [0..excluded.start, kept, excluded.end..usize::MAX].map(|part| clamp(part.start)..clamp(part.end))
+    }
+
+    fn built_in(
+        &self,
+        kind: WindowKind,
+        partition: &Partition,
+        current: Position,
+        parts: [Range<usize>; 3],
+    ) -> Result<Datum> {
         let arguments = &partition.rows[current.row][self.operands.clone()];
         let row_count = partition.rows.len();
         let peers = partition.peers(current.group);
         let ordinal = |index: usize| Datum::Int(index as i64 + 1);
-        let first = self.candidates_before(self.rows.start);
-        let end = self.candidates_before(self.rows.end);
-        let in_frame = |index: Option<usize>| {
-            index.filter(|index| (first..end).contains(index)).and_then(|index| self.candidate(partition, index)).into()
-        };
+        let [before, kept, after] =
+            parts.map(|part| self.candidates_before(part.start)..self.candidates_before(part.end));
+        let mut in_frame = before.chain(kept).chain(after);
+        let value = |index: Option<usize>| index.and_then(|index| self.candidate(partition, index)).into();
         Ok(match kind {
             WindowKind::RowNumber => ordinal(current.row),
             WindowKind::Rank => ordinal(peers.start),
@@ -150,11 +172,11 @@ impl WindowFunction {
                 };
                 index.and_then(|index| self.candidate(partition, index)).or_else(|| arguments.get(2).cloned()).into()
             }
-            WindowKind::FirstValue => in_frame(Some(first)),
-            WindowKind::LastValue => in_frame(end.checked_sub(1)),
+            WindowKind::FirstValue => value(in_frame.next()),
+            WindowKind::LastValue => value(in_frame.next_back()),
             WindowKind::NthValue => {
                 let number = positive(&arguments[1], "nth_value", SqlState::INVALID_ARGUMENT_FOR_NTH_VALUE)?;
-                in_frame(number.and_then(|number| first.checked_add(number - 1)))
+                value(number.and_then(|number| in_frame.nth(number - 1)))
             }
         })
     }
@@ -200,23 +222,36 @@ impl RunningAggregate {
         }
         let (mut state, received_end) = match kept {
             Some(kept) => kept,
-            None => {
-                self.seen.iter_mut().for_each(|seen| *seen = KeyTable::default());
-                (self.function.start()?, rows.start)
-            }
+            None => (self.start()?, rows.start),
         };
-        for row in &partition.rows[received_end..rows.end] {
+        self.update(&mut *state, &partition.rows[received_end..rows.end], frame)?;
+        let result = self.function.finish(&mut *state, &[], &frame.context)?;
+        self.progress = Some((state, rows, result.clone()));
+        Ok(result)
+    }
+
+    /// Aggregates a frame with gaps, which has little in common with the previous one.
+    fn evaluate_parts(&mut self, partition: &Partition, parts: [Range<usize>; 3], frame: &Frame) -> Result<Datum> {
+        let mut state = self.start()?;
+        parts.into_iter().try_for_each(|part| self.update(&mut *state, &partition.rows[part], frame))?;
+        self.function.finish(&mut *state, &[], &frame.context)
+    }
+
+    fn start(&mut self) -> Result<Box<dyn Accumulator>> {
+        self.seen.iter_mut().for_each(|seen| *seen = KeyTable::default());
+        self.function.start()
+    }
+
+    fn update(&mut self, state: &mut dyn Accumulator, rows: &[Row], frame: &Frame) -> Result<()> {
+        for row in rows {
             frame.cancellation.check()?;
             if let Some(arguments) = self.arguments(row)
                 && self.seen.as_mut().is_none_or(|seen| seen.insert(arguments).1)
             {
-                self.function.update(&mut *state, arguments, &frame.context)?;
+                self.function.update(state, arguments, &frame.context)?;
             }
         }
-        self.memory.require(state.size_bytes() + self.seen.as_ref().map_or(0, KeyTable::size_bytes))?;
-        let result = self.function.finish(&mut *state, &[], &frame.context)?;
-        self.progress = Some((state, rows, result.clone()));
-        Ok(result)
+        self.memory.require(state.size_bytes() + self.seen.as_ref().map_or(0, KeyTable::size_bytes))
     }
 
     /// Removes rows from a state, and returns whether it is still valid.

@@ -69,3 +69,4 @@ SELECT concat_ws('-', VARIADIC tags), format('%s %s', VARIADIC ARRAY[1, 2]), jso
 SELECT json_object('a': id, 'b' VALUE city), json_array(id, city, 'x'), json_object(), json_array(), json_scalar(id), json_object('{a,1}') FROM members
 SELECT json_object('a': details), json_array(details, NULL) FROM books
 SELECT json_arrayagg(city ORDER BY id), json_objectagg(id: city) FILTER (WHERE id = 2) FROM members
+SELECT json_arrayagg(city), jsonb_agg_strict(city) FROM members WHERE city IS NULL
