@@ -18,7 +18,9 @@ pub(super) fn identity() -> Arc<Function> {
 /// Returns the function for a subscript of a `name`, which is an array of 64 bytes that is padded with zeros.
 pub(super) fn name_byte() -> Arc<Function> {
     scalar("name_byte", |call| match usize::try_from(call.int(1)?) {
-        Ok(position @ 0..64) => io::receive(&[call.text(0)?.bytes().nth(position).unwrap_or(0)], call.result_type),
+        Ok(position @ 0..64) => {
+            io::receive(&[call.text(0)?.as_bytes().get(position).copied().unwrap_or(0)], call.result_type)
+        }
         _ => Ok(Datum::Null),
     })
 }

@@ -174,6 +174,8 @@ fn table(printed: &str) -> Vec<Vec<Option<String>>> {
 }
 
 fn without_modifier(name: &str) -> String {
+    // The fields of an interval, as in `interval day`, are its modifier.
+    let name = if name.starts_with("interval ") { "interval" } else { name };
     name.split(['(', ')']).step_by(2).collect::<String>().replace("bpchar", "character")
 }
 
