@@ -25,9 +25,22 @@ const SYNONYMS: [(&str, &str); 6] = [
     ("user", "current_user"),
 ];
 
+/// The functions that other dialects call with other literals, or without `OVER` and `WITHIN GROUP`.
+const SHARED_NAMES: [&str; 8] = [
+    "array_sort",
+    "date_part",
+    "date_trunc",
+    "first_value",
+    "last_value",
+    "nth_value",
+    "percentile_cont",
+    "to_timestamp",
+];
+
 /// The bound arguments of a call.
 #[derive(Default)]
-struct Arguments { positional: Vec<Expr>,
+struct Arguments {
+    positional: Vec<Expr>,
     named: Vec<(String, Expr)>,
     /// Whether the last argument is an array after `VARIADIC`.
     is_variadic: bool,
@@ -67,7 +80,7 @@ impl Binder<'_> {
         }
         let has_bare_parentheses = arguments.positional.is_empty() && !arguments.is_star;
         let is_star = arguments.is_star;
-        let resolved = self.resolve(&name, arguments)?;
+        let resolved = self.resolve_shared(&name, arguments, function)?;
         let is_aggregate = matches!(resolved.call.function.body, Body::Aggregate(_) | Body::OrderedSet(_));
         if is_aggregate && has_bare_parentheses {
             return Err(wrong_kind(format!("{name}(*) must be used to call a parameterless aggregate function")));
@@ -116,14 +129,20 @@ impl Binder<'_> {
 
     fn arguments(&mut self, list: &FunctionArgumentList) -> Result<Arguments> {
         if list.args.len() > ARGUMENTS_MAX {
-            return Err(TOO_MANY_ARGUMENTS.error(format!("cannot pass more than {ARGUMENTS_MAX} arguments to a function")));
+            return Err(
+                TOO_MANY_ARGUMENTS.error(format!("cannot pass more than {ARGUMENTS_MAX} arguments to a function"))
+            );
         }
         let mut arguments = Arguments::default();
         for argument in &list.args {
             let (name, value) = match argument {
                 FunctionArg::Named { name, arg, .. } => (Some(&name.value), arg),
                 FunctionArg::Unnamed(value) if arguments.named.is_empty() && !arguments.is_variadic => (None, value),
-                _ => return Err(SqlState::SYNTAX_ERROR.error("a positional argument cannot follow a named or variadic one")),
+                _ => {
+                    return Err(
+                        SqlState::SYNTAX_ERROR.error("a positional argument cannot follow a named or variadic one")
+                    );
+                }
             };
             let value = match value {
                 FunctionArgExpr::Expr(ast::Expr::Prefixed { prefix, value }) if prefix.value == VARIADIC => {
@@ -132,7 +151,9 @@ impl Binder<'_> {
                 }
                 FunctionArgExpr::Expr(value) => self.expr(value)?,
                 FunctionArgExpr::QualifiedWildcard(name) => self.whole_row(&identifiers(name))?,
-                FunctionArgExpr::Wildcard if list.args.len() == 1 => return Ok(Arguments { is_star: true, ..arguments }),
+                FunctionArgExpr::Wildcard if list.args.len() == 1 => {
+                    return Ok(Arguments { is_star: true, ..arguments });
+                }
                 other => return Err(SqlState::SYNTAX_ERROR.error(format!("syntax error at or near \"{other}\""))),
             };
             match name {
@@ -160,10 +181,26 @@ impl Binder<'_> {
             return None;
         }
         let target = type_named(name).filter(|target| cast::context(&argument.data_type, target).is_some())?;
-        let is_exact = |function: &Arc<Function>| {
-            matches!(function.parameters[..], [parameter] if parameter.fixed_type().as_ref() == Some(&argument.data_type))
-        };
+        let is_exact = |function: &Arc<Function>| matches!(function.parameters[..], [parameter] if parameter.fixed_type().as_ref() == Some(&argument.data_type));
         (!self.overloads(name).iter().any(is_exact)).then_some(target)
+    }
+
+    /// As an extension, a call of one of the [`SHARED_NAMES`] that PostgreSQL rejects can be one of a foreign function.
+    fn resolve_shared(&mut self, name: &str, arguments: Arguments, function: &ast::Function) -> Result<ForeignCall> {
+        if !SHARED_NAMES.contains(&name) || !arguments.named.is_empty() || !function.within_group.is_empty() {
+            return self.resolve(name, arguments);
+        }
+        let positional = arguments.positional.clone();
+        let resolved = self.resolve(name, arguments);
+        let is_rejected = match resolved.as_ref().map(|resolved| &resolved.call.function.body) {
+            Ok(Body::Window(_)) => function.over.is_none(),
+            Ok(Body::OrderedSet(_)) | Err(_) => true,
+            Ok(_) => false,
+        };
+        if is_rejected && let Some(foreign) = self.environment.foreign_function(name, &positional)? {
+            return self.adopt(foreign);
+        }
+        resolved
     }
 
     fn resolve(&mut self, name: &str, arguments: Arguments) -> Result<ForeignCall> {
@@ -186,17 +223,24 @@ impl Binder<'_> {
 
     /// Chooses among the overloads that take the named arguments at the same positions as the first one that has them all.
     fn resolve_named(&mut self, name: &str, overloads: &[Arc<Function>], arguments: &Arguments) -> Result<ForeignCall> {
-        let arrangements: Vec<_> = overloads.iter().filter_map(|function| Some((function, arrange(function, arguments)?))).collect();
+        let arrangements: Vec<_> =
+            overloads.iter().filter_map(|function| Some((function, arrange(function, arguments)?))).collect();
         let Some((_, arranged)) = arrangements.first() else {
             let named = arguments.named.iter().map(|(_, value)| value);
             return Err(resolve::undefined(name, &types_of(arguments.positional.iter().chain(named))));
         };
-        let alike = arrangements.iter().filter(|(_, other)| other == arranged).map(|(function, _)| Arc::clone(function));
+        let alike =
+            arrangements.iter().filter(|(_, other)| other == arranged).map(|(function, _)| Arc::clone(function));
         let resolution = resolve::overload(name, &alike.collect::<Vec<_>>(), &types_of(arranged))?;
         self.apply(resolution, arranged.clone())
     }
 
-    fn resolve_variadic(&mut self, name: &str, mut overloads: Vec<Arc<Function>>, arguments: Vec<Expr>) -> Result<ForeignCall> {
+    fn resolve_variadic(
+        &mut self,
+        name: &str,
+        mut overloads: Vec<Arc<Function>>,
+        arguments: Vec<Expr>,
+    ) -> Result<ForeignCall> {
         let last = arguments.len().saturating_sub(1);
         let mut types = types_of(&arguments);
         types[last] = match types[last].element() {

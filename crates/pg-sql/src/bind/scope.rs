@@ -80,7 +80,11 @@ pub(super) enum Role {
     /// No name refers to the column.
     Internal,
     /// A column of an item in FROM, with its names and the primary key of its table.
-    Input { item: Option<Arc<str>>, name: Arc<str>, primary_key: Rc<[ColumnId]> },
+    Input {
+        item: Option<Arc<str>>,
+        name: Arc<str>,
+        primary_key: Rc<[ColumnId]>,
+    },
     Aggregate,
     Window,
     Set,
@@ -101,8 +105,8 @@ pub(super) struct Item {
     pub(super) table: Option<TableName>,
     pub(super) columns: Vec<Column>,
     /// The columns that `*` does not stand for, such as `tableoid`.
-pub(super) system_columns: Vec<Column>,
-/// Whether the columns need the item's name, because those of a join stand for them.
+    pub(super) system_columns: Vec<Column>,
+    /// Whether the columns need the item's name, because those of a join stand for them.
     pub(super) is_merged: bool,
     /// Whether the item is a function with one value, for which its name stands.
     pub(super) is_scalar: bool,
@@ -142,12 +146,18 @@ fn find_column<'a>(columns: impl Iterator<Item = &'a Column>, name: &str) -> Res
 }
 
 impl Item {
+    /// As an extension, `value` names the only column of a function such as `generate_series`, if it names nothing else.
+    fn function_value(&self, name: &str) -> Option<Expr> {
+        self.columns.first().filter(|_| self.is_scalar && name == "value").map(|column| column.value.clone())
+    }
+
     fn is_named(&self, qualified: &[Ident]) -> bool {
         let Some((name, schemas)) = qualified.split_last() else { return false };
         let is_in_schema = |table: &TableName| {
             table.parts.iter().rev().skip(1).zip(schemas.iter().rev()).all(|(own, given)| *own == given.value)
         };
-        self.name.as_deref() == Some(&name.value) && (schemas.is_empty() || self.table.as_ref().is_some_and(is_in_schema))
+        self.name.as_deref() == Some(&name.value)
+            && (schemas.is_empty() || self.table.as_ref().is_some_and(is_in_schema))
     }
 }
 
@@ -171,6 +181,7 @@ impl Binder<'_> {
         for length in (1..parts.len().min(4)).rev() {
             if let Some(item) = self.find_item(&parts[..length])? {
                 let column = find_column(item.columns.iter().chain(&item.system_columns), &parts[length].value)?;
+                let column = column.or_else(|| item.function_value(&parts[length].value));
                 let column = column.ok_or_else(|| undefined_column(&join(&parts[..=length]), item.columns.iter()))?;
                 return parts[length + 1..].iter().try_fold(column, |row, name| self.field(row, &name.value));
             }
@@ -194,6 +205,9 @@ impl Binder<'_> {
         if let Some(aliased) = self.alias(&name.value)? {
             return Ok(aliased);
         }
+        if let Some(value) = self.level.items.iter().find_map(|item| item.function_value(&name.value)) {
+            return Ok(value);
+        }
         if name.quote_style.is_none() && syntax::is_reserved(&name.value) {
             return Err(SqlState::SYNTAX_ERROR.error(format!("syntax error at or near \"{name}\"")));
         }
@@ -212,10 +226,11 @@ impl Binder<'_> {
 
     fn unqualified_column(&self, name: &str) -> Result<Option<Expr>> {
         let find = |level: &Level| {
-let system_columns = level.items.iter().filter(|item| !item.is_merged).flat_map(|item| &item.system_columns);
-find_column(visible_columns(&level.items).chain(system_columns), name).transpose()
-};
-self.levels().find_map(find).transpose()
+            let system_columns =
+                level.items.iter().filter(|item| !item.is_merged).flat_map(|item| &item.system_columns);
+            find_column(visible_columns(&level.items).chain(system_columns), name).transpose()
+        };
+        self.levels().find_map(find).transpose()
     }
 
     fn find_item(&self, name: &[Ident]) -> Result<Option<&Item>> {
@@ -278,7 +293,8 @@ fn undefined_column<'a>(name: &str, columns: impl Iterator<Item = &'a Column>) -
     names.sort();
     names.dedup();
     let list = (!names.is_empty()).then(|| format!("Columns are {}.", names.join(", ")));
-    let advice = (!unnamed.is_empty()).then(|| "An expression needs a name from AS in the table's definition.".to_owned());
+    let advice =
+        (!unnamed.is_empty()).then(|| "An expression needs a name from AS in the table's definition.".to_owned());
     let hint = list.into_iter().chain(advice).reduce(|first, second| format!("{first} {second}"));
     let error = SqlState::UNDEFINED_COLUMN.error(format!("column {name} does not exist"));
     hint.into_iter().fold(error, Error::with_hint)

@@ -29,19 +29,44 @@ fn calls_of(function: &ast::Function) -> Result<Vec<ast::Function>> {
         syntax::function(function.name.clone(), vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(array.clone()))])
     };
     Ok(match plain_arguments(function) {
-        Some(arrays) if arrays.len() > 1 && function_name(&function.name)? == "unnest" => arrays.into_iter().map(unnest).collect(),
+        Some(arrays) if arrays.len() > 1 && function_name(&function.name)? == "unnest" => {
+            arrays.into_iter().map(unnest).collect()
+        }
+        Some(bounds) if function_name(&function.name)? == "range" => vec![series_before(&bounds)?],
         _ => vec![function.clone()],
     })
 }
 
+/// As an extension, `range([start,] stop [, step])` is a series of integers that excludes `stop`.
+fn series_before(bounds: &[&Syntax]) -> Result<ast::Function> {
+    let number = |digits: &str| Syntax::value(ast::Value::Number(digits.to_owned(), false));
+    let (start, stop, step) = match *bounds {
+        [stop] => (number("0"), stop, number("1")),
+        [start, stop] => (start.clone(), stop, number("1")),
+        [start, stop, step] => (start.clone(), stop, step.clone()),
+        _ => return Err(SqlState::UNDEFINED_FUNCTION.error("function range takes one to three arguments")),
+    };
+    let direction = syntax::call("int8", vec![syntax::call("sign", vec![step.clone()])]);
+    let last =
+        Syntax::BinaryOp { left: Box::new(stop.clone()), op: ast::BinaryOperator::Minus, right: Box::new(direction) };
+    let arguments = [start, last, step].map(|argument| FunctionArg::Unnamed(FunctionArgExpr::Expr(argument)));
+    Ok(syntax::function(ast::Ident::new("generate_series").into(), arguments.into()))
+}
+
 impl Binder<'_> {
-    pub(super) fn table_function(&mut self, function: &ast::Function, has_ordinality: bool, alias: Option<&TableAlias>) -> Result<Source> {
+    pub(super) fn table_function(
+        &mut self,
+        function: &ast::Function,
+        has_ordinality: bool,
+        alias: Option<&TableAlias>,
+    ) -> Result<Source> {
         let name = function_name(&function.name)?;
         if matches!(name.as_str(), "tumble" | "hop" | "cumulate") && !has_ordinality {
             return self.time_windows(&name, function, alias);
         }
         let functions = calls_of(function)?;
-        let own_name = |function: &ast::Function| Arc::<str>::from(name_parts(&function.name).pop().unwrap_or_default());
+        let own_name =
+            |function: &ast::Function| Arc::<str>::from(name_parts(&function.name).pop().unwrap_or_default());
         // The alias is empty in `function() AS (column type)`.
         let given_name = alias.map(|alias| alias.name.value.as_str()).filter(|name| !name.is_empty()).map(Arc::from);
         let definitions = alias.filter(|alias| alias.columns.iter().any(|column| column.data_type.is_some()));
@@ -55,13 +80,16 @@ impl Binder<'_> {
                 is_scalar = false;
             } else if let Type::Record(fields) = &self.columns[id.0].data_type {
                 if fields.is_empty() {
-                    return Err(SqlState::SYNTAX_ERROR.error("a column definition list is required for functions returning \"record\""));
+                    return Err(SqlState::SYNTAX_ERROR
+                        .error("a column definition list is required for functions returning \"record\""));
                 }
                 columns.extend(self.fields(self.reference(id))?);
                 is_scalar = false;
             } else {
                 let output_name = call.function.columns.first().map(|(name, _)| Arc::from(*name));
-                let name = output_name.or(given_name.clone().filter(|_| functions.len() == 1)).unwrap_or_else(|| own_name(function));
+                let name = output_name
+                    .or(given_name.clone().filter(|_| functions.len() == 1))
+                    .unwrap_or_else(|| own_name(function));
                 columns.push(Column { name, value: self.reference(id) });
             }
             calls.push((id, call));
@@ -93,7 +121,9 @@ impl Binder<'_> {
         let call = match (self.level.set_calls.pop(), value.kind) {
             (Some((result, call)), ExprKind::Column(used)) if used == result && self.level.set_calls.is_empty() => call,
             (Some(_), _) => {
-                return Err(SqlState::FEATURE_NOT_SUPPORTED.error("set-returning functions must appear at top level of FROM"));
+                return Err(
+                    SqlState::FEATURE_NOT_SUPPORTED.error("set-returning functions must appear at top level of FROM")
+                );
             }
             (None, ExprKind::Call(call)) => call,
             (None, kind) => FunctionCall { function: intrinsics::identity(), arguments: vec![Expr { kind, ..value }] },
@@ -104,7 +134,8 @@ impl Binder<'_> {
     /// Gives the anonymous records in a column the fields that an alias defines, and returns those.
     fn defined_columns(&mut self, records: ColumnId, alias: &TableAlias) -> Result<Vec<Column>> {
         if !matches!(&self.columns[records.0].data_type, Type::Record(fields) if fields.is_empty()) {
-            return Err(SqlState::SYNTAX_ERROR.error("a column definition list is only allowed for functions returning \"record\""));
+            return Err(SqlState::SYNTAX_ERROR
+                .error("a column definition list is only allowed for functions returning \"record\""));
         }
         let mut fields = Vec::new();
         let mut modifiers = Vec::new();
@@ -131,7 +162,9 @@ impl Binder<'_> {
                 .with_hint(format!("Write {name}(TABLE name, DESCRIPTOR(timestamp column), {lengths} [, offset])."))
         };
         let arguments = plain_arguments(function).ok_or_else(misuse)?;
-        let [Syntax::Subquery(query), Syntax::Function(descriptor), intervals @ ..] = arguments.as_slice() else { return Err(misuse()) };
+        let [Syntax::Subquery(query), Syntax::Function(descriptor), intervals @ ..] = arguments.as_slice() else {
+            return Err(misuse());
+        };
         let described = plain_arguments(descriptor).filter(|_| descriptor.name.to_string() == "descriptor");
         let Some([Syntax::Identifier(time)]) = described.as_deref() else { return Err(misuse()) };
         let rows = self.query(query)?;
@@ -150,9 +183,12 @@ impl Binder<'_> {
             4 => {}
             _ => return Err(misuse()),
         }
-        let bounds = ["window_start", "window_end", "window_time"].map(|name| Field { name: name.into(), data_type: Type::TIMESTAMP });
+        let bounds = ["window_start", "window_end", "window_time"]
+            .map(|name| Field { name: name.into(), data_type: Type::TIMESTAMP });
         let id = self.new_column(&Type::Record(bounds.into()), Role::Internal);
-        for (bound, data_type) in self.fields(self.reference(id))?.into_iter().zip([Type::TIMESTAMP, Type::TIMESTAMP, time_type]) {
+        for (bound, data_type) in
+            self.fields(self.reference(id))?.into_iter().zip([Type::TIMESTAMP, Type::TIMESTAMP, time_type])
+        {
             columns.push(Column { value: self.cast(bound.value, &data_type, Some(Modifier::Precision(3)))?, ..bound });
         }
         let call = FunctionCall { function: intrinsics::time_windows(name == "cumulate"), arguments };

@@ -43,7 +43,9 @@ const NAMES: [(Form, &str); 18] = [
     (Form::Greatest, "greatest"),
     (Form::Grouping, "grouping"),
     (Form::GroupingSets, "grouping sets"),
-    (Form::JsonArray, "json array"),(Form::JsonObject, "json object"),(Form::Least, "least"),
+    (Form::JsonArray, "json array"),
+    (Form::JsonObject, "json object"),
+    (Form::Least, "least"),
     (Form::LocalTime, "localtime"),
     (Form::LocalTimestamp, "localtimestamp"),
     (Form::NullIf, "nullif"),
@@ -98,7 +100,7 @@ pub(crate) fn function(name: ast::ObjectName, arguments: Vec<FunctionArg>) -> as
 }
 
 /// Returns a call with positional arguments.
-pub(super) fn call(name: &str, arguments: Vec<Expr>) -> Expr {
+pub(crate) fn call(name: &str, arguments: Vec<Expr>) -> Expr {
     let arguments = arguments.into_iter().map(|argument| FunctionArg::Unnamed(FunctionArgExpr::Expr(argument)));
     Expr::Function(function(Ident::new(name).into(), arguments.collect()))
 }

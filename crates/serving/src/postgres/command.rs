@@ -57,14 +57,14 @@ pub(super) enum Command {
     Prepare {
         name: String,
         /// A query whose columns have the declared types of the parameters.
-        types: Arc<ReadStatement>,
+        types: Option<Arc<ReadStatement>>,
         read: Arc<ReadStatement>,
         text_bytes: usize,
     },
     Execute {
         name: String,
         /// A query whose only row has the values of the parameters.
-        arguments: Arc<ReadStatement>,
+        arguments: Option<Arc<ReadStatement>>,
     },
     /// Removes one prepared statement, or all.
     Deallocate(Option<String>),
@@ -87,8 +87,8 @@ pub(super) enum Command {
 /// A statement that controls the transaction.
 #[derive(Debug)]
 pub(super) enum TransactionCommand {
-    /// Begins a transaction with these modes.
-    Begin(Vec<SettingChange>),
+    /// Begins a transaction with these modes. The command tag repeats the statement's first words.
+    Begin(Vec<SettingChange>, &'static str),
     Commit,
     Rollback,
     Savepoint(String),
@@ -183,7 +183,8 @@ fn transaction(verb: &str, words: &mut Words<'_>) -> StatementResult<Transaction
         words.name()
     };
     let command = match verb {
-        "begin" | "start" => TransactionCommand::Begin(transaction_modes(words, "")?),
+        "begin" => TransactionCommand::Begin(transaction_modes(words, "")?, "BEGIN"),
+        "start" => TransactionCommand::Begin(transaction_modes(words, "")?, "START TRANSACTION"),
         "commit" => TransactionCommand::Commit,
         "savepoint" => TransactionCommand::Savepoint(words.name()?),
         "release" => TransactionCommand::Release(savepoint(words)?),
@@ -307,9 +308,9 @@ fn keyword(word: &str) -> TokenWithSpan {
     TokenWithSpan::wrap(Token::make_keyword(word))
 }
 
-/// Returns the query that selects a list of expressions.
-fn select(list: &[TokenWithSpan]) -> StatementResult<Arc<ReadStatement>> {
-    ReadStatement::parse([&[keyword("SELECT")], list].concat())
+/// Returns the query that selects a list of expressions, unless the list is empty.
+fn select(list: &[TokenWithSpan]) -> StatementResult<Option<Arc<ReadStatement>>> {
+    (!list.is_empty()).then(|| ReadStatement::parse([&[keyword("SELECT")], list].concat())).transpose()
 }
 
 fn prepare(words: &mut Words<'_>, text_bytes: usize) -> StatementResult<Command> {

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use weir_pg_types::{Datum, SqlState, Type, cast};
+use weir_pg_types::{SqlState, Type, cast};
 use weir_types::{Code, Error};
 
 use super::command::Command;
@@ -94,34 +94,44 @@ impl Session<'_> {
     pub(super) async fn prepare_query(
         &mut self,
         name: &str,
-        types: &Arc<ReadStatement>,
+        types: Option<&Arc<ReadStatement>>,
         read: &Arc<ReadStatement>,
         text_bytes: usize,
     ) -> StatementResult<()> {
-        let declared = self.plan(types, &[]).await?.columns;
-        let declared: Vec<Type> = declared.iter().map(|column| column.data_type.clone()).collect();
+        let mut declared = Vec::new();
+        if let Some(types) = types {
+            declared.extend(self.plan(types, &[]).await?.columns.iter().map(|column| column.data_type.clone()));
+        }
         let parameter_types = self.plan(read, &declared).await?.parameter_types;
         self.prepare(name.to_owned(), Command::Read(Arc::clone(read)), parameter_types, text_bytes).await
     }
 
     /// Starts `EXECUTE`. The only row of the query `arguments` has the values of the parameters.
-    pub(super) async fn open_prepared(&mut self, name: &str, arguments: &Arc<ReadStatement>) -> StatementResult<Rows> {
+    pub(super) async fn open_prepared(
+        &mut self,
+        name: &str,
+        arguments: Option<&Arc<ReadStatement>>,
+    ) -> StatementResult<Rows> {
         let statement = self.statement(name)?;
         let Command::Read(read) = &statement.command else {
             return Err(StatementError::unsupported("EXECUTE of a statement other than a query"));
         };
         let types = statement.parameter_types.clone();
-        let mut arguments = self.read(arguments, &Parameters::default()).await?;
-        let batch = output::interruptible(self.wire, &self.cancellation, arguments.next()).await?;
-        let row: Vec<Datum> = batch.iter().flat_map(RowBatch::rows).flatten().cloned().collect();
+        let mut row = Vec::new();
+        if let Some(arguments) = arguments {
+            let mut rows = self.read(arguments, &Parameters::default()).await?;
+            let batch = output::interruptible(self.wire, &self.cancellation, rows.next()).await?;
+            let values = batch.iter().flat_map(RowBatch::rows).flatten().cloned();
+            row.extend(values.zip(rows.columns().iter().map(|column| column.data_type.clone())));
+        }
         if row.len() != types.len() {
             let message = format!("wrong number of parameters for prepared statement \"{name}\"");
             return Err(SqlState::SYNTAX_ERROR.error(message));
         }
         let context = self.engine.context(&self.scope);
         let mut values = Vec::new();
-        for ((value, column), target) in row.iter().zip(arguments.columns().iter()).zip(&types) {
-            values.push(cast::convert(value, &column.data_type, target, &context)?);
+        for ((value, source), target) in row.iter().zip(&types) {
+            values.push(cast::convert(value, source, target, &context)?);
         }
         self.read(read, &Parameters { types, values }).await
     }

@@ -203,7 +203,9 @@ impl<'a> Session<'a> {
         match command {
             Command::Read(read) => self.read(read, parameters).await.map(Some),
             Command::Describe(text) => Box::pin(self.describe_at_leader(text)).await.map(Some),
-            Command::Execute { name, arguments } => Box::pin(self.open_prepared(name, arguments)).await.map(Some),
+            Command::Execute { name, arguments } => {
+                Box::pin(self.open_prepared(name, arguments.as_ref())).await.map(Some)
+            }
             Command::Show(Some(name)) => {
                 let unknown = || Error::not_found(format!("unrecognized configuration parameter \"{name}\""));
                 let value = self.scope.settings.get(name).ok_or_else(unknown)?;
@@ -260,7 +262,7 @@ impl<'a> Session<'a> {
                 "DECLARE CURSOR".to_owned()
             }
             Command::Prepare { name, types, read, text_bytes } => {
-                Box::pin(self.prepare_query(name, types, read, *text_bytes)).await?;
+                Box::pin(self.prepare_query(name, types.as_ref(), read, *text_bytes)).await?;
                 "PREPARE".to_owned()
             }
             Command::Fetch(fetch) => Box::pin(self.fetch(fetch, formats)).await?,

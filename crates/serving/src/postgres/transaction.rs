@@ -43,7 +43,7 @@ impl Session<'_> {
     /// Executes a statement, and returns its command tag.
     pub(super) fn control_transaction(&mut self, command: &TransactionCommand) -> StatementResult<&'static str> {
         Ok(match (command, &mut self.transaction) {
-            (TransactionCommand::Begin(modes), _) => self.begin(modes).map(|()| "BEGIN")?,
+            (TransactionCommand::Begin(modes, tag), _) => self.begin(modes).map(|()| tag)?,
             (TransactionCommand::Commit, _) => self.end_transaction(true),
             (TransactionCommand::Rollback, _) => self.end_transaction(false),
             (_, None) => {

@@ -110,6 +110,10 @@ impl QueryEnvironment {
         Ok(warnings)
     }
 
+    pub(super) fn has_views(&self) -> bool {
+        self.views().next().is_some()
+    }
+
     fn views(&self) -> impl Iterator<Item = &PlainView> {
         self.relations
             .values()

@@ -186,7 +186,7 @@ impl Engine {
             parameter_types: parameter_types.to_vec(),
             resources: Arc::clone(&self.resources),
         };
-        if statement.is_short {
+        if statement.is_short && !binding.environment.has_views() {
             return binding.bind(query);
         }
         let statement = Arc::clone(statement);

@@ -54,7 +54,7 @@ fn a_table_is_created_altered_suspended_and_dropped() {
     psql.rows(TOTALS);
     becomes(["1|17", "2|6", "3|2"], all);
     psql.rows("DROP MATERIALIZED TABLE totals");
-    assert_eq!(psql.rows("SELECT count(*) FROM information_schema.tables"), ["0"]);
+    assert_eq!(psql.rows("SELECT count(*) FROM information_schema.tables WHERE table_schema = 'public'"), ["0"]);
 }
 
 #[test]

@@ -17,15 +17,18 @@ use weir_pg_types::{Body, Call, Context, Datum, Function, Param, SqlState, Type,
 
 use crate::error::{StatementError, StatementResult};
 
-/// Resolves a call. If both libraries accept it, DataFusion's function is used, except for `date_format`, whose patterns
-/// differ.
+/// The functions that mean something else in DataFusion than in Weir's manual.
+const FLINK_NAMES: [&str; 3] = ["date_format", "decode", "encode"];
+
+/// Resolves a call. If both libraries accept it, DataFusion's function is used.
 pub(super) fn function(name: &str, arguments: &[Expr], context: &Context) -> StatementResult<Option<ForeignCall>> {
-    if let ("approx_percentile_cont" | "quantile_cont", [fraction, _]) = (name, arguments)
+    if let ("approx_percentile_cont" | "quantile_cont", [fraction, value]) = (name, arguments)
         && constant(fraction).is_some()
+        && constant(value).is_none()
     {
         return percentile(arguments).map(Some);
     }
-    let of_datafusion = (name != "date_format").then(|| datafusion::resolve(name, arguments, context)).flatten();
+    let of_datafusion = (!FLINK_NAMES.contains(&name)).then(|| datafusion::resolve(name, arguments, context)).flatten();
     let resolved = match of_datafusion {
         Some(Ok(implementation)) => Some(Ok(implementation)),
         failed => flink::resolve(name, arguments, context).filter(|own| own.is_ok() || failed.is_none()).or(failed),
