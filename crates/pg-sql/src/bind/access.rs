@@ -71,7 +71,8 @@ impl Binder<'_> {
                 format!("column notation .{name} applied to type {}, which is not a composite type", row.data_type);
             return Err(SqlState::WRONG_OBJECT_TYPE.error(message));
         };
-        // As an extension, the field of a ROW column is found in any case, because only the names of columns keep theirs.
+        // As an extension, the field of a ROW column is found in any case, because only the names of columns keep
+        // theirs.
         let exact = fields.iter().position(|field| *field.name == *name);
         match exact.or_else(|| fields.iter().position(|field| field.name.eq_ignore_ascii_case(name))) {
             Some(position) => Ok(field_at(row, position, &fields[position].data_type)),

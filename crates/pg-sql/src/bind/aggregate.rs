@@ -10,7 +10,6 @@ use super::{Binder, ForeignCall, build};
 use crate::plan::{AggregateCall, ColumnId, Expr, ExprKind, SortKey};
 use crate::syntax::name_parts;
 
-
 /// The result of `GROUPING` has a bit for each argument.
 const GROUPING_ARGUMENTS_MAX: usize = 31;
 
@@ -73,13 +72,19 @@ impl Binder<'_> {
             check_distinct(&aggregate)?;
         }
         // As an extension, IGNORE NULLS skips the rows whose first argument is NULL.
-        if let (Some(ast::NullTreatment::IgnoreNulls), [value, ..]) = (function.null_treatment, &aggregate.call.arguments[..]) {
+        if let (Some(ast::NullTreatment::IgnoreNulls), [value, ..]) =
+            (function.null_treatment, &aggregate.call.arguments[..])
+        {
             let is_present = build::not(build::is_null(value.clone()));
             aggregate.filter = Some(build::and(aggregate.filter.into_iter().chain([is_present]).collect()));
         }
         let sorted = aggregate.order.iter().map(|key| &key.value);
-        let depth = self.aggregation_depth(&aggregate.call.arguments.iter().chain(&aggregate.filter).chain(sorted).collect::<Vec<_>>())?;
-        if let Some((id, _)) = self.level_at(depth).aggregates.iter().find(|(_, other)| is_same_aggregate(other, &aggregate)) {
+        let depth = self.aggregation_depth(
+            &aggregate.call.arguments.iter().chain(&aggregate.filter).chain(sorted).collect::<Vec<_>>(),
+        )?;
+        if let Some((id, _)) =
+            self.level_at(depth).aggregates.iter().find(|(_, other)| is_same_aggregate(other, &aggregate))
+        {
             let id = *id;
             return Ok(self.reference(id));
         }
@@ -97,18 +102,27 @@ impl Binder<'_> {
         let name = &resolved.call.function.name;
         let is_ordered_set = matches!(resolved.call.function.body, Body::OrderedSet(_));
         match (function.within_group.as_slice(), list.clauses.as_slice(), resolved.call.arguments.last()) {
-            ([], ..) if is_ordered_set => Err(wrong_kind(format!("WITHIN GROUP is required for ordered-set aggregate {name}"))),
+            ([], ..) if is_ordered_set => {
+                Err(wrong_kind(format!("WITHIN GROUP is required for ordered-set aggregate {name}")))
+            }
             ([], [], _) => Ok(Vec::new()),
             ([], [FunctionArgumentClause::OrderBy(keys)], _) => self.sort_keys(keys),
-            _ if !is_ordered_set => Err(wrong_kind(format!("{name} is not an ordered-set aggregate, so it cannot have WITHIN GROUP"))),
+            _ if !is_ordered_set => {
+                Err(wrong_kind(format!("{name} is not an ordered-set aggregate, so it cannot have WITHIN GROUP")))
+            }
             ([key], [], Some(sorted)) if list.duplicate_treatment.is_none() => Ok(vec![sort_key(sorted.clone(), key)?]),
-            _ => Err(SqlState::SYNTAX_ERROR.error("WITHIN GROUP takes one sort key, without DISTINCT or another ORDER BY")),
+            _ => {
+                Err(SqlState::SYNTAX_ERROR
+                    .error("WITHIN GROUP takes one sort key, without DISTINCT or another ORDER BY"))
+            }
         }
     }
 
     pub(super) fn grouping_call(&mut self, operands: &[&ast::Expr]) -> Result<Expr> {
         if operands.len() > GROUPING_ARGUMENTS_MAX {
-            return Err(TOO_MANY_ARGUMENTS.error(format!("GROUPING must have at most {GROUPING_ARGUMENTS_MAX} arguments")));
+            return Err(
+                TOO_MANY_ARGUMENTS.error(format!("GROUPING must have at most {GROUPING_ARGUMENTS_MAX} arguments"))
+            );
         }
         let keys = self.exprs(operands.iter().copied())?;
         let depth = self.aggregation_depth(&keys.iter().collect::<Vec<_>>())?;
@@ -121,16 +135,21 @@ impl Binder<'_> {
         Ok(self.reference(id))
     }
 
-    /// Returns the depth of the innermost level whose columns the operands of an aggregate use, after checking its place.
+    /// Returns the depth of the innermost level whose columns the operands of an aggregate use, after checking its
+    /// place.
     fn aggregation_depth(&mut self, operands: &[&Expr]) -> Result<usize> {
         let ids = operands.iter().flat_map(|operand| operand.references().columns);
         let columns: Vec<_> = ids.map(|id| &self.columns[id.0]).collect();
         let depth = columns.iter().map(|column| column.depth).max().unwrap_or(self.depth());
         for column in columns.iter().filter(|column| column.depth == depth) {
             match column.role {
-                Role::Aggregate => return Err(SqlState::GROUPING_ERROR.error("aggregate function calls cannot be nested")),
+                Role::Aggregate => {
+                    return Err(SqlState::GROUPING_ERROR.error("aggregate function calls cannot be nested"));
+                }
                 Role::Window => {
-                    return Err(SqlState::GROUPING_ERROR.error("aggregate function calls cannot contain window function calls"));
+                    return Err(
+                        SqlState::GROUPING_ERROR.error("aggregate function calls cannot contain window function calls")
+                    );
                 }
                 Role::Set => return Err(sets_in_arguments("aggregate")),
                 Role::Internal | Role::Input { .. } => {}

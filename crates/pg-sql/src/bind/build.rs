@@ -118,7 +118,10 @@ pub(super) fn is_same(left: &Expr, right: &Expr) -> bool {
     left == right && format!("{left:?}") == format!("{right:?}")
 }
 
-pub(super) fn are_same<'a>(left: impl IntoIterator<Item = &'a Expr>, right: impl IntoIterator<Item = &'a Expr>) -> bool {
+pub(super) fn are_same<'a>(
+    left: impl IntoIterator<Item = &'a Expr>,
+    right: impl IntoIterator<Item = &'a Expr>,
+) -> bool {
     let mut right = right.into_iter();
     left.into_iter().all(|left| right.next().is_some_and(|right| is_same(left, right))) && right.next().is_none()
 }
@@ -159,7 +162,12 @@ pub(super) struct Variables(Vec<(ColumnId, Expr)>);
 impl Variables {
     /// Returns an expression for `value` that can be repeated within the body of [`Variables::around`].
     pub(super) fn share(&mut self, binder: &mut Binder<'_>, value: Expr) -> Expr {
-        if is_simple(&value) {
+        if is_simple(&value) { value } else { self.define(binder, value) }
+    }
+
+    /// Like [`Variables::share`], but even a column gets a variable, so that no key of `GROUP BY` matches a test of it.
+    pub(super) fn define(&mut self, binder: &mut Binder<'_>, value: Expr) -> Expr {
+        if matches!(value.kind, ExprKind::Constant(_) | ExprKind::Parameter(_)) {
             return value;
         }
         let (variable, reference) = binder.column_for(&value);

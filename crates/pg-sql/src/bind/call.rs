@@ -6,6 +6,7 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArgumentList, F
 use weir_pg_types::{Body, Error, Function, Result, SqlState, Type, cast, registry, resolve};
 
 use super::coerce::{is_unknown, types_of};
+use super::expression::check_collation;
 use super::scope::{Role, identifiers};
 use super::type_name::type_named;
 use super::{Binder, ForeignCall, build, intrinsics};
@@ -69,8 +70,10 @@ impl Binder<'_> {
             FunctionArguments::None => return Err(Error::unsupported(format!("the expression {function}"))),
         };
         let name = function_name(&function.name)?;
+        let plain = plain_arguments(function);
+        plain.iter().flatten().try_for_each(|argument| check_collation(&name, argument))?;
         let mut arguments = self.arguments(list)?;
-        if plain_arguments(function).is_some()
+        if plain.is_some()
             && let Some(target) = self.cast_target(&name, &arguments.positional)
         {
             return self.cast(arguments.positional.remove(0), &target, None);
@@ -181,7 +184,9 @@ impl Binder<'_> {
             return None;
         }
         let target = type_named(name).filter(|target| cast::context(&argument.data_type, target).is_some())?;
-        let is_exact = |function: &Arc<Function>| matches!(function.parameters[..], [parameter] if parameter.fixed_type().as_ref() == Some(&argument.data_type));
+        let is_exact = |function: &Arc<Function>| {
+            function.parameters.iter().map(|parameter| parameter.fixed_type()).eq([Some(argument.data_type.clone())])
+        };
         (!self.overloads(name).iter().any(is_exact)).then_some(target)
     }
 
@@ -221,7 +226,8 @@ impl Binder<'_> {
         }
     }
 
-    /// Chooses among the overloads that take the named arguments at the same positions as the first one that has them all.
+    /// Chooses among the overloads that take the named arguments at the same positions as the first one that has them
+    /// all.
     fn resolve_named(&mut self, name: &str, overloads: &[Arc<Function>], arguments: &Arguments) -> Result<ForeignCall> {
         let arrangements: Vec<_> =
             overloads.iter().filter_map(|function| Some((function, arrange(function, arguments)?))).collect();

@@ -40,7 +40,8 @@ impl Binder<'_> {
             ExprKind::Constant(value) if is_unknown(&expr) => {
                 let context = self.environment.context();
                 let value = value.as_text().map_or(Ok(Datum::Null), |text| io::input(text, target, context))?;
-                let value = modifier.map(|modifier| cast::apply_modifier(&value, target, modifier)).unwrap_or(Ok(value))?;
+                let value =
+                    modifier.map(|modifier| cast::apply_modifier(&value, target, modifier)).unwrap_or(Ok(value))?;
                 return Ok(Expr { modifier, ..build::constant(value, target.clone()) });
             }
             ExprKind::Parameter(index) if is_unknown(&expr) => {

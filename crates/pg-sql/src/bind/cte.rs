@@ -76,7 +76,7 @@ impl Binder<'_> {
 
     fn push_cte(&mut self, name: &str, columns: Option<Vec<Column>>) -> CteId {
         let id = CteId(self.counts.ctes);
-self.counts.ctes += 1;
+        self.counts.ctes += 1;
         self.ctes.push(Cte { name: name.to_owned(), id, columns });
         id
     }

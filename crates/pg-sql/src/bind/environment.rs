@@ -52,8 +52,8 @@ pub trait Environment {
         Ok(None)
     }
 
-    /// Resolves an expression that only Flink's dialect has, such as `TIMESTAMPADD(DAY, $1, $2)`. Its parameters stand for
-    /// the `operands`.
+    /// Resolves an expression that only Flink's dialect has, such as `TIMESTAMPADD(DAY, $1, $2)`. Its parameters stand
+    /// for the `operands`.
     fn foreign_syntax(&self, _sql: &str, _operands: &[Expr]) -> Result<Option<ForeignCall>> {
         Ok(None)
     }

@@ -19,6 +19,22 @@ use crate::syntax::{Form, VARIADIC, name_parts, parameter_index};
 /// The collations that order strings by their code points, as Weir does.
 const COLLATIONS: [&str; 7] = ["default", "C", "POSIX", "ucs_basic", "pg_c_utf8", "C.utf8", "C.UTF-8"];
 
+/// The functions and operators that would change the case of only ASCII letters under the collation "C".
+const CASE_FUNCTIONS: [&str; 8] = ["casefold", "initcap", "lower", "upper", "~*", "!~*", "~~*", "!~~*"];
+
+/// Fails if the collation of an operand would change the result of a function or an operator.
+pub(super) fn check_collation(function: &str, operand: &Syntax) -> Result<()> {
+    match operand {
+        Syntax::Collate { collation, .. }
+            if CASE_FUNCTIONS.contains(&function)
+                && matches!(name_parts(collation).pop().as_deref(), Some("C" | "POSIX" | "ucs_basic")) =>
+        {
+            Err(Error::unsupported(format!("{function} with the collation {collation}")).with_hint("Omit COLLATE."))
+        }
+        _ => Ok(()),
+    }
+}
+
 pub(super) fn subquery(input: Relation, kind: SubqueryKind, data_type: Type) -> Expr {
     build::typed(ExprKind::Subquery(Box::new(Subquery { input, kind })), data_type)
 }
@@ -37,7 +53,9 @@ impl Binder<'_> {
             Syntax::Cast { kind, expr, data_type, format: None } => self.written_cast(kind, expr, data_type),
             Syntax::Collate { expr, collation } => self.collate(expr, collation),
             Syntax::Function(function) => self.function(function),
-            Syntax::Prefixed { prefix, value } if prefix.value != VARIADIC => self.prefix_operation(&prefix.value, value),
+            Syntax::Prefixed { prefix, value } if prefix.value != VARIADIC => {
+                self.prefix_operation(&prefix.value, value)
+            }
             Syntax::BinaryOp { left, op: BinaryOperator::Custom(symbol), right } => self.operation(left, symbol, right),
             Syntax::BinaryOp { left, op: operator @ (BinaryOperator::And | BinaryOperator::Or), right } => {
                 self.connective(left, *operator == BinaryOperator::And, right)
@@ -107,7 +125,8 @@ impl Binder<'_> {
         };
         match parse(Type::INT4).or_else(|_| parse(Type::INT8)).or_else(|_| parse(Type::NUMERIC)) {
             Err(error) if error.state() == SqlState::INVALID_TEXT_REPRESENTATION => {
-                Err(SqlState::SYNTAX_ERROR.error(format!("trailing junk after numeric literal at or near \"{digits}\"")))
+                Err(SqlState::SYNTAX_ERROR
+                    .error(format!("trailing junk after numeric literal at or near \"{digits}\"")))
             }
             result => result,
         }
@@ -119,7 +138,11 @@ impl Binder<'_> {
         };
         let parameter = &mut self.parameters[index];
         parameter.is_used = true;
-        Ok(Expr { kind: ExprKind::Parameter(index), data_type: parameter.data_type.clone(), modifier: parameter.modifier })
+        Ok(Expr {
+            kind: ExprKind::Parameter(index),
+            data_type: parameter.data_type.clone(),
+            modifier: parameter.modifier,
+        })
     }
 
     fn collate(&mut self, operand: &Syntax, collation: &ast::ObjectName) -> Result<Expr> {
@@ -131,7 +154,8 @@ impl Binder<'_> {
         }
         let name = name_parts(collation).pop().unwrap_or_default();
         if !COLLATIONS.contains(&name.as_str()) {
-            let error = SqlState::UNDEFINED_OBJECT.error(format!("collation \"{name}\" for encoding \"UTF8\" does not exist"));
+            let error =
+                SqlState::UNDEFINED_OBJECT.error(format!("collation \"{name}\" for encoding \"UTF8\" does not exist"));
             return Err(error.with_hint("Weir orders strings by their code points, as the collation \"C\" does."));
         }
         Ok(operand)
@@ -182,8 +206,9 @@ impl Binder<'_> {
 
     fn case(&mut self, operand: Option<&Syntax>, branches: &[CaseWhen], otherwise: Option<&Syntax>) -> Result<Expr> {
         let mut variables = Variables::default();
-        let operand = operand.map(|operand| self.expr(operand).and_then(|bound| self.resolve_unknown(bound))).transpose()?;
-        let operand = operand.map(|operand| variables.share(self, operand));
+        let operand =
+            operand.map(|operand| self.expr(operand).and_then(|bound| self.resolve_unknown(bound))).transpose()?;
+        let operand = operand.map(|operand| variables.define(self, operand));
         let mut conditions = Vec::new();
         let mut results = Vec::new();
         for branch in branches {
@@ -206,7 +231,8 @@ impl Binder<'_> {
     /// Rejects set-returning functions in a construct that evaluates only some of its operands.
     fn without_sets(&self, expr: Expr, construct: &str) -> Result<Expr> {
         if !self.level.set_calls.is_empty() && self.uses(&expr, self.depth(), |role| *role == Role::Set) {
-            let error = SqlState::FEATURE_NOT_SUPPORTED.error(format!("set-returning functions are not allowed in {construct}"));
+            let error = SqlState::FEATURE_NOT_SUPPORTED
+                .error(format!("set-returning functions are not allowed in {construct}"));
             return Err(error.with_hint("Move the function into a LATERAL item of FROM."));
         }
         Ok(expr)
@@ -276,11 +302,12 @@ impl Binder<'_> {
     fn null_if(&mut self, value: &Syntax, excluded: &Syntax) -> Result<Expr> {
         let mut variables = Variables::default();
         let value = self.expr(value)?;
-        let value = variables.share(self, value);
+        let value = variables.define(self, value);
         let excluded = self.expr(excluded)?;
         let is_equal = self.operator("=", value.clone(), excluded)?;
         // PostgreSQL compares a date with a timestamp without a cast.
-        let operand = is_equal.operands().into_iter().next().filter(|_| value.data_type.category() != Category::DateTime);
+        let operand =
+            is_equal.operands().into_iter().next().filter(|_| value.data_type.category() != Category::DateTime);
         let value = operand.cloned().unwrap_or(value);
         Ok(variables.around(build::null_if(is_equal, value)))
     }
@@ -288,7 +315,11 @@ impl Binder<'_> {
     fn json_constructor(&mut self, form: Form, operands: &[&Syntax]) -> Result<Expr> {
         let operands = self.exprs(operands.iter().copied())?;
         let is_binary = operands.iter().any(|operand| operand.data_type == Type::JSONB);
-        let name = format!("{}_build_{}", if is_binary { "jsonb" } else { "json" }, if form == Form::JsonArray { "array" } else { "object" });
+        let name = format!(
+            "{}_build_{}",
+            if is_binary { "jsonb" } else { "json" },
+            if form == Form::JsonArray { "array" } else { "object" }
+        );
         let mut constructor = self.builtin(&name, operands)?;
         if let (Form::JsonArray, ExprKind::Call(call)) = (form, &mut constructor.kind) {
             call.function = intrinsics::without_nulls(Arc::clone(&call.function));

@@ -87,8 +87,8 @@ impl Binder<'_> {
     }
 
     pub(super) fn factor(&mut self, factor: &TableFactor) -> Result<Source> {
-self.count_relation()?;
-match factor {
+        self.count_relation()?;
+        match factor {
             TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. } => {
                 Err(Error::unsupported("TABLESAMPLE").with_hint("Filter with random(), as in WHERE random() < 0.1."))
             }
@@ -172,7 +172,8 @@ match factor {
         let primary_key: Vec<_> =
             table.0.primary_key().iter().filter_map(|position| Some(scanned.get(*position)?.0)).collect();
         let system_columns = columns.split_off(table.0.visible_column_count().min(columns.len()));
-let item = Item { name: own_name, table: Some(name), columns, system_columns, ..Item::default() }.with_alias(alias)?;
+        let item =
+            Item { name: own_name, table: Some(name), columns, system_columns, ..Item::default() }.with_alias(alias)?;
         Ok(Source {
             items: vec![self.expose(item, &primary_key)],
             relation: Relation::Scan { table, columns: scanned },

@@ -12,7 +12,6 @@ use super::{Binder, build};
 use crate::plan::{ColumnId, Expr, ExprKind, Relation};
 use crate::syntax::Form;
 
-
 const CUBE_ELEMENTS_MAX: usize = 12;
 const GROUPING_SETS_MAX: usize = 4096;
 
@@ -72,7 +71,7 @@ impl Binder<'_> {
                 for element in elements {
                     let sets = self.grouping_sets(element, targets, &mut grouping)?;
                     grouping.sets = product(&grouping.sets, &sets)?;
-self.count_expressions(grouping.sets.iter().map(Vec::len).sum())?;
+                    self.count_expressions(grouping.sets.iter().map(Vec::len).sum())?;
                 }
             }
             // As an extension, ALL stands for the select list without its aggregates.
@@ -114,9 +113,14 @@ self.count_expressions(grouping.sets.iter().map(Vec::len).sum())?;
     }
 
     /// Binds an expression, or a list of them in parentheses.
-    fn grouping_set(&mut self, element: &Syntax, targets: &mut [Target<'_>], grouping: &mut Grouping) -> Result<Vec<usize>> {
+    fn grouping_set(
+        &mut self,
+        element: &Syntax,
+        targets: &mut [Target<'_>],
+        grouping: &mut Grouping,
+    ) -> Result<Vec<usize>> {
         if let Syntax::Tuple(elements) = element {
-check_width(elements.len())?;
+            check_width(elements.len())?;
             let sets = elements.iter().map(|element| self.grouping_set(element, targets, grouping));
             return Ok(sets.collect::<Result<Vec<_>>>()?.concat());
         }
@@ -139,7 +143,7 @@ check_width(elements.len())?;
 
     fn add_key(&mut self, key: Expr, grouping: &mut Grouping) -> Result<usize> {
         check_comparable(&key.data_type, "equality")?;
-check_width(grouping.keys.len())?;
+        check_width(grouping.keys.len())?;
         Ok(grouping.position(&key).unwrap_or_else(|| {
             grouping.keys.push((self.column_for(&key).0, key));
             grouping.keys.len() - 1
@@ -179,7 +183,9 @@ check_width(grouping.keys.len())?;
         }
         if primary_key.is_empty() || !primary_key.iter().all(|part| grouping.is_in_every_set(*part)) {
             let item = item.as_ref().map(|item| format!("{item}.")).unwrap_or_default();
-            let message = format!("column \"{item}{name}\" must appear in the GROUP BY clause or be used in an aggregate function");
+            let message = format!(
+                "column \"{item}{name}\" must appear in the GROUP BY clause or be used in an aggregate function"
+            );
             return Err(SqlState::GROUPING_ERROR.error(message));
         }
         let (key, reference) = self.column_for(expr);
@@ -192,7 +198,9 @@ check_width(grouping.keys.len())?;
     pub(super) fn aggregate(&mut self, input: Relation, mut grouping: Grouping) -> Result<Relation> {
         let mut calls = mem::take(&mut self.level.aggregates);
         for (_, aggregate) in &mut calls {
-            if let (Body::OrderedSet(_), [direct @ .., _]) = (&aggregate.call.function.body, &mut aggregate.call.arguments[..]) {
+            if let (Body::OrderedSet(_), [direct @ .., _]) =
+                (&aggregate.call.function.body, &mut aggregate.call.arguments[..])
+            {
                 direct.iter_mut().try_for_each(|argument| self.regroup(argument, &mut grouping))?;
             }
         }
@@ -204,13 +212,17 @@ check_width(grouping.keys.len())?;
             masks.push((id, missing_keys(&keys, &grouping, &self.reference(index))?));
         }
         let Grouping { keys, sets } = grouping;
-        Ok(build::project(Relation::Aggregate { input: Box::new(input), keys, grouping_sets: sets, set_index, calls }, masks))
+        Ok(build::project(
+            Relation::Aggregate { input: Box::new(input), keys, grouping_sets: sets, set_index, calls },
+            masks,
+        ))
     }
 }
 
 /// Returns the result of `GROUPING`, which has a bit for each of the `keys` that the set of a row lacks.
 fn missing_keys(keys: &[Expr], grouping: &Grouping, set_index: &Expr) -> Result<Expr> {
-    let positions = keys.iter().map(|key| grouping.position(key)).collect::<Option<Vec<_>>>().ok_or_else(ungrouped_key)?;
+    let positions =
+        keys.iter().map(|key| grouping.position(key)).collect::<Option<Vec<_>>>().ok_or_else(ungrouped_key)?;
     let branch = |(index, set): (i32, &Vec<usize>)| {
         let mask = positions.iter().fold(0, |mask, position| mask << 1 | i32::from(!set.contains(position)));
         let index = Box::new(build::constant(index, Type::INT4));

@@ -19,15 +19,21 @@ use crate::syntax::name_parts;
 enum Kind {
     Pairs(JoinKind),
     /// As an extension, the rows on the left that have a match, or those that have none.
-    Left { has_match: bool },
+    Left {
+        has_match: bool,
+    },
 }
 
 fn classify(join: &ast::Join) -> Result<(Kind, Option<&JoinConstraint>)> {
     let (kind, constraint) = match &join.join_operator {
         JoinOperator::CrossJoin(JoinConstraint::None) => return Ok((Kind::Pairs(JoinKind::Inner), None)),
         JoinOperator::Join(constraint) | JoinOperator::Inner(constraint) => (Kind::Pairs(JoinKind::Inner), constraint),
-        JoinOperator::Left(constraint) | JoinOperator::LeftOuter(constraint) => (Kind::Pairs(JoinKind::Left), constraint),
-        JoinOperator::Right(constraint) | JoinOperator::RightOuter(constraint) => (Kind::Pairs(JoinKind::Right), constraint),
+        JoinOperator::Left(constraint) | JoinOperator::LeftOuter(constraint) => {
+            (Kind::Pairs(JoinKind::Left), constraint)
+        }
+        JoinOperator::Right(constraint) | JoinOperator::RightOuter(constraint) => {
+            (Kind::Pairs(JoinKind::Right), constraint)
+        }
         JoinOperator::FullOuter(constraint) => (Kind::Pairs(JoinKind::Full), constraint),
         JoinOperator::LeftSemi(constraint) => (Kind::Left { has_match: true }, constraint),
         JoinOperator::LeftAnti(constraint) => (Kind::Left { has_match: false }, constraint),
@@ -43,7 +49,8 @@ fn take_column(columns: &mut Vec<Column>, name: &str, side: &str) -> Result<Expr
         (Some(column), None) => Ok(column.value),
         (None, _) => Err(SqlState::UNDEFINED_COLUMN
             .error(format!("column \"{name}\" specified in USING clause does not exist in {side} table"))),
-        _ => Err(SqlState::AMBIGUOUS_COLUMN.error(format!("common column name \"{name}\" appears more than once in {side} table"))),
+        _ => Err(SqlState::AMBIGUOUS_COLUMN
+            .error(format!("common column name \"{name}\" appears more than once in {side} table"))),
     }
 }
 
@@ -79,11 +86,13 @@ impl Binder<'_> {
         let mut items = left.items;
         items.extend(right.items);
         let condition = self.constraint(kind, constraint, &mut items, left_count)?;
-        let relation = Relation::Join { kind, left: Box::new(left.relation), right: Box::new(right.relation), condition };
+        let relation =
+            Relation::Join { kind, left: Box::new(left.relation), right: Box::new(right.relation), condition };
         Ok(Source { relation, items })
     }
 
-    /// Adds the columns that tell a missing row from one whose values are all NULL. Only a whole-row reference reads them.
+    /// Adds the columns that tell a missing row from one whose values are all NULL. Only a whole-row reference reads
+    /// them.
     fn with_presence(&mut self, mut source: Source) -> Source {
         let mut columns = Vec::new();
         for item in source.items.iter_mut().filter(|item| item.name.is_some() && item.presence.is_none()) {
@@ -92,7 +101,8 @@ impl Binder<'_> {
                 Some(Role::Input { primary_key, .. }) => primary_key.clone(),
                 _ => [].into(),
             };
-            let id = self.new_column(&Type::BOOL, Role::Input { item: item.name.clone(), name: "*".into(), primary_key });
+            let id =
+                self.new_column(&Type::BOOL, Role::Input { item: item.name.clone(), name: "*".into(), primary_key });
             item.presence = Some(id);
             columns.push((id, build::boolean(true)));
         }
@@ -110,7 +120,9 @@ impl Binder<'_> {
         let (left, right) = items.split_at(left_count);
         let names: Vec<Arc<str>> = match constraint {
             None => return Ok(build::boolean(true)),
-            Some(JoinConstraint::None) => return Err(SqlState::SYNTAX_ERROR.error("syntax error: JOIN needs ON or USING")),
+            Some(JoinConstraint::None) => {
+                return Err(SqlState::SYNTAX_ERROR.error("syntax error: JOIN needs ON or USING"));
+            }
             Some(JoinConstraint::On(condition)) => {
                 mem::swap(&mut self.level.items, items);
                 let condition = self.expr_in(Clause::Join, condition)?;
@@ -132,18 +144,24 @@ impl Binder<'_> {
     }
 
     /// Returns the columns of a join on the equality of the columns with these `names`, and its condition.
-    fn merge(&mut self, kind: JoinKind, names: Vec<Arc<str>>, [mut left, mut right]: [Vec<Column>; 2]) -> Result<(Vec<Column>, Expr)> {
+    fn merge(
+        &mut self,
+        kind: JoinKind,
+        names: Vec<Arc<str>>,
+        [mut left, mut right]: [Vec<Column>; 2],
+    ) -> Result<(Vec<Column>, Expr)> {
         let mut columns: Vec<Column> = Vec::new();
         let mut conditions = Vec::new();
         for name in names {
             if columns.iter().any(|column| column.name == name) {
-                return Err(SqlState::DUPLICATE_COLUMN.error(format!("column name \"{name}\" appears more than once in USING clause")));
+                return Err(SqlState::DUPLICATE_COLUMN
+                    .error(format!("column name \"{name}\" appears more than once in USING clause")));
             }
             let left_value = take_column(&mut left, &name, "left")?;
             let right_value = take_column(&mut right, &name, "right")?;
             conditions.push(self.operator("=", left_value.clone(), right_value.clone())?);
-let left_type = left_value.data_type.clone();
-let (mut values, data_type) = self.unify("JOIN/USING", vec![left_value, right_value])?;
+            let left_type = left_value.data_type.clone();
+            let (mut values, data_type) = self.unify("JOIN/USING", vec![left_value, right_value])?;
             let modifier = common_modifier(&values);
             let value = match kind {
                 JoinKind::Full => Expr { kind: ExprKind::Coalesce(values), data_type, modifier },

@@ -1,7 +1,7 @@
 //! Resolves the names, types and overloads of a syntax tree by PostgreSQL's rules, and builds its plan.
 //!
-//! A query that PostgreSQL accepts has PostgreSQL's meaning. Where PostgreSQL would raise an error, the binder also accepts
-//! some forms of Flink's and DataFusion's dialects, and a comment there calls them extensions.
+//! A query that PostgreSQL accepts has PostgreSQL's meaning. Where PostgreSQL would raise an error, the binder also
+//! accepts some forms of Flink's and DataFusion's dialects, and a comment there calls them extensions.
 
 mod access;
 mod aggregate;

@@ -6,7 +6,7 @@ use weir_pg_types::{Body, CastContext, Category, Comparison, Error, Result, SqlS
 use super::Binder;
 use super::build::{self, Variables};
 use super::coerce::{is_unknown, types_of};
-use super::expression::subquery;
+use super::expression::{check_collation, subquery};
 use super::query::Rows;
 use super::scope::Role;
 use crate::plan::{Expr, ExprKind, SubqueryKind};
@@ -42,7 +42,9 @@ fn adjusted_types(symbol: &str, left: &Type, right: &Type) -> [Type; 2] {
         // Any value but an array can be concatenated with a string.
         (_, Category::String | Category::Unknown) if symbol == "||" => Type::TEXT,
         // As an extension, a string can be compared with a number or a time.
-        (Category::String, Category::Numeric | Category::DateTime) if comparison_named(symbol).is_some() => other.clone(),
+        (Category::String, Category::Numeric | Category::DateTime) if comparison_named(symbol).is_some() => {
+            other.clone()
+        }
         _ => own.clone(),
     };
     [adjust(left, right), adjust(right, left)]
@@ -71,6 +73,8 @@ impl Binder<'_> {
     }
 
     pub(super) fn operation(&mut self, left: &Syntax, symbol: &str, right: &Syntax) -> Result<Expr> {
+        check_collation(symbol, left)?;
+        check_collation(symbol, right)?;
         let left = self.operand(left)?;
         if let (Operand::Row(fields), Syntax::Subquery(query)) = (&left, right) {
             return self.compare_with_subquery(fields.clone(), symbol, query, SubqueryKind::Scalar);
@@ -89,7 +93,9 @@ impl Binder<'_> {
     fn shared_operand(&mut self, expr: &Syntax, variables: &mut Variables) -> Result<Operand> {
         Ok(match self.operand(expr)? {
             Operand::Value(value) => Operand::Value(variables.share(self, value)),
-            Operand::Row(values) => Operand::Row(values.into_iter().map(|value| variables.share(self, value)).collect()),
+            Operand::Row(values) => {
+                Operand::Row(values.into_iter().map(|value| variables.share(self, value)).collect())
+            }
         })
     }
 
@@ -232,7 +238,8 @@ impl Binder<'_> {
     pub(super) fn between(&mut self, value: &Syntax, low: &Syntax, high: &Syntax, is_symmetric: bool) -> Result<Expr> {
         let mut variables = Variables::default();
         let value = self.shared_operand(value, &mut variables)?;
-        let mut bound = |expr| if is_symmetric { self.shared_operand(expr, &mut variables) } else { self.operand(expr) };
+        let mut bound =
+            |expr| if is_symmetric { self.shared_operand(expr, &mut variables) } else { self.operand(expr) };
         let mut ranges = vec![(bound(low)?, bound(high)?)];
         if is_symmetric {
             ranges.push((ranges[0].1.clone(), ranges[0].0.clone()));

@@ -47,7 +47,9 @@ pub(super) struct Tail<'s> {
 impl<'s> Tail<'s> {
     pub(super) fn of(query: &'s ast::Query) -> Result<Self> {
         if !query.locks.is_empty() || query.for_clause.is_some() {
-            return Err(READ_ONLY_SQL_TRANSACTION.error("cannot lock the rows of a read-only table").with_hint("Omit FOR."));
+            return Err(READ_ONLY_SQL_TRANSACTION
+                .error("cannot lock the rows of a read-only table")
+                .with_hint("Omit FOR."));
         }
         let order = match query.order_by.as_ref().map(|order| &order.kind) {
             None => &[],
@@ -65,7 +67,7 @@ impl<'s> Tail<'s> {
 impl Binder<'_> {
     pub(super) fn query(&mut self, query: &ast::Query) -> Result<Rows> {
         self.count_relation()?;
-let definitions = self.define_ctes(query.with.as_ref())?;
+        let definitions = self.define_ctes(query.with.as_ref())?;
         let rows = self.body(&query.body, Tail::of(query)?)?;
         Ok(Rows { relation: self.close_ctes(definitions, rows.relation), ..rows })
     }
@@ -74,7 +76,9 @@ let definitions = self.define_ctes(query.with.as_ref())?;
         let rows = match body {
             SetExpr::Select(select) => return self.select(select, tail),
             // The clauses after the parentheses belong to the query inside, so they can use its tables.
-            SetExpr::Query(query) if query.with.is_none() && Tail::of(query)?.is_empty() => return self.body(&query.body, tail),
+            SetExpr::Query(query) if query.with.is_none() && Tail::of(query)?.is_empty() => {
+                return self.body(&query.body, tail);
+            }
             SetExpr::Query(query) => self.query(query)?,
             SetExpr::Values(values) => self.values(values)?,
             SetExpr::SetOperation { left, op: operator, set_quantifier, right } => {
@@ -108,8 +112,7 @@ let definitions = self.define_ctes(query.with.as_ref())?;
         for (index, row) in values.rows.iter().enumerate() {
             let row = self.row_values(row)?;
             if index == 0 {
-                
-lists.resize(row.len(), Vec::new());
+                lists.resize(row.len(), Vec::new());
             } else if row.len() != lists.len() {
                 return Err(SqlState::SYNTAX_ERROR.error("VALUES lists must all be the same length"));
             }
@@ -134,15 +137,25 @@ lists.resize(row.len(), Vec::new());
     /// Returns the types of the result of a set operation.
     pub(super) fn common_types(construct: &str, left: &Rows, right: &Rows) -> Result<Vec<Type>> {
         if left.columns.len() != right.columns.len() {
-            return Err(SqlState::SYNTAX_ERROR.error(format!("each {construct} query must have the same number of columns")));
+            return Err(
+                SqlState::SYNTAX_ERROR.error(format!("each {construct} query must have the same number of columns"))
+            );
         }
-        left.types().into_iter().zip(right.types()).map(|(left, right)| resolve::common_type(construct, &[left, right])).collect()
+        left.types()
+            .into_iter()
+            .zip(right.types())
+            .map(|(left, right)| resolve::common_type(construct, &[left, right]))
+            .collect()
     }
 
     /// Returns new columns for the combined rows of two operands that have the same types.
     pub(super) fn combined_columns(&mut self, left: &Rows, right: &Rows) -> Vec<Column> {
         let combine = |(left, right): (&Column, &Column)| {
-            self.fresh_column(Arc::clone(&left.name), &left.value.data_type, common_modifier([&left.value, &right.value]))
+            self.fresh_column(
+                Arc::clone(&left.name),
+                &left.value.data_type,
+                common_modifier([&left.value, &right.value]),
+            )
         };
         left.columns.iter().zip(&right.columns).map(combine).collect()
     }
@@ -164,7 +177,11 @@ lists.resize(row.len(), Vec::new());
         let right = self.cast_columns(right, &types)?;
         let columns = self.combined_columns(&left, &right);
         let mut operands = match left.into_operand() {
-            Operand { input: Relation::SetOperation { operator: SetOperator::UnionAll, operands, .. }, .. } if is_union => operands,
+            Operand { input: Relation::SetOperation { operator: SetOperator::UnionAll, operands, .. }, .. }
+                if is_union =>
+            {
+                operands
+            }
             operand => vec![operand],
         };
         operands.push(right.into_operand());
@@ -178,7 +195,9 @@ lists.resize(row.len(), Vec::new());
 
     pub(super) fn cast_columns(&mut self, mut rows: Rows, types: &[Type]) -> Result<Rows> {
         let mut projected = Vec::new();
-        for (column, target) in rows.columns.iter_mut().zip(types).filter(|(column, target)| column.value.data_type != **target) {
+        for (column, target) in
+            rows.columns.iter_mut().zip(types).filter(|(column, target)| column.value.data_type != **target)
+        {
             let value = self.coerce(column.value.clone(), target)?;
             let (id, reference) = self.column_for(&value);
             column.value = reference;
@@ -201,7 +220,9 @@ lists.resize(row.len(), Vec::new());
         let invalid = |message: &str| Err(SqlState::SYNTAX_ERROR.error(message));
         let (count, offset) = match tail.limit {
             None => (None, None),
-            Some(LimitClause::LimitOffset { limit, offset, .. }) => (limit.as_ref(), offset.as_ref().map(|offset| &offset.value)),
+            Some(LimitClause::LimitOffset { limit, offset, .. }) => {
+                (limit.as_ref(), offset.as_ref().map(|offset| &offset.value))
+            }
             Some(LimitClause::OffsetCommaLimit { .. }) => return invalid("LIMIT #,# syntax is not supported"),
         };
         let offset = offset.map(|offset| self.row_count(offset, "OFFSET")).transpose()?;

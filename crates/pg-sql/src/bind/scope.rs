@@ -286,7 +286,8 @@ fn missing_item(name: &[Ident]) -> Error {
         .with_hint("Use the table's alias if it has one. A subquery in FROM needs LATERAL to see the tables before it.")
 }
 
-/// Returns the error for an unknown column. Its hint omits the names that a table's definition has generated for expressions.
+/// Returns the error for an unknown column. Its hint omits the names that a table's definition has generated for
+/// expressions.
 fn undefined_column<'a>(name: &str, columns: impl Iterator<Item = &'a Column>) -> Error {
     let (unnamed, named): (Vec<_>, Vec<_>) = columns.partition(|column| column.name.starts_with("EXPR$"));
     let mut names: Vec<_> = named.into_iter().map(|column| quote_identifier(&column.name)).collect();

@@ -146,7 +146,9 @@ impl Binder<'_> {
                 SelectItem::Wildcard(_) if self.level.items.is_empty() => {
                     return Err(SqlState::SYNTAX_ERROR.error("SELECT * with no tables specified is not valid"));
                 }
-                SelectItem::Wildcard(options) => self.adjust(visible_columns(&self.level.items).cloned().collect(), options)?,
+                SelectItem::Wildcard(options) => {
+                    self.adjust(visible_columns(&self.level.items).cloned().collect(), options)?
+                }
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), options) => {
                     let columns = self.item_columns(&identifiers(name))?;
                     self.adjust(columns, options)?
@@ -170,8 +172,13 @@ impl Binder<'_> {
             Some(ExcludeSelectItem::Multiple(names)) => names,
             None => &[],
         };
-        let excepted = options.opt_except.iter().flat_map(|list| [&list.first_element].into_iter().chain(&list.additional_elements));
-        for name in excluded.iter().map(|name| name_parts(name).join(".")).chain(excepted.map(|name| name.value.clone())) {
+        let excepted = options
+            .opt_except
+            .iter()
+            .flat_map(|list| [&list.first_element].into_iter().chain(&list.additional_elements));
+        for name in
+            excluded.iter().map(|name| name_parts(name).join(".")).chain(excepted.map(|name| name.value.clone()))
+        {
             position(&columns, &name)?;
             columns.retain(|column| *column.name != name);
         }
@@ -224,7 +231,7 @@ impl Binder<'_> {
             }
         };
         check_width(targets.len())?;
-self.resolve_target(&mut targets[index])?;
+        self.resolve_target(&mut targets[index])?;
         Ok(index)
     }
 
@@ -242,7 +249,8 @@ self.resolve_target(&mut targets[index])?;
         targets: &mut Vec<Target<'s>>,
     ) -> Result<Ordering<'s>> {
         check_width(order.len())?;
-let keys = order.iter().map(|key| Ok((self.sort_target(&key.expr, targets)?, key))).collect::<Result<Vec<_>>>()?;
+        let keys =
+            order.iter().map(|key| Ok((self.sort_target(&key.expr, targets)?, key))).collect::<Result<Vec<_>>>()?;
         let invalid = |message: &str| Err(SqlState::INVALID_COLUMN_REFERENCE.error(message));
         let distinct: Vec<usize> = match distinct {
             None | Some(Distinct::All) => return Ok(Ordering { keys, distinct: None }),
@@ -253,15 +261,20 @@ let keys = order.iter().map(|key| Ok((self.sort_target(&key.expr, targets)?, key
                 targets.iter_mut().try_for_each(|target| self.resolve_target(target))?;
                 (0..targets.len()).collect()
             }
-            Some(Distinct::On(items)) => items.iter().map(|item| self.sort_target(item, targets)).collect::<Result<_>>()?,
+            Some(Distinct::On(items)) => {
+                items.iter().map(|item| self.sort_target(item, targets)).collect::<Result<_>>()?
+            }
         };
         // PostgreSQL then evaluates the functions for the rows that remain, unless the query has no ORDER BY.
         let uses_sets = |index: &usize| self.uses(&targets[*index].value, self.depth(), |role| *role == Role::Set);
-        if !self.level.set_calls.is_empty() && !distinct.iter().chain(keys.iter().map(|(index, _)| index)).any(uses_sets) {
+        if !self.level.set_calls.is_empty()
+            && !distinct.iter().chain(keys.iter().map(|(index, _)| index)).any(uses_sets)
+        {
             let error = Error::unsupported("a set-returning function in the select list of DISTINCT ON");
             return Err(error.with_hint("Move DISTINCT ON into a subquery."));
         }
-        let leading: Vec<usize> = keys.iter().map(|(index, _)| *index).take_while(|index| distinct.contains(index)).collect();
+        let leading: Vec<usize> =
+            keys.iter().map(|(index, _)| *index).take_while(|index| distinct.contains(index)).collect();
         if leading.len() < keys.len() && !distinct.iter().all(|index| leading.contains(index)) {
             return invalid("SELECT DISTINCT ON expressions must match initial ORDER BY expressions");
         }
@@ -283,7 +296,8 @@ let keys = order.iter().map(|key| Ok((self.sort_target(&key.expr, targets)?, key
             input = stack(input, set_operators(self.take_set_calls_of(grouping)));
         }
         let filter = |condition| Relation::Filter { input: placeholder(), condition };
-        let window = |Window { partition, order, calls }| Relation::Window { input: placeholder(), partition, order, calls };
+        let window =
+            |Window { partition, order, calls }| Relation::Window { input: placeholder(), partition, order, calls };
         let mut operators: Vec<Relation> = having.map(filter).into_iter().collect();
         operators.extend(mem::take(&mut self.level.windows).into_iter().map(window));
         operators.extend(qualify.map(filter));
@@ -301,7 +315,8 @@ let keys = order.iter().map(|key| Ok((self.sort_target(&key.expr, targets)?, key
         Ok(stack(input, operators))
     }
 
-    /// Removes the set-returning calls that the keys need from the level, because they are evaluated before the grouping.
+    /// Removes the set-returning calls that the keys need from the level, because they are evaluated before the
+    /// grouping.
     fn take_set_calls_of(&mut self, grouping: &Grouping) -> Vec<(ColumnId, FunctionCall)> {
         let mut needed = columns_used(grouping.keys.iter().map(|(_, key)| key));
         for (id, call) in self.level.set_calls.iter().rev() {
@@ -332,7 +347,8 @@ let keys = order.iter().map(|key| Ok((self.sort_target(&key.expr, targets)?, key
         }
         let mut relation = build::project(input, projected);
         let value = |index: &usize| targets[*index].value.clone();
-        let keys = ordering.keys.iter().map(|(index, key)| sort_key(value(index), key)).collect::<Result<Vec<SortKey>>>()?;
+        let keys =
+            ordering.keys.iter().map(|(index, key)| sort_key(value(index), key)).collect::<Result<Vec<SortKey>>>()?;
         let sorted_values = keys.iter().map(|key| key.value.clone()).collect();
         let sort = (!keys.is_empty()).then(|| Relation::Sort { input: placeholder(), keys });
         let mut operators: Vec<Relation> = sort.into_iter().collect();

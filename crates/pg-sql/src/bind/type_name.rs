@@ -15,9 +15,9 @@ const SECOND_DIGITS_MAX: i64 = 9;
 const INTERVAL_DIGITS_MAX: i64 = 6;
 
 /// The types of PostgreSQL that Weir lacks.
-const MISSING_TYPES: &str = "bit box cid cidr circle daterange inet int4range int8range line lseg macaddr macaddr8 money \
-    numrange path pg_lsn point polygon record regcollation regconfig regdictionary tsquery tsrange tstzrange tsvector \
-    varbit xid8 xml";
+const MISSING_TYPES: &str = "bit box cid cidr circle daterange inet int4range int8range line lseg macaddr macaddr8 \
+    money numrange path pg_lsn point polygon record regcollation regconfig regdictionary tsquery tsrange tstzrange \
+    tsvector varbit xid8 xml";
 
 /// A type as a cast names it.
 pub(super) struct TypeName<'a> {
@@ -117,7 +117,7 @@ impl Binder<'_> {
         let operand = match (operand, &target.data_type) {
             (ast::Expr::Array(array), Type::Array(element)) => self.array(&array.elem, Some(element))?,
             (_, data_type) if *data_type == Type::BYTEA => self.expr_or_bytes(operand)?,
-_ => self.expr(operand)?,
+            _ => self.expr(operand)?,
         };
         if *kind == CastKind::TryCast {
             return self.try_cast(operand, target);

@@ -18,7 +18,8 @@ const CLAUSE_WORDS: &str = "except fetch for from group having intersect into li
 /// Returns whether a word must be quoted to serve as a name.
 pub(crate) fn is_reserved(word: &str) -> bool {
     strings::Keyword::all().any(|keyword| {
-        matches!(keyword.category, KeywordCategory::Reserved | KeywordCategory::TypeOrFunctionName) && keyword.word.eq_ignore_ascii_case(word)
+        matches!(keyword.category, KeywordCategory::Reserved | KeywordCategory::TypeOrFunctionName)
+            && keyword.word.eq_ignore_ascii_case(word)
     })
 }
 
@@ -103,10 +104,10 @@ impl Dialect for QueryDialect {
     }
 
     fn supports_select_wildcard_with_alias(&self) -> bool {
- true
-}
+        true
+    }
 
-fn supports_select_wildcard_replace(&self) -> bool {
+    fn supports_select_wildcard_replace(&self) -> bool {
         true
     }
 }

@@ -147,7 +147,8 @@ fn parse_fragment<T>(text: &str, parse: fn(&QueryDialect, &mut Parser<'_>) -> Re
     Ok(fragment)
 }
 
-/// Returns the tables that a part of a query names, including the common table expressions that are defined outside of it.
+/// Returns the tables that a part of a query names, including the common table expressions that are defined outside of
+/// it.
 pub(crate) fn table_names(query: &ast::Query) -> Result<Vec<TableName>> {
     Ok(Survey::of(query)?.tables)
 }

@@ -5,8 +5,8 @@ use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Word};
 use weir_pg_types::{Error, Result};
 
+use super::Form;
 use super::dialect::is_listed;
-use super::{Form, is_word};
 use crate::plan::FrameExclusion;
 
 /// The words that start clauses of other dialects in sqlparser, and are names in PostgreSQL.
@@ -23,6 +23,9 @@ const MISSING_CLAUSES: [(&str, &[&str], &str); 3] = [
 /// The values that can be the only item in `FROM`, where the parser needs parentheses after them.
 const SESSION_VALUES: &str = "current_catalog current_date current_role current_schema current_time current_timestamp \
     current_user localtime localtimestamp session_user";
+
+/// The words with which a query can begin.
+const QUERY_WORDS: &str = "select table values with";
 
 /// Stands in `FETCH` for a count in parentheses, which has moved to `LIMIT`.
 const MOVED_COUNT: &str = "$limit";
@@ -140,8 +143,14 @@ impl Rewriter {
             Token::SingleQuotedString(_) if self.ends_with(&["as", "of", "savepoint"]) => {
                 self.replace(3, [Token::Period]);
             }
-            Token::LParen if self.ends_with(&["from join lateral , (", "rows", "from"]) => {
-                self.replace(2, [name(Form::RowsFrom.name())]);
+            // Before a subquery, `rows` is the last column of a select list.
+            Token::Word(word)
+                if self.ends_with(&["from join lateral , (", "rows", "from", "("])
+                    && !is_listed(QUERY_WORDS, &word.value) =>
+            {
+                self.replace(3, [name(Form::RowsFrom.name()), Token::LParen]);
+                self.open.pop();
+                self.open.push(self.tokens.len() - 1);
             }
             Token::Comma if std::mem::take(&mut self.is_in_table_argument) => self.replace(0, [Token::RParen]),
             Token::Word(_) if self.ends_with(&["tumble hop cumulate", "(", "table"]) => {
@@ -163,7 +172,8 @@ impl Rewriter {
             || self.matches_before(position, &["( ) all analyze distinct except explain intersect union verbose"])
     }
 
-    /// Rewrites `FETCH FIRST (count)` as `LIMIT (count) FETCH FIRST $limit`, because the parser expects a literal there.
+    /// Rewrites `FETCH FIRST (count)` as `LIMIT (count) FETCH FIRST $limit`, because the parser expects a literal
+    /// there.
     fn move_count(&mut self) {
         if self.matches_before(self.last_closed, &["fetch", "first next"]) {
             let limit = TokenWithSpan::wrap(Token::make_keyword("LIMIT"));
@@ -194,8 +204,8 @@ impl Rewriter {
 
     /// Inserts an empty alias in `function() AS (column type)`, before the type.
     fn name_column_definitions(&mut self) {
-        if let [.., TokenWithSpan { token: column @ Token::Word(_), .. }] = self.tokens.as_slice()
-            && !["select", "with", "values", "table"].iter().any(|word| is_word(column, word))
+        if let [.., TokenWithSpan { token: Token::Word(_), .. }] = self.tokens.as_slice()
+            && !self.ends_with(&[QUERY_WORDS])
             && self.matches_before(self.tokens.len() - 1, &[")", "as", "("])
         {
             self.tokens.insert(self.tokens.len() - 2, TokenWithSpan::wrap(name("")));

@@ -10,7 +10,8 @@ use weir_pg_types::{Context, Modifier, Result, SqlState, Type};
 
 use crate::database::Database;
 
-const TABLE: &str = "WITH t (k, v, ts) AS (VALUES (1, 'a', timestamp '2027-01-03 12:07'), (1, NULL, NULL), (2, 'c', NULL))";
+const TABLE: &str =
+    "WITH t (k, v, ts) AS (VALUES (1, 'a', timestamp '2027-01-03 12:07'), (1, NULL, NULL), (2, 'c', NULL))";
 /// The stack of the query server's threads.
 const STACK_BYTES: usize = 16 << 20;
 
@@ -31,7 +32,10 @@ fn parse(sql: &str) -> ParsedQuery {
 fn forms_of_other_dialects_are_accepted_where_postgresql_fails() {
     let cases = [
         ("SELECT CAST(1 AS STRING), CAST('1.5' AS DOUBLE), CAST(1 AS TINYINT), CAST(X'1F' AS BYTES)", "1|1.5|1|\\x1f"),
-        ("SELECT CAST(['1', '2'] AS ARRAY<INT>), CAST(ts AS TIMESTAMP_LTZ(9)) FROM t LIMIT 1", "{1,2}|2027-01-03 12:07:00+00"),
+        (
+            "SELECT CAST(['1', '2'] AS ARRAY<INT>), CAST(ts AS TIMESTAMP_LTZ(9)) FROM t LIMIT 1",
+            "{1,2}|2027-01-03 12:07:00+00",
+        ),
         ("SELECT TRY_CAST(v AS INT), TRY_CAST(k * 9 AS DECIMAL(1)) FROM t", "|9; |9; |"),
         ("SELECT k FROM t WHERE k::text = 2 AND '\\x1f'::bytea = X'1F'", "2"),
         ("SELECT k + 1 AS n, count(*) AS c FROM t GROUP BY n HAVING c > 0 ORDER BY -n", "3|1; 2|2"),
@@ -46,11 +50,13 @@ fn forms_of_other_dialects_are_accepted_where_postgresql_fails() {
         ("SELECT k FROM t UNION SELECT 3 ORDER BY -k", "3; 2; 1"),
         ("SELECT ts - INTERVAL '2' DAYS + INTERVAL 1 HOUR FROM t LIMIT 1", "2027-01-01 13:07:00"),
         (
-            "SELECT v, window_start::time, window_time::time FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '5' MINUTE))",
+            "SELECT v, window_start::time, window_time::time
+             FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '5' MINUTE))",
             "a|12:05:00|12:09:59.999",
         ),
         (
-            "SELECT window_start::time, window_end::time FROM HOP(TABLE t, DESCRIPTOR(ts), '5 min', '10 min', '1 min') ORDER BY 1",
+            "SELECT window_start::time, window_end::time
+             FROM HOP(TABLE t, DESCRIPTOR(ts), '5 min', '10 min', '1 min') ORDER BY 1",
             "12:01:00|12:11:00; 12:06:00|12:16:00",
         ),
         (
@@ -71,6 +77,7 @@ fn missing_features_are_rejected_instead_of_ignored() {
         "SELECT k FROM t GROUP BY DISTINCT ROLLUP (k)",
         "SELECT DISTINCT ON (k) generate_series(1, 2) FROM t ORDER BY k",
         "SELECT length(X'1F')",
+        "SELECT upper(v COLLATE \"C\") FROM t",
         "SELECT '1.2.3.4'::inet",
         "SELECT 1 UNION BY NAME SELECT 1",
         ", u AS (DELETE FROM t RETURNING k) SELECT 1",
@@ -111,7 +118,9 @@ fn a_query_of_any_depth_runs_or_is_too_complex() {
         for [start, before, middle, after] in shapes {
             let nest = |depth| run(&format!("{start}{}{middle}{}", before.repeat(depth), after.repeat(depth)));
             nest(3).expect(before);
-            for error in [23, 64, 98, 198].into_iter().filter_map(|depth| nest(depth).err()).chain([nest(2400).unwrap_err()]) {
+            for error in
+                [23, 64, 98, 198].into_iter().filter_map(|depth| nest(depth).err()).chain([nest(2400).unwrap_err()])
+            {
                 assert_eq!(error.state(), SqlState::STATEMENT_TOO_COMPLEX, "{before}{middle}{after}: {error}");
             }
         }
@@ -138,7 +147,9 @@ fn a_statement_lists_its_tables_without_its_common_table_expressions() {
 
 #[test]
 fn a_declared_type_of_a_parameter_precedes_the_inferred_one() {
-    let types = |sql, declared: &[Type]| bind_query(&parse(sql), declared, &Context::default()).map(|query| query.parameter_types);
+    let types = |sql, declared: &[Type]| {
+        bind_query(&parse(sql), declared, &Context::default()).map(|query| query.parameter_types)
+    };
     let sql = "SELECT $1 + 1, $2 = 1.5, $3 IS NULL LIMIT $4";
     assert_eq!(types(sql, &[Type::INT8, Type::UNKNOWN]).unwrap(), [Type::INT8, Type::NUMERIC, Type::TEXT, Type::INT8]);
     assert_eq!(types("SELECT $2", &[]).unwrap_err().state(), SqlState::INDETERMINATE_DATATYPE);
@@ -178,7 +189,11 @@ fn the_environment_receives_the_syntax_of_flink_with_its_operands() {
     let cases = [
         ("timestampadd(day, 1 + 1, now())", "TIMESTAMPADD(DAY , $1 , $2)", 2),
         ("floor(now() TO hour)", "FLOOR($1 TO HOUR)", 1),
-        ("json_value('{}', '$.a' RETURNING decimal(3, 1) DEFAULT 0 ON EMPTY)", "JSON_VALUE($1 , $2 RETURNING DECIMAL ( 3 , 1 ) DEFAULT $3 ON EMPTY)", 3),
+        (
+            "json_value('{}', '$.a' RETURNING decimal(3, 1) DEFAULT 0 ON EMPTY)",
+            "JSON_VALUE($1 , $2 RETURNING DECIMAL ( 3 , 1 ) DEFAULT $3 ON EMPTY)",
+            3,
+        ),
         ("json_object(KEY 'a' VALUE 1 ABSENT ON NULL)", "JSON_OBJECT(KEY $1 VALUE $2 ABSENT ON NULL)", 2),
     ];
     for (sql, text, operand_count) in cases {

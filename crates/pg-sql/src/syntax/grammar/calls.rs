@@ -2,8 +2,8 @@
 
 use sqlparser::ast::{
     self, CastKind, DataType, DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArgOperator,
-    FunctionArgumentClause, FunctionArgumentList, FunctionArguments, Ident, NullTreatment, ObjectName, OrderByExpr, Value,
-    WindowType,
+    FunctionArgumentClause, FunctionArgumentList, FunctionArguments, Ident, NullTreatment, ObjectName, OrderByExpr,
+    Value, WindowType,
 };
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::Token;
@@ -23,7 +23,10 @@ impl Grammar<'_, '_> {
             arguments.push(FunctionArg::Unnamed(FunctionArgExpr::Wildcard));
         } else if *self.peek(0) != Token::RParen {
             let takes_pair = name.to_string() == "json_objectagg";
-            while arguments.is_empty() || self.parser.consume_token(&Token::Comma) || takes_pair && self.accept_pair_separator() {
+            while arguments.is_empty()
+                || self.parser.consume_token(&Token::Comma)
+                || takes_pair && self.accept_pair_separator()
+            {
                 arguments.push(self.argument()?);
             }
         }
@@ -114,8 +117,8 @@ impl Grammar<'_, '_> {
             "position" => Self::position,
             "substr" | "substring" => Self::substring,
             "trim" => Self::trim,
-            "ceil" | "ceiling" | "floor" | "json_array" | "json_exists" | "json_object" | "json_query" | "json_value"
-            | "timestampadd" | "timestampdiff" => Self::flink_call,
+            "ceil" | "ceiling" | "floor" | "json_array" | "json_exists" | "json_object" | "json_query"
+            | "json_value" | "timestampadd" | "timestampdiff" => Self::flink_call,
             _ => return Ok(None),
         };
         self.skip(2);
@@ -200,7 +203,8 @@ impl Grammar<'_, '_> {
         Ok(call(name, arguments))
     }
 
-    /// Parses a call that may have words between its operands, and keeps as text those that only Flink's dialect implements.
+    /// Parses a call that may have words between its operands, and keeps as text those that only Flink's dialect
+    /// implements.
     fn flink_call(&mut self, name: &str) -> Parsed<Expr> {
         let mut text = format!("{}(", name.to_uppercase());
         let mut operands = Vec::new();
@@ -232,7 +236,10 @@ impl Grammar<'_, '_> {
         }
         let is_list = separators.iter().all(|separator| separator == ",");
         let is_pair_list = operands.len().is_multiple_of(2)
-            && separators.iter().zip([": VALUE", ","].iter().cycle()).all(|(separator, expected)| is_listed(expected, separator));
+            && separators
+                .iter()
+                .zip([": VALUE", ","].iter().cycle())
+                .all(|(separator, expected)| is_listed(expected, separator));
         match name {
             "json_object" if is_pair_list => return Ok(call(Form::JsonObject.name(), operands)),
             "json_array" if is_list => return Ok(call(Form::JsonArray.name(), operands)),

@@ -373,7 +373,9 @@ fn symbol(token: &Token) -> Option<String> {
         Token::Word(_) | Token::Comma | Token::RParen | Token::SingleQuotedString(_) | Token::RArrow => None,
         Token::Neq => Some("<>".to_owned()),
         Token::DoubleEq => Some("=".to_owned()),
-        _ => Some(token.to_string()).filter(|text| text.chars().all(|character| "+-*/<>=~!@#%^&|?".contains(character))),
+        _ => {
+            Some(token.to_string()).filter(|text| text.chars().all(|character| "+-*/<>=~!@#%^&|?".contains(character)))
+        }
     }
 }
 

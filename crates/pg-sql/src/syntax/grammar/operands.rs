@@ -1,7 +1,9 @@
 //! The operands of operators: literals, names, constructors and subqueries, with their subscripts and casts.
 
 use sqlparser::ast::helpers::attached_token::AttachedToken;
-use sqlparser::ast::{self, AccessExpr, CaseWhen, CastKind, DataType, Expr, FunctionArguments, Ident, Subscript, Value};
+use sqlparser::ast::{
+    self, AccessExpr, CaseWhen, CastKind, DataType, Expr, FunctionArguments, Ident, Subscript, Value,
+};
 use sqlparser::tokenizer::Token;
 
 use super::{Grammar, Parsed, string};
@@ -129,7 +131,9 @@ impl Grammar<'_, '_> {
     pub(super) fn is_at_query(&self) -> bool {
         let mut leading = (0..).take_while(|offset| *self.peek(*offset) == Token::LParen).count();
         let mut offset = leading;
-        if !(self.is_at(offset, "select with") || self.is_at(offset, "values") && *self.peek(offset + 1) == Token::LParen) {
+        if !(self.is_at(offset, "select with")
+            || self.is_at(offset, "values") && *self.peek(offset + 1) == Token::LParen)
+        {
             return false;
         }
         let mut inner = 0;

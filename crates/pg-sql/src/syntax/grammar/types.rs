@@ -84,7 +84,9 @@ impl Grammar<'_, '_> {
                 modifiers.resize(modifiers.len().max(1), "1".to_owned());
                 "bpchar"
             }
-            "float" if modifiers.pop().is_some_and(|bits| bits.parse().is_ok_and(|bits: u8| bits <= REAL_BITS)) => "float4",
+            "float" if modifiers.pop().is_some_and(|bits| bits.parse().is_ok_and(|bits: u8| bits <= REAL_BITS)) => {
+                "float4"
+            }
             "float" => "float8",
             "time" if self.has_time_zone()? => "timetz",
             "timestamp" if self.has_time_zone()? => "timestamptz",

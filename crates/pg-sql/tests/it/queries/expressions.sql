@@ -25,6 +25,7 @@ SELECT 1 OPERATOR(pg_catalog.+) 2 * 3, 'a' OPERATOR(pg_catalog.~) '^a$' COLLATE 
 SELECT id::text, (id), id + 1, (id + 1)::text::int, CASE WHEN true THEN 1 END, CASE WHEN true THEN 1 ELSE id END, ARRAY[id], (ARRAY[id])[1], ROW(id), coalesce(id) FROM members
 SELECT id value, id AS select, id "A b", id name, id end, id format FROM members
 SELECT floor, position, year, path, interval FROM (VALUES (1, 2, 3, 4, 5)) v (floor, position, year, path, interval)
+SELECT a, rows FROM (SELECT 1 AS a, 2 rows) t
 SELECT current_date, current_timestamp, current_timestamp(0), localtime, localtimestamp(2), current_time -- any rows
 SELECT current_user, session_user, user, current_role, current_catalog, current_schema, current_schema() -- any rows
 

@@ -29,6 +29,7 @@ SELECT upper(state) AS s, 1, count(*) FROM loans GROUP BY ROLLUP (s) ORDER BY gr
 SELECT count(*) FROM nothing GROUP BY GROUPING SETS ((), (), label)
 SELECT state, count(state), grouping(state) FROM loans GROUP BY ROLLUP (1)
 SELECT a, b FROM (SELECT city AS a, city AS b FROM members) m GROUP BY ROLLUP (a), b
+SELECT nullif(city, 'oslo'), CASE city WHEN 'oslo' THEN 1 END FROM members GROUP BY GROUPING SETS (city = 'oslo', city)
 
 -- Aggregates
 SELECT count(*) FILTER (WHERE fee > 20), count(DISTINCT state), sum(ALL books) FROM loans
