@@ -3,6 +3,7 @@
 //! Invariant: a proposal has been parsed successfully.
 
 use clap::error::{ContextKind, ErrorKind};
+use weir_types::{Code, Error};
 
 /// The command that precedes a rejected word, or none; the spellings of that word; and the replacement of both.
 const REPLACEMENTS: &[(&str, &[&str], &[&str])] = &[
@@ -49,6 +50,18 @@ pub(crate) fn hint(error: &clap::Error, arguments: &[String]) -> Option<String> 
     let proposal = candidates(arguments, index).into_iter().find(|candidate| is_valid(candidate))?;
     let words: Vec<_> = proposal.iter().map(|word| quoted(word)).collect();
     Some(format!("Run `weir {}`.", words.join(" ")))
+}
+
+/// Adds a hint to the error of `weir savepoint JOB` or `weir checkpoint JOB` if the unknown job was meant as a subcommand.
+pub(crate) fn for_snapshot_of(job: &str, error: Error) -> Error {
+    let command = match job {
+        _ if error.code != Code::NotFound => return error,
+        "list" | "ls" => "list",
+        "show" | "describe" => "show SNAPSHOT",
+        "delete" | "rm" => "delete SNAPSHOT",
+        _ => return error,
+    };
+    error.with_hint(format!("This command takes a snapshot of a job. Did you mean `weir snapshots {command}`?"))
 }
 
 /// Returns the possible corrections of the word at `index`, the most likely first.
@@ -101,6 +114,17 @@ mod tests {
         let arguments: Vec<String> = line.split(' ').map(|word| word.replace('_', " ")).collect();
         let parsed = crate::command().try_get_matches_from(["weir".to_owned()].iter().chain(&arguments));
         hint(&parsed.unwrap_err(), &arguments)
+    }
+
+    #[test]
+    fn a_subcommand_in_place_of_a_job_points_to_the_commands_for_snapshots() {
+        for (job, command) in [("ls", "list"), ("show", "show SNAPSHOT"), ("rm", "delete SNAPSHOT")] {
+            let hint = for_snapshot_of(job, Error::not_found("no job")).hint.unwrap();
+            assert!(hint.ends_with(&format!("`weir snapshots {command}`?")), "{hint}");
+            assert!(is_valid(&Vec::from_iter(["snapshots"].into_iter().chain(command.split(' ')))));
+        }
+        assert_eq!(for_snapshot_of("clicks", Error::not_found("no job")).hint, None);
+        assert_eq!(for_snapshot_of("list", Error::unavailable("no cluster")).hint, None);
     }
 
     #[test]

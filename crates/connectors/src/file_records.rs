@@ -3,7 +3,7 @@
 //! The objects of a JSON file keep their text. The rows of other formats are decoded with their inferred types.
 
 use std::collections::BTreeMap;
-use std::io::Read;
+use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::{Duration, Instant};
@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use arrow::array::RecordBatch;
 use arrow::compute::cast;
 use arrow_schema::{DataType, Field, FieldRef, Schema};
+use serde_json::value::RawValue;
 use tokio::runtime::Handle;
 use weir_connector_control::filesystem::input;
 use weir_connector_control::filesystem::listing::TableFiles;
@@ -21,7 +22,9 @@ use weir_connector_kinds::formats::JSON_MULTI_LINE;
 use weir_dataflow::ConnectorFactory;
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::source::{SourceContext, SourceEvent};
+use weir_formats::RECORD_BYTES_MAX;
 use weir_formats::lines::{Framing, RecordReader};
+use weir_storage::io_error;
 use weir_types::dead_letters::ErrorMode;
 use weir_types::graph::{ConnectorSpec, SourceSpec};
 use weir_types::{Code, Error, Result};
@@ -75,6 +78,7 @@ pub fn open(table: &ConnectorSpec, parse_type: fn(&str) -> Result<DataType>) -> 
         let is_multi_line = table.boolean(JSON_MULTI_LINE, false)?;
         let items =
             if is_multi_line { objects(ObjectLines::new(text), push_trimmed) } else { objects(text, push_objects) };
+        let items = items.map_err(|error| io_error(format!("could not read {}", files.root), &error))?;
         return Ok(FileRecords { items, skipped: 0 });
     }
     let skips = table.error_mode() != ErrorMode::Fail;
@@ -138,11 +142,19 @@ fn rows(spec: SourceSpec) -> Result<Items> {
 }
 
 /// Returns the lines of JSON text, as `push` converts them.
-fn objects(text: impl Read + Send + 'static, push: fn(&[u8], &mut Vec<u8>)) -> Items {
-    let mut reader = RecordReader::new(text, Framing::Lines { has_empty: false }, 0);
+fn objects(text: impl Read + Send + 'static, push: fn(&[u8], &mut Vec<u8>)) -> io::Result<Items> {
+    let mut text = BufReader::new(text);
+    let mut first = Vec::new();
+    text.by_ref().take(RECORD_BYTES_MAX as u64).read_until(b'\n', &mut first)?;
+    // A carriage return within a value is white space, and does not show how the lines end.
+    let is_one_value = serde_json::from_slice::<&RawValue>(&first).is_ok();
+    let text = Cursor::new(first).chain(text);
+    let framing = Framing::Lines { has_empty: false };
+    let mut reader =
+        if is_one_value { RecordReader::continuing(text, framing) } else { RecordReader::new(text, framing, 0) };
     reader.withhold_unterminated(true);
     let mut reader = Some(reader);
-    Box::new(std::iter::from_fn(move || {
+    Ok(Box::new(std::iter::from_fn(move || {
         let mut open = reader.take()?;
         let mut lines = Vec::new();
         match open.next_chunk(BATCH_ROWS) {
@@ -157,7 +169,7 @@ fn objects(text: impl Read + Send + 'static, push: fn(&[u8], &mut Vec<u8>)) -> I
             }
         }
         Some(Ok(Item::Lines(lines)))
-    }))
+    })))
 }
 
 /// Appends an element of an array without its indentation.

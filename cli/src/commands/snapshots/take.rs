@@ -56,7 +56,7 @@ async fn trigger(
     let once = Once::new(wait.request_id);
     let request = pb::TriggerSnapshotRequest {
         request_id: once.id.clone(),
-        job,
+        job: job.clone(),
         savepoint,
         directory: directory.as_deref().map(absolute).transpose()?,
         timeout_ms: connect::timeout_ms(wait.timeout),
@@ -80,7 +80,7 @@ async fn trigger(
             output::print_view(&Snapshot::from(&stored))?;
         }
     }
-    print_taken(global, &taken?)
+    print_taken(global, &taken.map_err(|error| crate::corrections::for_snapshot_of(&job, error))?)
 }
 
 /// `weir stop`.

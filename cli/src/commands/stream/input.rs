@@ -22,6 +22,9 @@ use crate::output;
 /// The file name that means standard input.
 pub(super) const STANDARD_INPUT: &str = "-";
 const BUFFER_BYTES: usize = 1 << 16;
+/// Replaces the advice to declare the columns of a file, which this command cannot take.
+const COPY_HINT: &str = "This command appends all columns of a file, and must infer their types. To append some of them, \
+    use `weir sql`: declare a table with these columns for the file and one for the stream, and run INSERT INTO.";
 
 pub(super) type Input = Box<dyn BufRead + Send>;
 
@@ -79,6 +82,7 @@ fn open_records(path: &Path, args: &AppendArgs, copy: Option<NamedTempFile>) -> 
                 let hint = format!("{hint} This command takes options as --option KEY=VALUE.");
                 error.with_hint(hint)
             }
+            Some(hint) if hint.starts_with("Declare") => error.with_hint(COPY_HINT),
             _ => error,
         })?;
     let lines = RecordLines { items, lines: Cursor::default(), _copy: copy };
@@ -197,11 +201,25 @@ mod tests {
     }
 
     #[test]
+    fn a_file_whose_types_cannot_be_inferred_gets_a_hint_for_this_command() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("list.avro");
+        let schema = br#"{"type":"record","name":"r","fields":[{"name":"v","type":"r"}]}"#;
+        let header = [b"Obj\x01\x02\x16avro.schema", &[2 * schema.len() as u8][..], schema, &[0; 17]];
+        std::fs::write(&file, header.concat()).unwrap();
+        let error = open(&AppendArgs { file: Some(file), ..AppendArgs::default() }).err().unwrap();
+        assert!(error.message.ends_with("the type r is recursive"), "{error}");
+        assert_eq!(error.hint.as_deref(), Some(COPY_HINT));
+    }
+
+    #[test]
     fn lines_of_json_and_of_logs_are_unchanged_whatever_the_name() {
         let directory = tempfile::tempdir().unwrap();
         for (name, contents, skip_malformed) in [
             ("a.csv", "  { \"a\": 1, \"b\": 2} \n", false),
             ("a.parquet", "{}\n", false),
+            ("a.json", "{\"a\":\r1}\n{\"a\":\r2}\n", false),
+            ("b.json", "{\r\"a\": 1}\n", true),
             ("a.log", "start, 1\nstop, 2\n", false),
             ("b.csv", "start, 1\n{ \"a\": 1}\n", true),
             ("c.log", "[{}] done\n{\"a\": 1}\n", true),

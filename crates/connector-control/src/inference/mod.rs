@@ -29,6 +29,9 @@ pub use self::records::{RecordSample, infer_from_records};
 use self::sample::{Sample, SampledFile};
 use crate::filesystem::partition_names::{DEFAULT_NAME, is_null_partition, unescape};
 
+/// The name of the only column of the format `raw`.
+const RAW_COLUMN: &str = "line";
+
 /// Infers the schema of a table, whose options may omit the format. This call blocks.
 ///
 /// # Errors
@@ -81,9 +84,16 @@ pub fn infer_from(table: &ConnectorSpec, extent: Extent, deadline: Instant) -> R
             }
             records.into_fields(table, &mut schema)
         }
+        "raw" => {
+            let mut fields = Fields::default();
+            fields.add(RAW_COLUMN, ColumnType::String, OnConflict::Fail)?;
+            fields
+        }
         other => {
             return Err(Error::new(Code::Unsupported, format!("the columns of format '{other}' cannot be inferred"))
-                .with_hint("Declare them. Inference supports the formats 'parquet', 'avro', 'csv' and 'json'."));
+                .with_hint(
+                    "Declare them. Inference supports the formats 'parquet', 'avro', 'csv', 'json' and 'raw'.",
+                ));
         }
     };
     if fields.is_empty() {

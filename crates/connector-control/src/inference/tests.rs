@@ -208,6 +208,15 @@ fn only_a_column_that_no_file_has_is_reported() {
 }
 
 #[test]
+fn the_raw_format_has_one_column() {
+    let schema = with_table(&[("access.log", b"GET /a, 200\n")], |mut table, deadline| {
+        table.options.insert("format".to_owned(), "raw".to_owned());
+        infer(&table, deadline).unwrap()
+    });
+    assert_eq!(listed(&schema.columns), "line STRING");
+}
+
+#[test]
 fn avro_schemas_are_widened_or_rejected() {
     let file =
         |of: &str| avro_file(&format!(r#"{{"type":"record","name":"r","fields":[{{"name":"v","type":{of}}}]}}"#));
