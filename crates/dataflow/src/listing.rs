@@ -3,7 +3,7 @@
 //! The connector does the I/O. The source reader remembers the files, decides which one is read next, and passes it to
 //! [`Source::assign_file`](crate::source::Source::assign_file).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,11 +24,29 @@ pub struct FileVersion {
     pub modified_ms: i64,
     /// A hash of the contents, if the file has been opened.
     pub checksum: Option<u64>,
+    /// A hash of a part before the end, which recognises a shorter copy. Only a local file that has been opened has one.
+    pub probe: Option<u64>,
 }
 
 impl FileVersion {
     /// The modification time of a file that has changed while it was being read. No listing has this time.
     const STILL_MODIFIED_MS: i64 = i64::MIN;
+
+    /// Returns a version as a listing shows it, without hashes.
+    pub fn listed(bytes: u64, modified_ms: i64) -> Self {
+        Self { bytes, modified_ms, checksum: None, probe: None }
+    }
+
+    /// Returns the part of this version that a listing shows.
+    #[must_use]
+    pub fn without_hashes(self) -> Self {
+        Self::listed(self.bytes, self.modified_ms)
+    }
+
+    /// Returns whether this version may have been written at `time_ms` or later.
+    pub fn is_as_new_as(self, time_ms: i64) -> bool {
+        self.is_growing() || self.modified_ms >= time_ms
+    }
 
     /// Marks a version whose last record may not have been read, because it was still being written.
     #[must_use]
@@ -73,6 +91,8 @@ pub struct Listing {
     pub files: Vec<ListedFile>,
     /// The inode at each path of the whole table, for the files that have a fingerprint.
     pub inodes: Arc<BTreeMap<String, u64>>,
+    /// The paths of the whole table whose files are being written, and have no fingerprint yet.
+    pub incomplete: Arc<BTreeSet<String>>,
     /// Whether the whole table has no files, in which case its storage may not be mounted.
     pub is_table_empty: bool,
     /// The time within which the loss of one file and the appearance of another can be steps of one rotation.
@@ -102,6 +122,8 @@ impl Candidate {
 pub struct Predecessor {
     /// Identifies the file among those of a subtask.
     pub number: i64,
+    /// The path at which it was last listed.
+    pub path: String,
     /// The version that was read.
     pub version: FileVersion,
     /// Whether a longer file can be read from its position.

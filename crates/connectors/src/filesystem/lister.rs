@@ -3,8 +3,9 @@
 //! The subtasks of a source in one process share their listings, so the number of requests does not grow with the
 //! parallelism. Each listing runs on a thread of its own, because a network mount may hang.
 
+mod copies;
+mod probe;
 mod successors;
-pub(super) mod tails;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -34,7 +35,6 @@ use super::metadata::Metadata;
 use super::renames::IdentifiedFiles;
 use super::{Reading, fingerprint, uploads};
 use crate::thread;
-use tails::Tails;
 
 /// The amount of seemingly unchanged files that one listing reads for their checksums. The others wait for later listings,
 /// so that a restore with many large files, or a volume that is mounted again, does not delay new files.
@@ -49,7 +49,6 @@ const ENCLOSING_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) struct LastListing {
     found: tokio::sync::Mutex<Option<SharedListing>>,
     pub(super) identified: Mutex<Arc<IdentifiedFiles>>,
-    pub(super) tails: Tails,
     /// The time since which each inode has waited because it may be the copy of a rotation.
     copies: Mutex<BTreeMap<u64, Instant>>,
 }
@@ -123,9 +122,8 @@ impl Lister {
         }
         let current = opened_version(&file, listed.version);
         if listed.identity.is_some() && checksum::is_of_decompressed(&file, read.bytes, read.checksum)? {
-            let checksum = Some(ContentHash::new(&file).up_to(&file, current.bytes)?);
             // Positions count records, so they also apply to the compressed file, which may have further ones.
-            let version = FileVersion { checksum, ..current };
+            let version = with_hashes(current, &file, &ContentHash::new(&file))?;
             return Ok(Some((ListedFile { version, ..listed.clone() }, FileChange::Modified)));
         }
         let hash = ContentHash::new(&file);
@@ -153,7 +151,7 @@ impl Lister {
         if change == FileChange::Modified && !read.is_growing() {
             self.check_last_record(&file, read.bytes)?;
         }
-        let version = FileVersion { checksum: Some(hash.up_to(&file, current.bytes)?), ..current };
+        let version = with_hashes(current, &file, &hash)?;
         Ok(Some((ListedFile { version, ..listed.clone() }, change)))
     }
 
@@ -189,7 +187,7 @@ impl Lister {
         files.retain(|candidate| !self.is_pending(&candidate.file));
         let mut budget = UNCHANGED_BYTES_MAX;
         files.retain(|Candidate { file, read, .. }| {
-            let Some(read) = read.map(|read| FileVersion { checksum: None, ..read }) else { return true };
+            let Some(read) = read.map(FileVersion::without_hashes) else { return true };
             if read != file.version && read != FileVersion::default() {
                 return true;
             }
@@ -250,6 +248,7 @@ impl FileLister for Lister {
                     started_at,
                     files: own.map(listed).collect(),
                     inodes: Arc::default(),
+                    incomplete: Arc::default(),
                     is_table_empty,
                     quiet_period,
                 });
@@ -257,8 +256,8 @@ impl FileLister for Lister {
             let all = lister.identify_all(key, started_at, &found);
             let own = all.files.iter().filter(|file| range.contains(key_hash(&file.path, file.identity)));
             let inodes = Arc::clone(&all.inodes);
-            lister.last.tails.expire(quiet_period.saturating_add(lister.interval().unwrap_or_default()));
-            Ok(Listing { started_at, files: own.cloned().collect(), inodes, is_table_empty, quiet_period })
+            let incomplete = Arc::clone(&all.incomplete);
+            Ok(Listing { started_at, files: own.cloned().collect(), inodes, incomplete, is_table_empty, quiet_period })
         })
     }
 
@@ -296,24 +295,44 @@ impl FileLister for Lister {
         let (bytes, modified_ms) = version::decode(&split.context.state).unwrap_or_default();
         Ok(ListedFile {
             path: kind::parse_file(&split.split)?,
-            version: FileVersion { bytes, modified_ms, checksum: None },
+            version: FileVersion::listed(bytes, modified_ms),
             identity: None,
         })
     }
 }
 
 pub(super) fn listed_version(file: &FileInfo) -> FileVersion {
-    FileVersion { bytes: file.bytes, modified_ms: file.modified_ms, checksum: None }
+    FileVersion::listed(file.bytes, file.modified_ms)
 }
 
 /// Returns the version of an open file, as a listing would show it.
 fn opened_version(file: &FileReader, listed: FileVersion) -> FileVersion {
     let is_listed = version::check(file, &version::encode(listed.bytes, listed.modified_ms)).is_ok();
-    if is_listed { FileVersion { checksum: None, ..listed } } else { listed_version(file.info()) }
+    if is_listed { listed.without_hashes() } else { listed_version(file.info()) }
+}
+
+/// Adds the hashes of an open file to its version. Blocks.
+fn with_hashes(version: FileVersion, file: &FileReader, hash: &ContentHash) -> Result<FileVersion> {
+    Ok(FileVersion {
+        checksum: Some(hash.up_to(file, version.bytes)?),
+        probe: probe::of(file, version.bytes),
+        ..version
+    })
+}
+
+/// Returns whether a position in an earlier version applies to a file, because the file begins with that version, or was
+/// copied from it before its last lines were written. Blocks.
+pub(super) fn continues(file: &FileReader, earlier: FileVersion) -> Result<bool> {
+    let is_shorter_copy = || {
+        file.info().bytes < earlier.bytes
+            && earlier.is_as_new_as(file.info().modified_ms)
+            && copies::contents(file).and_then(|contents| probe::matches(contents, earlier)).unwrap_or(false)
+    };
+    Ok(begins_with(file, earlier)? || is_shorter_copy())
 }
 
 /// Returns whether a file begins with the contents of an earlier version. Blocks.
-pub(super) fn begins_with(file: &FileReader, earlier: FileVersion) -> Result<bool> {
+fn begins_with(file: &FileReader, earlier: FileVersion) -> Result<bool> {
     let Some(stored) = earlier.checksum else { return Ok(false) };
     if checksum::is_of_decompressed(file, earlier.bytes, earlier.checksum)? {
         return Ok(true);
@@ -337,7 +356,8 @@ impl VersionTracker {
         let version = opened_version(file, listed);
         let hash = (is_monitored && version.bytes > checksum::ENDS_BYTES).then(|| ContentHash::observing(file));
         let checksum = is_monitored.then(|| checksum::of_ends(file, version.bytes)).transpose()?;
-        Ok(Self { opened: FileVersion { checksum, ..version }, hash })
+        let probe = checksum.and_then(|_| probe::of(file, version.bytes));
+        Ok(Self { opened: FileVersion { checksum, probe, ..version }, hash })
     }
 
     /// Returns the version after the last record. Reads the bytes that the decoder has skipped. Blocks.

@@ -1,7 +1,7 @@
 //! Follows the local files of a monitored table across renames: adds identities to listings, and opens a file wherever it is now.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +32,8 @@ pub(super) struct IdentifiedFiles {
     pub(super) files: Vec<ListedFile>,
     /// See [`weir_dataflow::listing::Listing::inodes`].
     pub(super) inodes: Arc<BTreeMap<String, u64>>,
+    /// See [`weir_dataflow::listing::Listing::incomplete`].
+    pub(super) incomplete: Arc<BTreeSet<String>>,
     /// Saves the next listing from opening the files that have not changed.
     fingerprints: BTreeMap<Stamp, Fingerprint>,
 }
@@ -84,10 +86,13 @@ impl Lister {
             |file: &ListedFile| file.path.strip_suffix('~').is_some_and(|original| files.contains_key(original));
         let kept = || files.values().filter(|(file, _)| !is_backup(file));
         let valid = kept().filter(|(_, is_valid)| *is_valid);
+        let is_incomplete =
+            |file: &&FileInfo| !files.contains_key(file.name.as_str()) && self.is_recent(listed_version(file));
         *last = Arc::new(IdentifiedFiles {
             origin: Some((started_at, key)),
             files: kept().map(|(file, _)| file.clone()).collect(),
             inodes: Arc::new(valid.filter_map(|(file, _)| Some((file.path.clone(), file.identity?.inode))).collect()),
+            incomplete: Arc::new(found.files.iter().filter(is_incomplete).map(|file| file.name.clone()).collect()),
             fingerprints,
         });
         Arc::clone(&last)
@@ -114,12 +119,6 @@ impl Lister {
         identity: FileIdentity,
         is_required: bool,
     ) -> Result<(String, FileReader)> {
-        let (path, file) = self.search(listed, identity, is_required)?;
-        self.last.tails.keep(&file, identity.fingerprint);
-        Ok((path, file))
-    }
-
-    fn search(&self, listed: &ListedFile, identity: FileIdentity, is_required: bool) -> Result<(String, FileReader)> {
         let open = |path: &str| match self.files.open(path) {
             Err(error) if error.code == Code::NotFound => Ok(None),
             Err(error) => Err(error),
@@ -142,7 +141,7 @@ impl Lister {
                 return Ok(found);
             }
         }
-        if is_required && !at_path.as_ref().map_or(Ok(false), |(_, file)| lister::begins_with(file, listed.version))? {
+        if is_required && !at_path.as_ref().map_or(Ok(false), |(_, file)| lister::continues(file, listed.version))? {
             let all = self.identify_all(identity.key, started_at, &current);
             let has_fingerprint =
                 |file: &&ListedFile| file.identity.is_some_and(|own| own.fingerprint == identity.fingerprint);
@@ -150,7 +149,7 @@ impl Lister {
             copies.sort_by_key(|file| Reverse(file.version.modified_ms));
             for file in copies {
                 if let Some((path, file)) = open(&file.path)?
-                    && lister::begins_with(&file, listed.version)?
+                    && lister::continues(&file, listed.version)?
                 {
                     return Ok((path, file));
                 }

@@ -395,7 +395,7 @@ impl FilesystemSource {
                 Ok(file) if is_replay => version::check(&file, &listed).and_then(|()| read(&file)),
                 Ok(file) if checks_version => version::check_partial_read(&file, &listed)
                     .or_else(|changed| match read_version {
-                        Some(read) if lister::begins_with(&file, read)? => Ok(()),
+                        Some(read) if lister::continues(&file, read)? => Ok(()),
                         _ => Err(changed),
                     })
                     .and_then(|()| read(&file)),

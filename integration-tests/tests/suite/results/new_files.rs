@@ -214,6 +214,28 @@ async fn a_file_counts_once_however_it_is_renamed_or_rotated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_starts_and_stops_within_a_rotation_tells_the_copy_from_an_upload() {
+    let cluster = Cluster::start(1, 2);
+    let path = |name: &str| cluster.path(&format!("in/{name}"));
+    let script = copy_script(&cluster, ", 'source.monitor-interval' = '100 ms', 'source.quiet-period' = '1 h'");
+    upload(&cluster, "monday.csv", b"9\n");
+    upload(&cluster, "app.log", b"1\n2\n");
+    std::fs::copy(path("app.log"), path("app.log.1")).unwrap();
+    upload(&cluster, "app.log", b"3\n");
+    let job = submit(&cluster, &script, &["-p", "2"]);
+    covering(&cluster, &job, 4).await;
+    let savepoint = cluster.weir_json(&["stop", &job]);
+
+    std::fs::write(path("app.log"), "4\n").unwrap();
+    upload(&cluster, "tuesday.csv", b"9\n");
+    std::fs::remove_file(path("monday.csv")).unwrap();
+    let job = submit(&cluster, &script, &["-s", savepoint["id"].as_str().expect("an id")]);
+    covering(&cluster, &job, 6).await;
+    cluster.weir_json(&["stop", &job]);
+    assert_eq!(copied_ids(&cluster), [1, 2, 3, 4, 9, 9]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_last_line_without_a_line_break_is_read_after_the_quiet_period() {
     let cluster = Cluster::start(1, 1);
     let script = copy_script(&cluster, ", 'source.monitor-interval' = '100 ms', 'source.quiet-period' = '1 s'");

@@ -195,30 +195,72 @@ fn a_file_is_opened_under_its_new_path_and_never_confused_with_its_successor() {
     assert_eq!(path(), Err(Code::NotFound));
 }
 
-/// Reads `a.log` with the text `read`, replaces the directory's contents with `files`, and examines them. Returns the
-/// files that need not wait.
-fn rotate(read: &str, files: &[(&str, &[u8])]) -> Vec<(String, FileChange)> {
-    let directory = tempfile::tempdir().unwrap();
-    let lister = lister(directory.path(), &[("source.monitor-interval", "1 s"), (kind::QUIET_PERIOD, "1 h")]);
-    let list = || {
-        let (started_at, found) = lister.list_all(Instant::now()).unwrap();
-        lister.identify_all(FileKey::Line, started_at, &found).files.clone()
-    };
-    std::fs::write(directory.path().join("a.log"), read).unwrap();
-    let log = list().remove(0);
-    let (_, file) = lister.reopen(&log, log.identity.unwrap(), false).unwrap();
-    let version = VersionTracker::start(&file, log.version, true).unwrap().finish(&file, false);
-    for (name, bytes) in [("a.log", &b""[..])].iter().chain(files) {
-        std::fs::write(directory.path().join(name), bytes).unwrap();
+/// A monitored directory.
+struct Logs {
+    directory: tempfile::TempDir,
+}
+
+impl Logs {
+    /// The modification time of the log when it is read, in seconds.
+    const READ_AT: u64 = 1_000;
+
+    fn new() -> Self {
+        Self { directory: tempfile::tempdir().unwrap() }
     }
-    let listed = list();
-    let heir = listed.iter().find(|file| file.path == log.path).cloned();
-    let predecessor = Predecessor { number: 7, version, can_resume: true, heir };
-    let candidates = listed.into_iter().map(|file| match file.path == log.path {
-        true => Candidate::new(file, Some(version)),
-        false => Candidate { file, read: None, predecessors: vec![predecessor.clone()] },
-    });
-    lister.examine_all(candidates.collect()).unwrap().into_iter().map(|(file, change)| (file.path, change)).collect()
+
+    /// Returns a lister that knows nothing from earlier ones, as after a restart.
+    fn lister(&self) -> Lister {
+        lister(self.directory.path(), &[("source.monitor-interval", "1 s"), (kind::QUIET_PERIOD, "1 h")])
+    }
+
+    /// Writes a file, and sets its modification time if `seconds` are given.
+    fn write(&self, name: &str, bytes: &[u8], seconds: Option<u64>) {
+        let mut file = std::fs::File::create(self.directory.path().join(name)).unwrap();
+        file.write_all(bytes).unwrap();
+        if let Some(seconds) = seconds {
+            file.set_modified(std::time::UNIX_EPOCH + Duration::from_secs(seconds)).unwrap();
+        }
+    }
+
+    /// Writes and reads `a.log`.
+    fn read(&self, text: &str) -> ListedFile {
+        self.write("a.log", text.as_bytes(), Some(Self::READ_AT));
+        let lister = self.lister();
+        let file = lister.files.open("a.log").unwrap();
+        let version = VersionTracker::start(&file, FileVersion::default(), true).unwrap().finish(&file, false);
+        ListedFile { path: "a.log".to_owned(), version, identity: lister.identity_of(&file, FileKey::Line) }
+    }
+
+    /// Returns the files that need not wait, if the job has read `log`.
+    fn examine(&self, log: Option<&ListedFile>) -> Vec<(String, FileChange)> {
+        let lister = self.lister();
+        let (started_at, found) = lister.list_all(Instant::now()).unwrap();
+        let listed = lister.identify_all(FileKey::Line, started_at, &found).files.clone();
+        let predecessor = log.map(|log| {
+            let heir = listed.iter().find(|file| file.path == log.path).cloned();
+            Predecessor { number: 7, path: log.path.clone(), version: log.version, can_resume: true, heir }
+        });
+        let candidates = listed.into_iter().map(|file| match log.filter(|log| log.path == file.path) {
+            Some(log) => Candidate::new(file, Some(log.version)),
+            None => Candidate { file, read: None, predecessors: Vec::from_iter(predecessor.clone()) },
+        });
+        lister
+            .examine_all(candidates.collect())
+            .unwrap()
+            .into_iter()
+            .map(|(file, change)| (file.path, change))
+            .collect()
+    }
+}
+
+/// Reads `a.log` with the text `read`, truncates it, writes `files`, and examines them. Returns those that need not wait.
+fn rotate(read: &str, files: &[(&str, &[u8])]) -> Vec<(String, FileChange)> {
+    let logs = Logs::new();
+    let log = logs.read(read);
+    for (name, bytes) in [("a.log", &b""[..])].iter().chain(files) {
+        logs.write(name, bytes, None);
+    }
+    logs.examine(Some(&log))
 }
 
 fn gzip(text: &str) -> Vec<u8> {
@@ -232,7 +274,6 @@ fn a_successor_is_recognised_by_all_of_its_contents() {
     for (text, change) in [
         ("1\n2\n3\n", FileChange::Successor(7, Extent::Equal)),
         ("1\n2\n3\n4\n", FileChange::Successor(7, Extent::Longer)),
-        ("1\n2\n", FileChange::Successor(7, Extent::Shorter)),
         ("1\n9\n", FileChange::New),
         ("1\n9\n3\n", FileChange::New),
         ("1\n2\n9\n4\n", FileChange::New),
@@ -255,4 +296,71 @@ fn a_copy_waits_for_the_loss_of_its_original_and_another_file_does_not() {
     // The new log has the same first line, and has already outgrown the old one.
     let rotated = rotate(read, &[("a.log", b"1\n4\n5\n6\n"), ("b", read.as_bytes())]);
     assert_eq!(rotated, [change("a.log", FileChange::New), change("b", FileChange::Successor(7, Extent::Equal))]);
+}
+
+#[test]
+fn equal_contents_continue_a_lost_file_only_with_signs_of_a_copy() {
+    const EARLIER: Option<u64> = Some(Logs::READ_AT - 1);
+    const KEPT: Option<u64> = Some(Logs::READ_AT);
+    let [equal, longer, shorter] =
+        [Extent::Equal, Extent::Longer, Extent::Shorter].map(|extent| FileChange::Successor(7, extent));
+    let new = FileChange::New;
+    // The results are for a deleted and for a truncated log.
+    for (bytes, seconds, expected) in [
+        (&b"1\n2\n3\n"[..], None, [new, equal]),
+        (b"1\n2\n3\n", KEPT, [equal, equal]),
+        (&gzip("1\n2\n3\n"), None, [equal, equal]),
+        (b"1\n2\n3\n4\n", None, [new, longer]),
+        (b"1\n2\n3\n4\n", Some(Logs::READ_AT + 1), [longer, longer]),
+        (b"1\n2\n", None, [new, new]),
+        (b"1\n2\n", EARLIER, [new, shorter]),
+        (&gzip("1\n2\n"), None, [new, shorter]),
+        (&gzip("1\n2\n"), EARLIER, [shorter, shorter]),
+        (b"1\n9\n", EARLIER, [new, new]),
+        (b"1\n", EARLIER, [new, new]),
+    ] {
+        let logs = Logs::new();
+        let log = logs.read("1\n2\n3\n");
+        std::fs::remove_file(logs.directory.path().join("a.log")).unwrap();
+        logs.write("b", bytes, seconds);
+        let after_deletion = logs.examine(Some(&log));
+        logs.write("a.log", b"", None);
+        let expected = expected.map(|change| [("b".to_owned(), change)]);
+        assert_eq!([after_deletion, logs.examine(Some(&log))], expected, "{bytes:?} modified at {seconds:?}");
+    }
+}
+
+#[test]
+fn a_copy_with_an_old_time_waits_whether_or_not_its_original_has_been_read() {
+    for copy in ["1\n2\n3\n", "1\n2\n"] {
+        let logs = Logs::new();
+        let log = logs.read("1\n2\n3\n");
+        logs.write("a.log.1", copy.as_bytes(), Some(Logs::READ_AT));
+        assert_eq!(logs.examine(None), [("a.log".to_owned(), FileChange::New)]);
+        assert_eq!(logs.examine(Some(&log)), [("a.log".to_owned(), FileChange::Unchanged)]);
+    }
+}
+
+#[test]
+fn a_partly_read_log_is_resumed_in_a_copy_that_lacks_its_last_line() {
+    let text = String::from_iter((0..30_000).map(|line| format!("{line}\n")));
+    let logs = Logs::new();
+    let log = logs.read(&(text.clone() + "last\n"));
+    logs.write("a.log", b"", None);
+    for (copy, expected) in [(text.replace("\n15000\n", "\nother\n"), None), (text, Some("b"))] {
+        logs.write("b", copy.as_bytes(), Some(Logs::READ_AT));
+        let found = logs.lister().reopen(&log, log.identity.unwrap(), true).ok().map(|(path, _)| path);
+        assert_eq!(found.as_deref(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_listing_names_the_files_that_are_being_written_and_have_no_fingerprint() {
+    let logs = Logs::new();
+    logs.write("abandoned", b"", Some(Logs::READ_AT));
+    logs.write("begun", b"PAR1 rows", None);
+    logs.write("complete", b"PAR1 rows PAR1", None);
+    logs.write("empty", b"", None);
+    let listing = logs.lister().list(FileKey::ParquetFooter, KeyRange::FULL, Instant::now()).await.unwrap();
+    assert_eq!(Vec::from_iter(listing.incomplete.iter()), ["begun", "empty"]);
 }

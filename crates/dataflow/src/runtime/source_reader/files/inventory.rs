@@ -10,7 +10,7 @@ use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
 
 use super::matching;
-use super::table::{FileId, FileRecord, FileTable, Status};
+use super::table::{BEING_OVERWRITTEN, FileId, FileRecord, FileTable, Status};
 use crate::listing::{Candidate, Extent, FileChange, FileIdentity, FileVersion, ListedFile, Listing};
 
 /// A file is forgotten after it has been absent for this long. A volume that is unmounted, or a file that is moved away
@@ -137,7 +137,8 @@ impl Inventory {
         self.has_deferred = false;
         self.examined.clear();
         let mut shortened = Vec::new();
-        let recent_ms = now_ms.saturating_sub(i64::try_from(listing.quiet_period.as_millis()).unwrap_or(i64::MAX));
+        let quiet_ms = i64::try_from(listing.quiet_period.as_millis()).unwrap_or(i64::MAX);
+        let recent_ms = now_ms.saturating_sub(quiet_ms);
         let records = matching::pair(&self.table, &listing.files, recent_ms);
         for (file, id) in listing.files.into_iter().zip(records) {
             let Some(id) = id else {
@@ -147,7 +148,7 @@ impl Inventory {
             let known = *self.table.get(id);
             let has_same_inode = known.identity.is_some() && known.identity == file.identity;
             let has_same_path = self.table.path(id) == file.path;
-            let is_same = FileVersion { checksum: None, ..known.version } == file.version;
+            let is_same = known.version.without_hashes() == file.version;
             // Archives and `cp -p` give different files the same time, so the checksum decides about one that returns.
             let is_doubtful = known.missing_since_ms.is_some() || !(has_same_inode || has_same_path);
             let needs_check = is_doubtful && known.version.checksum.is_some();
@@ -156,9 +157,13 @@ impl Inventory {
             }
             let has_no_rows = known.status == Status::Finished && known.offset == 0;
             // The splits of the earliest releases have no version, so their files cannot be told from new ones.
-            let was_deleted = known.missing_since_ms.is_some() && known.version != FileVersion::default();
+            let was_deleted = known.missing_since_ms.is_some_and(|since_ms| since_ms != BEING_OVERWRITTEN)
+                && known.version != FileVersion::default();
             let is_recreated = was_deleted && has_same_path && !has_same_inode;
-            let may_be_copy = known.version.checksum.is_some() && known.version.bytes == file.version.bytes;
+            // A local file keeps its time when it is moved away and back. An object does not.
+            let may_have_returned = known.version.checksum.is_some()
+                && known.version.bytes == file.version.bytes
+                && (file.identity.is_none() || known.version.is_as_new_as(file.version.modified_ms));
             let read = match known.status {
                 // A file that is renamed or replaced while it is being read is compared again afterwards.
                 Status::Unfinished => {
@@ -166,7 +171,7 @@ impl Inventory {
                     shortened.extend((file.version.bytes < known.version.bytes).then_some(id));
                     continue;
                 }
-                _ if !is_same && (has_no_rows || (is_recreated && !may_be_copy)) => None,
+                _ if !is_same && (has_no_rows || (is_recreated && !may_have_returned)) => None,
                 status
                     if is_same && !needs_check && (status == Status::Finished || known.version.checksum.is_some()) =>
                 {
@@ -189,24 +194,28 @@ impl Inventory {
                 self.mark_replaced(id, inode);
             }
         }
-        self.on_absent(&absent, !listing.is_table_empty && self.journal.is_none(), now_ms)?;
+        self.on_absent(&absent, &listing.incomplete, !listing.is_table_empty && self.journal.is_none(), now_ms)?;
         // Only the final record of a file that is lost while it is being read shows what its successor adds.
         let unfinished = self.table.files().filter(|(_, file)| file.status == Status::Unfinished);
         let lost = unfinished.filter(|(id, _)| present.binary_search(id).is_err()).map(|(id, _)| id).chain(shortened);
         let unsettled: BTreeSet<_> = lost.filter_map(|id| Some(self.table.get(id).identity?.fingerprint)).collect();
-        self.add_predecessors(&mut candidates, recent_ms);
+        self.add_predecessors(&mut candidates, recent_ms, quiet_ms);
         candidates.retain(|candidate| candidate.file.identity.is_none_or(|own| !unsettled.contains(&own.fingerprint)));
         self.listed_ms = Some(now_ms);
         Ok(candidates)
     }
 
     /// Gives each candidate the records that have been lost since `recent_ms`, or equally shortly before it first appeared.
-    fn add_predecessors(&mut self, candidates: &mut [Candidate], recent_ms: i64) {
+    fn add_predecessors(&mut self, candidates: &mut [Candidate], recent_ms: i64, quiet_ms: i64) {
         let earlier = std::mem::take(&mut self.appearances);
         for Candidate { file, .. } in &*candidates {
             let Some(key) = file.identity.map(|identity| (identity.fingerprint, identity.inode)) else { continue };
-            // A listing is not atomic, so the last one can have noticed a loss and missed the copy that preceded it.
-            let missed_ms = self.listed_ms.filter(|listed_ms| file.version.modified_ms <= *listed_ms);
+            let missed_ms = match self.listed_ms {
+                // A listing is not atomic, so the last one can have noticed a loss and missed the copy that preceded it.
+                Some(listed_ms) => (file.version.modified_ms <= listed_ms).then_some(listed_ms),
+                // The file may have been waiting when the snapshot was taken.
+                None => Some(file.version.modified_ms.saturating_sub(quiet_ms)),
+            };
             let first_ms = recent_ms.min(missed_ms.unwrap_or(recent_ms));
             self.appearances.insert(key, earlier.get(&key).copied().unwrap_or(first_ms));
         }
@@ -249,7 +258,13 @@ impl Inventory {
         }
     }
 
-    fn on_absent(&mut self, absent: &[FileId], may_forget: bool, now_ms: i64) -> Result<()> {
+    fn on_absent(
+        &mut self,
+        absent: &[FileId],
+        incomplete: &BTreeSet<String>,
+        may_forget: bool,
+        now_ms: i64,
+    ) -> Result<()> {
         self.state.missing = None;
         for &id in absent {
             let file = *self.table.get(id);
@@ -259,8 +274,11 @@ impl Inventory {
                     self.table.remove(id)?;
                     continue;
                 }
+                None | Some(BEING_OVERWRITTEN) => {
+                    let since_ms = if incomplete.contains(self.table.path(id)) { BEING_OVERWRITTEN } else { now_ms };
+                    self.table.get_mut(id).missing_since_ms = Some(since_ms);
+                }
                 Some(_) => {}
-                None => self.table.get_mut(id).missing_since_ms = Some(now_ms),
             }
             self.state.missing = FileEnd::latest(self.state.missing, file.end_of_records());
         }

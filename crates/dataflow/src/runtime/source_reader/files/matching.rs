@@ -23,7 +23,7 @@ pub(super) fn pair(table: &FileTable, files: &[ListedFile], recent_ms: i64) -> V
     // A later upload can get both the path and the inode of a deleted file. The earliest releases stored no version.
     let is_current = |file: &ListedFile, record: &FileRecord| {
         record.missing_since_ms.is_none_or(|since_ms| since_ms >= recent_ms)
-            || [file.version, FileVersion::default()].contains(&FileVersion { checksum: None, ..record.version })
+            || [file.version, FileVersion::default()].contains(&record.version.without_hashes())
     };
     let is_intact =
         |file: &ListedFile, record: &FileRecord| file.version.bytes >= record.version.bytes && is_current(file, record);
@@ -77,7 +77,13 @@ impl<'a> Losses<'a> {
             let is_own = heir.as_ref().map_or(self.table.path(*id), |heir| &heir.path) == file.path;
             let is_recent = record.missing_since_ms.is_none_or(|since_ms| since_ms >= recent_ms);
             let FileRecord { number, version, .. } = *record;
-            let predecessor = || Predecessor { number, version, can_resume: record.can_resume(), heir: heir.clone() };
+            let predecessor = || Predecessor {
+                number,
+                path: self.table.path(*id).to_owned(),
+                version,
+                can_resume: record.can_resume(),
+                heir: heir.clone(),
+            };
             (is_recent && !is_own).then(|| (*id, predecessor()))
         });
         predecessors.collect()

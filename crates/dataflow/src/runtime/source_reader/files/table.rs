@@ -31,6 +31,10 @@ const FILE_KEYS: [FileKey; 7] = [
     FileKey::ParquetFooter,
 ];
 
+/// Stands in for the time of a file's loss while another version is being written at its path. It is later than any time,
+/// because that version may turn out to have the same contents, however long it takes.
+pub(super) const BEING_OVERWRITTEN: i64 = i64::MAX;
+
 /// The progress of a file. The numbers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Status {
@@ -54,7 +58,7 @@ pub(super) struct FileRecord {
     pub(super) watermark_ms: i64,
     /// The version that was opened, or else the one that was listed. It is the default if the file was gone by then.
     pub(super) version: FileVersion,
-    /// The time since which listings have not included the file.
+    /// The time since which listings have not included the file, or [`BEING_OVERWRITTEN`].
     pub(super) missing_since_ms: Option<i64>,
     /// The last barrier before the file was finished.
     pub(super) barrier: Option<u64>,
@@ -68,7 +72,7 @@ impl Cell for FileRecord {}
 type Getter = fn(&FileRecord) -> Option<i64>;
 
 /// The value columns, in the order in which [`FileRecord::from_columns`] takes them.
-const COLUMNS: [(&str, Getter); 13] = [
+const COLUMNS: [(&str, Getter); 14] = [
     ("status", |file| Some(file.status as i64)),
     ("number", |file| Some(file.number)),
     ("next_offset", |file| Some(file.offset.cast_signed())),
@@ -82,13 +86,14 @@ const COLUMNS: [(&str, Getter); 13] = [
     ("fingerprint", |file| Some(file.identity?.fingerprint.cast_signed())),
     ("inode", |file| Some(file.identity?.inode.cast_signed())),
     ("replaced", |file| file.is_replaced.then_some(1)),
+    ("probe", |file| file.version.probe.map(u64::cast_signed)),
 ];
 
 impl FileRecord {
     fn from_columns(values: [Option<i64>; COLUMNS.len()]) -> Option<Self> {
         let [status, number, offset, watermark_ms, bytes, modified_ms, checksum, missing_since_ms, barrier, ..] =
             values;
-        let [.., key, fingerprint, inode, replaced] = values;
+        let [.., key, fingerprint, inode, replaced, probe] = values;
         let identity = match key {
             Some(key) => Some(FileIdentity {
                 key: *FILE_KEYS.get(usize::try_from(key).ok()?)?,
@@ -107,6 +112,7 @@ impl FileRecord {
                 bytes: bytes?.cast_unsigned(),
                 modified_ms: modified_ms?,
                 checksum: checksum.map(i64::cast_unsigned),
+                probe: probe.map(i64::cast_unsigned),
             },
             missing_since_ms,
             barrier: barrier.map(i64::cast_unsigned),

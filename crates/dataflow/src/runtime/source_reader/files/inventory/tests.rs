@@ -6,11 +6,7 @@ use weir_types::listing::{FileKey, Skipped};
 use super::*;
 
 fn file(path: &str, modified_ms: i64) -> ListedFile {
-    ListedFile {
-        path: path.to_owned(),
-        version: FileVersion { bytes: 10, modified_ms, checksum: None },
-        identity: None,
-    }
+    ListedFile { path: path.to_owned(), version: FileVersion::listed(10, modified_ms), identity: None }
 }
 
 fn end_ms(end: Option<FileEnd>) -> Option<i64> {
@@ -24,14 +20,18 @@ fn empty() -> Inventory {
 const QUIET_MS: i64 = 10_000;
 
 fn compare(inventory: &mut Inventory, files: &[ListedFile], now_ms: i64) -> Vec<Candidate> {
-    let listing = Listing {
+    inventory.compare(listing(files), |path| !path.starts_with("pruned"), now_ms).unwrap()
+}
+
+fn listing(files: &[ListedFile]) -> Listing {
+    Listing {
         started_at: Instant::now(),
         files: files.to_vec(),
         inodes: Arc::new(files.iter().filter_map(|file| Some((file.path.clone(), file.identity?.inode))).collect()),
+        incomplete: Arc::default(),
         is_table_empty: files.is_empty(),
         quiet_period: std::time::Duration::from_millis(QUIET_MS.cast_unsigned()),
-    };
-    inventory.compare(listing, |path| !path.starts_with("pruned"), now_ms).unwrap()
+    }
 }
 
 /// Applies a listing in which every file that is compared with an earlier one has the relation `change` to it. Any other
@@ -235,7 +235,7 @@ fn with_read_log() -> Inventory {
 
 #[test]
 fn equal_contents_are_read_again_unless_they_appear_when_the_original_is_lost() {
-    for (path, inode) in [("old/b.gz", 2), ("b", 1), ("a.log", 1), ("a.log", 2)] {
+    for (path, inode) in [("old/b.gz", 2), ("b", 1), ("a.log", 1)] {
         for (delay_ms, expected) in [(QUIET_MS, 0), (QUIET_MS + 1, 1)] {
             let mut inventory = with_read_log();
             list(&mut inventory, &[], FileChange::Unchanged, 5);
@@ -246,6 +246,49 @@ fn equal_contents_are_read_again_unless_they_appear_when_the_original_is_lost() 
     let mut inventory = with_read_log();
     list(&mut inventory, &[log("a.log", 1, 1), log("a.log.1", 2, 5)], FileChange::Unchanged, 5);
     assert_eq!(read(&mut inventory), ["a.log.1"]);
+}
+
+#[test]
+fn a_deleted_file_is_read_again_under_its_name_unless_it_returns_with_its_time() {
+    for (modified_ms, expected) in [(1, 0), (6, 1)] {
+        let mut inventory = with_read_log();
+        list(&mut inventory, &[], FileChange::Unchanged, 5);
+        list(&mut inventory, &[log("a.log", 2, modified_ms)], FileChange::Unchanged, 6);
+        assert_eq!(read(&mut inventory).len(), expected, "modified at {modified_ms} ms");
+    }
+}
+
+/// Returns the inventory that a restart creates.
+fn restarted(inventory: Inventory) -> Inventory {
+    let position = inventory.position(false);
+    Inventory::new(inventory.table, &position)
+}
+
+#[test]
+fn an_overwrite_with_equal_contents_is_not_read_however_long_it_takes() {
+    for (inode, is_abandoned) in [(1, false), (2, false), (1, true)] {
+        let mut inventory = with_read_log();
+        for now_ms in [5, 5 * QUIET_MS] {
+            let incomplete = Arc::new(BTreeSet::from(["a.log".to_owned()]));
+            assert_eq!(inventory.compare(Listing { incomplete, ..listing(&[]) }, |_| true, now_ms).unwrap(), []);
+        }
+        if is_abandoned {
+            list(&mut inventory, &[], FileChange::Unchanged, 6 * QUIET_MS);
+        }
+        let mut inventory = restarted(inventory);
+        list(&mut inventory, &[log("a.log", inode, 9 * QUIET_MS)], FileChange::Unchanged, 9 * QUIET_MS);
+        assert_eq!(read(&mut inventory).len(), usize::from(is_abandoned), "inode {inode}");
+    }
+}
+
+#[test]
+fn a_successor_that_has_waited_before_a_restart_keeps_its_predecessor() {
+    for (modified_ms, predecessors) in [(6, 1), (2 * QUIET_MS, 0)] {
+        let mut inventory = with_read_log();
+        list(&mut inventory, &[], FileChange::Unchanged, 5);
+        let candidates = compare(&mut restarted(inventory), &[log("b.gz", 2, modified_ms)], 9 * QUIET_MS);
+        assert_eq!(candidates[0].predecessors.len(), predecessors, "modified at {modified_ms} ms");
+    }
 }
 
 #[test]
