@@ -73,7 +73,7 @@ def check_cancellation():
 
         thread = threading.Thread(target=cancel)
         thread.start()
-        state = sqlstate(connection, "SELECT max(value % 7) FROM generate_series(1, 100000000000)")
+        state = sqlstate(connection, "SELECT max(n % 7) FROM generate_series(1, 100000000000) n")
         is_over.set()
         thread.join()
         check(state, "57014")

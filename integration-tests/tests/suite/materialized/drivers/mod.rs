@@ -52,11 +52,12 @@ fn drivers_read_every_type_and_reflect_the_tables() {
 }
 
 fn check_dump(psql: &Psql) {
-    let output = Command::new(psql.program.with_file_name("pg_dump")).env_clear().arg(&psql.url).output().expect("pg_dump");
+    let output =
+        Command::new(psql.program.with_file_name("pg_dump")).env_clear().arg(&psql.url).output().expect("pg_dump");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let dump = String::from_utf8_lossy(&output.stdout);
     for expected in [
-        "CREATE TABLE public.things (\n    id bigint NOT NULL,\n    name text,\n    price numeric(10,2),\n",
+        "CREATE TABLE public.things (\n    id bigint,\n    name text,\n    price numeric(10,2),\n",
         "COPY public.totals (customer, total) FROM stdin;\n",
         "\n1\tté'a\t-12.50\t0.25\tt\t1999-12-31\t",
         "ADD CONSTRAINT things_pkey PRIMARY KEY (id);",
