@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    self, BinaryOperator, Distinct, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName,
+    self, BinaryOperator, Distinct, DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArgumentClause, OrderByOptions, FunctionArguments, Ident, ObjectName,
     OrderByExpr, OrderByKind, OrderBySort, Query, Select, SelectItem, SetExpr, Spanned, Value, VisitorMut, WindowSpec,
     WindowType,
 };
@@ -47,8 +47,20 @@ pub(crate) fn rewritten(
 ) -> Query {
     let mut query = query.clone();
     let _never_breaks = query.walk_mut(folder);
+    let _never_breaks = query.walk_mut(&mut ColumnNamer);
     let _never_breaks = query.walk_mut(&mut ClauseRewriter { is_user_function });
     query
+}
+
+struct ColumnNamer;
+
+impl VisitorMut for ColumnNamer {
+    type Break = ();
+
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        name_columns(&mut select.projection);
+        ControlFlow::Continue(())
+    }
 }
 
 struct ClauseRewriter<'a> {
@@ -57,11 +69,6 @@ struct ClauseRewriter<'a> {
 
 impl VisitorMut for ClauseRewriter<'_> {
     type Break = ();
-
-    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
-        name_columns(&mut select.projection);
-        ControlFlow::Continue(())
-    }
 
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
         replace_distinct_on(query);
@@ -77,9 +84,11 @@ impl VisitorMut for ClauseRewriter<'_> {
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         if let Expr::Function(function) = expr
             && !(self.is_user_function)(&function.name)
-            && let Some(equivalent) = equivalent_call(function)
         {
-            *expr = equivalent;
+            sort_distinct_values(function);
+            if let Some(equivalent) = equivalent_call(function) {
+                *expr = equivalent;
+            }
         }
         ControlFlow::Continue(())
     }
@@ -169,6 +178,19 @@ fn selected(key: &Expr, items: &[SelectItem]) -> Expr {
     }
 }
 
+/// Adds the order in which PostgreSQL collects the values of an aggregate with DISTINCT.
+fn sort_distinct_values(function: &mut ast::Function) {
+    let is_collection = ["array_agg", "jsonb_agg", "string_agg"].contains(&&*function.name.to_string());
+    let value = arguments(function).first().copied().filter(|_| is_collection).cloned();
+    if let (Some(expr), FunctionArguments::List(list)) = (value, &mut function.args)
+        && list.duplicate_treatment == Some(DuplicateTreatment::Distinct)
+        && list.clauses.is_empty()
+    {
+        let options = OrderByOptions { sort: None, nulls_first: Some(false) };
+        list.clauses.push(FunctionArgumentClause::OrderBy(vec![OrderByExpr { expr, options, with_fill: None }]));
+    }
+}
+
 /// Expresses a function of PostgreSQL with those that jobs have.
 fn equivalent_call(function: &ast::Function) -> Option<Expr> {
     let name = function.name.0.last()?.as_ident()?;
@@ -177,6 +199,8 @@ fn equivalent_call(function: &ast::Function) -> Option<Expr> {
     let equivalent = match (name.value.as_str(), function.within_group.as_slice()) {
         // The narrower types of earlier releases apply only to Flink's dialect.
         ("$legacy", _) => return arguments(function).first().copied().cloned(),
+        ("$json_array", _) => return json_constructor("json_array", "'ABSENT'", function),
+        ("$json_object", _) => return json_constructor("json_build_object", "'NULL'", function),
         ("bool_and" | "every", _) => renamed("min"),
         ("bool_or", _) => renamed("max"),
         ("statement_timestamp" | "transaction_timestamp", _) => renamed("now"),
@@ -190,4 +214,12 @@ fn equivalent_call(function: &ast::Function) -> Option<Expr> {
         _ => return None,
     };
     Some(Expr::Function(equivalent))
+}
+
+/// Replaces Flink's `JSON_ARRAY` or `JSON_OBJECT` with PostgreSQL's, unless it treats NULL otherwise than by default.
+fn json_constructor(name: &str, default_on_null: &str, function: &ast::Function) -> Option<Expr> {
+    let arguments = arguments(function);
+    let (on_null, members) = arguments.split_first()?;
+    let members = members.iter().copied().cloned().collect();
+    (on_null.to_string() == default_on_null).then(|| call(name, function.name.span(), members))
 }

@@ -9,7 +9,7 @@ SELECT shop, sum(CASE WHEN stars < 3 THEN 0 ELSE price END) AS total, avg(DISTIN
 SELECT shop, stddev(stars), var_pop(price), variance(weight), avg(weight) FROM reviews GROUP BY shop
 SELECT shop, bool_and(stars > 2), bool_or(price > 10), every(body LIKE '%o%') FROM reviews GROUP BY shop
 SELECT shop, string_agg(body, '; ' ORDER BY stars, id), array_agg(price ORDER BY price DESC) FROM reviews GROUP BY shop
-SELECT shop, array_agg(DISTINCT stars), jsonb_agg(details::jsonb -> 'tags' ORDER BY id) FROM reviews GROUP BY shop
+SELECT shop, array_agg(DISTINCT stars), string_agg(DISTINCT body, ','), jsonb_agg(details::jsonb -> 'tags' ORDER BY id) FROM reviews GROUP BY shop
 SELECT shop, percentile_cont(0.5) WITHIN GROUP (ORDER BY stars) FROM reviews GROUP BY shop
 SELECT shop, avg(answered - written) = avg(answered - written) AS known, extract(epoch FROM max(answered - written)) FROM reviews GROUP BY shop
 SELECT shop, stars, grouping(shop, stars), sum(price) FROM reviews GROUP BY ROLLUP (shop, stars)
@@ -27,7 +27,7 @@ SELECT id FROM reviews WHERE body ILIKE 'GOOD%' OR body LIKE '100\%'
 SELECT id FROM reviews WHERE stars = ANY (ARRAY[1, 5]) AND shop IN ('1', '2') AND written >= '2024-03-30'
 SELECT id FROM reviews WHERE (stars, id) > (4, 1) OR weight BETWEEN 0.5 AND 2
 SELECT id, details::jsonb ->> 'colour' AS colour, details::jsonb ? 'tags' AS tagged, (details::jsonb #>> '{size,width}')::numeric + 1 AS width FROM reviews
-SELECT id, jsonb_build_object('stars', stars, 'price', price), to_json(body) FROM reviews WHERE details::jsonb @> '{"colour": "red"}'
+SELECT id, jsonb_build_object('stars', stars, 'price', price), to_json(body), JSON_OBJECT('a' VALUE stars), JSON_ARRAY(stars, body) FROM reviews WHERE details::jsonb @> '{"colour": "red"}'
 SELECT id, (string_to_array(body, ' '))[2] AS second, cardinality(string_to_array(body, ' ')), NULL AS nothing FROM reviews
 SELECT id, written + interval '1 day' AS tomorrow, written + interval '1 month 2 hours' AS later, written - interval '90 minutes' AS earlier FROM reviews
 SELECT id, written::date, written AT TIME ZONE 'Asia/Tokyo' AS tokyo, to_char(written, 'Dy DD Mon HH24:MI'), answered - written AS delay FROM reviews

@@ -3,7 +3,6 @@
 use arrow::datatypes::DataType;
 use sqlparser::ast::{
     self, DuplicateTreatment, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
-    OrderByExpr, OrderByOptions,
 };
 use weir_functions::types;
 use weir_pg_types::{Body, Type, registry};
@@ -140,31 +139,22 @@ impl Aggregation<'_> {
             .formula(&if name.starts_with("stddev") { format!("sqrt({variance})") } else { variance.to_owned() }, sums)
     }
 
-    /// Binds `array_agg`. With DISTINCT, PostgreSQL sorts the elements and keeps one NULL, whereas the operators do neither.
+    /// Binds `array_agg`. With DISTINCT, PostgreSQL keeps one NULL, whereas the operators drop it.
     fn array(self, argument: &Term) -> Result<Term> {
         let value = self.rows.stored(argument)?;
-        let array_type = Type::array(argument.data_type());
-        let mut sorted = self.call.clone();
-        let (FunctionArguments::List(list), true) = (&mut sorted.args, self.is_distinct()) else {
-            return self.groups.restored(self.native("array_agg", value)?, &array_type);
-        };
-        let clauses = std::mem::take(&mut list.clauses);
-        let options = match clauses.as_slice() {
-            [FunctionArgumentClause::OrderBy(keys)] => keys.first().map(|key| key.options.clone()),
-            _ => None,
-        };
-        let options = options.unwrap_or(OrderByOptions { sort: None, nulls_first: Some(false) });
-        let add_null =
-            if options.nulls_first == Some(true) { "array_prepend(NULL, $1)" } else { "array_append($1, NULL)" };
         let is_null = Value::bool(value.expr.clone().is_null(), false);
-        let has_null = Aggregation { call: &sorted, ..self }.native("max", is_null)?;
-        if let FunctionArguments::List(list) = &mut sorted.args {
-            let order = OrderByExpr { expr: placeholder(0), options, with_fill: None };
-            list.clauses =
-                if clauses.is_empty() { vec![FunctionArgumentClause::OrderBy(vec![order])] } else { clauses };
+        let mut array = self.native("array_agg", value)?;
+        let mut unordered = self.call.clone();
+        if let (FunctionArguments::List(list), true) = (&mut unordered.args, self.is_distinct()) {
+            let has_nulls_first = list.clauses.drain(..).any(|clause| match clause {
+                FunctionArgumentClause::OrderBy(keys) => keys.first().is_some_and(|it| it.options.nulls_first == Some(true)),
+                _ => false,
+            });
+            let with_null = if has_nulls_first { "array_prepend(NULL, $1)" } else { "array_append($1, NULL)" };
+            let has_null = Aggregation { call: &unordered, ..self }.native("max", is_null)?;
+            let text = format!("CASE WHEN $2 THEN {with_null} ELSE $1 END");
+            array = self.groups.stored(&self.groups.formula(&text, [array, has_null])?)?;
         }
-        let elements = Aggregation { call: &sorted, ..self }.native("array_agg", value)?;
-        let array = self.groups.formula(&format!("CASE WHEN $2 THEN {add_null} ELSE $1 END"), [elements, has_null])?;
-        self.groups.restored(self.groups.stored(&array)?, &array_type)
+        self.groups.restored(array, &Type::array(argument.data_type()))
     }
 }

@@ -30,7 +30,7 @@ use term::{Fragment, Term, operand_index, take_operands};
 pub(crate) use storage::common_type;
 
 /// The calls that PostgreSQL's binder resolves without its registry.
-const SPECIAL_FORMS: [&str; 5] = ["coalesce", "greatest", "least", "nullif", "row"];
+const SPECIAL_FORMS: [&str; 6] = ["coalesce", "greatest", "json_array", "least", "nullif", "row"];
 
 /// The functions that read the clock of the job.
 const CLOCKS: [&str; 6] = ["current_date", "current_time", "current_timestamp", "localtime", "localtimestamp", "now"];
