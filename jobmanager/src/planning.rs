@@ -198,7 +198,7 @@ impl Planner {
         let mut request = request.clone();
         request.options.extend(computes_windows.then(|| fit::COMPUTED_WINDOWS.option()));
         let request = &request;
-        let restored_flink_tables = held.plan.iter().flat_map(weir_sql::flink_tables).collect();
+        let restored_flink_tables = held.plan.as_deref().into_iter().flat_map(weir_sql::flink_tables).collect();
         let planner = &Self { restored_flink_tables, ..self.clone() };
         let keeps_dialects = !planner.restored_flink_tables.is_subset(&weir_sql::flink_tables(&fresh.1).collect());
         if !uid_aliases.is_empty() || computes_windows || keeps_dialects {
