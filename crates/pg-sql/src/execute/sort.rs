@@ -13,8 +13,8 @@ use super::resources::Reservation;
 use super::spill::{RowReader, RowWriter};
 use crate::plan::{ColumnId, Relation, SortKey};
 
-/// The number of rows that are sorted at once, during which the query cannot be cancelled.
-const RUN_ROWS: usize = 1 << 16;
+/// The number of rows that are sorted at once. They fit in the processor's cache, and do not delay a cancellation.
+const RUN_ROWS: usize = 1 << 13;
 /// The number of files of similar size that are merged into one.
 const MERGE_WIDTH: usize = 32;
 
@@ -23,7 +23,7 @@ pub(super) type Row = Vec<Datum>;
 
 /// Returns the approximate memory of a row.
 pub(super) fn row_bytes(row: &[Datum]) -> usize {
-    2 * size_of::<Row>() + values_bytes(row)
+    2 * size_of::<Entry>() + values_bytes(row)
 }
 
 /// The order of one key.
@@ -47,6 +47,24 @@ impl Direction {
         let is_reversed = if left.is_null() || right.is_null() { self.has_nulls_first } else { self.is_descending };
         if is_reversed { right.cmp(left) } else { left.cmp(right) }
     }
+
+    /// Returns a number whose order never contradicts that of the values of one type.
+    fn abbreviate(self, value: &Datum) -> u64 {
+        let signed = |value: i64| value.wrapping_sub(i64::MIN).cast_unsigned();
+        let leading = |bytes: &[u8]| u64::from_be_bytes(std::array::from_fn(|index| *bytes.get(index).unwrap_or(&0)));
+        let ascending = match value {
+            Datum::Null => return if self.has_nulls_first { 0 } else { u64::MAX },
+            Datum::Int(value) => signed(*value),
+            Datum::Float(value) if value.is_nan() => u64::MAX,
+            Datum::Float(value) => signed(value.abs().to_bits().cast_signed() * if *value < 0.0 { -1 } else { 1 }),
+            Datum::Text(text) => leading(text.as_bytes()),
+            Datum::Bytes(bytes) => leading(bytes),
+            Datum::Date(date) => signed(date.0.into()),
+            Datum::Timestamp(time) => signed(time.microseconds),
+            _ => 0,
+        };
+        if self.is_descending { !ascending } else { ascending }
+    }
 }
 
 fn compare(directions: &[Direction], left: &[Datum], right: &[Datum]) -> Ordering {
@@ -59,45 +77,83 @@ fn compare(directions: &[Direction], left: &[Datum], right: &[Datum]) -> Orderin
     Ordering::Equal
 }
 
+/// A row with an abbreviation of its first key, which decides most comparisons without a read of the row.
+struct Entry {
+    abbreviation: u64,
+    row: Row,
+}
+
+impl Entry {
+    fn new(row: Row, directions: &[Direction]) -> Self {
+        Self { abbreviation: directions.first().map_or(0, |direction| direction.abbreviate(&row[0])), row }
+    }
+
+    fn compare(&self, other: &Self, directions: &[Direction]) -> Ordering {
+        self.abbreviation.cmp(&other.abbreviation).then_with(|| compare(directions, &self.row, &other.row))
+    }
+}
+
 /// A sorted sequence of rows.
 enum Run {
-    Memory(std::vec::IntoIter<Row>),
+    Memory(std::vec::IntoIter<Entry>),
     /// A file, and the number of merges of files through which its rows have passed.
     File(Box<RowReader>, usize),
+}
+
+impl Run {
+    fn next(&mut self, directions: &[Direction]) -> Result<Option<Entry>> {
+        Ok(match self {
+            Self::Memory(entries) => entries.next(),
+            Self::File(reader, _) => reader.read()?.map(|row| Entry::new(row, directions)),
+        })
+    }
 }
 
 /// The rows of several runs, in order. Of equal rows, those of an earlier run come first.
 #[derive(Default)]
 struct Merge {
     runs: Vec<Run>,
-    /// The first remaining row of each run, with the position of the run. The next row is the last one.
-    heads: Vec<(Row, usize)>,
+    /// A binary heap of the first remaining row of each run, with the position of the run.
+    heads: Vec<(Entry, usize)>,
 }
 
 impl Merge {
-    fn new(runs: Vec<Run>, directions: &[Direction]) -> Result<Self> {
-        let mut merge = Self { runs, heads: Vec::new() };
-        (0..merge.runs.len()).try_for_each(|run| merge.advance(run, directions))?;
-        Ok(merge)
-    }
-
-    fn advance(&mut self, run: usize, directions: &[Direction]) -> Result<()> {
-        let row = match &mut self.runs[run] {
-            Run::Memory(rows) => rows.next(),
-            Run::File(reader, _) => reader.read()?,
-        };
-        if let Some(row) = row {
-            let follows = |head: &(Row, usize)| compare(directions, &head.0, &row).then(head.1.cmp(&run)).is_gt();
-            self.heads.insert(self.heads.partition_point(follows), (row, run));
+    fn new(mut runs: Vec<Run>, directions: &[Direction]) -> Result<Self> {
+        let mut heads = Vec::new();
+        for (position, run) in runs.iter_mut().enumerate() {
+            heads.extend(run.next(directions)?.map(|entry| (entry, position)));
         }
-        Ok(())
+        // A sorted list is a heap.
+        heads.sort_by(|left, right| left.0.compare(&right.0, directions));
+        Ok(Self { runs, heads })
     }
 
     /// Returns the next row, and whether it comes from memory.
     fn pop(&mut self, directions: &[Direction]) -> Result<Option<(Row, bool)>> {
-        let Some((row, run)) = self.heads.pop() else { return Ok(None) };
-        self.advance(run, directions)?;
-        Ok(Some((row, matches!(self.runs[run], Run::Memory(_)))))
+        let Some(&(_, run)) = self.heads.first() else { return Ok(None) };
+        let successor = self.runs[run].next(directions)?;
+        self.heads.extend(successor.map(|entry| (entry, run)));
+        let (entry, _) = self.heads.swap_remove(0);
+        self.sift_down(directions);
+        Ok(Some((entry.row, matches!(self.runs[run], Run::Memory(_)))))
+    }
+
+    fn sift_down(&mut self, directions: &[Direction]) {
+        let order = |left: &(Entry, usize), right: &(Entry, usize)| {
+            left.0.compare(&right.0, directions).then(left.1.cmp(&right.1))
+        };
+        let heads = &mut self.heads;
+        let mut parent = 0;
+        loop {
+            let children = 2 * parent + 1..heads.len().min(2 * parent + 3);
+            match children.min_by(|left, right| order(&heads[*left], &heads[*right])) {
+                Some(child) if order(&heads[child], &heads[parent]).is_lt() => {
+                    heads.swap(parent, child);
+                    parent = child;
+                }
+                _ => return,
+            }
+        }
     }
 }
 
@@ -108,7 +164,7 @@ pub(super) struct Sorter {
     count: Option<usize>,
     /// The last of `count` rows that have been received. A row that does not precede it is not needed.
     threshold: Option<Row>,
-    unsorted: Vec<Row>,
+    unsorted: Vec<Entry>,
     /// The runs in the order of their creation, in which files precede those in memory.
     runs: Vec<Run>,
     merge: Merge,
@@ -141,7 +197,7 @@ impl Sorter {
 
     pub(super) fn push(&mut self, row: Row, cancellation: &Cancellation) -> Result<()> {
         self.set_size(self.size_bytes + row_bytes(&row));
-        self.unsorted.push(row);
+        self.unsorted.push(Entry::new(row, &self.directions));
         if self.memory.exceeds_share() {
             self.spill(cancellation)?;
         } else if self.unsorted.len() >= RUN_ROWS {
@@ -153,11 +209,11 @@ impl Sorter {
     }
 
     fn sort_unsorted(&mut self) {
-        self.unsorted.sort_by(|left, right| compare(&self.directions, left, right));
+        self.unsorted.sort_by(|left, right| left.compare(right, &self.directions));
         if let Some(count) = self.count.filter(|count| *count < self.unsorted.len()) {
-            let dropped_bytes: usize = self.unsorted.drain(count..).map(|row| row_bytes(&row)).sum();
+            let dropped_bytes: usize = self.unsorted.drain(count..).map(|entry| row_bytes(&entry.row)).sum();
             self.set_size(self.size_bytes - dropped_bytes);
-            self.threshold = self.unsorted.last().cloned();
+            self.threshold = self.unsorted.last().map(|entry| entry.row.clone());
         }
     }
 
@@ -195,7 +251,7 @@ impl Sorter {
     }
 
     pub(super) fn peek(&self) -> Option<&[Datum]> {
-        self.merge.heads.last().map(|(row, _)| &row[..])
+        self.merge.heads.first().map(|(entry, _)| &entry.row[..])
     }
 
     pub(super) fn pop(&mut self, cancellation: &Cancellation) -> Result<Option<Row>> {

@@ -91,8 +91,8 @@ fn operators_without_temporary_files_fail_at_the_memory_limit() {
 fn a_sort_merges_its_runs_in_memory() {
     let sql = "SELECT count(*), bool_and(i = expected) FROM (
         SELECT i, row_number() OVER (PARTITION BY i / 100 ORDER BY i) - 1 + i / 100 * 100 AS expected
-        FROM (SELECT g * 7919 % 70000 AS i FROM generate_series(1, 70000) g) n) s";
-    assert_eq!(run(sql, &pool(LARGE_POOL_BYTES, 0)).unwrap(), ["[Int(70000), Bool(true)]"]);
+        FROM (SELECT g * 7919 % 20000 AS i FROM generate_series(1, 20000) g) n) s";
+    assert_eq!(run(sql, &pool(LARGE_POOL_BYTES, 0)).unwrap(), ["[Int(20000), Bool(true)]"]);
 }
 
 #[test]

@@ -45,3 +45,9 @@ SELECT id, (SELECT count(*) FROM items WHERE copies + m.id > m.id AND 6 / copies
 SELECT id, CASE WHEN id < 0 THEN (SELECT id FROM loans) END FROM members
 SELECT (SELECT id FROM loans WHERE member = m.id) FROM members m -- fails
 WITH w AS MATERIALIZED (SELECT l.books FROM loans l JOIN members m ON m.id + 1 = l.books) SELECT * FROM w WHERE 6 / (books - 1) = 3
+
+-- Values that the first bytes of their keys do not tell apart.
+SELECT x FROM unnest('{9223372036854775807,NULL,-9223372036854775808,0,-1,NULL,9223372036854775807}'::bigint[]) x ORDER BY x
+SELECT x FROM unnest('{9223372036854775807,NULL,-9223372036854775808,0,-1}'::bigint[]) x ORDER BY x DESC
+SELECT x FROM unnest('{0,-0,NULL,NaN,0,-1e-300,1e-300,-2,-1}'::float8[]) WITH ORDINALITY s(x, n) ORDER BY x DESC NULLS LAST, n
+SELECT x FROM unnest('{abcdefghj,abcdefgh,NULL,"",abcdefghi,é,z}'::text[]) x ORDER BY x NULLS FIRST
