@@ -7,13 +7,13 @@ SELECT name FROM members WHERE name LIKE ANY (ARRAY['a%', '%2']) ORDER BY 1
 SELECT name FROM members WHERE name SIMILAR TO '(ada|bo)[0-9]+' AND name NOT SIMILAR TO '%#%' ESCAPE '#' ORDER BY 1
 SELECT name FROM members WHERE name ~ '^(ada|bo)\d$' OR city ~* 'ROME' AND name !~ '[47]' ORDER BY 1
 SELECT name FROM members WHERE name ^@ 'bo' OR starts_with(city, 'os') ORDER BY 1
-SELECT id FROM books WHERE id LIKE '1%'
-SELECT 'ab' LIKE 'a\'
-SELECT 'a' ~ '('
+SELECT id FROM books WHERE id LIKE '1%' -- fails
+SELECT 'ab' LIKE 'a\' -- fails
+SELECT 'a' ~ '(' -- fails
 -- Labels.
 SELECT name || ' (' || city || ')', concat(name, ' ', city, id, true), concat_ws(', ', city, name, joined) FROM members ORDER BY id
 SELECT 'No. ' || id, price || ' EUR', is_rare || '', code || '|', concat(code, '|'), 'x' || details::text FROM books ORDER BY id
-SELECT 1 || 2
+SELECT 1 || 2 -- fails
 SELECT format('%-8s|%5s|%I|%L', name, id, name || ' x', city) FROM members ORDER BY id
 SELECT lpad(id::text, 4, '0'), rpad(title, 9, '.'), initcap(title), upper(title), lower(code) FROM books ORDER BY id
 SELECT left(title, 3), right(title, -2), reverse(title), repeat('*', id::int % 3), translate(title, 'aeT', 'ä') FROM books ORDER BY id
@@ -28,7 +28,7 @@ SELECT substring(title FROM 2 FOR 3), substring(title FOR 2), substring(title FR
 SELECT substring(title FROM '\d+'), substring(title, '(\w+)$'), substring(title FROM '%#"t_l_#"%' FOR '#') FROM books ORDER BY id
 SELECT position('e' IN title), strpos(title, ''), overlay(title PLACING '**' FROM 2 FOR 4), overlay(title PLACING 'x' FROM 1) FROM books ORDER BY id
 SELECT trim('  a '), trim(LEADING '0' FROM '0010'), trim(TRAILING FROM ' a '), trim(BOTH 'xy' FROM 'xyax'), btrim('xax', 'x')
-SELECT substring('abc' FROM 1 FOR -1)
+SELECT substring('abc' FROM 1 FOR -1) -- fails
 -- Extraction.
 SELECT split_part('ada@example.org', '@', 2), split_part('/a/b/c', '/', -1), replace('a-b-c', '-', '')
 SELECT regexp_replace('https://www.example.org/a?b=1', '^https?://(?:www\.)?([^/]+)/.*$', '\1')
@@ -45,7 +45,7 @@ SELECT title::varchar(4), title::char(9), code::text, code::varchar, title::name
 SELECT 'ä'::"char", 'ä'::"char"::text, 'ä'::"char"::int, 'ä'::"char" > 'z'::"char", 65::"char", 'abc'::char
 SELECT md5(title), encode(sha256(convert_to(title, 'UTF8')), 'base64'), encode(cover, 'hex'), get_byte(cover, 3) FROM books ORDER BY id
 SELECT convert_from(decode('w6Q=', 'base64'), 'UTF8'), '\x01'::bytea || 'a', 258::bytea, '\x0102'::bytea::int
-SELECT convert_from('\xff', 'UTF8')
+SELECT convert_from('\xff', 'UTF8') -- fails
 SELECT id, token::text, left(token::text, 8) FROM books WHERE token = 'C4CA4238A0B923820DCC509A6F75849B'
-SELECT id FROM books WHERE token = 'none'
+SELECT id FROM books WHERE token = 'none' -- fails
 SELECT count(DISTINCT gen_random_uuid()), min(uuid_extract_version(gen_random_uuid())) FROM books
