@@ -161,7 +161,12 @@ impl PartialOrd for Datum {
 
 impl PartialEq for Datum {
     fn eq(&self, other: &Self) -> bool {
-        std::mem::discriminant(self) == std::mem::discriminant(other) && self.cmp(other).is_eq()
+        // Unlike the order, equality is also defined between types, because plans compare their constants.
+        match (self, other) {
+            (Self::Array(left), Self::Array(right)) => left == right,
+            (Self::Record(left), Self::Record(right)) => left == right,
+            _ => std::mem::discriminant(self) == std::mem::discriminant(other) && self.cmp(other).is_eq(),
+        }
     }
 }
 

@@ -20,10 +20,27 @@ pub(super) fn take(expr: &mut Expr) -> Expr {
 /// Returns the conditions that must all hold for this one to hold.
 pub(super) fn into_conjuncts(condition: Expr) -> Vec<Expr> {
     match condition.kind {
-        ExprKind::And(operands) => operands,
+        ExprKind::And(operands) => operands.into_iter().flat_map(into_conjuncts).collect(),
+        ExprKind::Or(alternatives) => factor(alternatives),
         ExprKind::Constant(Datum::Bool(true)) => Vec::new(),
         _ => vec![condition],
     }
+}
+
+/// Rewrites `(a AND b) OR (a AND c)` as `a` and `b OR c`, so that a join finds a key which every alternative repeats.
+fn factor(alternatives: Vec<Expr>) -> Vec<Expr> {
+    let is_common = |part: &&Expr| alternatives.iter().all(|other| other.conjuncts().contains(part)) && !can_fail(part);
+    let parts = alternatives.first().map_or(&[][..], Expr::conjuncts);
+    let mut conditions: Vec<Expr> = parts.iter().filter(is_common).cloned().collect();
+    let without_common = |alternative: Expr| {
+        if conditions.is_empty() {
+            return alternative;
+        }
+        conjunction(alternative.conjuncts().iter().filter(|part| !conditions.contains(part)).cloned().collect())
+    };
+    let remainder = boolean(ExprKind::Or(alternatives.into_iter().map(without_common).collect()));
+    conditions.push(remainder);
+    conditions
 }
 
 /// Combines conditions with `AND`. Those that cannot fail are cheap and come first, and the others keep their order.

@@ -43,6 +43,13 @@ impl Fixture {
 }
 
 #[test]
+fn a_join_uses_the_key_that_all_alternatives_repeat() {
+    let sql = "SELECT * FROM users u, orders o
+        WHERE u.id = 3 AND ((o.id = u.other AND o.kind = 1) OR (o.id = u.other AND u.kind = 3))";
+    assert_eq!(Fixture::new().run(sql), (1, 6));
+}
+
+#[test]
 fn conditions_on_the_key_read_only_its_rows() {
     let fixture = Fixture::new();
     for (sql, row_count) in [

@@ -87,3 +87,5 @@ VALUES (1), (2), (3) ORDER BY -column1 LIMIT 2
 TABLE members
 TABLE nothing UNION ALL SELECT id, name FROM (TABLE members) m
 SELECT count(*) FROM (SELECT FROM members) m
+SELECT l.id, m.name FROM loans l, members m WHERE (l.member = m.id AND l.books = 1) OR (m.city = 'rome' AND l.member = m.id)
+SELECT l.id, m.name FROM loans l LEFT JOIN members m ON (l.member = m.id AND l.books = 1) OR l.member = m.id
