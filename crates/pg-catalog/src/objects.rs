@@ -9,6 +9,8 @@ use crate::{Column, Session, TableDescription, oids, system_relations};
 pub(crate) const CATALOG_SCHEMA: &str = "pg_catalog";
 pub(crate) const INFORMATION_SCHEMA: &str = "information_schema";
 pub(crate) const DEFAULT_SCHEMA: &str = "public";
+/// The only comment. `pg_dump` would write a statement that removes it if it were missing.
+pub(crate) const DEFAULT_SCHEMA_COMMENT: &str = "standard public schema";
 /// The owner of the built-in objects.
 pub(crate) const SYSTEM_ROLE: &str = "weir";
 

@@ -15,7 +15,9 @@ pub(crate) const INTERNAL_LANGUAGE_OID: u32 = 12;
 pub(crate) const DEFAULT_COLLATION_OID: u32 = 100;
 pub(crate) const C_COLLATION_OID: u32 = 950;
 pub(crate) const DEFAULT_TABLESPACE_OID: u32 = 1663;
-const DEFAULT_SCHEMA_OID: u32 = 2200;
+pub(crate) const DEFAULT_SCHEMA_OID: u32 = 2200;
+/// The id of the relation `pg_namespace`.
+pub(crate) const SCHEMA_CLASS_OID: u32 = 2615;
 const INFORMATION_SCHEMA_OID: u32 = 13_000;
 
 /// Returns the id of the object that a list of words identifies. Some clients read ids as signed integers.

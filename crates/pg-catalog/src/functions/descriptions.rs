@@ -6,7 +6,8 @@ use weir_pg_types::{Call, Datum, Param, Result, Scalar, SqlState, io};
 
 use super::{Library, oid, record, relation};
 use crate::SystemCatalog;
-use crate::objects::{CATALOG_SCHEMA, Relation, index_definition};
+use crate::objects::{CATALOG_SCHEMA, DEFAULT_SCHEMA_COMMENT, Relation, index_definition};
+use crate::oids::DEFAULT_SCHEMA_OID;
 use crate::routines::{FUNCTIONS, OPERATORS, RoutineKind};
 use crate::types::{TypeDescription, type_name};
 
@@ -26,8 +27,6 @@ const LOOKUPS: [(&str, Scalar); 8] = [
 /// The functions that return NULL, because they describe objects or statistics that Weir does not have.
 const ABSENT_OBJECTS: &[(&str, &[Param], Param)] = &[
     ("col_description", &[OID, INT4], TEXT),
-    ("obj_description", &[OID], TEXT),
-    ("obj_description", &[OID, NAME], TEXT),
     ("pg_conversion_is_visible", &[OID], BOOL),
     ("pg_get_expr", &[NODE_TREE, OID], TEXT),
     ("pg_get_expr", &[NODE_TREE, OID, BOOL], TEXT),
@@ -80,6 +79,12 @@ pub(super) fn register(library: &mut Library) {
         Ok(vec![record([Datum::Null, Datum::Null])])
     });
     library.set("pg_options_to_table", &[TEXT_ARRAY], &[("option_name", TEXT), ("option_value", TEXT)], options);
+    for parameters in [&[OID][..], &[OID, NAME]] {
+        library.scalar("obj_description", parameters, TEXT, |_, call| {
+            let is_schema = call.get(1).as_text().is_none_or(|class| class == "pg_namespace");
+            Ok((is_schema && oid(call, 0)? == DEFAULT_SCHEMA_OID).then_some(DEFAULT_SCHEMA_COMMENT).into())
+        });
+    }
     library.constant("pg_tablespace_location", &[OID], TEXT, "".into());
     library.scalar("pg_get_userbyid", &[OID], NAME, |catalog, call| {
         let oid = oid(call, 0)?;

@@ -1,8 +1,12 @@
 //! The rows of `pg_catalog` that describe the database, its schemas, the roles and the session.
 
+use weir_pg_types::Datum;
+use weir_pg_types::strings::quote_identifier;
+
 use super::{Row, UTF8_ENCODING};
 use crate::SystemCatalog;
-use crate::oids::{DEFAULT_TABLESPACE_OID, database_oid, role_oid};
+use crate::objects::DEFAULT_SCHEMA_COMMENT;
+use crate::oids::{DEFAULT_SCHEMA_OID, DEFAULT_TABLESPACE_OID, SCHEMA_CLASS_OID, database_oid, role_oid};
 
 pub(super) fn databases(catalog: &SystemCatalog) -> Vec<Row> {
     let session = &catalog.session;
@@ -15,9 +19,19 @@ pub(super) fn databases(catalog: &SystemCatalog) -> Vec<Row> {
 
 pub(super) fn schemas(catalog: &SystemCatalog) -> Vec<Row> {
     let row = |(oid, name): (&u32, &String)| {
-        row! { oid: *oid, nspname: name.as_str(), nspowner: role_oid(catalog.schema_owner(name)) }
+        let owner = catalog.schema_owner(name);
+        // Without PostgreSQL's initial grants on `public`, `pg_dump` would write a statement that revokes them.
+        let grants = (*oid == DEFAULT_SCHEMA_OID).then(|| {
+            let owner = quote_identifier(owner);
+            Datum::array([format!("{owner}=UC/{owner}"), format!("=U/{owner}")])
+        });
+        row! { oid: *oid, nspname: name.as_str(), nspowner: role_oid(owner), nspacl: grants }
     };
     catalog.objects().schemas.iter().map(row).collect()
+}
+
+pub(super) fn comments() -> Vec<Row> {
+    vec![row! { objoid: DEFAULT_SCHEMA_OID, classoid: SCHEMA_CLASS_OID, description: DEFAULT_SCHEMA_COMMENT }]
 }
 
 pub(super) fn roles(catalog: &SystemCatalog) -> Vec<Row> {

@@ -38,6 +38,7 @@ const FIXED_GENERATORS: &[FixedGenerator] = &[
     ("pg_cast", built_in::casts),
     ("pg_class", || system_relations::all().iter().map(tables::class).collect()),
     ("pg_collation", built_in::collations),
+    ("pg_description", cluster::comments),
     ("pg_language", built_in::languages),
     ("pg_opclass", built_in::operator_classes),
     ("pg_operator", built_in::operators),

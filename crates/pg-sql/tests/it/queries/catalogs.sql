@@ -53,6 +53,8 @@ SELECT 'missing'::regnamespace -- fails
 SELECT 'a b'::regclass -- fails
 SELECT '"books'::regclass -- fails
 SELECT obj_description('books'::regclass, 'pg_class'), col_description('books'::regclass, 1), pg_get_serial_sequence('books', 'id'), pg_get_viewdef('books'::regclass), pg_get_userbyid(1), pg_table_is_visible(1)
+SELECT classoid::regclass, description, obj_description(objoid, 'pg_namespace'), obj_description(objoid, 'pg_type') FROM pg_description WHERE objoid = 2200
+SELECT grantee = 0, privilege_type FROM pg_namespace, aclexplode(nspacl) WHERE nspname = 'public'
 
 -- The session and its privileges
 SELECT current_database(), current_catalog, current_user, session_user, user, current_schema, current_schemas(true), current_schemas(false), pg_is_in_recovery(), pg_client_encoding(), version() LIKE 'PostgreSQL 18.%'

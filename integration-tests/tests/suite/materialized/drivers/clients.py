@@ -77,7 +77,7 @@ def check_cancellation():
         is_over.set()
         thread.join()
         check(state, "57014")
-        check(sqlstate(connection, "SELECT " + "1 + " * 3000 + "1"), "42601")
+        check(sqlstate(connection, "SELECT " + "1 + " * 3000 + "1"), "54001")
 
 
 def changes_until_commit(connection):

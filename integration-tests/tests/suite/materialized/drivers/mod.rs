@@ -64,4 +64,5 @@ fn check_dump(psql: &Psql) {
     ] {
         assert!(dump.contains(expected), "{expected} is not in {dump}");
     }
+    assert!(!dump.contains("REVOKE"), "{dump}");
 }
