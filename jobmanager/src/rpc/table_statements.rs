@@ -127,6 +127,7 @@ pub(super) fn job_warning(graph: &JobGraph) -> Option<String> {
         OperatorSpec::LookupJoin(join) => Some(&join.table),
         _ => None,
     });
+    let scans = scans.filter(|scan| scan.connector != weir_connector_kinds::single_row());
     let is_materialized: Vec<bool> = scans.map(|scan| TableChangelog::table_of(&scan.connector).is_some()).collect();
     (is_materialized.contains(&true) && !is_materialized.contains(&false)).then(|| {
         "the query runs as a job in Flink's dialect, because only jobs support one of its views, functions or clauses"

@@ -47,8 +47,11 @@ fn series_before(bounds: &[&Syntax]) -> Result<ast::Function> {
         _ => return Err(SqlState::UNDEFINED_FUNCTION.error("function range takes one to three arguments")),
     };
     let direction = syntax::call("int8", vec![syntax::call("sign", vec![step.clone()])]);
-    let last =
-        Syntax::BinaryOp { left: Box::new(stop.clone()), op: ast::BinaryOperator::Minus, right: Box::new(direction) };
+    let last = Syntax::BinaryOp {
+        left: Box::new(stop.clone()),
+        op: ast::BinaryOperator::Custom("-".to_owned()),
+        right: Box::new(direction),
+    };
     let arguments = [start, last, step].map(|argument| FunctionArg::Unnamed(FunctionArgExpr::Expr(argument)));
     Ok(syntax::function(ast::Ident::new("generate_series").into(), arguments.into()))
 }

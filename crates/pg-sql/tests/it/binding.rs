@@ -40,6 +40,7 @@ fn forms_of_other_dialects_are_accepted_where_postgresql_fails() {
         ("SELECT k FROM t WHERE k::text = 2 AND '\\x1f'::bytea = X'1F'", "2"),
         ("SELECT k + 1 AS n, count(*) AS c FROM t GROUP BY n HAVING c > 0 ORDER BY -n", "3|1; 2|2"),
         ("SELECT k, count(*) FROM t GROUP BY ALL ORDER BY 1", "1|2; 2|1"),
+        ("SELECT value, r.value FROM range(3, 0, -2) r", "3|3; 1|1"),
         ("SELECT v FROM t QUALIFY row_number() OVER (PARTITION BY k ORDER BY v) = 1 ORDER BY 1", "a; c"),
         ("SELECT * EXCEPT (v, ts) REPLACE (-k AS k), t.* EXCLUDE (k, ts) FROM t LIMIT 1", "-1|a"),
         ("SELECT lag(v) IGNORE NULLS OVER (ORDER BY k, v) FROM t ORDER BY k, v", "; a; a"),

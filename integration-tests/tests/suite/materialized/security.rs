@@ -61,7 +61,9 @@ fn a_reader_sees_only_its_tables_and_only_an_owner_deletes_one() {
     cluster.restart_with("jobmanager", &[("WEIR_JOBMANAGER_POSTGRES__ADDRESS", "127.0.0.1:0".to_owned())]);
     let Some(admin) = Psql::of(&cluster, "jobmanager") else { return };
     order(&cluster, [(1, 10)]);
-    admin.run(&[ORDERS, TOTALS, &TOTALS.replace("totals", "salaries")]).unwrap();
+    admin
+        .run(&[ORDERS, TOTALS, &TOTALS.replace("totals", "salaries"), "CREATE VIEW pay AS SELECT * FROM salaries"])
+        .unwrap();
     let [reader, operator, developer] =
         ["reader:default/totals", "operator:default", "developer:default"].map(|role| {
             cluster.weir_json(&["token", "create", "bi", "--role", role])["token"].as_str().unwrap().to_owned()
@@ -76,6 +78,7 @@ fn a_reader_sees_only_its_tables_and_only_an_owner_deletes_one() {
     assert_eq!(psql.rows("SELECT table_name FROM information_schema.tables WHERE table_schema = 'public'"), ["totals"]);
     for statement in [
         "SELECT * FROM salaries",
+        "SELECT * FROM pay",
         "SELECT total FROM salaries WHERE customer = 1",
         "COPY (SUBSCRIBE salaries) TO STDOUT",
     ] {

@@ -25,7 +25,7 @@ SELECT id, power(books, 2), sqrt(weight), ln(weight), exp(books) FROM loans;
 SELECT id, log(weight), log(2, 8) FROM loans;
 SELECT id, books ^ 3 FROM loans;
 SELECT id, id & 6, id | 8, id << 2 FROM loans;
-SELECT stddev(weight), var_pop(books), corr(weight, books) FROM loans;
+SELECT stddev(weight ORDER BY id), var_pop(books), corr(weight, books ORDER BY id) FROM loans;
 SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY id) FROM loans;
 SELECT percentile_cont(0.25) WITHIN GROUP (ORDER BY fee DESC) FROM loans;
 SELECT id FROM loans WHERE books > 2.5 AND fee <> 2.7 AND weight >= 1.25;
