@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
-use sqlparser::ast::{Ident, Query, Visitor};
+use sqlparser::ast::{Expr, Ident, Query, Visitor};
 use sqlparser::tokenizer::Location;
 use weir_functions::types;
 use weir_pg_types::arrow::type_of;
@@ -32,6 +32,9 @@ const POSTGRES_RULES: &str = "$postgres-rules";
 
 /// The length of the longest query that is bound a second time for a warning, which must not exhaust the planner's budget.
 const COMPARED_QUERY_BYTES_MAX: usize = 4096;
+
+/// The functions of Flink whose namesakes in queries give other results.
+const AMBIGUOUS_FUNCTIONS: [&str; 2] = ["array_contains", "from_unixtime"];
 
 /// The rows of a materialized table.
 pub(super) struct Contents {
@@ -98,6 +101,10 @@ impl Planner<'_> {
         let mut folder = NameFolder { cased_names: self.cased_names(query) };
         let query =
             postgres_clauses::rewritten(query, &mut folder, &|name| self.catalog.functions.find(name).is_some());
+        if let Some(name) = query.find_expression(ambiguous_function) {
+            self.catalog
+                .remark(format!("{name} is Flink's function in a materialized view, but DataFusion's in a query"));
+        }
         let mut definition = definition.clone();
         let CreateTable { order, primary_key, columns, .. } = &mut definition;
         let names = order.iter_mut().chain(primary_key).chain(columns.iter_mut().map(|column| &mut column.name));
@@ -105,18 +112,22 @@ impl Planner<'_> {
         let time_zone = self.settings.view_time_zone.as_deref().unwrap_or(self.time_zone());
         let rel = Binder::new(&self.catalog, time_zone).in_dialect(Dialect::Postgres).query(&query, at)?;
         let rel = as_shown_in(time_zone, with_all_rows_of_aggregates(rel), at)?;
-        let rel = self.with_declared_columns(self.with_nulls_as_text(rel, at)?, &definition, at)?;
+        let rel = self.with_declared_columns(self.with_types_of_tables(rel, at)?, &definition, at)?;
         Ok(Contents { rel, definition, dialect: Dialect::Postgres })
     }
 
-    fn with_nulls_as_text(&self, rel: Arc<Rel>, at: Location) -> Result<Arc<Rel>> {
-        if rel.columns.iter().all(|column| column.data_type != DataType::Null) {
+    /// Makes text of the columns that hold only NULL, and of those whose types a table cannot record.
+    fn with_types_of_tables(&self, rel: Arc<Rel>, at: Location) -> Result<Arc<Rel>> {
+        if rel.columns.iter().all(|column| column.data_type != DataType::Null && column.postgres_type.is_none()) {
             return Ok(rel);
         }
         let cx = Context::new(Scope::nameless(&rel.columns), at, self.time_zone());
         let typed = |(index, column): (usize, &Column)| {
             let data_type = if column.data_type == DataType::Null { DataType::Utf8 } else { column.data_type.clone() };
-            Ok((cx.cast(cx.column(index), &data_type)?.expr, Column { data_type, ..column.clone() }))
+            Ok((
+                cx.cast(cx.column(index), &data_type)?.expr,
+                Column { data_type, postgres_type: None, ..column.clone() },
+            ))
         };
         let columns = rel.columns.iter().enumerate().map(typed).collect::<Result<Vec<_>>>()?;
         Ok(rel.project(columns))
@@ -158,6 +169,11 @@ impl Planner<'_> {
             }
         }
     }
+}
+
+fn ambiguous_function(expr: &Expr) -> Option<String> {
+    let Expr::Function(call) = expr else { return None };
+    Some(call.name.to_string()).filter(|name| AMBIGUOUS_FUNCTIONS.contains(&name.as_str()))
 }
 
 fn add_names(name: &str, data_type: &DataType, names: &mut BTreeSet<String>) {

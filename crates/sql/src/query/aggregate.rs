@@ -24,7 +24,7 @@ use super::percentiles::Percentiles;
 use super::projection::{Item, ItemExpr, calls_aggregates};
 use super::scalar::{Scalar, Scalars, with_scalars};
 use crate::bind::grouping::{groupable, set_marker};
-use crate::bind::{Accumulators, Context, GroupKey, Grouping, OverCall, Overs, Value, placeholder_index};
+use crate::bind::{Accumulators, Context, GroupKey, Grouping, OverCall, Overs, Value, placeholder_index, postgres};
 use crate::error::{invalid, start};
 use crate::relations::deduplicated::is_replaced;
 use crate::relations::former_time::is_restored;
@@ -374,7 +374,10 @@ fn aggregate_rel(
         .map(|(value, text)| match column_index(&value.expr) {
             // A time attribute that is used as a grouping key becomes a plain column.
             Some(index) => Column { role: Role::Plain, nullable: value.nullable, ..input[index].clone() },
-            None => Column::plain(text, value.data_type.clone(), value.nullable),
+            None => Column {
+                postgres_type: postgres::original_type(value, input),
+                ..Column::plain(text, value.data_type.clone(), value.nullable)
+            },
         })
         .collect();
     for (index, call) in calls.iter().enumerate() {

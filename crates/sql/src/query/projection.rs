@@ -11,7 +11,7 @@ use weir_types::Result;
 
 use super::binder::{Binder, Source};
 use crate::bind::aggregates::is_aggregate;
-use crate::bind::{Context, Value};
+use crate::bind::{Context, Value, postgres};
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::{Column, Role, column, column_index, columns_of, substitute};
 use crate::syntax::clauses::unit_of_difference;
@@ -182,6 +182,7 @@ impl Item<'_> {
             role,
             length,
             is_shown_local,
+            postgres_type: postgres::original_type(value, input),
             at: Some(self.at),
             weight: weight.max(1),
         })

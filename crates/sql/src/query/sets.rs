@@ -116,7 +116,16 @@ fn common(left: &[Column], right: &[Column], what: &str, (binder, at): (&Binder<
         let weight = a.weight.max(b.weight);
         let length = a.length.filter(|_| a.length == b.length);
         let is_shown_local = a.is_shown_local && b.is_shown_local;
-        Ok(Column { role, length, is_shown_local, at: a.at, weight, ..Column::plain(&a.name, data_type, nullable) })
+        let postgres_type = a.postgres_type.or(b.postgres_type);
+        Ok(Column {
+            role,
+            length,
+            is_shown_local,
+            postgres_type,
+            at: a.at,
+            weight,
+            ..Column::plain(&a.name, data_type, nullable)
+        })
     };
     left.iter().zip(right).map(pair).collect()
 }

@@ -7,6 +7,7 @@ use datafusion::common::{Column as DfColumn, DFSchema};
 use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
 use weir_functions::budget;
+use weir_pg_types::Scalar;
 use weir_types::{Error, Result};
 
 /// The maximum weight of a column that is inlined. Operator uids depend on this value, so it must never change.
@@ -91,6 +92,8 @@ pub(crate) struct Column {
     pub(crate) length: Option<(u32, bool)>,
     /// Whether this is a window bound in a time zone, which is stored as an instant but shown as a local TIMESTAMP.
     pub(crate) is_shown_local: bool,
+    /// Within a materialized view, the type such as `jsonb` whose text a string column holds.
+    pub(crate) postgres_type: Option<Scalar>,
     /// The location of the column's expression in the script, for messages.
     pub(crate) at: Option<Location>,
     /// The number of terms in the column's expression after all views are inlined.
@@ -115,6 +118,7 @@ impl Column {
             role: Role::Plain,
             length: None,
             is_shown_local: false,
+            postgres_type: None,
             at: None,
             weight: 1,
         }

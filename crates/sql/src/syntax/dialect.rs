@@ -86,6 +86,10 @@ impl sqlparser::dialect::Dialect for Dialect {
         true
     }
 
+    fn supports_bitwise_shift_operators(&self) -> bool {
+        *self == Self::Postgres
+    }
+
     fn supports_group_by_expr(&self) -> bool {
         true
     }

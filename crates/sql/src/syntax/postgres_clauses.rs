@@ -7,14 +7,15 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    self, BinaryOperator, Distinct, DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArgumentClause, OrderByOptions, FunctionArguments, Ident, ObjectName,
-    OrderByExpr, OrderByKind, OrderBySort, Query, Select, SelectItem, SetExpr, Spanned, Value, VisitorMut, WindowSpec,
-    WindowType,
+    self, BinaryOperator, Distinct, DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
+    FunctionArguments, Ident, ObjectName, ObjectNamePart, OrderByExpr, OrderByKind, OrderByOptions, OrderBySort, Query,
+    Select, SelectItem, SetExpr, Spanned, Value, VisitorMut, WindowSpec, WindowType,
 };
 use weir_sql_visit::SyntaxTree;
 
 use super::clauses::{arguments, call, unit_of_difference};
 use super::dialect::{PARTITIONED_PREFIX, TABLE_PREFIX};
+use super::places::DATABASE;
 
 /// Folds unquoted names to lower case, unless a table of the statement or one of its columns is spelt that way.
 pub(crate) struct NameFolder {
@@ -72,6 +73,15 @@ impl VisitorMut for ClauseRewriter<'_> {
 
     fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
         replace_distinct_on(query);
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_relation(&mut self, name: &mut ObjectName) -> ControlFlow<()> {
+        if let [ObjectNamePart::Identifier(schema), _] = name.0.as_mut_slice()
+            && schema.value == "public"
+        {
+            DATABASE.clone_into(&mut schema.value);
+        }
         ControlFlow::Continue(())
     }
 

@@ -103,3 +103,9 @@ fn tables_and_existing_views_keep_flinks_rules() {
     assert_eq!(existing.graph, table.graph);
     assert!(existing.warnings.concat().contains("view v keeps Flink's rules"), "{:?}", existing.warnings);
 }
+
+#[test]
+fn a_subquery_passes_on_the_type_of_its_column() {
+    let explain = view("SELECT to_jsonb(j) FROM (SELECT note::jsonb AS j FROM orders GROUP BY 1) t GROUP BY j").explain;
+    assert!(explain.contains("to_jsonb(CAST($1 AS jsonb))"), "{explain}");
+}

@@ -29,17 +29,20 @@ fn review(id: usize, stars: Option<i64>, price: Option<f64>) -> Value {
     })
 }
 
-/// Returns the header and the sorted rows of each statement. A column has one scale, so numbers are compared by value.
+/// Rounds a fraction and removes its trailing zeros, because a view's column has one scale for all values.
+fn by_value(cell: &str) -> String {
+    let Some((whole, fraction)) = cell.split_once('.').filter(|_| cell.parse::<f64>().is_ok()) else {
+        return cell.to_owned();
+    };
+    let fraction = format!("{:.12}", format!("0.{fraction}").parse::<f64>().unwrap());
+    format!("{whole}{}", fraction.trim_matches('0').trim_end_matches('.'))
+}
+
+/// Returns the header and the sorted rows of each statement.
 fn results(psql: &Psql, statements: &[String]) -> Vec<Vec<String>> {
     let session = [TIME_ZONE, "BEGIN ISOLATION LEVEL REPEATABLE READ", "\\t off"];
     let commands: Vec<&str> = session.into_iter().chain(statements.iter().map(String::as_str)).collect();
     let lines = psql.run(&commands).unwrap_or_else(|error| panic!("{error}"));
-    let by_value = |cell: &str| match cell.parse::<f64>() {
-        Ok(number) if cell.contains('.') => {
-            format!("{number:.9}").trim_end_matches('0').trim_end_matches('.').to_owned()
-        }
-        _ => cell.to_owned(),
-    };
     let is_footer = |line: &String| line.starts_with('(') && (line.ends_with(" row)") || line.ends_with(" rows)"));
     let result = |lines: &[String]| {
         let mut rows: Vec<_> =

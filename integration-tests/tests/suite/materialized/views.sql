@@ -1,7 +1,7 @@
 -- One query on each line. A materialized view of it must have the same column names and rows.
 SELECT * FROM reviews
 SELECT avg(stars) FROM reviews
-SELECT count(*), sum(stars), sum(votes), sum(price::numeric) AS spent, avg(price) FROM reviews
+SELECT count(*), sum(stars), sum(votes) AS votes, sum(price::numeric) AS spent, avg(price) FROM reviews
 SELECT count(*), count(*) FILTER (WHERE stars > 3) * 100 / nullif(count(*), 0) AS share FROM reviews WHERE stars > 5
 SELECT count(*) FILTER (WHERE stars > 3) * 100.0 / count(*) AS share FROM reviews
 SELECT shop, sum(stars) / count(*) AS whole, sum(votes) / count(*) AS exact, round(avg(stars), 2) FROM reviews GROUP BY 1
@@ -36,7 +36,9 @@ SELECT id FROM reviews WHERE now() - written > interval '30 days'
 SELECT id FROM reviews WHERE written > now() - interval '1 year' OR written::date = current_date - 1
 SELECT id, DATE_FORMAT(written, 'yyyy-MM') AS month, TIMESTAMPDIFF(HOUR, written, answered) / 2.0 AS half, JSON_VALUE(details, '$.colour') AS colour FROM reviews
 SELECT ID AS Number, "stars" AS "Stars", `body`, Reviews.Price FROM REVIEWS
-SELECT shopName, City FROM shops
+SELECT shopName, City, id << 2 AS shifted FROM public.shops
+WITH parsed AS (SELECT id, shop, details::jsonb AS j FROM reviews) SELECT shop, jsonb_agg(j ORDER BY id) FROM parsed GROUP BY shop
+SELECT jsonb_build_object('j', j), n FROM (SELECT details::jsonb AS j, count(*) AS n FROM reviews GROUP BY 1) t GROUP BY j, n
 SELECT id, stars FROM reviews ORDER BY stars DESC, id LIMIT 3
 SELECT id, -stars AS stars FROM reviews ORDER BY stars + 0, id LIMIT 2
 SELECT DISTINCT ON (shop) shop, id, price FROM reviews ORDER BY shop, price DESC, id

@@ -16,7 +16,7 @@ use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 use weir_functions::budget;
 use weir_pg_sql::plan::{ExprKind, Node};
 use weir_pg_types::time::Timestamp;
-use weir_pg_types::{Volatility, registry};
+use weir_pg_types::{Type, Volatility, registry};
 use weir_sql_visit::SyntaxTree;
 use weir_types::Result;
 
@@ -24,10 +24,11 @@ use super::context::{Context, Value};
 use super::{is_subquery, listed};
 use crate::error::{placed, unsupported};
 use crate::reference;
+use crate::relations::column_index;
 use crate::relations::simplify::can_fail;
 use term::{Fragment, Term, operand_index, take_operands};
 
-pub(crate) use storage::common_type;
+pub(crate) use storage::{common_type, original_type};
 
 /// The calls that PostgreSQL's binder resolves without its registry.
 const SPECIAL_FORMS: [&str; 6] = ["coalesce", "greatest", "json_array", "least", "nullif", "row"];
@@ -60,7 +61,13 @@ impl Context<'_> {
         }
         match expr {
             ast::Expr::Nested(inner) => cx.term(inner).map(Term::parenthesized),
-            _ if cx.is_native(expr) => cx.bind_flink(expr).map(Term::Native),
+            _ if cx.is_native(expr) => {
+                let value = cx.bind_flink(expr)?;
+                match column_index(&value.expr).and_then(|index| cx.scope.columns.get(index)?.postgres_type) {
+                    Some(original) => cx.restored(value, &original.into()),
+                    None => Ok(Term::Native(value)),
+                }
+            }
             _ => cx.operation(expr),
         }
     }
@@ -103,7 +110,7 @@ impl Context<'_> {
             Ok(fragment) => fragment,
             Err(error) => return self.natively(&node, &terms).map(Term::Native).map_err(|_| error),
         };
-        self.check_repeatable(&fragment, expr)?;
+        self.check_repeatable(&fragment, expr, &terms)?;
         let is_key =
             |value: &Value| self.grouping.iter().flat_map(|it| &it.keys).any(|key| key.value.expr == value.expr);
         let value = match self.lazily(&node, &terms, &fragment) {
@@ -123,7 +130,7 @@ impl Context<'_> {
         let expression = self.expression(&syntax, &operands);
         budget::charge(expression.text.len());
         let plan = expression.bind().map_err(|error| placed(self.at, error.into_report()))?;
-        Ok(Fragment { syntax, operands, plan })
+        Ok(Fragment { syntax, operands, plan, is_stored: false })
     }
 
     /// Binds a node, whose operands are placeholders for `terms`, by Flink's rules.
@@ -164,13 +171,16 @@ impl Context<'_> {
     }
 
     /// Rejects an expression whose value depends on when or where it is evaluated.
-    fn check_repeatable(self, fragment: &Fragment, written: &ast::Expr) -> Result<()> {
+    fn check_repeatable(self, fragment: &Fragment, written: &ast::Expr, terms: &[Term]) -> Result<()> {
         let varies = |node: Node<'_>| {
             let Node::Expr(expr) = node else { return false };
             matches!(&expr.kind, ExprKind::Call(call) if call.function.volatility != Volatility::Immutable)
         };
-        let later = self.expression(&fragment.syntax, &fragment.operands).bind_at(LATER_TIME);
-        if Node::Expr(&fragment.plan).contains(&varies) || !later.is_ok_and(|later| later == fragment.plan) {
+        let has_literal = terms.is_empty() || terms.iter().any(|term| term.data_type() == Type::UNKNOWN);
+        let later = has_literal.then(|| self.expression(&fragment.syntax, &fragment.operands).bind_at(LATER_TIME));
+        if Node::Expr(&fragment.plan).contains(&varies)
+            || later.is_some_and(|later| !later.is_ok_and(|it| it == fragment.plan))
+        {
             let hint = "Its value can change without a change of the rows. Use now() or current_date for the time.";
             return Err(unsupported(self.at, format!("{written} in a materialized view"), hint));
         }

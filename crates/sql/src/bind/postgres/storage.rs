@@ -5,7 +5,8 @@
 use arrow::datatypes::{DataType, IntervalUnit, TimeUnit};
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, CastKind, Ident};
-use weir_functions::postgres::PostgresExpression;
+use weir_functions::postgres::{PostgresExpression, call_parts};
+use weir_functions::shape::ExprType;
 use weir_functions::{failure, types};
 use weir_pg_sql::plan::{self, ExprKind};
 use weir_pg_sql::scale::expression_modifier;
@@ -17,7 +18,7 @@ use weir_types::Result;
 use super::term::{Fragment, Term, placeholder};
 use crate::bind::{Context, Value};
 use crate::error::{invalid, placed, unsupported};
-use crate::relations::internal;
+use crate::relations::{Column, column_index, internal, numbered_schema};
 
 /// The functions whose intervals have no months unless their arguments have.
 const DAY_TIME_FUNCTIONS: [&str; 9] =
@@ -39,7 +40,10 @@ impl Context<'_> {
     }
 
     pub(super) fn stored_fragment(self, fragment: &Fragment) -> Result<Value> {
-        self.stored_as(fragment, self.column_type(fragment)?)
+        match fragment.operands.as_slice() {
+            [value] if fragment.is_stored => Ok(value.clone()),
+            _ => self.stored_as(fragment, self.column_type(fragment)?),
+        }
     }
 
     pub(super) fn stored_as(self, fragment: &Fragment, data_type: DataType) -> Result<Value> {
@@ -98,8 +102,21 @@ impl Context<'_> {
         let is_same = type_of(&value.data_type).0 == *original;
         let is_plain = matches!(original.element().unwrap_or(original).scalar(), None | Some(Scalar::Unknown));
         let term = Term::Native(value);
-        if is_same || is_plain { Ok(term) } else { Ok(Term::Text(Box::new(self.converted(&term, original)?))) }
+        if is_same || is_plain {
+            return Ok(term);
+        }
+        Ok(Term::Text(Box::new(Fragment { is_stored: true, ..self.converted(&term, original)? })))
     }
+}
+
+/// Returns the type whose text format a string over `columns` has, unless that is `text` itself.
+pub(crate) fn original_type(value: &Value, columns: &[Column]) -> Option<Scalar> {
+    let Expr::ScalarFunction(call) = &value.expr else { return columns.get(column_index(&value.expr)?)?.postgres_type };
+    let (text, time_zone, operands) = call_parts(call).filter(|_| value.data_type == DataType::Utf8)?;
+    let schema = numbered_schema(columns).ok()?;
+    let operand_types = operands.iter().map(|operand| operand.get_type(&schema).ok()).collect::<Option<_>>()?;
+    let expression = PostgresExpression { text: text.to_owned(), time_zone: time_zone.to_owned(), operand_types };
+    expression.bind().ok()?.data_type.scalar().filter(|scalar| ![Scalar::Text, Scalar::Varchar].contains(scalar))
 }
 
 /// Returns whether no interval in an expression has months.

@@ -29,6 +29,8 @@ pub(super) struct Fragment {
     pub(super) syntax: ast::Expr,
     pub(super) operands: Vec<Value>,
     pub(super) plan: plan::Expr,
+    /// Whether the expression only parses its operand, which is already the stored form of its value.
+    pub(super) is_stored: bool,
 }
 
 impl Term {
