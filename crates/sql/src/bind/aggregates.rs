@@ -14,9 +14,11 @@ use weir_types::graph::AggregateFunction;
 use weir_types::spelling::plural;
 
 use super::context::{Context, Value, call_placeholder};
+use super::postgres::check_comparable;
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::Call;
-use crate::relations::simplify::conjunction;
+use crate::relations::simplify::{can_fail, conjunction};
+use crate::syntax::dialect::Dialect;
 
 /// An aggregate function as written in SQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -159,6 +161,9 @@ impl Context<'_> {
                 return Err(unsupported(self.at, what, format!("It takes {takes}.")));
             }
         };
+        if distinct || matches!(function, AggregateFunction::Min | AggregateFunction::Max) {
+            check_comparable(argument.as_ref().and_then(|value| value.lossy_type), self.at)?;
+        }
         let data_type = match &argument {
             None => DataType::Int64,
             Some(value) if aggregate == Aggregate::Joined && value.data_type != DataType::Utf8 => {
@@ -169,6 +174,14 @@ impl Context<'_> {
                 .ok_or_else(|| invalid(self.at, format!("{name} does not take {}", value.type_name())))?,
         };
         let mut filter = filter.map(|filter| self.condition(filter)).transpose()?.map(|filter| filter.expr);
+        // The operators evaluate an argument for every row, but PostgreSQL only for those that pass the filter.
+        let guard = filter.as_ref().filter(|_| self.dialect == Dialect::Postgres).cloned();
+        let guarded = |expr: Expr| match &guard {
+            Some(guard) if can_fail(&expr) => {
+                Expr::Case(Case::new(None, vec![(Box::new(guard.clone()), Box::new(expr))], None))
+            }
+            _ => expr,
+        };
         // COUNT of a nested value only needs to know whether it is null, so it becomes a filtered COUNT(*).
         let is_counted = function == AggregateFunction::Count
             && !distinct
@@ -179,7 +192,7 @@ impl Context<'_> {
             && !distinct
         {
             // Filter out nulls, which ARRAY_AGG keeps unless it has DISTINCT.
-            let present = value.expr.clone().is_not_null();
+            let present = guarded(value.expr.clone()).is_not_null();
             filter = Some(match filter {
                 Some(filter) => filter.and(present),
                 None => present,
@@ -198,7 +211,7 @@ impl Context<'_> {
             function,
             // DISTINCT has no effect on MIN and MAX.
             distinct: distinct && !matches!(function, AggregateFunction::Min | AggregateFunction::Max),
-            argument: argument.filter(|_| !is_counted).map(|value| value.expr),
+            argument: argument.filter(|_| !is_counted).map(|value| guarded(value.expr)),
             filter,
             data_type: data_type.clone(),
             nullable,

@@ -171,7 +171,7 @@ impl Context<'_> {
     }
 
     fn convert(self, value: Value, target: &DataType, attempt: bool) -> Result<Value> {
-        let Value { expr, data_type: from, nullable } = value;
+        let Value { expr, data_type: from, nullable, .. } = value;
         if is_plain(&from, target) {
             let cast = Expr::Cast(Cast::new(Box::new(expr), target.clone()));
             return Ok(Value::new(cast, target.clone(), nullable));

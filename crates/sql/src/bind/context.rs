@@ -9,6 +9,7 @@ use sqlparser::ast::{self, Spanned};
 use sqlparser::tokenizer::Location;
 use weir_functions::budget;
 use weir_functions::types;
+use weir_pg_types::Scalar;
 use weir_types::Result;
 use weir_types::function::{FunctionId, FunctionSignature};
 use weir_types::graph::{RankFunction, WindowSpec};
@@ -17,7 +18,7 @@ use super::function_catalog::FunctionCatalog;
 use super::navigation::Navigation;
 use super::scope::{Outer, Scope};
 use crate::error::start;
-use crate::relations::{Call, OverWindow, Role, Sort};
+use crate::relations::{Call, Column, OverWindow, Role, Sort, column};
 use crate::syntax::dialect::Dialect;
 
 /// A bound expression with its type.
@@ -26,18 +27,25 @@ pub(crate) struct Value {
     pub(crate) expr: Expr,
     pub(crate) data_type: DataType,
     pub(crate) nullable: bool,
+    /// See [`Column::lossy_type`].
+    pub(crate) lossy_type: Option<Scalar>,
 }
 
 impl Clone for Value {
     fn clone(&self) -> Self {
         budget::charge_expr(&self.expr);
-        Self::new(self.expr.clone(), self.data_type.clone(), self.nullable)
+        Self { expr: self.expr.clone(), data_type: self.data_type.clone(), ..*self }
     }
 }
 
 impl Value {
     pub(crate) fn new(expr: Expr, data_type: DataType, nullable: bool) -> Self {
-        Self { expr, data_type, nullable }
+        Self { expr, data_type, nullable, lossy_type: None }
+    }
+
+    /// Creates a reference to `found`, which is the column `#index`.
+    pub(crate) fn of_column(index: usize, found: &Column) -> Self {
+        Self { lossy_type: found.lossy_type, ..Self::new(column(index), found.data_type.clone(), found.nullable) }
     }
 
     /// Creates a constant.
@@ -45,7 +53,7 @@ impl Value {
         budget::charge(value.size());
         let data_type = value.data_type();
         let nullable = value.is_null();
-        Self { expr: Expr::Literal(value, None), data_type, nullable }
+        Self::new(Expr::Literal(value, None), data_type, nullable)
     }
 
     pub(super) fn bool(expr: Expr, nullable: bool) -> Self {

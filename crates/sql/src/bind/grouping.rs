@@ -14,6 +14,7 @@ use weir_types::Result;
 
 use super::context::{Context, GroupKey, Grouping, Value};
 use super::group_window::is_group_window;
+use super::postgres::check_comparable;
 use crate::error::{invalid, start, unsupported};
 use crate::relations::{Column, Role, column_index};
 
@@ -196,6 +197,6 @@ impl Context<'_> {
 pub(crate) fn groupable(value: &Value, place: Location) -> Result<()> {
     match value.data_type {
         DataType::Null => Err(unsupported(place, "grouping by NULL", "CAST it to a type.")),
-        _ => Ok(()),
+        _ => check_comparable(value.lossy_type, place),
     }
 }

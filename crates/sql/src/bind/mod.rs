@@ -32,7 +32,7 @@ mod user_calls;
 
 use crate::advice;
 use crate::error::{invalid, nearest, refuse_if, start, unsupported};
-use crate::relations::{column, internal, substitute};
+use crate::relations::{internal, substitute};
 use crate::syntax::dialect::Dialect;
 use crate::syntax::places::{CATALOG, DATABASE};
 use arrow::datatypes::DataType;
@@ -253,8 +253,7 @@ impl<'a> Context<'a> {
     }
 
     pub(crate) fn column(self, index: usize) -> Value {
-        let found = &self.scope.columns[index];
-        Value::new(column(index), found.data_type.clone(), found.nullable)
+        Value::of_column(index, &self.scope.columns[index])
     }
 
     fn no_column(self, name: &str) -> weir_types::Error {

@@ -12,6 +12,7 @@ use weir_types::graph::{Frame, RankFunction};
 use super::aggregates::{Aggregate, Arguments, BindAggregate};
 use super::context::{Context, FrameAccumulator, OverCall, OverFunction, Overs, Value};
 use super::literal::interval_ms;
+use super::postgres::check_comparable;
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::{OverWindow, Sort, column, internal};
 
@@ -155,6 +156,7 @@ impl<'a> Context<'a> {
             if value.data_type == DataType::Null {
                 return Err(unsupported(place, "PARTITION BY NULL", "CAST it to a type."));
             }
+            check_comparable(value.lossy_type, place)?;
             if !window.keys.contains(&value.expr) {
                 window.keys.push(value.expr);
             }
@@ -180,6 +182,7 @@ impl<'a> Context<'a> {
         let place = start(expr.span(), self.at);
         refuse_if(with_fill.is_some(), place, "WITH FILL", "Remove it.")?;
         sortable(&value.data_type, &value.type_name(), place)?;
+        check_comparable(value.lossy_type, place)?;
         let descending = *direction == Some(ast::OrderBySort::Desc);
         Ok(Sort { expr: value.expr.clone(), descending, nulls_first: nulls_first.unwrap_or(!descending) })
     }

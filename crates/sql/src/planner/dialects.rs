@@ -118,7 +118,7 @@ impl Planner<'_> {
 
     /// Makes text of the columns that hold only NULL, and of those whose types a table cannot record.
     fn with_types_of_tables(&self, rel: Arc<Rel>, at: Location) -> Result<Arc<Rel>> {
-        if rel.columns.iter().all(|column| column.data_type != DataType::Null && column.postgres_type.is_none()) {
+        if rel.columns.iter().all(|column| column.data_type != DataType::Null && column.lossy_type.is_none()) {
             return Ok(rel);
         }
         let cx = Context::new(Scope::nameless(&rel.columns), at, self.time_zone());
@@ -126,7 +126,7 @@ impl Planner<'_> {
             let data_type = if column.data_type == DataType::Null { DataType::Utf8 } else { column.data_type.clone() };
             Ok((
                 cx.cast(cx.column(index), &data_type)?.expr,
-                Column { data_type, postgres_type: None, ..column.clone() },
+                Column { data_type, lossy_type: None, ..column.clone() },
             ))
         };
         let columns = rel.columns.iter().enumerate().map(typed).collect::<Result<Vec<_>>>()?;

@@ -24,7 +24,7 @@ use super::percentiles::Percentiles;
 use super::projection::{Item, ItemExpr, calls_aggregates};
 use super::scalar::{Scalar, Scalars, with_scalars};
 use crate::bind::grouping::{groupable, set_marker};
-use crate::bind::{Accumulators, Context, GroupKey, Grouping, OverCall, Overs, Value, placeholder_index, postgres};
+use crate::bind::{Accumulators, Context, GroupKey, Grouping, OverCall, Overs, Value, placeholder_index};
 use crate::error::{invalid, start};
 use crate::relations::deduplicated::is_replaced;
 use crate::relations::former_time::is_restored;
@@ -32,12 +32,32 @@ use crate::relations::join::filtered;
 use crate::relations::over::is_append_only;
 use crate::relations::user_call::UserCall;
 use crate::relations::{Call, Column, Kind, OnEmpty, Rel, Role, column, column_index, columns_of, tables};
+use crate::syntax::dialect::Dialect;
 
 /// The parts of SELECT and HAVING that are evaluated on the aggregate's output.
 struct Behind {
     having: Option<(Value, Location)>,
     overs: Vec<OverCall>,
     scalars: Vec<Scalar>,
+}
+
+impl Behind {
+    /// Returns the input columns that these parts and the `selected` values read outside of aggregate calls.
+    fn columns_with(&self, selected: &[Value]) -> Result<BTreeSet<usize>> {
+        let mut columns = BTreeSet::new();
+        let mut add = |index| columns.extend([index]);
+        for value in selected.iter().chain(self.having.iter().map(|(condition, _)| condition)) {
+            columns_of(&value.expr, &mut add);
+        }
+        self.scalars.iter().for_each(|scalar| scalar.reads(&mut add));
+        for call in &self.overs {
+            call.clone().over(|expr, _| {
+                columns_of(expr, &mut add);
+                Ok(expr.clone())
+            })?;
+        }
+        Ok(columns)
+    }
 }
 
 impl Binder<'_> {
@@ -96,7 +116,11 @@ impl Binder<'_> {
                 place.line
             ));
         }
-        let grouping = if windowed { grouping.within_windows() } else { grouping };
+        let behind = Behind { having, overs: overs.calls.take(), scalars: scalars.found() };
+        let mut grouping = if windowed { grouping.within_windows() } else { grouping };
+        if self.dialect == Dialect::Postgres {
+            grouping.add_dependent_columns(&source.rel, behind.columns_with(&bound)?, at);
+        }
         grouping.keys.iter().try_for_each(|key| groupable(&key.value, key.place))?;
         let Grouping { keys, sets } = grouping;
         let absent = |key: usize| sets.iter().any(|set| !set[key]);
@@ -105,7 +129,6 @@ impl Binder<'_> {
         });
         let number = (!sets.is_empty()).then(|| (Value::new(set_marker(), DataType::Int64, false), "$set".to_owned()));
         let keys: Vec<(Value, String)> = keys.chain(number).collect();
-        let behind = Behind { having, overs: overs.calls.take(), scalars: scalars.found() };
         let (source, calls) = &of_rows.before_aggregate(source, calls.into_inner(), (windowed, at))?;
         let aggregate = aggregate_rel(source, &keys, sets, calls.clone(), windowed, hint);
         Ok(Some(self.project(source, aggregate, &keys, &selection.items, bound, behind)?))
@@ -341,8 +364,7 @@ fn window_of(rel: &Rel) -> Option<WindowSpec> {
 /// Returns the distinct rows of `input`.
 pub(crate) fn distinct(input: Arc<Rel>, hint: Option<String>, place: Location) -> Result<Arc<Rel>> {
     for found in &input.columns {
-        let value = Value::new(column(0), found.data_type.clone(), found.nullable);
-        groupable(&value, found.at.unwrap_or(place))?;
+        groupable(&Value::of_column(0, found), found.at.unwrap_or(place))?;
     }
     let columns = input.columns.iter().map(|found| Column { role: Role::Plain, ..found.clone() }).collect();
     let keys = (0..input.columns.len()).map(column).collect();
@@ -374,10 +396,7 @@ fn aggregate_rel(
         .map(|(value, text)| match column_index(&value.expr) {
             // A time attribute that is used as a grouping key becomes a plain column.
             Some(index) => Column { role: Role::Plain, nullable: value.nullable, ..input[index].clone() },
-            None => Column {
-                postgres_type: postgres::original_type(value, input),
-                ..Column::plain(text, value.data_type.clone(), value.nullable)
-            },
+            None => Column::plain(text, value.data_type.clone(), value.nullable),
         })
         .collect();
     for (index, call) in calls.iter().enumerate() {

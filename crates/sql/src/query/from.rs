@@ -13,6 +13,7 @@ use super::lateral::is_lateral;
 use super::lookup::is_each;
 use super::subquery::has_subquery;
 use super::unnest::unnested;
+use crate::bind::postgres::check_comparable;
 use crate::bind::{Context, Relation, Scope, Value};
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::{Column, Kind, Rel, column};
@@ -133,6 +134,7 @@ impl Binder<'_> {
             let one = of(&left)?;
             let other = width + of(&right)?;
             let cx = Context::new(Scope::nameless(&columns), at, self.time_zone);
+            check_comparable(columns[one].lossy_type.or(columns[other].lossy_type), at)?;
             on.push(cx.equal(value(one), value(other))?.expr);
             merged.push((name, one, other, at));
         }
@@ -151,7 +153,11 @@ impl Binder<'_> {
                     let value = |index: usize| Value::new(column(index), columns[index].data_type.clone(), true);
                     let cx = Context::new(Scope::nameless(columns), at, self.time_zone);
                     let either = cx.coalesce(vec![value(one), value(other)])?;
-                    added.push((either.expr, Column::plain(name, either.data_type, either.nullable)));
+                    let lossy_type = columns[one].lossy_type.or(columns[other].lossy_type);
+                    added.push((
+                        either.expr,
+                        Column { lossy_type, ..Column::plain(name, either.data_type, either.nullable) },
+                    ));
                     columns.len() + added.len() - 1
                 }
                 JoinKind::Right => other,

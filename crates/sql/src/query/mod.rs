@@ -7,6 +7,7 @@ mod aggregate;
 mod binder;
 mod compared;
 mod count_divisors;
+mod dependent_columns;
 mod empty_aggregate;
 mod from;
 mod group_names;

@@ -51,7 +51,7 @@ impl<'e> Selection<'e> {
             let mut earlier = self.items[..index].iter().zip(&values);
             let again = earlier.any(|(other, known)| other.name() == item.name() && known.expr == value.expr);
             let name = if again { String::new() } else { item.name_at(index) };
-            Column::plain(name, value.data_type.clone(), value.nullable)
+            Column { lossy_type: value.lossy_type, ..Column::plain(name, value.data_type.clone(), value.nullable) }
         };
         let columns: Vec<Column> = self.items.iter().zip(&values).enumerate().map(result).collect();
         let results =

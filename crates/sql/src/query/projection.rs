@@ -11,7 +11,7 @@ use weir_types::Result;
 
 use super::binder::{Binder, Source};
 use crate::bind::aggregates::is_aggregate;
-use crate::bind::{Context, Value, postgres};
+use crate::bind::{Context, Value};
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::{Column, Role, column, column_index, columns_of, substitute};
 use crate::syntax::clauses::unit_of_difference;
@@ -149,7 +149,7 @@ impl Item<'_> {
 
     /// Creates an item that selects a column of the source.
     pub(crate) fn of_column(index: usize, found: &Column, at: Location) -> Self {
-        let value = Value::new(column(index), found.data_type.clone(), found.nullable);
+        let value = Value::of_column(index, found);
         Item { name: Some(found.name.clone()), expr: ItemExpr::Bound(value), at }
     }
 
@@ -182,7 +182,7 @@ impl Item<'_> {
             role,
             length,
             is_shown_local,
-            postgres_type: postgres::original_type(value, input),
+            lossy_type: value.lossy_type,
             at: Some(self.at),
             weight: weight.max(1),
         })

@@ -157,6 +157,7 @@ impl<'a> Scalars<'a> {
                 .with_hint("Select one."));
         }
         let data_type = rel.columns[width].data_type.clone();
+        let lossy_type = rel.columns[width].lossy_type;
         let mut value = column(width);
         let mut nullable = true;
         let mut knows_nothing = true;
@@ -190,7 +191,7 @@ impl<'a> Scalars<'a> {
             knows_nothing = aggregate_of(&rel, width).is_some();
         }
         let rows = Correlated { rel, row, knows_nothing, at };
-        Ok(Value::new(self.add((rows, keys), value, &BTreeMap::new()), data_type, nullable))
+        Ok(Value { lossy_type, ..Value::new(self.add((rows, keys), value, &BTreeMap::new()), data_type, nullable) })
     }
 }
 

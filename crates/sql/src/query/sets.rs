@@ -19,6 +19,7 @@ use super::aggregate::distinct;
 use super::binder::Binder;
 use crate::bind::Value;
 use crate::bind::grouping::groupable;
+use crate::bind::postgres::common_lossy_type;
 use crate::error::{invalid, start, unsupported};
 use crate::relations::join::join;
 use crate::relations::{Call, Column, Correlate, Kind, OnEmpty, Rel, Role, column, internal};
@@ -116,12 +117,12 @@ fn common(left: &[Column], right: &[Column], what: &str, (binder, at): (&Binder<
         let weight = a.weight.max(b.weight);
         let length = a.length.filter(|_| a.length == b.length);
         let is_shown_local = a.is_shown_local && b.is_shown_local;
-        let postgres_type = a.postgres_type.or(b.postgres_type);
+        let lossy_type = common_lossy_type([a, b].map(|side| (&side.data_type, side.lossy_type)), at)?;
         Ok(Column {
             role,
             length,
             is_shown_local,
-            postgres_type,
+            lossy_type,
             at: a.at,
             weight,
             ..Column::plain(&a.name, data_type, nullable)
@@ -168,7 +169,7 @@ fn repeated(
 ) -> Result<Arc<Rel>> {
     let width = columns.len();
     for found in &columns {
-        groupable(&Value::new(column(0), found.data_type.clone(), found.nullable), found.at.unwrap_or(at))?;
+        groupable(&Value::of_column(0, found), found.at.unwrap_or(at))?;
     }
     let columns: Vec<Column> = columns.into_iter().map(|found| Column { role: Role::Plain, ..found }).collect();
     let with = |more: Vec<Column>| columns.iter().cloned().chain(more).collect::<Vec<Column>>();

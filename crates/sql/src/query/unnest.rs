@@ -87,6 +87,7 @@ impl Binder<'_> {
         let mut found = elements(&value.data_type).ok_or_else(|| {
             invalid(*at, format!("UNNEST takes an ARRAY or MAP, not {}", value.type_name())).with_hint(EXAMPLE)
         })?;
+        found.iter_mut().for_each(|column| column.lossy_type = value.lossy_type);
         let width = found.len();
         // Always append the ordinality column. It is pruned later if it is unused.
         found.push(Column::plain("ORDINALITY", DataType::Int32, outer));

@@ -11,6 +11,7 @@ use weir_types::spelling::plural;
 
 use super::binder::Binder;
 use super::unnest::rows_of;
+use crate::bind::postgres::common_lossy_type;
 use crate::bind::{Context, Scope, Value};
 use crate::error::{invalid, start};
 use crate::relations::{Column, Kind, Origin, Rel, Table, internal};
@@ -80,6 +81,7 @@ impl Binder<'_> {
             };
             // A single NULL stays untyped and takes the type of its target column. Several NULLs become STRING.
             let common = if common == DataType::Null && values.len() > 1 { DataType::Utf8 } else { common };
+            let lossy_type = common_lossy_type(values.iter().map(|value| (&value.data_type, value.lossy_type)), at)?;
             let cast = std::mem::take(values).into_iter().map(|value| cx.cast(value, &common));
             *values = cast.collect::<Result<_>>()?;
             let nullable = values.iter().any(|value| value.nullable);
@@ -87,7 +89,7 @@ impl Binder<'_> {
                 Dialect::Flink => format!("EXPR${index}"),
                 Dialect::Postgres => format!("column{}", index + 1),
             };
-            named.push(Column { at: Some(at), ..Column::plain(name, common, nullable) });
+            named.push(Column { at: Some(at), lossy_type, ..Column::plain(name, common, nullable) });
         }
         let input = self.single_row();
         if let [_] = values.rows.as_slice() {

@@ -92,8 +92,9 @@ pub(crate) struct Column {
     pub(crate) length: Option<(u32, bool)>,
     /// Whether this is a window bound in a time zone, which is stored as an instant but shown as a local TIMESTAMP.
     pub(crate) is_shown_local: bool,
-    /// Within a materialized view, the type such as `jsonb` whose text a string column holds.
-    pub(crate) postgres_type: Option<Scalar>,
+    /// In a materialized view, the PostgreSQL type of the values or their elements, if `data_type` does not express it, as
+    /// for `jsonb` in a string. It is `interval` for a duration whose days and hours may have been regrouped.
+    pub(crate) lossy_type: Option<Scalar>,
     /// The location of the column's expression in the script, for messages.
     pub(crate) at: Option<Location>,
     /// The number of terms in the column's expression after all views are inlined.
@@ -118,7 +119,7 @@ impl Column {
             role: Role::Plain,
             length: None,
             is_shown_local: false,
-            postgres_type: None,
+            lossy_type: None,
             at: None,
             weight: 1,
         }

@@ -16,6 +16,14 @@ use weir_sql_visit::SyntaxTree;
 use super::clauses::{arguments, call, unit_of_difference};
 use super::dialect::{PARTITIONED_PREFIX, TABLE_PREFIX};
 use super::places::DATABASE;
+use super::script::parse_expression;
+
+/// The internal function that returns the text of a value in the result of `json_agg`.
+pub(crate) const JSON_ELEMENT: &str = "$json_element";
+
+/// The text of a member of `json_object_agg`, from its key and its value.
+const JSON_MEMBER: &str =
+    "to_json(json_extract_path_text(json_build_array($1), '0'))::text || ' : ' || coalesce(to_json($2)::text, 'null')";
 
 /// Folds unquoted names to lower case, unless a table of the statement or one of its columns is spelt that way.
 pub(crate) struct NameFolder {
@@ -215,6 +223,19 @@ fn equivalent_call(function: &ast::Function) -> Option<Expr> {
         ("bool_or", _) => renamed("max"),
         ("statement_timestamp" | "transaction_timestamp", _) => renamed("now"),
         ("jsonb_agg", _) => return Some(call("to_jsonb", name.span, vec![Expr::Function(renamed("array_agg"))])),
+        ("json_agg", _) => {
+            let [value] = arguments(function)[..] else { return None };
+            let elements = collected(renamed("array_agg"), call(JSON_ELEMENT, name.span, vec![value.clone()]))?;
+            let text = r"('[' || regexp_replace(array_to_string($1, ', ', 'null'), '^\n ', '') || ']')::json";
+            return filled(text, &[&elements]);
+        }
+        (aggregate @ ("json_object_agg" | "jsonb_object_agg"), _) => {
+            let [key, value] = arguments(function)[..] else { return None };
+            let members = collected(renamed("array_agg"), filled(JSON_MEMBER, &[key, value])?)?;
+            // A NULL key makes the text invalid, and is an error in a query too.
+            let result = aggregate.trim_end_matches("_object_agg");
+            return filled(&format!("('{{ ' || array_to_string($1, ', ', 'null') || ' }}')::{result}"), &[&members]);
+        }
         ("percentile_cont", [key]) if is_ascending(key) => {
             let mut percentile = ast::Function { within_group: Vec::new(), ..renamed("percentile") };
             let FunctionArguments::List(list) = &mut percentile.args else { return None };
@@ -224,6 +245,25 @@ fn equivalent_call(function: &ast::Function) -> Option<Expr> {
         _ => return None,
     };
     Some(Expr::Function(equivalent))
+}
+
+/// Replaces the arguments of an aggregate with one value. Returns `None` with DISTINCT, which applies to the arguments.
+fn collected(mut aggregate: ast::Function, value: Expr) -> Option<Expr> {
+    let FunctionArguments::List(list) = &mut aggregate.args else { return None };
+    list.args = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(value))];
+    (list.duplicate_treatment != Some(DuplicateTreatment::Distinct)).then_some(Expr::Function(aggregate))
+}
+
+/// Parses an expression, and replaces `$1` to `$n` with the operands.
+fn filled(text: &str, operands: &[&Expr]) -> Option<Expr> {
+    let mut expr = parse_expression(text).ok()?;
+    expr.rewrite_expressions(|part| {
+        let Expr::Value(ast::ValueWithSpan { value: Value::Placeholder(name), .. }) = &*part else { return };
+        if let Some((_, operand)) = (1..).zip(operands).find(|(number, _)| *name == format!("${number}")) {
+            *part = Expr::Nested(Box::new((*operand).clone()));
+        }
+    });
+    Some(expr)
 }
 
 /// Replaces Flink's `JSON_ARRAY` or `JSON_OBJECT` with PostgreSQL's, unless it treats NULL otherwise than by default.

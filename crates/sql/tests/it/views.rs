@@ -88,6 +88,46 @@ fn a_view_that_could_differ_from_its_select_is_rejected_or_has_a_warning() {
 }
 
 #[test]
+fn a_stored_value_is_not_used_where_its_type_would_behave_otherwise() {
+    let values =
+        "WITH t AS (SELECT id, note::jsonb AS j, note::char(3) AS c, id * interval '10 hours' AS d FROM orders)";
+    let compared = "sorting, grouping or matching values of type";
+    for (query, expected) in [
+        ("SELECT id, j -> 'n' FROM t ORDER BY 2 LIMIT 3", compared),
+        ("SELECT j FROM t UNION ALL SELECT j FROM t ORDER BY j LIMIT 3", compared),
+        ("SELECT rank() OVER (ORDER BY j) FROM t", compared),
+        ("SELECT count(*) OVER (PARTITION BY j) FROM t", compared),
+        ("SELECT array_agg(id ORDER BY j) FROM t", compared),
+        ("SELECT max(c) FROM t", compared),
+        ("SELECT count(DISTINCT j) FROM t", compared),
+        ("SELECT count(*) FROM t GROUP BY j -> 'n'", compared),
+        ("SELECT DISTINCT * FROM t", compared),
+        ("SELECT j FROM t EXCEPT ALL SELECT j FROM t", compared),
+        ("SELECT a.id FROM t a JOIN t b USING (j)", compared),
+        ("SELECT id FROM t WHERE j IN (SELECT j FROM t)", compared),
+        ("SELECT j > ALL (SELECT j FROM t) FROM t", compared),
+        ("SELECT j FROM t UNION ALL SELECT '{}'", "both jsonb and another type"),
+        ("SELECT ROW(id, j) FROM t", "rows or nested arrays that contain jsonb"),
+        ("SELECT extract(hour FROM d) FROM t", "the days or hours of a computed interval"),
+        ("SELECT (max(d) * 2)::text FROM t", "the days or hours of a computed interval"),
+    ] {
+        let result = planned("VIEW", &format!("{values} {query}"), &PlanContext::default());
+        let error = result.map(|planned| planned.warnings).expect_err(query);
+        assert!(error.message.contains(expected) && error.hint.is_some(), "{query}: {error}");
+    }
+}
+
+#[test]
+fn only_a_primary_key_determines_other_columns_of_a_group() {
+    let query = |key: &str| format!("SELECT rate, count(*) FROM rates r JOIN orders o ON o.id = r.id GROUP BY {key}");
+    view(&query("r.id"));
+    for key in ["o.note", "ROLLUP (r.id)"] {
+        let error = planned("VIEW", &query(key), &PlanContext::default()).map(|it| it.warnings).expect_err(key);
+        assert!(error.message.contains("column rate must appear in GROUP BY"), "{error}");
+    }
+}
+
+#[test]
 fn tables_and_existing_views_keep_flinks_rules() {
     let query = "SELECT note, AVG(id) AS Mean, SUM(id) AS total FROM orders GROUP BY note";
     let table = planned("TABLE", query, &PlanContext::default()).unwrap();
@@ -106,6 +146,6 @@ fn tables_and_existing_views_keep_flinks_rules() {
 
 #[test]
 fn a_subquery_passes_on_the_type_of_its_column() {
-    let explain = view("SELECT to_jsonb(j) FROM (SELECT note::jsonb AS j FROM orders GROUP BY 1) t GROUP BY j").explain;
-    assert!(explain.contains("to_jsonb(CAST($1 AS jsonb))"), "{explain}");
+    let explain = view("SELECT to_jsonb(j) FROM (SELECT note::uuid AS j FROM orders GROUP BY 1) t GROUP BY j").explain;
+    assert!(explain.contains("to_jsonb((CAST($1 AS uuid)))"), "{explain}");
 }

@@ -64,8 +64,9 @@ fn a_view_has_the_rows_of_its_select_after_inserts_updates_and_deletes() {
     append(&cluster, "test/reviews", rows.iter().map(|row| json!({"op": "c", "after": row})));
     append(&cluster, "test/shops", (1..4).map(|id| json!({"id": id, "shopName": format!("shop {id}"), "city": "Ulm"})));
 
-    let tables = ["SELECT * FROM review_changes", "SELECT * FROM new_shops"].into_iter().zip(["reviews", "shops"]);
-    let tables = tables.map(|(query, name)| format!("CREATE MATERIALIZED TABLE {name} AS {query};"));
+    let tables =
+        ["reviews AS SELECT * FROM review_changes", "shops (PRIMARY KEY (id) NOT ENFORCED) AS SELECT * FROM new_shops"];
+    let tables = tables.into_iter().map(|table| format!("CREATE MATERIALIZED TABLE {table};"));
     let views = (0..).zip(&queries).map(|(number, query)| format!("CREATE MATERIALIZED VIEW v{number} AS {query};"));
     let set = format!("BEGIN STATEMENT SET; {} END", tables.chain(views).collect::<String>());
     let created = psql.command(&[SOURCES[0], SOURCES[1], TIME_ZONE, &set]).output().unwrap();

@@ -14,7 +14,7 @@ SELECT shop, percentile_cont(0.5) WITHIN GROUP (ORDER BY stars) FROM reviews GRO
 SELECT shop, avg(answered - written) = avg(answered - written) AS known, extract(epoch FROM max(answered - written)) FROM reviews GROUP BY shop
 SELECT shop, stars, grouping(shop, stars), sum(price) FROM reviews GROUP BY ROLLUP (shop, stars)
 SELECT upper(lower(body) || '!'), stars % 2 + 1 AS parity, count(*) FROM reviews GROUP BY lower(body), stars % 2
-SELECT details::jsonb -> 'tags' ->> 0 AS tag, count(*) FROM reviews GROUP BY details::jsonb -> 'tags'
+SELECT md5(body)::uuid::text AS digest, count(*) FROM reviews GROUP BY md5(body)::uuid
 SELECT shop FROM reviews GROUP BY shop HAVING avg(stars) > 3.2
 SELECT date_trunc('day', written), count(*) FROM reviews GROUP BY 1
 SELECT id, stars / 2, price / 3 AS third, price * 1.075 AS gross, -stars AS minus, stars ^ 2 AS square, 1e3 AS thousand FROM reviews
@@ -38,7 +38,7 @@ SELECT id, DATE_FORMAT(written, 'yyyy-MM') AS month, TIMESTAMPDIFF(HOUR, written
 SELECT ID AS Number, "stars" AS "Stars", `body`, Reviews.Price FROM REVIEWS
 SELECT shopName, City, id << 2 AS shifted FROM public.shops
 WITH parsed AS (SELECT id, shop, details::jsonb AS j FROM reviews) SELECT shop, jsonb_agg(j ORDER BY id) FROM parsed GROUP BY shop
-SELECT jsonb_build_object('j', j), n FROM (SELECT details::jsonb AS j, count(*) AS n FROM reviews GROUP BY 1) t GROUP BY j, n
+SELECT u > '8000000000000000000000000000000A' AS is_high, u, n FROM (SELECT md5(body)::uuid AS u, count(*) AS n FROM reviews GROUP BY 1) t GROUP BY u, n
 SELECT id, stars FROM reviews ORDER BY stars DESC, id LIMIT 3
 SELECT id, -stars AS stars FROM reviews ORDER BY stars + 0, id LIMIT 2
 SELECT DISTINCT ON (shop) shop, id, price FROM reviews ORDER BY shop, price DESC, id
@@ -55,3 +55,16 @@ SELECT id FROM shops s WHERE NOT EXISTS (SELECT 1 FROM reviews r WHERE r.shop = 
 SELECT sum(price) AS amount FROM reviews UNION ALL SELECT avg(price) FROM reviews
 WITH ratings AS (SELECT shop, avg(stars) AS rating FROM reviews GROUP BY shop) SELECT round(max(rating), 3) FROM ratings
 SELECT column2, count(id) FROM (VALUES (1, 'low'), (5, 'high')) levels LEFT JOIN reviews ON stars = column1 GROUP BY 1
+-- Types that a column does not express
+SELECT id, jsonb_build_object('a', (SELECT jsonb_agg(r.id ORDER BY r.id) FROM reviews r WHERE r.shop = s.id)) FROM shops s
+WITH t AS (SELECT shop, id, jsonb_build_object('id', id) AS j FROM reviews) SELECT shop, jsonb_agg(j ORDER BY id) FROM t GROUP BY 1
+SELECT id, j || '{"z": 1}' AS merged, j ? 'tags' AS tagged, j['size'] AS size, to_jsonb(lag(j) OVER (ORDER BY id)) FROM (SELECT id, details::jsonb AS j FROM reviews) t
+SELECT id, jsonb_build_array(j) FROM (SELECT * FROM (SELECT id, details::jsonb AS j FROM reviews UNION ALL SELECT 1, '[1]'::jsonb) u) t JOIN shops USING (id)
+SELECT id, c = 'so so' AS is_equal, length(c) FROM (SELECT id, md5(id::text)::uuid AS u, body::char(7) AS c FROM reviews) t WHERE u <> 'C4CA4238-A0B9-2382-0DCC-509A6F75849B'
+SELECT shop, to_jsonb(a), jsonb_build_array(e) FROM (SELECT shop, array_agg(details::jsonb ORDER BY id) AS a FROM reviews GROUP BY shop) t, unnest(a) AS u (e)
+SELECT shop, sum(answered - written)::text AS total, avg(answered - written)::text AS mean, max(answered - written)::text AS longest, extract(hour FROM sum(stars * interval '10 hours')) FROM reviews GROUP BY shop
+SELECT id, extract(epoch FROM hours), written + days AS due, extract(hour FROM delay) AS hour FROM (SELECT *, stars * interval '10 hours' AS hours, stars * interval '1 day' AS days, answered - written AS delay FROM reviews) t
+-- Filters, keys and JSON in aggregates
+SELECT shop, sum(100 / (stars - 4)) FILTER (WHERE stars <> 4), array_agg(id ORDER BY 8 / (stars - 4), id) FILTER (WHERE stars <> 4), string_agg((8 / (stars - 4))::text, ',' ORDER BY id) FILTER (WHERE stars <> 4) FROM reviews GROUP BY shop
+SELECT s.id, upper(s.shopName), count(r.id) FROM shops s LEFT JOIN reviews r ON r.shop = s.id GROUP BY s.id HAVING s.city = 'Ulm'
+SELECT shop, json_agg(stars ORDER BY id), md5(json_agg(ARRAY[id] ORDER BY id)::text), json_object_agg(id, body ORDER BY id), jsonb_object_agg(id, details::jsonb) FILTER (WHERE id > 0) FROM reviews GROUP BY shop

@@ -5,14 +5,16 @@ use sqlparser::ast::{
     self, DuplicateTreatment, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
 };
 use weir_functions::types;
-use weir_pg_types::{Body, Type, registry};
+use weir_pg_types::{Body, Scalar, Type, registry};
 use weir_types::Result;
 
+use super::lossy::{check_restorable, has_lost_days};
 use super::term::{Term, placeholder};
 use crate::bind::aggregates::Aggregate;
 use crate::bind::{Context, Value};
 use crate::error::unsupported;
 use crate::syntax::clauses::arguments;
+use crate::syntax::postgres_clauses::JSON_ELEMENT;
 use crate::syntax::script::parse_expression;
 
 /// The variances of exact numbers, from their count, their sum and the sum of their squares.
@@ -36,6 +38,14 @@ impl Context<'_> {
     /// Binds an aggregate or a window function. Returns `None` for any other call.
     pub(super) fn aggregate_term(self, call: &ast::Function) -> Result<Option<Term>> {
         let name = call.name.to_string().to_lowercase();
+        if let (JSON_ELEMENT, [element]) = (name.as_str(), arguments(call).as_slice()) {
+            let element = self.term(element)?.parenthesized();
+            // `json_agg` begins a new line before a row or an array.
+            let is_scalar = element.data_type().scalar().is_some();
+            let text = if is_scalar { "to_json($1)::text" } else { "chr(10) || ' ' || to_json($1)::text" };
+            self.check_days_are_known(&ast::Expr::Function(call.clone()), std::slice::from_ref(&element), &Type::TEXT)?;
+            return self.formula_of_terms(text, &[element]).map(Some);
+        }
         if call.over.is_none() && Aggregate::named(&name.to_uppercase()).is_none() && name != "grouping" {
             if registry().overloads(&name).iter().any(|it| matches!(it.body, Body::Aggregate(_) | Body::OrderedSet(_)))
             {
@@ -58,8 +68,13 @@ impl Context<'_> {
             ("array_agg", [argument]) => aggregation.array(&rows.term(argument)?)?,
             ("first_value" | "last_value", [argument]) if call.over.is_some() && call.null_treatment.is_none() => {
                 // The operators skip NULL, but not a row that contains it.
-                let row = aggregation.native(&name, rows.row_of(vec![rows.bind(argument)?])?)?;
-                Term::Native(self.field(row, "EXPR$0")?)
+                let value = rows.bind(argument)?;
+                let lossy_type = value.lossy_type;
+                let row = aggregation.native(&name, rows.row_of(vec![value])?)?;
+                Term::Native(Value { lossy_type, ..self.field(row, "EXPR$0")? })
+            }
+            ("any_value" | "first_value" | "lag" | "last_value" | "lead" | "nth_value", [argument, ..]) => {
+                Term::Native(Value { lossy_type: rows.bind(argument)?.lossy_type, ..self.function(call)? })
             }
             _ => Term::Native(self.function(call)?),
         };
@@ -68,8 +83,11 @@ impl Context<'_> {
 
     /// Binds an expression over `$1` to `$n` by PostgreSQL's rules.
     fn formula(self, text: &str, operands: impl IntoIterator<Item = Value>) -> Result<Term> {
-        let terms: Vec<Term> = operands.into_iter().map(Term::Native).collect();
-        Ok(Term::Text(Box::new(self.fused(&parse_expression(text)?, &terms)?)).parenthesized())
+        self.formula_of_terms(text, &operands.into_iter().map(Term::Native).collect::<Vec<_>>())
+    }
+
+    fn formula_of_terms(self, text: &str, terms: &[Term]) -> Result<Term> {
+        Ok(Term::Text(Box::new(self.fused(&parse_expression(text)?, terms)?)).parenthesized())
     }
 }
 
@@ -101,19 +119,38 @@ impl Aggregation<'_> {
     fn summary(self, name: &str, argument: &Term) -> Result<Term> {
         let value = self.rows.stored(argument)?;
         match name {
-            _ if matches!(value.data_type, DataType::Duration(_)) => {
-                let microseconds = self.rows.formula("(extract(epoch FROM $1) * 1000000)::int8", [value])?;
-                let summary =
-                    self.groups.stored(&self.summary(name, &Term::Native(self.rows.stored(&microseconds)?))?)?;
-                self.groups.formula("$1::float8 * INTERVAL '1 microsecond'", [summary])
-            }
+            _ if matches!(value.data_type, DataType::Duration(_)) => self.interval_summary(name, argument, value),
             "sum" => self.sum(value).map(Term::Native),
             "avg" if types::is_exact(&value.data_type) => {
                 self.groups.formula("$1::numeric / $2", [self.sum(value.clone())?, self.native("count", value)?])
             }
             "avg" => self.native(name, self.in_double_precision(value)?).map(Term::Native),
-            _ => self.groups.restored(self.native(name, value)?, &argument.data_type()),
+            _ => Ok(Term::Native(Value { lossy_type: value.lossy_type, ..self.native(name, value)? })),
         }
+    }
+
+    /// Binds `sum`, `avg`, `min` or `max` of an interval without months, which is `stored` as a duration.
+    fn interval_summary(self, name: &str, argument: &Term, stored: Value) -> Result<Term> {
+        let part =
+            |text: &str| self.rows.stored(&self.rows.formula_of_terms(text, &[argument.clone().parenthesized()])?);
+        let is_extreme = matches!(name, "min" | "max");
+        // Distinct intervals can have equal parts.
+        if is_extreme || self.is_distinct() || has_lost_days(argument) {
+            let length = Term::Native(part("(extract(epoch FROM $1) * 1000000)::int8")?);
+            let length = self.groups.stored(&self.summary(name, &length)?)?;
+            let result =
+                self.groups.stored(&self.groups.formula("$1::float8 * INTERVAL '1 microsecond'", [length])?)?;
+            let lossy_type = if is_extreme { stored.lossy_type } else { Some(Scalar::Interval) };
+            return Ok(Term::Native(Value { lossy_type, ..result }));
+        }
+        let days = part("extract(day FROM $1)::int4")?;
+        let microseconds = part("((extract(epoch FROM $1) - extract(day FROM $1) * 86400) * 1000000)::int8")?;
+        let sums = [self.sum(days.clone())?, self.sum(microseconds)?];
+        let sum = self.groups.formula("$1 * INTERVAL '1 day' + $2::float8 * INTERVAL '1 microsecond'", sums)?;
+        if name == "sum" {
+            return Ok(sum);
+        }
+        self.groups.formula_of_terms("$1 / $2", &[sum, Term::Native(self.native("count", days)?)])
     }
 
     fn in_double_precision(self, value: Value) -> Result<Value> {
@@ -142,12 +179,16 @@ impl Aggregation<'_> {
     /// Binds `array_agg`. With DISTINCT, PostgreSQL keeps one NULL, whereas the operators drop it.
     fn array(self, argument: &Term) -> Result<Term> {
         let value = self.rows.stored(argument)?;
+        check_restorable(&Type::Array(argument.data_type().into()), self.rows.at)?;
+        let lossy_type = value.lossy_type;
         let is_null = Value::bool(value.expr.clone().is_null(), false);
         let mut array = self.native("array_agg", value)?;
         let mut unordered = self.call.clone();
         if let (FunctionArguments::List(list), true) = (&mut unordered.args, self.is_distinct()) {
             let has_nulls_first = list.clauses.drain(..).any(|clause| match clause {
-                FunctionArgumentClause::OrderBy(keys) => keys.first().is_some_and(|it| it.options.nulls_first == Some(true)),
+                FunctionArgumentClause::OrderBy(keys) => {
+                    keys.first().is_some_and(|it| it.options.nulls_first == Some(true))
+                }
                 _ => false,
             });
             let with_null = if has_nulls_first { "array_prepend(NULL, $1)" } else { "array_append($1, NULL)" };
@@ -155,6 +196,6 @@ impl Aggregation<'_> {
             let text = format!("CASE WHEN $2 THEN {with_null} ELSE $1 END");
             array = self.groups.stored(&self.groups.formula(&text, [array, has_null])?)?;
         }
-        self.groups.restored(array, &Type::array(argument.data_type()))
+        Ok(Term::Native(Value { lossy_type, ..array }))
     }
 }

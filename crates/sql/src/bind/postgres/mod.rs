@@ -9,6 +9,7 @@
 
 mod aggregates;
 mod agreement;
+mod lossy;
 mod storage;
 mod term;
 
@@ -24,11 +25,11 @@ use super::context::{Context, Value};
 use super::{is_subquery, listed};
 use crate::error::{placed, unsupported};
 use crate::reference;
-use crate::relations::column_index;
 use crate::relations::simplify::can_fail;
 use term::{Fragment, Term, operand_index, take_operands};
 
-pub(crate) use storage::{common_type, original_type};
+pub(crate) use lossy::{check_comparable, common_lossy_type};
+pub(crate) use storage::common_type;
 
 /// The calls that PostgreSQL's binder resolves without its registry.
 const SPECIAL_FORMS: [&str; 6] = ["coalesce", "greatest", "json_array", "least", "nullif", "row"];
@@ -61,13 +62,11 @@ impl Context<'_> {
         }
         match expr {
             ast::Expr::Nested(inner) => cx.term(inner).map(Term::parenthesized),
-            _ if cx.is_native(expr) => {
-                let value = cx.bind_flink(expr)?;
-                match column_index(&value.expr).and_then(|index| cx.scope.columns.get(index)?.postgres_type) {
-                    Some(original) => cx.restored(value, &original.into()),
-                    None => Ok(Term::Native(value)),
-                }
+            // Flink's functions read and return the stored types.
+            ast::Expr::Function(_) if cx.is_native(expr) => {
+                Ok(Term::Native(Value { lossy_type: None, ..cx.bind_flink(expr)? }))
             }
+            _ if cx.is_native(expr) => cx.bind_flink(expr).map(Term::Native),
             _ => cx.operation(expr),
         }
     }
@@ -111,6 +110,7 @@ impl Context<'_> {
             Err(error) => return self.natively(&node, &terms).map(Term::Native).map_err(|_| error),
         };
         self.check_repeatable(&fragment, expr, &terms)?;
+        self.check_days_are_known(&node, &terms, &fragment.plan.data_type)?;
         let is_key =
             |value: &Value| self.grouping.iter().flat_map(|it| &it.keys).any(|key| key.value.expr == value.expr);
         let value = match self.lazily(&node, &terms, &fragment) {
@@ -118,10 +118,7 @@ impl Context<'_> {
             None if self.calls.is_some() => self.stored_fragment(&fragment).ok().filter(is_key),
             value => value,
         };
-        match value {
-            Some(value) => self.restored(value, &fragment.plan.data_type),
-            None => Ok(Term::Text(Box::new(fragment))),
-        }
+        Ok(value.map_or_else(|| Term::Text(Box::new(fragment)), Term::Native))
     }
 
     /// Binds a node, whose operands are placeholders for `terms`, by PostgreSQL's rules.
@@ -130,7 +127,7 @@ impl Context<'_> {
         let expression = self.expression(&syntax, &operands);
         budget::charge(expression.text.len());
         let plan = expression.bind().map_err(|error| placed(self.at, error.into_report()))?;
-        Ok(Fragment { syntax, operands, plan, is_stored: false })
+        Ok(Fragment { syntax, operands, plan })
     }
 
     /// Binds a node, whose operands are placeholders for `terms`, by Flink's rules.
@@ -142,7 +139,7 @@ impl Context<'_> {
                 *part = ast::Expr::value(literal.clone());
             }
         });
-        Context { operands: &operands, ..self }.bind_flink(&node)
+        Ok(Value { lossy_type: None, ..Context { operands: &operands, ..self }.bind_flink(&node)? })
     }
 
     /// Binds a CASE or COALESCE natively if it guards an operand that can fail, because a fragment evaluates all its
@@ -167,7 +164,7 @@ impl Context<'_> {
             let result = self.converted(&terms[index], &whole.plan.data_type).ok()?;
             terms[index] = Term::Native(self.stored_as(&result, column_type.clone()).ok()?);
         }
-        self.natively(node, &terms).ok()
+        Some(Value { lossy_type: self.lossy_type(whole).ok()?, ..self.natively(node, &terms).ok()? })
     }
 
     /// Rejects an expression whose value depends on when or where it is evaluated.

@@ -4,21 +4,20 @@
 
 use arrow::datatypes::{DataType, IntervalUnit, TimeUnit};
 use datafusion::prelude::Expr;
-use sqlparser::ast::{self, CastKind, Ident};
-use weir_functions::postgres::{PostgresExpression, call_parts};
-use weir_functions::shape::ExprType;
+use sqlparser::ast;
+use weir_functions::postgres::PostgresExpression;
 use weir_functions::{failure, types};
 use weir_pg_sql::plan::{self, ExprKind};
 use weir_pg_sql::scale::expression_modifier;
-use weir_pg_types::arrow::{arrow_type, type_of};
+use weir_pg_types::arrow::arrow_type;
 use weir_pg_types::time::Interval;
-use weir_pg_types::{Datum, Scalar, Type};
+use weir_pg_types::{Datum, Type};
 use weir_types::Result;
 
-use super::term::{Fragment, Term, placeholder};
+use super::term::{Fragment, Term, cast, placeholder};
 use crate::bind::{Context, Value};
 use crate::error::{invalid, placed, unsupported};
-use crate::relations::{Column, column_index, internal, numbered_schema};
+use crate::relations::internal;
 
 /// The functions whose intervals have no months unless their arguments have.
 const DAY_TIME_FUNCTIONS: [&str; 9] =
@@ -40,10 +39,8 @@ impl Context<'_> {
     }
 
     pub(super) fn stored_fragment(self, fragment: &Fragment) -> Result<Value> {
-        match fragment.operands.as_slice() {
-            [value] if fragment.is_stored => Ok(value.clone()),
-            _ => self.stored_as(fragment, self.column_type(fragment)?),
-        }
+        let value = self.stored_as(fragment, self.column_type(fragment)?)?;
+        Ok(Value { lossy_type: self.lossy_type(fragment)?, ..value })
     }
 
     pub(super) fn stored_as(self, fragment: &Fragment, data_type: DataType) -> Result<Value> {
@@ -87,36 +84,8 @@ impl Context<'_> {
 
     /// Casts a term to a type, without a modifier.
     pub(super) fn converted(self, term: &Term, target: &Type) -> Result<Fragment> {
-        let name = match (target.scalar(), target.element().and_then(Type::scalar)) {
-            (Some(scalar), _) => scalar.entry().name.to_owned(),
-            (_, Some(element)) => format!("{}[]", element.entry().name),
-            _ => return self.fused(&placeholder(0), std::slice::from_ref(term)),
-        };
-        let data_type = ast::DataType::Custom(vec![Ident::new(name)].into(), Vec::new());
-        let cast = ast::Expr::Cast { kind: CastKind::Cast, expr: Box::new(placeholder(0)), data_type, format: None };
-        self.fused(&cast, std::slice::from_ref(term))
+        self.fused(&cast(placeholder(0), target), std::slice::from_ref(term))
     }
-
-    /// Returns a stored value under the type that it had before, such as `jsonb` for its text.
-    pub(super) fn restored(self, value: Value, original: &Type) -> Result<Term> {
-        let is_same = type_of(&value.data_type).0 == *original;
-        let is_plain = matches!(original.element().unwrap_or(original).scalar(), None | Some(Scalar::Unknown));
-        let term = Term::Native(value);
-        if is_same || is_plain {
-            return Ok(term);
-        }
-        Ok(Term::Text(Box::new(Fragment { is_stored: true, ..self.converted(&term, original)? })))
-    }
-}
-
-/// Returns the type whose text format a string over `columns` has, unless that is `text` itself.
-pub(crate) fn original_type(value: &Value, columns: &[Column]) -> Option<Scalar> {
-    let Expr::ScalarFunction(call) = &value.expr else { return columns.get(column_index(&value.expr)?)?.postgres_type };
-    let (text, time_zone, operands) = call_parts(call).filter(|_| value.data_type == DataType::Utf8)?;
-    let schema = numbered_schema(columns).ok()?;
-    let operand_types = operands.iter().map(|operand| operand.get_type(&schema).ok()).collect::<Option<_>>()?;
-    let expression = PostgresExpression { text: text.to_owned(), time_zone: time_zone.to_owned(), operand_types };
-    expression.bind().ok()?.data_type.scalar().filter(|scalar| ![Scalar::Text, Scalar::Varchar].contains(scalar))
 }
 
 /// Returns whether no interval in an expression has months.

@@ -2,11 +2,12 @@
 
 use std::ops::ControlFlow;
 
-use sqlparser::ast::{self, VisitorMut};
+use arrow::datatypes::DataType;
+use sqlparser::ast::{self, CastKind, Ident, VisitorMut};
 use weir_functions::budget;
 use weir_pg_sql::plan;
-use weir_pg_types::Type;
 use weir_pg_types::arrow::type_of;
+use weir_pg_types::{Scalar, Type};
 use weir_sql_visit::SyntaxTree;
 
 use crate::bind::Value;
@@ -29,8 +30,6 @@ pub(super) struct Fragment {
     pub(super) syntax: ast::Expr,
     pub(super) operands: Vec<Value>,
     pub(super) plan: plan::Expr,
-    /// Whether the expression only parses its operand, which is already the stored form of its value.
-    pub(super) is_stored: bool,
 }
 
 impl Term {
@@ -51,7 +50,7 @@ impl Term {
     /// Returns the type. That of a number literal is `numeric`, which stands for any exact type.
     pub(super) fn data_type(&self) -> Type {
         match self {
-            Self::Native(value) => type_of(&value.data_type).0,
+            Self::Native(value) => original_type(value).unwrap_or_else(|| type_of(&value.data_type).0),
             Self::Literal(ast::Value::Number(..)) => Type::NUMERIC,
             Self::Literal(ast::Value::Boolean(_)) => Type::BOOL,
             Self::Literal(_) => Type::UNKNOWN,
@@ -75,6 +74,23 @@ impl Term {
             other => other,
         }
     }
+}
+
+/// Returns the type to which a stored value must be cast, such as `jsonb` for its text.
+fn original_type(value: &Value) -> Option<Type> {
+    let scalar = Type::Scalar(value.lossy_type.filter(|scalar| *scalar != Scalar::Interval)?);
+    Some(if matches!(value.data_type, DataType::List(_)) { Type::array(scalar) } else { scalar })
+}
+
+/// Casts an expression to a scalar type or an array of one, without a modifier. For other types, returns it unchanged.
+pub(super) fn cast(expr: ast::Expr, target: &Type) -> ast::Expr {
+    let name = match (target.scalar(), target.element().and_then(Type::scalar)) {
+        (Some(scalar), _) => scalar.entry().name.to_owned(),
+        (_, Some(element)) => format!("{}[]", element.entry().name),
+        _ => return expr,
+    };
+    let data_type = ast::DataType::Custom(vec![Ident::new(name)].into(), Vec::new());
+    ast::Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, format: None }
 }
 
 pub(super) fn placeholder(index: usize) -> ast::Expr {
@@ -126,7 +142,13 @@ pub(super) fn substitute(node: &ast::Expr, terms: &[Term]) -> (ast::Expr, Vec<Va
     let mut syntax = node.clone();
     syntax.rewrite_expressions(|part| match operand_index(part).and_then(|index| terms.get(index)) {
         None => {}
-        Some(Term::Native(value)) => *part = refer_to(value),
+        Some(Term::Native(value)) => {
+            *part = match original_type(value) {
+                // A subscript can follow a cast only in parentheses.
+                Some(original) => ast::Expr::Nested(Box::new(cast(refer_to(value), &original))),
+                None => refer_to(value),
+            };
+        }
         Some(Term::Literal(literal)) => *part = ast::Expr::value(literal.clone()),
         Some(Term::Text(fragment)) => {
             part.clone_from(&fragment.syntax);
