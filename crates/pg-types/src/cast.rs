@@ -3,7 +3,9 @@
 use std::slice;
 use std::sync::Arc;
 
-use crate::{Array, Call, CastContext, Category, Context, Datum, Error, Modifier, Result, SqlState, Type, io, registry};
+use crate::{
+    Array, Call, CastContext, Category, Context, Datum, Error, Modifier, Result, SqlState, Type, io, registry,
+};
 
 /// Returns where a cast is applied, or `None` if it does not exist. `unknown` is cast implicitly to every type.
 pub fn context(source: &Type, target: &Type) -> Option<CastContext> {
@@ -26,9 +28,9 @@ pub fn context(source: &Type, target: &Type) -> Option<CastContext> {
 fn parts<'a>(source: &'a Type, target: &'a Type) -> Option<Vec<(&'a Type, &'a Type)>> {
     match (source, target) {
         (_, Type::Array(element)) => Some(vec![(source.element()?, element)]),
-        (Type::Record(sources), Type::Record(targets)) if sources.len() == targets.len() => {
-            Some(sources.iter().zip(targets.iter()).map(|(source, target)| (&source.data_type, &target.data_type)).collect())
-        }
+        (Type::Record(sources), Type::Record(targets)) if sources.len() == targets.len() => Some(
+            sources.iter().zip(targets.iter()).map(|(source, target)| (&source.data_type, &target.data_type)).collect(),
+        ),
         (Type::Map(key, value), Type::Map(target_key, target_value)) => {
             Some(vec![(key, target_key), (value, target_value)])
         }
@@ -45,7 +47,8 @@ pub fn is_relabelling(source: &Type, target: &Type) -> bool {
         (Type::Scalar(source), Type::Scalar(target)) => {
             registry().cast(*source, *target).is_some_and(|rule| rule.convert.is_none())
         }
-        _ => parts(source, target).is_some_and(|parts| parts.iter().all(|(source, target)| is_relabelling(source, target))),
+        _ => parts(source, target)
+            .is_some_and(|parts| parts.iter().all(|(source, target)| is_relabelling(source, target))),
     }
 }
 
@@ -54,8 +57,11 @@ pub fn convert(value: &Datum, source: &Type, target: &Type, context: &Context) -
     if value.is_null() || source == target {
         return Ok(value.clone());
     }
-    if let Some(rule) = source.scalar().zip(target.scalar()).and_then(|(source, target)| registry().cast(source, target)) {
-        let call = Call { arguments: slice::from_ref(value), types: slice::from_ref(source), result_type: target, context };
+    if let Some(rule) =
+        source.scalar().zip(target.scalar()).and_then(|(source, target)| registry().cast(source, target))
+    {
+        let call =
+            Call { arguments: slice::from_ref(value), types: slice::from_ref(source), result_type: target, context };
         return rule.convert.map_or_else(|| Ok(value.clone()), |convert| convert(&call));
     }
     match (value, source, target, parts(source, target)) {
@@ -69,7 +75,8 @@ pub fn convert(value: &Datum, source: &Type, target: &Type, context: &Context) -
             map_elements(array, &|element| convert(element, source, target, context))
         }
         (Datum::Record(fields), _, _, Some(parts)) => {
-            let converted = fields.iter().zip(parts).map(|(field, (source, target))| convert(field, source, target, context));
+            let converted =
+                fields.iter().zip(parts).map(|(field, (source, target))| convert(field, source, target, context));
             converted.collect::<Result<Arc<[Datum]>>>().map(Datum::Record)
         }
         _ => match value.as_text().filter(|_| matches!(source.category(), Category::String | Category::Unknown)) {
@@ -98,6 +105,21 @@ pub fn apply_modifier(value: &Datum, data_type: &Type, modifier: Modifier) -> Re
             let apply = data_type.scalar().and_then(|scalar| registry().codec(scalar)?.apply_modifier);
             apply.map_or_else(|| Ok(value.clone()), |apply| apply(value, modifier))
         }
+    }
+}
+
+/// Like [`apply_modifier`], but fails instead of truncating a string by more than its trailing spaces.
+pub fn assign_modifier(value: &Datum, data_type: &Type, modifier: Modifier) -> Result<Datum> {
+    match (value, data_type, modifier) {
+        (Datum::Array(array), Type::Array(element), _) => {
+            map_elements(array, &|value| assign_modifier(value, element, modifier))
+        }
+        (Datum::Text(text) | Datum::Padded(text), _, Modifier::Length(length))
+            if text.chars().skip(length as usize).any(|rest| rest != ' ') =>
+        {
+            Err(SqlState::STRING_DATA_RIGHT_TRUNCATION.error(format!("value too long for type {data_type}({length})")))
+        }
+        _ => apply_modifier(value, data_type, modifier),
     }
 }
 

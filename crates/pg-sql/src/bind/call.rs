@@ -6,7 +6,8 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArgumentList, F
 use weir_pg_types::{Body, Error, Function, Result, SqlState, Type, cast, registry, resolve};
 
 use super::coerce::{is_unknown, types_of};
-use super::expression::check_collation;
+use super::hypothetical::ranking_named;
+use super::missing::missing_function;
 use super::scope::{Role, identifiers};
 use super::type_name::type_named;
 use super::{Binder, ForeignCall, build, intrinsics};
@@ -17,11 +18,9 @@ pub(super) const TOO_MANY_ARGUMENTS: SqlState = SqlState("54023");
 const ARGUMENTS_MAX: usize = 1000;
 
 /// The names of functions in the standard, with those that PostgreSQL gives them.
-const SYNONYMS: [(&str, &str); 6] = [
+const SYNONYMS: [(&str, &str); 4] = [
     ("current_catalog", "current_database"),
     ("current_role", "current_user"),
-    ("json_arrayagg", "json_agg_strict"),
-    ("json_objectagg", "json_object_agg"),
     ("json_scalar", "to_json"),
     ("user", "current_user"),
 ];
@@ -70,13 +69,14 @@ impl Binder<'_> {
             FunctionArguments::None => return Err(Error::unsupported(format!("the expression {function}"))),
         };
         let name = function_name(&function.name)?;
-        let plain = plain_arguments(function);
-        plain.iter().flatten().try_for_each(|argument| check_collation(&name, argument))?;
         let mut arguments = self.arguments(list)?;
-        if plain.is_some()
+        if plain_arguments(function).is_some()
             && let Some(target) = self.cast_target(&name, &arguments.positional)
         {
             return self.cast(arguments.positional.remove(0), &target, None);
+        }
+        if let Some(kind) = ranking_named(&name).filter(|_| !function.within_group.is_empty()) {
+            return self.hypothetical_call(kind, arguments.positional, function, list);
         }
         for key in &function.within_group {
             arguments.positional.push(self.expr(&key.expr)?);
@@ -220,7 +220,7 @@ impl Binder<'_> {
             Ok(resolution) => self.apply(resolution, arguments.positional),
             Err(error) if error.state() == SqlState::UNDEFINED_FUNCTION => {
                 let foreign = self.environment.foreign_function(name, &arguments.positional)?;
-                self.adopt(foreign.ok_or(error)?)
+                self.adopt(foreign.ok_or_else(|| missing_function(name).unwrap_or(error))?)
             }
             Err(error) => Err(error),
         }

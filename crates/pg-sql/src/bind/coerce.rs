@@ -3,7 +3,7 @@
 use sqlparser::ast;
 use weir_pg_types::{CastContext, Datum, Modifier, Result, SqlState, Type, cast, io, resolve};
 
-use super::{Binder, build};
+use super::{Binder, build, intrinsics};
 use crate::plan::{Expr, ExprKind};
 
 pub(super) fn is_unknown(expr: &Expr) -> bool {
@@ -60,6 +60,13 @@ impl Binder<'_> {
             return Err(cast::undefined(&expr.data_type, target));
         }
         Ok(Expr { kind: ExprKind::Cast(Box::new(expr)), data_type: target.clone(), modifier })
+    }
+
+    /// Like [`Binder::cast`], but a string that is too long is an error.
+    pub(super) fn assign(&mut self, expr: Expr, target: &Type, modifier: Option<Modifier>) -> Result<Expr> {
+        let Some(length @ Modifier::Length(_)) = modifier else { return self.cast(expr, target, modifier) };
+        let value = self.coerce(expr, target)?;
+        Ok(Expr { modifier, ..build::call(intrinsics::assignment(length), vec![value], target.clone()) })
     }
 
     /// Gives a literal or a parameter the type `text`, if nothing else has decided its type.

@@ -39,7 +39,7 @@ impl Binder<'_> {
             }
             Expr::Function(function) => match Form::of(function) {
                 Some((Form::BetweenSymmetric, _)) => None,
-                Some((form @ (Form::JsonArray | Form::JsonObject), _)) => strong(&form.name().replace(' ', "_")),
+                Some((form, _)) if form.name().starts_with("json ") => strong(&form.name().replace(' ', "_")),
                 Some((Form::Foreign, operands)) => strong(&foreign_text(&operands)?.split('(').next()?.to_lowercase()),
                 _ => strong(&name_parts(&function.name).pop()?),
             },

@@ -1,9 +1,8 @@
 //! Binds expressions: literals, tests, conditionals and subqueries here, and the other kinds in their own modules.
 
 use std::slice;
-use std::sync::Arc;
 
-use sqlparser::ast::{self, BinaryOperator, CaseWhen, Expr as Syntax, JsonPredicateType, UnaryOperator, Value};
+use sqlparser::ast::{self, BinaryOperator, CaseWhen, Expr as Syntax, UnaryOperator, Value};
 use weir_pg_types::{Category, Error, Result, Scalar, SqlState, Type, arrays, greatest, io, least};
 
 use super::build::{self, Variables};
@@ -14,26 +13,7 @@ use super::scope::{Role, identifiers};
 use super::type_name::TypeName;
 use super::{Binder, ForeignCall, intrinsics};
 use crate::plan::{Expr, ExprKind, Relation, Subquery, SubqueryKind};
-use crate::syntax::{Form, VARIADIC, name_parts, parameter_index};
-
-/// The collations that order strings by their code points, as Weir does.
-const COLLATIONS: [&str; 7] = ["default", "C", "POSIX", "ucs_basic", "pg_c_utf8", "C.utf8", "C.UTF-8"];
-
-/// The functions and operators that would change the case of only ASCII letters under the collation "C".
-const CASE_FUNCTIONS: [&str; 8] = ["casefold", "initcap", "lower", "upper", "~*", "!~*", "~~*", "!~~*"];
-
-/// Fails if the collation of an operand would change the result of a function or an operator.
-pub(super) fn check_collation(function: &str, operand: &Syntax) -> Result<()> {
-    match operand {
-        Syntax::Collate { collation, .. }
-            if CASE_FUNCTIONS.contains(&function)
-                && matches!(name_parts(collation).pop().as_deref(), Some("C" | "POSIX" | "ucs_basic")) =>
-        {
-            Err(Error::unsupported(format!("{function} with the collation {collation}")).with_hint("Omit COLLATE."))
-        }
-        _ => Ok(()),
-    }
-}
+use crate::syntax::{Form, JsonClause, VARIADIC, parameter_index};
 
 pub(super) fn subquery(input: Relation, kind: SubqueryKind, data_type: Type) -> Expr {
     build::typed(ExprKind::Subquery(Box::new(Subquery { input, kind })), data_type)
@@ -42,6 +22,12 @@ pub(super) fn subquery(input: Relation, kind: SubqueryKind, data_type: Type) -> 
 impl Binder<'_> {
     pub(super) fn expr(&mut self, expr: &Syntax) -> Result<Expr> {
         self.count_expressions(1)?;
+        let collations = self.counts.collations;
+        let bound = self.node(expr)?;
+        self.counts.collations.check(collations, expr).map(|()| bound)
+    }
+
+    fn node(&mut self, expr: &Syntax) -> Result<Expr> {
         match expr {
             Syntax::Value(value) => self.literal(&value.value),
             Syntax::Identifier(name) => self.name(slice::from_ref(name)),
@@ -145,22 +131,6 @@ impl Binder<'_> {
         })
     }
 
-    fn collate(&mut self, operand: &Syntax, collation: &ast::ObjectName) -> Result<Expr> {
-        let operand = self.expr(operand)?;
-        let data_type = operand.data_type.element().unwrap_or(&operand.data_type);
-        if !matches!(data_type.category(), Category::String | Category::Unknown) {
-            let message = format!("collations are not supported by type {}", operand.data_type);
-            return Err(SqlState::DATATYPE_MISMATCH.error(message));
-        }
-        let name = name_parts(collation).pop().unwrap_or_default();
-        if !COLLATIONS.contains(&name.as_str()) {
-            let error =
-                SqlState::UNDEFINED_OBJECT.error(format!("collation \"{name}\" for encoding \"UTF8\" does not exist"));
-            return Err(error.with_hint("Weir orders strings by their code points, as the collation \"C\" does."));
-        }
-        Ok(operand)
-    }
-
     fn connective(&mut self, left: &Syntax, is_conjunction: bool, right: &Syntax) -> Result<Expr> {
         let name = if is_conjunction { "AND" } else { "OR" };
         let operands = vec![self.condition(left, name)?, self.condition(right, name)?];
@@ -183,25 +153,6 @@ impl Binder<'_> {
     fn truth_test(&mut self, operand: &Syntax, value: bool) -> Result<Expr> {
         let operand = self.condition(operand, if value { "IS TRUE" } else { "IS FALSE" })?;
         Ok(build::typed(ExprKind::NotDistinct(Box::new(operand), Box::new(build::boolean(value))), Type::BOOL))
-    }
-
-    fn json_test(&mut self, operand: &Syntax, kind: Option<&JsonPredicateType>) -> Result<Expr> {
-        let mut operand = self.expr(operand)?;
-        if operand.data_type == Type::BYTEA {
-            operand = self.builtin("convert_from", vec![operand, build::literal("UTF8")])?;
-        }
-        let is_string = matches!(operand.data_type.category(), Category::String | Category::Unknown);
-        if !is_string && ![Type::JSON, Type::JSONB].contains(&operand.data_type) {
-            let message = format!("cannot use type {} in IS JSON predicate", operand.data_type);
-            return Err(SqlState::DATATYPE_MISMATCH.error(message));
-        }
-        let kind = match kind {
-            None | Some(JsonPredicateType::Value) => "value",
-            Some(JsonPredicateType::Scalar) => "scalar",
-            Some(JsonPredicateType::Array) => "array",
-            Some(JsonPredicateType::Object) => "object",
-        };
-        Ok(build::call(intrinsics::is_json(kind), vec![self.coerce(operand, &Type::TEXT)?], Type::BOOL))
     }
 
     fn case(&mut self, operand: Option<&Syntax>, branches: &[CaseWhen], otherwise: Option<&Syntax>) -> Result<Expr> {
@@ -273,6 +224,18 @@ impl Binder<'_> {
             (Form::Coalesce | Form::Greatest | Form::Least, [_, ..]) => self.choice(form, operands),
             (Form::NullIf, [value, excluded]) => self.null_if(value, excluded),
             (Form::JsonArray | Form::JsonObject, _) => self.json_constructor(form, operands),
+            (Form::JsonArrayAggregate | Form::JsonObjectAggregate, [aggregate, clauses @ ..]) => {
+                self.json_aggregate(aggregate, clauses)
+            }
+            (Form::JsonExists | Form::JsonQuery | Form::JsonValue, [document, path, clauses @ ..]) => {
+                self.json_query(form, document, path, clauses)
+            }
+            (Form::JsonFormat, [operand]) => self.json_format(operand),
+            (Form::JsonSerialize, [operand, clause @ ..])
+                if clause.iter().all(|clause| JsonClause::is_clause(clause)) =>
+            {
+                self.json_serialize(operand, clause)
+            }
             (Form::Grouping, [_, ..]) => self.grouping_call(operands),
             (Form::CurrentDate, []) => self.current_time(Scalar::Date, operands),
             (Form::CurrentTime, [] | [_]) => self.current_time(Scalar::TimeTz, operands),
@@ -310,21 +273,6 @@ impl Binder<'_> {
             is_equal.operands().into_iter().next().filter(|_| value.data_type.category() != Category::DateTime);
         let value = operand.cloned().unwrap_or(value);
         Ok(variables.around(build::null_if(is_equal, value)))
-    }
-
-    fn json_constructor(&mut self, form: Form, operands: &[&Syntax]) -> Result<Expr> {
-        let operands = self.exprs(operands.iter().copied())?;
-        let is_binary = operands.iter().any(|operand| operand.data_type == Type::JSONB);
-        let name = format!(
-            "{}_build_{}",
-            if is_binary { "jsonb" } else { "json" },
-            if form == Form::JsonArray { "array" } else { "object" }
-        );
-        let mut constructor = self.builtin(&name, operands)?;
-        if let (Form::JsonArray, ExprKind::Call(call)) = (form, &mut constructor.kind) {
-            call.function = intrinsics::without_nulls(Arc::clone(&call.function));
-        }
-        Ok(constructor)
     }
 
     fn current_time(&mut self, scalar: Scalar, precision: &[&Syntax]) -> Result<Expr> {

@@ -89,13 +89,20 @@ impl Binder<'_> {
     pub(super) fn factor(&mut self, factor: &TableFactor) -> Result<Source> {
         self.count_relation()?;
         match factor {
-            TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. } => {
-                Err(Error::unsupported("TABLESAMPLE").with_hint("Filter with random(), as in WHERE random() < 0.1."))
+            TableFactor::Table { args: Some(_), sample: Some(_), .. }
+            | TableFactor::Derived { sample: Some(_), .. } => {
+                Err(SqlState::SYNTAX_ERROR.error("syntax error: TABLESAMPLE applies only to tables"))
             }
-            TableFactor::Table { name, alias, args: None, with_ordinality: false, with_hints, .. }
+            TableFactor::Table { name, alias, args: None, with_ordinality: false, with_hints, sample, .. }
                 if with_hints.is_empty() =>
             {
-                self.table(TableName::of(name), alias.as_ref())
+                let table = self.table(TableName::of(name), alias.as_ref())?;
+                match sample {
+                    None => Ok(table),
+                    Some(clause) if matches!(table.relation, Relation::Scan { .. }) => self.sample(table, clause),
+                    Some(_) => Err(Error::unsupported("TABLESAMPLE of a view or a common table expression")
+                        .with_hint("Filter with random(), as in WHERE random() < 0.1.")),
+                }
             }
             TableFactor::Table {
                 name,

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use weir_pg_types::time::Timestamp;
 use weir_pg_types::{Body, Call, Datum, Function, Modifier, Param, Result, SqlState, Type, Values, cast, io};
 
+const INVALID_TABLESAMPLE_ARGUMENT: SqlState = SqlState("2202H");
+
 fn scalar(name: &str, body: impl Fn(&Call<'_>) -> Result<Datum> + Send + Sync + 'static) -> Arc<Function> {
     Arc::new(Function::new(name, &[Param::Any], Param::Any, Body::Scalar(Arc::new(body))))
 }
@@ -36,6 +38,20 @@ pub(super) fn try_cast(modifier: Option<Modifier>) -> Arc<Function> {
     })
 }
 
+/// Returns the function that gives a value a modifier as an assignment does.
+pub(super) fn assignment(modifier: Modifier) -> Arc<Function> {
+    scalar("assignment", move |call| cast::assign_modifier(call.get(0), call.result_type, modifier))
+}
+
+/// Returns the function that converts the percentage of `TABLESAMPLE` to a probability.
+pub(super) fn sample_probability() -> Arc<Function> {
+    let body = |call: &Call<'_>| match call.get(0) {
+        Datum::Float(percentage @ 0.0..=100.0) => Ok((percentage / 100.0).into()),
+        _ => Err(INVALID_TABLESAMPLE_ARGUMENT.error("sample percentage must be between 0 and 100")),
+    };
+    Arc::new(Function { is_strict: false, ..Arc::unwrap_or_clone(scalar("sample_probability", body)) })
+}
+
 /// Returns the function for `IS JSON`, where `kind` is `value`, `scalar`, `array` or `object`.
 pub(super) fn is_json(kind: &'static str) -> Arc<Function> {
     scalar(&format!("is_json_{kind}"), move |call| {
@@ -59,18 +75,6 @@ pub(super) fn spread(function: Arc<Function>) -> Arc<Function> {
         let arguments: Vec<_> = fixed.iter().chain(&array.elements).cloned().collect();
         let types = call.types.iter().take(fixed.len()).chain(iter::repeat_n(element, array.elements.len()));
         function.evaluate(&Call { arguments: &arguments, types: &types.cloned().collect::<Vec<_>>(), ..*call })
-    };
-    Arc::new(Function { name: name.into(), body: Body::Scalar(Arc::new(body)), ..template })
-}
-
-/// Returns a function that passes those of its arguments that are not NULL to a variadic `function`.
-pub(super) fn without_nulls(function: Arc<Function>) -> Arc<Function> {
-    let name = format!("{}_strict", function.name);
-    let template = Function::clone(&function);
-    let body = move |call: &Call<'_>| {
-        let typed = call.arguments.iter().cloned().zip(call.types.iter().cloned());
-        let (arguments, types): (Vec<_>, Vec<_>) = typed.filter(|(argument, _)| !argument.is_null()).unzip();
-        function.evaluate(&Call { arguments: &arguments, types: &types, ..*call })
     };
     Arc::new(Function { name: name.into(), body: Body::Scalar(Arc::new(body)), ..template })
 }

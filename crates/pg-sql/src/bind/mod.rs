@@ -8,16 +8,21 @@ mod aggregate;
 mod build;
 mod call;
 mod coerce;
+mod collation;
 mod column_name;
 mod cte;
 mod environment;
 mod expression;
 mod from;
 mod grouping;
+mod hypothetical;
 mod intrinsics;
 mod join;
+mod json;
+mod missing;
 mod operator;
 mod query;
+mod sample;
 mod scope;
 mod select;
 mod table_function;
@@ -32,6 +37,7 @@ use weir_pg_types::{Context, Error, Modifier, Result, SqlState, Type};
 
 use crate::plan::{ColumnId, Expr, ExprKind, OutputColumn, Query, TableRef};
 use crate::syntax::{self, ParsedQuery};
+use collation::AsciiCollations;
 use cte::Cte;
 pub use environment::{Environment, ForeignCall, View};
 use scope::{Clause, Level, Role};
@@ -113,9 +119,10 @@ struct ColumnInfo {
     depth: usize,
 }
 
-/// The size of the plan so far.
+/// What the plan has so far.
 #[derive(Clone, Copy, Default)]
 struct Counts {
+    collations: AsciiCollations,
     ctes: usize,
     expressions: usize,
     relations: usize,

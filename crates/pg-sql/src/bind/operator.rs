@@ -6,7 +6,7 @@ use weir_pg_types::{Body, CastContext, Category, Comparison, Error, Result, SqlS
 use super::Binder;
 use super::build::{self, Variables};
 use super::coerce::{is_unknown, types_of};
-use super::expression::{check_collation, subquery};
+use super::expression::subquery;
 use super::query::Rows;
 use super::scope::Role;
 use crate::plan::{Expr, ExprKind, SubqueryKind};
@@ -73,8 +73,6 @@ impl Binder<'_> {
     }
 
     pub(super) fn operation(&mut self, left: &Syntax, symbol: &str, right: &Syntax) -> Result<Expr> {
-        check_collation(symbol, left)?;
-        check_collation(symbol, right)?;
         let left = self.operand(left)?;
         if let (Operand::Row(fields), Syntax::Subquery(query)) = (&left, right) {
             return self.compare_with_subquery(fields.clone(), symbol, query, SubqueryKind::Scalar);

@@ -80,7 +80,12 @@ impl Binder<'_> {
                 return self.body(&query.body, tail);
             }
             SetExpr::Query(query) => self.query(query)?,
-            SetExpr::Values(values) => self.values(values)?,
+            SetExpr::Values(values) => {
+                let earlier = self.counts.collations;
+                let rows = self.values(values)?;
+                self.counts.collations.add_columns(self.counts.collations.has_grown_since(earlier));
+                rows
+            }
             SetExpr::SetOperation { left, op: operator, set_quantifier, right } => {
                 let left = self.body(left, Tail::default())?;
                 let right = self.body(right, Tail::default())?;

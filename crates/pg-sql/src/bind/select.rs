@@ -101,7 +101,9 @@ impl Binder<'_> {
         let mut input = self.sources(&select.from)?;
         self.define_windows(&select.named_window)?;
         self.level.clause = Clause::Select;
+        let collations = self.counts.collations;
         let mut targets = self.targets(&select.projection)?;
+        let is_collated = self.counts.collations.has_grown_since(collations);
         if let Some(condition) = self.clause_condition(Clause::Where, select.selection.as_ref())? {
             input = build::filter(input, condition);
         }
@@ -117,6 +119,7 @@ impl Binder<'_> {
         let grouping = self.group_by(&select.group_by, &mut targets)?;
         let relation = self.evaluate(input, grouping, [having, qualify], &mut targets)?;
         let rows = self.finish(relation, targets, ordering, tail)?;
+        self.counts.collations.add_columns(is_collated);
         self.leave_level();
         Ok(rows)
     }
@@ -131,6 +134,9 @@ impl Binder<'_> {
         let mut targets = Vec::new();
         for item in items {
             let columns = match item {
+                SelectItem::ExprWithAlias { alias, .. } if alias.quote_style == Some('\'') => {
+                    return Err(SqlState::SYNTAX_ERROR.error(format!("syntax error at or near \"{alias}\"")));
+                }
                 SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => match self.expansion(expr)? {
                     Some(columns) => columns,
                     None => {

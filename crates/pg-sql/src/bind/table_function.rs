@@ -152,7 +152,7 @@ impl Binder<'_> {
         self.columns[records.0].data_type = Type::Record(fields.into());
         let columns = self.fields(self.reference(records))?;
         let constrain = |(column, modifier): (Column, _)| {
-            Ok(Column { value: self.cast(column.value.clone(), &column.value.data_type, modifier)?, ..column })
+            Ok(Column { value: self.assign(column.value.clone(), &column.value.data_type, modifier)?, ..column })
         };
         columns.into_iter().zip(modifiers).map(constrain).collect()
     }

@@ -4,6 +4,7 @@ use sqlparser::ast::{self, ArrayElemTypeDef, CastKind, DataType};
 use weir_pg_types::{Call, Category, Error, Modifier, Result, Scalar, SqlState, Type, cast};
 
 use super::coerce::{is_unknown, types_of};
+use super::missing::missing_type;
 use super::{Binder, build, intrinsics};
 use crate::plan::{Expr, ExprKind};
 use crate::syntax::name_parts;
@@ -13,11 +14,6 @@ const DECIMAL_DIGITS_MAX: i64 = 1000;
 /// PostgreSQL stops at microseconds. As an extension, a time can keep the nanoseconds of a column.
 const SECOND_DIGITS_MAX: i64 = 9;
 const INTERVAL_DIGITS_MAX: i64 = 6;
-
-/// The types of PostgreSQL that Weir lacks.
-const MISSING_TYPES: &str = "bit box cid cidr circle daterange inet int4range int8range line lseg macaddr macaddr8 \
-    money numrange path pg_lsn point polygon record regcollation regconfig regdictionary tsquery tsrange tstzrange \
-    tsvector varbit xid8 xml";
 
 /// A type as a cast names it.
 pub(super) struct TypeName<'a> {
@@ -65,9 +61,7 @@ impl<'a> TypeName<'a> {
 fn find_type(parts: &[String]) -> Result<Type> {
     let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
     let found = match parts[..] {
-        [name] | ["pg_catalog", name] if MISSING_TYPES.split(' ').any(|missing| missing == name) => {
-            return Err(Error::unsupported(format!("type {name}")).with_hint("Use text."));
-        }
+        [name] | ["pg_catalog", name] if let Some(error) = missing_type(name) => return Err(error),
         [name] | ["pg_catalog", name] => type_named(name),
         ["information_schema", "sql_identifier"] => Some(Type::NAME),
         ["information_schema", "cardinal_number"] => Some(Type::INT4),

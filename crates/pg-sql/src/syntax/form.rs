@@ -18,10 +18,19 @@ pub(crate) enum Form {
     Greatest,
     Grouping,
     GroupingSets,
-    /// The standard's `JSON_ARRAY`, without clauses.
+    /// This and the other SQL/JSON functions have each [`JsonClause`] as a further argument.
     JsonArray,
-    /// The standard's `JSON_OBJECT`, without clauses. The arguments are keys and values in turn.
+    /// The first argument is the call of an ordinary aggregate.
+    JsonArrayAggregate,
+    JsonExists,
+    /// An operand with `FORMAT JSON`.
+    JsonFormat,
+    /// The arguments are keys and values in turn.
     JsonObject,
+    JsonObjectAggregate,
+    JsonQuery,
+    JsonSerialize,
+    JsonValue,
     Least,
     LocalTime,
     LocalTimestamp,
@@ -33,7 +42,7 @@ pub(crate) enum Form {
 }
 
 /// A name with a space cannot be written without quotes, so only the grammar produces it.
-const NAMES: [(Form, &str); 18] = [
+const NAMES: [(Form, &str); 25] = [
     (Form::BetweenSymmetric, "between symmetric"),
     (Form::Coalesce, "coalesce"),
     (Form::Cube, "cube"),
@@ -44,7 +53,14 @@ const NAMES: [(Form, &str); 18] = [
     (Form::Grouping, "grouping"),
     (Form::GroupingSets, "grouping sets"),
     (Form::JsonArray, "json array"),
+    (Form::JsonArrayAggregate, "json arrayagg"),
+    (Form::JsonExists, "json exists"),
+    (Form::JsonFormat, "json format"),
     (Form::JsonObject, "json object"),
+    (Form::JsonObjectAggregate, "json objectagg"),
+    (Form::JsonQuery, "json query"),
+    (Form::JsonSerialize, "json serialize"),
+    (Form::JsonValue, "json value"),
     (Form::Least, "least"),
     (Form::LocalTime, "localtime"),
     (Form::LocalTimestamp, "localtimestamp"),
@@ -65,6 +81,48 @@ impl Form {
         let name = name.as_ident().filter(|name| name.quote_style.is_none())?;
         let (form, _) = NAMES.iter().find(|(_, listed)| *listed == name.value)?;
         Some((*form, plain_arguments(function)?))
+    }
+}
+
+/// A clause of an SQL/JSON function. The tree holds it as an [`Expr::Named`] that has the name of the variant.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum JsonClause {
+    AbsentOnNull,
+    ConditionalWrapper,
+    ErrorOnEmpty,
+    ErrorOnError,
+    OmitQuotes,
+    /// The operand is the result.
+    OnEmpty,
+    /// The operand is the result.
+    OnError,
+    /// The operands of these clauses are the names and the values of the variables in turn.
+    Passing,
+    /// The operand is a NULL of the type.
+    Returning,
+    UniqueKeys,
+    Wrapper,
+}
+
+impl JsonClause {
+    pub(super) fn with(self, operand: Expr) -> Expr {
+        Expr::Named { expr: Box::new(operand), name: Ident::new(format!("{self:?}")) }
+    }
+
+    pub(super) fn alone(self) -> Expr {
+        self.with(Expr::value(ast::Value::Null))
+    }
+
+    pub(crate) fn is_clause(argument: &Expr) -> bool {
+        matches!(argument, Expr::Named { .. })
+    }
+
+    /// Returns the operand of this clause, if it is among the arguments of a call.
+    pub(crate) fn find<'a>(self, arguments: &[&'a Expr]) -> Option<&'a Expr> {
+        arguments.iter().find_map(|argument| match argument {
+            Expr::Named { expr, name } if name.value == format!("{self:?}") => Some(&**expr),
+            _ => None,
+        })
     }
 }
 

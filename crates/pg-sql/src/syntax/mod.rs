@@ -21,7 +21,7 @@ use weir_pg_types::{Error, Result, SqlState};
 
 use dialect::QueryDialect;
 pub(crate) use dialect::is_reserved;
-pub(crate) use form::{Form, VARIADIC, call, function, plain_arguments};
+pub(crate) use form::{Form, JsonClause, VARIADIC, call, function, plain_arguments};
 pub(crate) use rewrite::{base_and_exclusion, is_moved_count};
 use survey::Survey;
 pub(crate) use survey::parameter_index;

@@ -13,10 +13,22 @@ use crate::plan::FrameExclusion;
 const ORDINARY_WORDS: &str = "asof cluster connect connect_by_root distribute global match_recognize minus openjson \
     pivot sample settings sort start straight_join top unnest unpivot value";
 
+/// Matches every word in a pattern of tokens.
+const ANY_WORD: &str = "*";
+
 /// The clauses of PostgreSQL that Weir lacks, each with the words by which it is recognised, and a hint.
-const MISSING_CLAUSES: [(&str, &[&str], &str); 3] = [
+const MISSING_CLAUSES: [(&str, &[&str], &str); 8] = [
     ("GROUP BY DISTINCT", &["group", "by", "distinct"], "List each grouping set once."),
     ("SEARCH", &[")", "search", "breadth depth", "first"], "Compute the path or the depth in a column."),
+    ("CYCLE", &[")", "cycle", ANY_WORD, "set ,"], "Collect the visited keys in an array, and test it with ANY."),
+    ("JSON_TABLE", &["json_table", "("], "Use jsonb_path_query or jsonb_to_recordset in FROM."),
+    ("JSON_ARRAY of a query", &["json_array", "(", "select with"], "Use JSON_ARRAYAGG in a subquery."),
+    (
+        "XML",
+        &["xmlelement xmlexists xmlforest xmlparse xmlpi xmlroot xmlserialize xmltable", "("],
+        "Use text or jsonb.",
+    ),
+    ("type bit varying", &["bit", "varying"], "Use the bitwise operators of integers, or bytea."),
     ("COLLATION FOR", &["collation", "for", "("], "All strings have the same collation."),
 ];
 
@@ -220,6 +232,7 @@ impl Rewriter {
     fn matches_before(&self, end: usize, pattern: &[&str]) -> bool {
         let tokens = end.checked_sub(pattern.len()).and_then(|start| self.tokens.get(start..end));
         let is_match = |(token, alternatives): (&TokenWithSpan, &&str)| match &token.token {
+            Token::Word(_) if *alternatives == ANY_WORD => true,
             Token::Word(word) => word.quote_style.is_none() && is_listed(alternatives, &word.value),
             Token::LParen => is_listed(alternatives, "("),
             Token::RParen => is_listed(alternatives, ")"),

@@ -31,6 +31,11 @@ fn parse(sql: &str) -> ParsedQuery {
 #[test]
 fn forms_of_other_dialects_are_accepted_where_postgresql_fails() {
     let cases = [
+        (
+            "SELECT json_value('{\"a\": 1}', 'lax $.a' RETURNING STRING), json_query('[1]', '$' RETURNING ARRAY<STRING>)",
+            "1|{1}",
+        ),
+        ("SELECT json_object(KEY 'a' VALUE 1, KEY 'b' VALUE NULL ABSENT ON NULL)", "{\"a\" : 1}"),
         ("SELECT CAST(1 AS STRING), CAST('1.5' AS DOUBLE), CAST(1 AS TINYINT), CAST(X'1F' AS BYTES)", "1|1.5|1|\\x1f"),
         (
             "SELECT CAST(['1', '2'] AS ARRAY<INT>), CAST(ts AS TIMESTAMP_LTZ(9)) FROM t LIMIT 1",
@@ -79,7 +84,22 @@ fn missing_features_are_rejected_instead_of_ignored() {
         "SELECT DISTINCT ON (k) generate_series(1, 2) FROM t ORDER BY k",
         "SELECT length(X'1F')",
         "SELECT upper(v COLLATE \"C\") FROM t",
+        "SELECT upper(v COLLATE \"C\" || 'é') FROM t",
+        "SELECT v ILIKE ANY (ARRAY['é' COLLATE \"C\"]) FROM t",
+        "SELECT lower(c) FROM (SELECT v COLLATE \"C\" AS c FROM t) u",
+        "SELECT lower(c) FROM (VALUES ('É' COLLATE \"C\")) u (c)",
+        "SELECT v FROM t ORDER BY v COLLATE \"en-US-x-icu\"",
         "SELECT '1.2.3.4'::inet",
+        "SELECT '1'::bit varying",
+        "SELECT int4range(1, 5) @> k FROM t",
+        "SELECT to_tsvector(v) @@ plainto_tsquery('a') FROM t",
+        "SELECT point(1, 2)",
+        "SELECT xmlelement(name a, v) FROM t",
+        "SELECT json_array(SELECT 1)",
+        "SELECT json_exists('1', '$x' PASSING current_date AS x)",
+        "SELECT * FROM json_table('[]', '$[*]' COLUMNS (a int PATH '$.a'))",
+        ", u (n) AS (SELECT 1) CYCLE n SET is_cycle USING path TABLE u",
+        ", u (n) AS (SELECT 1) SEARCH DEPTH FIRST BY n SET position TABLE u",
         "SELECT 1 UNION BY NAME SELECT 1",
         ", u AS (DELETE FROM t RETURNING k) SELECT 1",
     ];
@@ -190,12 +210,6 @@ fn the_environment_receives_the_syntax_of_flink_with_its_operands() {
     let cases = [
         ("timestampadd(day, 1 + 1, now())", "TIMESTAMPADD(DAY , $1 , $2)", 2),
         ("floor(now() TO hour)", "FLOOR($1 TO HOUR)", 1),
-        (
-            "json_value('{}', '$.a' RETURNING decimal(3, 1) DEFAULT 0 ON EMPTY)",
-            "JSON_VALUE($1 , $2 RETURNING DECIMAL ( 3 , 1 ) DEFAULT $3 ON EMPTY)",
-            3,
-        ),
-        ("json_object(KEY 'a' VALUE 1 ABSENT ON NULL)", "JSON_OBJECT(KEY $1 VALUE $2 ABSENT ON NULL)", 2),
     ];
     for (sql, text, operand_count) in cases {
         let recorder = Recorder::default();

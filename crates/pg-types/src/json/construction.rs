@@ -2,22 +2,40 @@
 //!
 //! Every function writes the text of its `json` form, with PostgreSQL's spacing. The `jsonb` form parses that text.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use super::invalid_argument;
 use super::value::{Json, write_string};
 use crate::params::{BOOL, JSON, JSONB, TEXT_ARRAY};
 use crate::{Accumulator, Array, Call, Context, Datum, Dimension, Error, Param, Registry, Result, Scalar, SqlState};
-use crate::{Type, check_size, io, time};
+use crate::{Body, Function, Type, check_size, io, time};
+
+const DUPLICATE_KEY: SqlState = SqlState("22030");
+
+/// The rules for the elements of an array or the members of an object.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Members {
+    /// Whether those whose value is NULL are left out.
+    pub skips_nulls: bool,
+    /// Whether a repeated key is an error, even that of a member which is left out.
+    pub has_unique_keys: bool,
+}
 
 pub(super) fn register(registry: &mut Registry) {
     for (prefix, json) in [("json", JSON), ("jsonb", JSONB)] {
         registry.scalar(&format!("to_{prefix}"), &[Param::AnyElement], json, convert);
         for parameters in [&[][..], &[Param::Any]] {
             registry
-                .scalar(&format!("{prefix}_build_array"), parameters, json, build_array)
+                .scalar(&format!("{prefix}_build_array"), parameters, json, |call| {
+                    build_array(call, Members::default())
+                })
                 .accepts_nulls()
                 .is_variadic = !parameters.is_empty();
             registry
-                .scalar(&format!("{prefix}_build_object"), parameters, json, build_object)
+                .scalar(&format!("{prefix}_build_object"), parameters, json, |call| {
+                    build_object(call, Members::default())
+                })
                 .accepts_nulls()
                 .is_variadic = !parameters.is_empty();
         }
@@ -27,12 +45,13 @@ pub(super) fn register(registry: &mut Registry) {
             ("agg", &[Param::AnyElement][..], ["[", "]"]),
             ("agg_strict", &[Param::AnyElement], ["[", "]"]),
             ("object_agg", &[Param::Any; 2], ["{ ", " }"]),
+            ("object_agg_strict", &[Param::Any; 2], ["{ ", " }"]),
+            ("object_agg_unique", &[Param::Any; 2], ["{ ", " }"]),
+            ("object_agg_unique_strict", &[Param::Any; 2], ["{ ", " }"]),
         ] {
-            let skips_nulls = name == "agg_strict";
-            let create = move || {
-                Box::new(Collection { brackets, skips_nulls, has_rows: false, parts: String::new() })
-                    as Box<dyn Accumulator>
-            };
+            let members = Members { skips_nulls: name.ends_with("strict"), has_unique_keys: name.contains("unique") };
+            let create =
+                move || Box::new(Collection { brackets, members, ..Collection::default() }) as Box<dyn Accumulator>;
             registry.aggregate(&format!("{prefix}_{name}"), parameters, json, create).accepts_nulls();
         }
     }
@@ -40,6 +59,24 @@ pub(super) fn register(registry: &mut Registry) {
         registry.scalar(name, &[operand], JSON, convert);
         registry.scalar(name, &[operand, BOOL], JSON, convert);
     }
+}
+
+/// Returns the function for `JSON_ARRAY`, whose result is `json` or `jsonb`.
+pub fn array_constructor(members: Members) -> Arc<Function> {
+    constructor("json_array", members, build_array)
+}
+
+/// Returns the function for `JSON_OBJECT`, whose arguments are keys and values in turn.
+pub fn object_constructor(members: Members) -> Arc<Function> {
+    constructor("json_object", members, build_object)
+}
+
+fn constructor(name: &str, members: Members, build: fn(&Call<'_>, Members) -> Result<Datum>) -> Arc<Function> {
+    let body = Body::Scalar(Arc::new(move |call| build(call, members)));
+    Arc::new(Function {
+        is_strict: false,
+        ..Function::new(&format!("{name} {members:?}"), &[Param::Any], Param::Any, body)
+    })
 }
 
 /// Returns the text of `to_json` for a value, or `null` for NULL. A map is written as an object.
@@ -156,16 +193,47 @@ impl Writer<'_> {
 
     /// Writes the argument at `index` as a key, and the next one as its value.
     fn member(&mut self, call: &Call<'_>, index: usize) -> Result<()> {
-        match call.get(index) {
-            Datum::Null if *call.result_type == Type::JSONB => Err(invalid_argument("key must not be null")),
-            Datum::Null => Err(null_key()),
-            key if is_composite(key) || matches!(call.type_of(index).scalar(), Some(Scalar::Json | Scalar::Jsonb)) => {
-                Err(invalid_argument("key value must be scalar, not array, composite, or json"))
-            }
-            key => {
-                self.key(key, call.type_of(index), " : ")?;
-                self.value(call.get(index + 1), call.type_of(index + 1))
-            }
+        check_key(call, index)?;
+        self.key(call.get(index), call.type_of(index), " : ")?;
+        self.value(call.get(index + 1), call.type_of(index + 1))
+    }
+}
+
+fn check_key(call: &Call<'_>, index: usize) -> Result<()> {
+    match call.get(index) {
+        Datum::Null if *call.result_type == Type::JSONB => Err(invalid_argument("key must not be null")),
+        Datum::Null => Err(null_key()),
+        key if is_composite(key) || matches!(call.type_of(index).scalar(), Some(Scalar::Json | Scalar::Jsonb)) => {
+            Err(invalid_argument("key value must be scalar, not array, composite, or json"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The keys of an object so far.
+#[derive(Default)]
+struct Keys {
+    texts: BTreeSet<String>,
+    repeated: Option<String>,
+    size_bytes: usize,
+}
+
+impl Keys {
+    /// Adds the argument at `index`. A repeated key is an error at once for `json`, and at the end for `jsonb`.
+    fn add(&mut self, call: &Call<'_>, index: usize) -> Result<()> {
+        check_key(call, index)?;
+        let mut text = String::new();
+        Writer { text: &mut text, context: call.context }.key(call.get(index), call.type_of(index), "")?;
+        self.size_bytes += size_of::<String>() + text.capacity();
+        let repeated = self.texts.replace(text);
+        self.repeated = self.repeated.take().or(repeated);
+        if *call.result_type == Type::JSONB { Ok(()) } else { self.check() }
+    }
+
+    fn check(&self) -> Result<()> {
+        match &self.repeated {
+            Some(key) => Err(DUPLICATE_KEY.error(format!("duplicate JSON object key value: {key}"))),
+            None => Ok(()),
         }
     }
 }
@@ -194,22 +262,29 @@ fn convert(call: &Call<'_>) -> Result<Datum> {
     build(call, &|writer| writer.separated_value(call.get(0), call.type_of(0), separator))
 }
 
-fn build_array(call: &Call<'_>) -> Result<Datum> {
+fn build_array(call: &Call<'_>, members: Members) -> Result<Datum> {
+    let is_kept = |index: &usize| !members.skips_nulls || !call.get(*index).is_null();
+    let kept: Vec<usize> = (0..call.arguments.len()).filter(is_kept).collect();
     build(call, &|writer| {
-        writer.list(["[", ", ", "]"], call.arguments.len(), &|writer, index| {
-            writer.value(call.get(index), call.type_of(index))
+        writer.list(["[", ", ", "]"], kept.len(), &|writer, index| {
+            writer.value(call.get(kept[index]), call.type_of(kept[index]))
         })
     })
 }
 
-fn build_object(call: &Call<'_>) -> Result<Datum> {
+fn build_object(call: &Call<'_>, members: Members) -> Result<Datum> {
     if call.arguments.len() % 2 == 1 {
         return Err(invalid_argument("argument list must have even number of elements")
             .with_hint("The arguments must consist of alternating keys and values."));
     }
-    build(call, &|writer| {
-        writer.list(["{", ", ", "}"], call.arguments.len() / 2, &|writer, index| writer.member(call, 2 * index))
-    })
+    let positions = (0..call.arguments.len()).step_by(2);
+    if members.has_unique_keys {
+        let mut keys = Keys::default();
+        positions.clone().try_for_each(|index| keys.add(call, index))?;
+        keys.check()?;
+    }
+    let kept: Vec<usize> = positions.filter(|index| !members.skips_nulls || !call.get(index + 1).is_null()).collect();
+    build(call, &|writer| writer.list(["{", ", ", "}"], kept.len(), &|writer, index| writer.member(call, kept[index])))
 }
 
 fn object_from_pairs(call: &Call<'_>) -> Result<Datum> {
@@ -242,9 +317,11 @@ fn object_from_strings(call: &Call<'_>, members: &[(&Datum, &Datum)]) -> Result<
 }
 
 /// The state of an aggregate that collects one argument in an array, or two in an object.
+#[derive(Default)]
 struct Collection {
     brackets: [&'static str; 2],
-    skips_nulls: bool,
+    members: Members,
+    keys: Keys,
     has_rows: bool,
     parts: String,
 }
@@ -252,7 +329,12 @@ struct Collection {
 impl Accumulator for Collection {
     fn update(&mut self, call: &Call<'_>) -> Result<()> {
         self.has_rows = true;
-        if self.skips_nulls && call.get(0).is_null() {
+        match call.arguments {
+            [_, _] if self.members.has_unique_keys => self.keys.add(call, 0)?,
+            [Datum::Null, _] => check_key(call, 0)?,
+            _ => {}
+        }
+        if self.members.skips_nulls && call.arguments.last().is_some_and(Datum::is_null) {
             return Ok(());
         }
         if !self.parts.is_empty() {
@@ -263,6 +345,7 @@ impl Accumulator for Collection {
     }
 
     fn finish(&mut self, call: &Call<'_>) -> Result<Datum> {
+        self.keys.check()?;
         if !self.has_rows {
             return Ok(Datum::Null);
         }
@@ -273,6 +356,6 @@ impl Accumulator for Collection {
     }
 
     fn size_bytes(&self) -> usize {
-        size_of::<Self>() + self.parts.capacity()
+        size_of::<Self>() + self.parts.capacity() + self.keys.size_bytes
     }
 }

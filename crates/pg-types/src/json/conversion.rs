@@ -116,6 +116,16 @@ fn to_value(document: Document<'_>, data_type: &Type, context: &Context) -> Resu
     }
 }
 
+/// Converts the result of `JSON_QUERY`, in which a string keeps its quotes and `null` is not NULL.
+pub(super) fn from_json(json: &Json, data_type: &Type, context: &Context) -> Result<Datum> {
+    match (json, data_type) {
+        (_, Type::Scalar(Scalar::Jsonb)) => Ok(json.clone().into()),
+        (Json::Array(_), Type::Array(element_type)) => to_array(Document::Binary(json), element_type, context),
+        (_, Type::Array(_)) => Err(malformed_array()),
+        _ => io::input(&json.to_string(), data_type, context),
+    }
+}
+
 fn malformed_array() -> Error {
     SqlState::INVALID_TEXT_REPRESENTATION.error("expected a JSON array whose nested arrays have matching dimensions")
 }

@@ -9,7 +9,8 @@ mod path;
 mod reader;
 mod value;
 
-pub use construction::to_json_text;
+pub use construction::{Members, array_constructor, object_constructor, to_json_text};
+pub use path::{QueryFunction, Selection};
 pub use value::Json;
 
 use crate::{Error, Registry, SqlState};

@@ -20,6 +20,9 @@ pub(super) fn register(registry: &mut Registry) {
     registry.scalar("sha256", &[BYTEA], BYTEA, |call| Ok(Sha256::digest(call.bytes(0)?).to_vec().into()));
     registry.scalar("sha384", &[BYTEA], BYTEA, |call| Ok(Sha384::digest(call.bytes(0)?).to_vec().into()));
     registry.scalar("sha512", &[BYTEA], BYTEA, |call| Ok(Sha512::digest(call.bytes(0)?).to_vec().into()));
+    for (name, polynomial) in [("crc32", 0xedb8_8320), ("crc32c", 0x82f6_3b78)] {
+        registry.scalar(name, &[BYTEA], INT8, move |call| Ok(i64::from(checksum(call.bytes(0)?, polynomial)).into()));
+    }
 
     for (name, trims_start, trims_end) in [("btrim", true, true), ("ltrim", true, false), ("rtrim", false, true)] {
         registry.scalar(name, &[BYTEA; 2], BYTEA, move |call| {
@@ -76,4 +79,10 @@ fn set_bit(call: &Call<'_>) -> Result<Datum> {
         _ => return Err(SqlState::INVALID_PARAMETER_VALUE.error("new bit must be 0 or 1")),
     }
     Ok(bytes.into())
+}
+
+/// Returns the cyclic redundancy check for a polynomial whose bits are reversed.
+fn checksum(bytes: &[u8], polynomial: u32) -> u32 {
+    let shift = |remainder: u32, _| (remainder >> 1) ^ ((remainder & 1) * polynomial);
+    !bytes.iter().fold(u32::MAX, |remainder, byte| (0..8).fold(remainder ^ u32::from(*byte), shift))
 }

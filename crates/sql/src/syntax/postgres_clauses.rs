@@ -217,8 +217,6 @@ fn equivalent_call(function: &ast::Function) -> Option<Expr> {
     let equivalent = match (name.value.as_str(), function.within_group.as_slice()) {
         // The narrower types of earlier releases apply only to Flink's dialect.
         ("$legacy", _) => return arguments(function).first().copied().cloned(),
-        ("$json_array", _) => return json_constructor("json_array", "'ABSENT'", function),
-        ("$json_object", _) => return json_constructor("json_build_object", "'NULL'", function),
         ("bool_and" | "every", _) => renamed("min"),
         ("bool_or", _) => renamed("max"),
         ("statement_timestamp" | "transaction_timestamp", _) => renamed("now"),
@@ -264,12 +262,4 @@ fn filled(text: &str, operands: &[&Expr]) -> Option<Expr> {
         }
     });
     Some(expr)
-}
-
-/// Replaces Flink's `JSON_ARRAY` or `JSON_OBJECT` with PostgreSQL's, unless it treats NULL otherwise than by default.
-fn json_constructor(name: &str, default_on_null: &str, function: &ast::Function) -> Option<Expr> {
-    let arguments = arguments(function);
-    let (on_null, members) = arguments.split_first()?;
-    let members = members.iter().copied().cloned().collect();
-    (on_null.to_string() == default_on_null).then(|| call(name, function.name.span(), members))
 }

@@ -36,6 +36,7 @@ fn columns_have_the_names_and_types_of_a_query() {
         ("sum(price::numeric) AS Spent, round(avg(price), 3)", "spent DECIMAL(38, 2), round DECIMAL(38, 3)"),
         ("price * 1.5, price::numeric(5, 1), NULL AS n", "?column? DECIMAL(38, 3), price DECIMAL(5, 1), n STRING"),
         ("customerId, \"id\" AS \"Id\", note::jsonb -> 'a' AS a", "customerId BIGINT, Id INT, a STRING"),
+        ("json_value(note, '$.days[last]' RETURNING DATE) AS d", "d DATE"),
         ("YEAR(placed) / 2.0 AS half, placed::date", "half DECIMAL(38, 16), placed DATE"),
     ] {
         assert_eq!(columns(&view(&format!("SELECT {items} FROM orders"))), expected);

@@ -35,6 +35,7 @@ SELECT id, extract(dow FROM written), extract(second FROM written) AS second, da
 SELECT id FROM reviews WHERE now() - written > interval '30 days'
 SELECT id FROM reviews WHERE written > now() - interval '1 year' OR written::date = current_date - 1
 SELECT id, DATE_FORMAT(written, 'yyyy-MM') AS month, TIMESTAMPDIFF(HOUR, written, answered) / 2.0 AS half, JSON_VALUE(details, '$.colour') AS colour FROM reviews
+SELECT id, JSON_VALUE(details, '$."size".width' RETURNING INT DEFAULT -1 ON ERROR) AS width, JSON_QUERY(details, '$.tags[*]' WITH WRAPPER) AS tags, JSON_EXISTS(details, '$.tags ? (@ == "b")') AS has_b FROM reviews
 SELECT ID AS Number, "stars" AS "Stars", `body`, Reviews.Price FROM REVIEWS
 SELECT shopName, City, id << 2 AS shifted FROM public.shops
 WITH parsed AS (SELECT id, shop, details::jsonb AS j FROM reviews) SELECT shop, jsonb_agg(j ORDER BY id) FROM parsed GROUP BY shop

@@ -8,9 +8,8 @@ use sqlparser::ast::{
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::Token;
 
-use super::operands::{cast, string_text};
+use super::operands::cast;
 use super::{Grammar, Parsed, Precedence, string};
-use crate::syntax::dialect::is_listed;
 use crate::syntax::form::{Form, VARIADIC, call, function};
 
 impl Grammar<'_, '_> {
@@ -22,11 +21,7 @@ impl Grammar<'_, '_> {
         if self.parser.consume_token(&Token::Mul) {
             arguments.push(FunctionArg::Unnamed(FunctionArgExpr::Wildcard));
         } else if *self.peek(0) != Token::RParen {
-            let takes_pair = name.to_string() == "json_objectagg";
-            while arguments.is_empty()
-                || self.parser.consume_token(&Token::Comma)
-                || takes_pair && self.accept_pair_separator()
-            {
+            while arguments.is_empty() || self.parser.consume_token(&Token::Comma) {
                 arguments.push(self.argument()?);
             }
         }
@@ -38,10 +33,6 @@ impl Grammar<'_, '_> {
         self.expect(&Token::RParen)?;
         self.call_clauses(&mut function)?;
         Ok(Expr::Function(function))
-    }
-
-    fn accept_pair_separator(&mut self) -> bool {
-        self.parser.consume_token(&Token::Colon) || self.accept("value")
     }
 
     fn argument(&mut self) -> Parsed<FunctionArg> {
@@ -62,7 +53,7 @@ impl Grammar<'_, '_> {
         })
     }
 
-    fn call_clauses(&mut self, function: &mut ast::Function) -> Parsed<()> {
+    pub(super) fn call_clauses(&mut self, function: &mut ast::Function) -> Parsed<()> {
         if self.is_at(0, "within") && self.is_at(1, "group") {
             self.skip(2);
             self.expect(&Token::LParen)?;
@@ -86,7 +77,7 @@ impl Grammar<'_, '_> {
         Ok(())
     }
 
-    fn order(&mut self) -> Parsed<Vec<OrderByExpr>> {
+    pub(super) fn order(&mut self) -> Parsed<Vec<OrderByExpr>> {
         self.expect_word("order")?;
         self.expect_word("by")?;
         self.parser.parse_comma_separated(Parser::parse_order_by_expr)
@@ -117,8 +108,13 @@ impl Grammar<'_, '_> {
             "position" => Self::position,
             "substr" | "substring" => Self::substring,
             "trim" => Self::trim,
-            "ceil" | "ceiling" | "floor" | "json_array" | "json_exists" | "json_object" | "json_query"
-            | "json_value" | "timestampadd" | "timestampdiff" => Self::flink_call,
+            "json_array" | "json_object" | "json_serialize" => Self::json_constructor,
+            "json_exists" | "json_query" | "json_value" => Self::json_query,
+            "json_arrayagg" | "json_objectagg" => {
+                self.skip(2);
+                return self.json_aggregate(name == "json_arrayagg").map(Some);
+            }
+            "ceil" | "ceiling" | "floor" | "timestampadd" | "timestampdiff" => Self::flink_call,
             _ => return Ok(None),
         };
         self.skip(2);
@@ -208,43 +204,24 @@ impl Grammar<'_, '_> {
     fn flink_call(&mut self, name: &str) -> Parsed<Expr> {
         let mut text = format!("{}(", name.to_uppercase());
         let mut operands = Vec::new();
-        let mut separators = Vec::new();
+        let mut is_list = true;
         let mut expects_operand = !name.starts_with("timestamp");
-        let mut depth = 0;
-        while depth > 0 || !matches!(self.peek(0), Token::RParen | Token::EOF) {
-            let is_key = name == "json_object"
-                && self.is_at(0, "key")
-                && (string_text(self.peek(1)).is_some() || self.word(1).is_some() && !self.is_at(1, "value"));
-            if expects_operand && !is_key {
+        while *self.peek(0) != Token::RParen {
+            if std::mem::take(&mut expects_operand) {
                 operands.push(self.expression()?);
                 text.push_str(&format!("${} ", operands.len()));
-                expects_operand = false;
                 continue;
             }
             match self.peek(0) {
-                Token::EOF => break,
-                Token::LParen => depth += 1,
-                Token::RParen => depth -= 1,
-                Token::Comma | Token::Colon => expects_operand = depth == 0,
-                Token::Word(_) | Token::Number(..) => expects_operand = self.is_at(0, "default key value"),
+                Token::Comma => expects_operand = true,
+                Token::Word(_) => is_list = false,
                 _ => return self.expected(")"),
             }
-            let separator = self.peek(0).to_string().to_uppercase();
-            text.push_str(&format!("{separator} "));
-            separators.push(separator);
+            text.push_str(&format!("{} ", self.peek(0).to_string().to_uppercase()));
             self.skip(1);
         }
-        let is_list = separators.iter().all(|separator| separator == ",");
-        let is_pair_list = operands.len().is_multiple_of(2)
-            && separators
-                .iter()
-                .zip([": VALUE", ","].iter().cycle())
-                .all(|(separator, expected)| is_listed(expected, separator));
-        match name {
-            "json_object" if is_pair_list => return Ok(call(Form::JsonObject.name(), operands)),
-            "json_array" if is_list => return Ok(call(Form::JsonArray.name(), operands)),
-            _ if is_list => return Ok(call(name, operands)),
-            _ => {}
+        if is_list {
+            return Ok(call(name, operands));
         }
         operands.insert(0, string(&format!("{})", text.trim_end())));
         Ok(call(Form::Foreign.name(), operands))

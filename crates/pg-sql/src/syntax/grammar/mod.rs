@@ -5,6 +5,7 @@
 //! call of the function that implements it, and parentheses leave no node.
 
 mod calls;
+mod json;
 mod operands;
 mod types;
 
@@ -216,12 +217,7 @@ impl Grammar<'_, '_> {
             "object" => JsonPredicateType::Object,
             _ => JsonPredicateType::Value,
         });
-        let mut unique_keys = None;
-        if self.is_at(0, "with without") && self.is_at(1, "unique") {
-            unique_keys = self.is_at(0, "with").then_some(JsonKeyUniqueness::WithUniqueKeys);
-            self.skip(2);
-            self.accept("keys");
-        }
+        let unique_keys = self.has_unique_keys().then_some(JsonKeyUniqueness::WithUniqueKeys);
         Ok(Expr::IsJson { expr: Box::new(operand), kind, unique_keys, negated: false })
     }
 

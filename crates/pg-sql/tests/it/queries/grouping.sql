@@ -75,3 +75,8 @@ SELECT id FROM members ORDER BY id LIMIT NULL OFFSET NULL
 SELECT id FROM members ORDER BY id OFFSET 1 LIMIT 2.4
 SELECT id FROM members ORDER BY id FETCH FIRST ROW ONLY
 SELECT books FROM loans ORDER BY books OFFSET 2 ROWS FETCH NEXT 3 ROWS WITH TIES
+SELECT state, rank(20) WITHIN GROUP (ORDER BY fee), dense_rank(3) WITHIN GROUP (ORDER BY books DESC), percent_rank(5) WITHIN GROUP (ORDER BY member NULLS FIRST), cume_dist(2) WITHIN GROUP (ORDER BY books) FROM loans GROUP BY state
+SELECT books, rank(books, 'late') WITHIN GROUP (ORDER BY member DESC, state), rank(NULL) WITHIN GROUP (ORDER BY member) FILTER (WHERE id > 9) FROM loans GROUP BY books
+SELECT rank(1) WITHIN GROUP (ORDER BY id), dense_rank(1) WITHIN GROUP (ORDER BY id), percent_rank(1) WITHIN GROUP (ORDER BY id), cume_dist(1) WITHIN GROUP (ORDER BY id) FROM nothing
+SELECT rank(1, 2) WITHIN GROUP (ORDER BY id) FROM loans -- fails
+SELECT rank(books) WITHIN GROUP (ORDER BY id) FROM loans -- fails

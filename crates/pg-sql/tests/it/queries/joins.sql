@@ -89,3 +89,7 @@ TABLE nothing UNION ALL SELECT id, name FROM (TABLE members) m
 SELECT count(*) FROM (SELECT FROM members) m
 SELECT l.id, m.name FROM loans l, members m WHERE (l.member = m.id AND l.books = 1) OR (m.city = 'rome' AND l.member = m.id)
 SELECT l.id, m.name FROM loans l LEFT JOIN members m ON (l.member = m.id AND l.books = 1) OR l.member = m.id
+SELECT m.id, l.id FROM members m TABLESAMPLE BERNOULLI (100) LEFT JOIN loans AS l TABLESAMPLE SYSTEM (0) ON l.member = m.id
+SELECT count(*) BETWEEN 1 AND 39 FROM visits TABLESAMPLE BERNOULLI ($1) -- with 50
+SELECT * FROM visits TABLESAMPLE BERNOULLI (101) -- fails
+SELECT * FROM visits TABLESAMPLE BERNOULLI (NULL) -- fails

@@ -49,3 +49,5 @@ SELECT convert_from('\xff', 'UTF8') -- fails
 SELECT id, token::text, left(token::text, 8) FROM books WHERE token = 'C4CA4238A0B923820DCC509A6F75849B'
 SELECT id FROM books WHERE token = 'none' -- fails
 SELECT count(DISTINCT gen_random_uuid()), min(uuid_extract_version(gen_random_uuid())) FROM books
+SELECT title COLLATE "C", lower(title) FROM books ORDER BY upper(title) COLLATE "C", id
+SELECT crc32(cover), crc32c(title::bytea) FROM books

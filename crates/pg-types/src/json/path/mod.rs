@@ -1,6 +1,7 @@
 //! The SQL/JSON path language. A `jsonpath` is held as its canonical text.
 
 mod evaluation;
+mod standard;
 mod syntax;
 mod tree;
 
@@ -8,6 +9,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use evaluation::{Evaluation, SINGLETON_REQUIRED};
+pub use standard::{QueryFunction, Selection};
 use tree::Path;
 
 use super::conversion::{JSONB_CODEC, versioned_text};

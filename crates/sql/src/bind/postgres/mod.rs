@@ -9,6 +9,7 @@
 
 mod aggregates;
 mod agreement;
+mod json;
 mod lossy;
 mod storage;
 mod term;
@@ -32,7 +33,7 @@ pub(crate) use lossy::{check_comparable, common_lossy_type};
 pub(crate) use storage::common_type;
 
 /// The calls that PostgreSQL's binder resolves without its registry.
-const SPECIAL_FORMS: [&str; 6] = ["coalesce", "greatest", "json_array", "least", "nullif", "row"];
+const SPECIAL_FORMS: [&str; 5] = ["coalesce", "greatest", "least", "nullif", "row"];
 
 /// The functions that read the clock of the job.
 const CLOCKS: [&str; 6] = ["current_date", "current_time", "current_timestamp", "localtime", "localtimestamp", "now"];
@@ -91,7 +92,9 @@ impl Context<'_> {
             ast::Expr::Function(call) => {
                 let name = call.name.to_string().to_lowercase();
                 let is_of_flink = name.starts_with('$') || reference::lookup(&name).is_some();
-                let is_of_postgres = SPECIAL_FORMS.contains(&&*name) || !registry().overloads(&name).is_empty();
+                let is_of_postgres = SPECIAL_FORMS.contains(&&*name)
+                    || json::FUNCTIONS.contains(&&*name)
+                    || !registry().overloads(&name).is_empty();
                 self.is_user_call(call) || CLOCKS.contains(&&*name) || (is_of_flink && !is_of_postgres)
             }
             _ => is_subquery(expr),

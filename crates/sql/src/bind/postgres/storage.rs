@@ -12,8 +12,10 @@ use weir_pg_sql::scale::expression_modifier;
 use weir_pg_types::arrow::arrow_type;
 use weir_pg_types::time::Interval;
 use weir_pg_types::{Datum, Type};
+use weir_sql_visit::SyntaxTree;
 use weir_types::Result;
 
+use super::json::standard_text;
 use super::term::{Fragment, Term, cast, placeholder};
 use crate::bind::{Context, Value};
 use crate::error::{invalid, placed, unsupported};
@@ -25,7 +27,14 @@ const DAY_TIME_FUNCTIONS: [&str; 9] =
 
 impl Context<'_> {
     pub(super) fn expression(self, syntax: &ast::Expr, operands: &[Value]) -> PostgresExpression {
-        let text = if let ast::Expr::Nested(inner) = syntax { inner.to_string() } else { syntax.to_string() };
+        let mut syntax = if let ast::Expr::Nested(inner) = syntax { inner } else { syntax }.clone();
+        syntax.rewrite_expressions(|part| {
+            if let Some(text) = standard_text(part) {
+                // An unquoted name is printed as it is.
+                *part = ast::Expr::Identifier(ast::Ident::new(text));
+            }
+        });
+        let text = syntax.to_string();
         let operand_types = operands.iter().map(|operand| operand.data_type.clone()).collect();
         PostgresExpression { text, time_zone: self.time_zone.to_owned(), operand_types }
     }
