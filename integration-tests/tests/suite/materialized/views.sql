@@ -62,9 +62,10 @@ WITH t AS (SELECT shop, id, jsonb_build_object('id', id) AS j FROM reviews) SELE
 SELECT id, j || '{"z": 1}' AS merged, j ? 'tags' AS tagged, j['size'] AS size, to_jsonb(lag(j) OVER (ORDER BY id)) FROM (SELECT id, details::jsonb AS j FROM reviews) t
 SELECT id, jsonb_build_array(j) FROM (SELECT * FROM (SELECT id, details::jsonb AS j FROM reviews UNION ALL SELECT 1, '[1]'::jsonb) u) t JOIN shops USING (id)
 SELECT id, c = 'so so' AS is_equal, length(c) FROM (SELECT id, md5(id::text)::uuid AS u, body::char(7) AS c FROM reviews) t WHERE u <> 'C4CA4238-A0B9-2382-0DCC-509A6F75849B'
-SELECT shop, to_jsonb(a), jsonb_build_array(e) FROM (SELECT shop, array_agg(details::jsonb ORDER BY id) AS a FROM reviews GROUP BY shop) t, unnest(a) AS u (e)
+SELECT shop, to_jsonb(a), jsonb_build_array(e, t.a[1]) FROM (SELECT shop, array_agg(details::jsonb ORDER BY id) AS a FROM reviews GROUP BY shop) t, unnest(a) AS u (e)
 SELECT shop, sum(answered - written)::text AS total, avg(answered - written)::text AS mean, max(answered - written)::text AS longest, extract(hour FROM sum(stars * interval '10 hours')) FROM reviews GROUP BY shop
 SELECT id, extract(epoch FROM hours), written + days AS due, extract(hour FROM delay) AS hour FROM (SELECT *, stars * interval '10 hours' AS hours, stars * interval '1 day' AS days, answered - written AS delay FROM reviews) t
+SELECT string_agg(c, ',' ORDER BY id) FROM (SELECT id, body::char(7) AS c FROM reviews) t
 -- Filters, keys and JSON in aggregates
 SELECT shop, sum(100 / (stars - 4)) FILTER (WHERE stars <> 4), array_agg(id ORDER BY 8 / (stars - 4), id) FILTER (WHERE stars <> 4), string_agg((8 / (stars - 4))::text, ',' ORDER BY id) FILTER (WHERE stars <> 4) FROM reviews GROUP BY shop
 SELECT s.id, upper(s.shopName), count(r.id) FROM shops s LEFT JOIN reviews r ON r.shop = s.id GROUP BY s.id HAVING s.city = 'Ulm'

@@ -65,6 +65,10 @@ impl Context<'_> {
             ("stddev" | "stddev_pop" | "stddev_samp" | "var_pop" | "var_samp" | "variance", [argument]) => {
                 aggregation.dispersion(&name, rows.bind(argument)?)?
             }
+            ("string_agg", [argument, _]) if rows.bind(argument)?.lossy_type == Some(Scalar::Bpchar) => {
+                let unpadded = rows.converted(&rows.term(argument)?, &Type::TEXT)?;
+                Term::Native(aggregation.native(&name, rows.stored_fragment(&unpadded)?)?)
+            }
             ("array_agg", [argument]) => aggregation.array(&rows.term(argument)?)?,
             ("first_value" | "last_value", [argument]) if call.over.is_some() && call.null_treatment.is_none() => {
                 // The operators skip NULL, but not a row that contains it.
@@ -73,8 +77,10 @@ impl Context<'_> {
                 let row = aggregation.native(&name, rows.row_of(vec![value])?)?;
                 Term::Native(Value { lossy_type, ..self.field(row, "EXPR$0")? })
             }
-            ("any_value" | "first_value" | "lag" | "last_value" | "lead" | "nth_value", [argument, ..]) => {
-                Term::Native(Value { lossy_type: rows.bind(argument)?.lossy_type, ..self.function(call)? })
+            ("any_value" | "first_value" | "lag" | "last_value" | "lead" | "nth_value", [argument, rest @ ..]) => {
+                let default = rest.get(1).map(|default| rows.bind(default)).transpose()?;
+                let lossy_type = rows.bind(argument)?.lossy_type.or(default.and_then(|default| default.lossy_type));
+                Term::Native(Value { lossy_type, ..self.function(call)? })
             }
             _ => Term::Native(self.function(call)?),
         };
@@ -92,11 +98,13 @@ impl Context<'_> {
 }
 
 impl Aggregation<'_> {
-    /// Binds one of the operators' aggregates, with the clauses of the call.
+    /// Binds one of the operators' aggregates, with the clauses and the further arguments of the call.
     fn native(self, name: &str, argument: Value) -> Result<Value> {
         let mut call = ast::Function { name: vec![Ident::new(name)].into(), ..self.call.clone() };
-        if let FunctionArguments::List(list) = &mut call.args {
-            list.args = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(placeholder(0)))];
+        if let FunctionArguments::List(list) = &mut call.args
+            && let Some(first) = list.args.first_mut()
+        {
+            *first = FunctionArg::Unnamed(FunctionArgExpr::Expr(placeholder(0)));
         }
         Context { operands: &[argument], ..self.groups }.function(&call)
     }

@@ -34,6 +34,11 @@ pub(crate) fn check_comparable(lossy_type: Option<Scalar>, at: Location) -> Resu
     Err(unsupported(at, what, "Cast them to text or to a number. For a field of JSON, use ->> instead of ->."))
 }
 
+/// Rejects comparing two stored values natively if PostgreSQL would compare them otherwise.
+pub(crate) fn check_matchable(sides: [&Value; 2], at: Location) -> Result<()> {
+    check_comparable(common_lossy_type(sides.map(|side| (&side.data_type, side.lossy_type)), at)?, at)
+}
+
 /// Returns the lossy type of a column of `UNION` or `VALUES`, from the types and lossy types of its parts.
 pub(crate) fn common_lossy_type<'a>(
     parts: impl IntoIterator<Item = (&'a DataType, Option<Scalar>)>,
@@ -43,8 +48,8 @@ pub(crate) fn common_lossy_type<'a>(
     let lossy_types: Vec<Option<Scalar>> = typed.map(|(_, lossy_type)| lossy_type).collect();
     let Some(scalar) = lossy_types.iter().find_map(|lossy_type| *lossy_type) else { return Ok(None) };
     let is_mixed = scalar != Scalar::Interval && lossy_types.iter().any(|other| *other != Some(scalar));
-    let what = format!("a column of both {} and another type in a materialized view", scalar.entry().standard_name);
-    refuse_if(is_mixed, at, &what, "Cast all of its values to one type.")?;
+    let what = format!("combining {} with another type in a materialized view", scalar.entry().standard_name);
+    refuse_if(is_mixed, at, &what, "Cast all values to one type.")?;
     Ok(Some(scalar))
 }
 

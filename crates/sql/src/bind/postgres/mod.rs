@@ -27,9 +27,9 @@ use super::{is_subquery, listed};
 use crate::error::{placed, unsupported};
 use crate::reference;
 use crate::relations::simplify::can_fail;
-use term::{Fragment, Term, operand_index, take_operands};
+use term::{Fragment, Term, operand_index, take_operands, with_qualified_root};
 
-pub(crate) use lossy::{check_comparable, common_lossy_type};
+pub(crate) use lossy::{check_comparable, check_matchable, common_lossy_type};
 pub(crate) use storage::common_type;
 
 /// The calls that PostgreSQL's binder resolves without its registry.
@@ -54,6 +54,9 @@ impl Context<'_> {
         }
         if let Some(literal) = Term::of_literal(expr) {
             return Ok(literal);
+        }
+        if let Some(subscripted) = with_qualified_root(expr) {
+            return cx.operation(&subscripted);
         }
         if let ast::Expr::Function(call) = expr
             && !cx.is_user_call(call)

@@ -103,6 +103,20 @@ pub(super) fn operand_index(expr: &ast::Expr) -> Option<usize> {
     name.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1)
 }
 
+/// Regroups `t.a[1]` as subscripts of the name `t.a`, which sqlparser splits. Returns `None` for other expressions.
+pub(super) fn with_qualified_root(expr: &ast::Expr) -> Option<ast::Expr> {
+    let ast::Expr::CompoundFieldAccess { root, access_chain } = expr else { return None };
+    match (&**root, access_chain.as_slice()) {
+        (ast::Expr::Identifier(table), [ast::AccessExpr::Dot(ast::Expr::Identifier(column)), subscripts @ ..])
+            if subscripts.iter().all(|part| matches!(part, ast::AccessExpr::Subscript(_))) =>
+        {
+            let root = Box::new(ast::Expr::CompoundIdentifier(vec![table.clone(), column.clone()]));
+            Some(ast::Expr::CompoundFieldAccess { root, access_chain: subscripts.to_vec() })
+        }
+        _ => None,
+    }
+}
+
 /// Returns a node with placeholders for its direct operands, and those operands.
 pub(super) fn take_operands(expr: &ast::Expr) -> (ast::Expr, Vec<ast::Expr>) {
     let mut node = expr.clone();
