@@ -44,7 +44,7 @@ fn a_query_has_weirs_types_and_functions_and_becomes_a_job_only_if_it_must() {
     }
     assert_eq!(psql.rows("SELECT median(n), approx_distinct(n % 3) FROM generate_series(1, 1001) n"), ["501|3"]);
     let shared_names = "SELECT last_value(value ORDER BY value DESC), percentile_cont(value, 0.5),
-        to_timestamp('2024-03-10 10:00:00'), DECODE(x'6869', 'UTF-8') FROM range(1, 4)";
+        to_timestamp('2024-03-10 10:00:00'), DECODE('hi'::bytea, 'UTF-8') FROM range(1, 4)";
     assert_eq!(psql.rows(shared_names), ["1|2|2024-03-10 10:00:00+00|hi"]);
     psql.fails(&first("DATE_FORMAT(id)"), "42883");
 
