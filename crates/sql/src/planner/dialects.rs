@@ -148,7 +148,7 @@ impl Planner<'_> {
         names
     }
 
-    /// Warns of the columns of a new table that are of another kind than in a query. Integers of any width are one kind.
+    /// Warns of the columns of a new table that are of another kind than in a query. All whole numbers are one kind.
     fn warn_of_different_types(&self, statement: &CreateMaterialized, rel: &Rel, at: Location) {
         let CreateMaterialized { definition, query, text, .. } = statement;
         let is_short = text.query.as_ref().is_some_and(|text| text.len() <= COMPARED_QUERY_BYTES_MAX);
@@ -158,7 +158,7 @@ impl Planner<'_> {
         for (own, in_query) in rel.columns.iter().zip(&view.rel.columns) {
             let both = [&own.data_type, &in_query.data_type];
             let [own_type, query_type] = both.map(|data_type| type_of(data_type).0);
-            if own_type != query_type && !both.iter().all(|it| it.is_integer()) && !own.data_type.is_nested() {
+            if own_type != query_type && !both.into_iter().all(is_whole) && !own.data_type.is_nested() {
                 self.catalog.remark(format!(
                     "column {} of materialized table {} is {} by Flink's rules, but {query_type} in a query; CREATE \
                      MATERIALIZED VIEW follows the rules of queries",
@@ -169,6 +169,10 @@ impl Planner<'_> {
             }
         }
     }
+}
+
+fn is_whole(data_type: &DataType) -> bool {
+    types::decimal_of(data_type).is_some_and(|(_, scale)| scale == 0)
 }
 
 fn ambiguous_function(expr: &Expr) -> Option<String> {

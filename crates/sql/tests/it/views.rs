@@ -131,7 +131,7 @@ fn only_a_primary_key_determines_other_columns_of_a_group() {
 
 #[test]
 fn tables_and_existing_views_keep_flinks_rules() {
-    let query = "SELECT note, AVG(id) AS Mean, SUM(id) AS total FROM orders GROUP BY note";
+    let query = "SELECT note, AVG(id) AS Mean, SUM(customerId) AS total FROM orders GROUP BY note";
     let table = planned("TABLE", query, &PlanContext::default()).unwrap();
     let [warning] = table.warnings.as_slice() else { panic!("{:?}", table.warnings) };
     assert!(
