@@ -34,7 +34,7 @@ fn by_value(cell: &str) -> String {
     let Some((whole, fraction)) = cell.split_once('.').filter(|_| cell.parse::<f64>().is_ok()) else {
         return cell.to_owned();
     };
-    let fraction = format!("{:.12}", format!("0.{fraction}").parse::<f64>().unwrap());
+    let fraction = format!("{:.12}", format!("0.{fraction}").parse::<f64>().expect(cell));
     format!("{whole}{}", fraction.trim_matches('0').trim_end_matches('.'))
 }
 
