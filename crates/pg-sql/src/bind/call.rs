@@ -81,13 +81,9 @@ impl Binder<'_> {
         for key in &function.within_group {
             arguments.positional.push(self.expr(&key.expr)?);
         }
-        let has_bare_parentheses = arguments.positional.is_empty() && !arguments.is_star;
         let is_star = arguments.is_star;
         let resolved = self.resolve_shared(&name, arguments, function)?;
         let is_aggregate = matches!(resolved.call.function.body, Body::Aggregate(_) | Body::OrderedSet(_));
-        if is_aggregate && has_bare_parentheses {
-            return Err(wrong_kind(format!("{name}(*) must be used to call a parameterless aggregate function")));
-        }
         match &function.over {
             Some(window) => self.window_call(resolved, function, list, window),
             None if is_aggregate => self.aggregate_call(resolved, function, list),

@@ -1,7 +1,7 @@
 //! Applies casts, and gives literals and parameters the types that their context requires.
 
 use sqlparser::ast;
-use weir_pg_types::{CastContext, Datum, Modifier, Result, SqlState, Type, cast, io, resolve};
+use weir_pg_types::{CastContext, Category, Datum, Modifier, Result, SqlState, Type, cast, io, resolve};
 
 use super::{Binder, build, intrinsics};
 use crate::plan::{Expr, ExprKind};
@@ -97,7 +97,13 @@ impl Binder<'_> {
 
     /// Casts the operands of a `construct` to their common type, and returns them with it.
     pub(super) fn unify(&mut self, construct: &str, operands: Vec<Expr>) -> Result<(Vec<Expr>, Type)> {
-        let common = resolve::common_type(construct, &types_of(&operands))?;
+        let types = types_of(&operands);
+        // As an extension, the results of CASE can mix strings and numbers.
+        let is_mixable =
+            |data_type: &Type| matches!(data_type.category(), Category::String | Category::Numeric | Category::Unknown);
+        let is_mixed = construct == "CASE" && types.iter().all(is_mixable);
+        let common =
+            resolve::common_type(construct, &types).or_else(|error| is_mixed.then_some(Type::TEXT).ok_or(error))?;
         let operands = operands.into_iter().map(|operand| self.coerce(operand, &common)).collect::<Result<_>>()?;
         Ok((operands, common))
     }

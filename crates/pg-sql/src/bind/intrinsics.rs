@@ -52,6 +52,22 @@ pub(super) fn sample_probability() -> Arc<Function> {
     Arc::new(Function { is_strict: false, ..Arc::unwrap_or_clone(scalar("sample_probability", body)) })
 }
 
+/// Returns the function for an extension, the cast of a timestamp to `bigint`. It counts the units in which a column with this
+/// precision is stored.
+pub(super) fn epoch_units(precision: Option<Modifier>) -> Arc<Function> {
+    let unit_nanoseconds = match precision {
+        Some(Modifier::Precision(0..=3)) => 1_000_000,
+        Some(Modifier::Precision(7..)) => 1,
+        _ => 1_000,
+    };
+    scalar(&format!("epoch_units_{unit_nanoseconds}"), move |call| {
+        let time = call.timestamp(0)?;
+        let units = (i128::from(time.microseconds) * 1_000 + i128::from(time.nanoseconds)).div_euclid(unit_nanoseconds);
+        let units = i64::try_from(units).ok().filter(|_| time.is_finite());
+        units.map(Datum::Int).ok_or_else(|| SqlState::NUMERIC_VALUE_OUT_OF_RANGE.error("bigint out of range"))
+    })
+}
+
 /// Returns the function for `IS JSON`, where `kind` is `value`, `scalar`, `array` or `object`.
 pub(super) fn is_json(kind: &'static str) -> Arc<Function> {
     scalar(&format!("is_json_{kind}"), move |call| {

@@ -120,6 +120,8 @@ impl Binder<'_> {
         let (left, right) = items.split_at(left_count);
         let names: Vec<Arc<str>> = match constraint {
             None => return Ok(build::boolean(true)),
+            // As an extension, this is a cross join.
+            Some(JoinConstraint::None) if kind == JoinKind::Inner => return Ok(build::boolean(true)),
             Some(JoinConstraint::None) => {
                 return Err(SqlState::SYNTAX_ERROR.error("syntax error: JOIN needs ON or USING"));
             }

@@ -89,7 +89,14 @@ impl Binder<'_> {
             SetExpr::SetOperation { left, op: operator, set_quantifier, right } => {
                 let left = self.body(left, Tail::default())?;
                 let right = self.body(right, Tail::default())?;
-                self.set_operation(*operator, is_all(*set_quantifier)?, left, right)?
+                let (quantifier, [left, right]) = match (operator, set_quantifier) {
+                    (ast::SetOperator::Union, SetQuantifier::AllByName) => (SetQuantifier::All, align([left, right])?),
+                    (ast::SetOperator::Union, SetQuantifier::ByName | SetQuantifier::DistinctByName) => {
+                        (SetQuantifier::Distinct, align([left, right])?)
+                    }
+                    _ => (*set_quantifier, [left, right]),
+                };
+                self.set_operation(*operator, is_all(quantifier)?, left, right)?
             }
             _ => return Err(Error::unsupported("a statement that changes rows within a query")),
         };
@@ -262,10 +269,34 @@ pub(super) fn rows_of(columns: Vec<Column>, relation: impl FnOnce(Vec<ColumnId>)
     Rows { relation: relation(columns.iter().filter_map(|column| build::column_id(&column.value)).collect()), columns }
 }
 
+/// As an extension, gives both operands of `UNION BY NAME` all columns in one order. A missing column is NULL.
+fn align(operands: [Rows; 2]) -> Result<[Rows; 2]> {
+    let mut names: Vec<Arc<str>> = Vec::new();
+    for Rows { columns, .. } in &operands {
+        for (position, Column { name, .. }) in columns.iter().enumerate() {
+            if columns[..position].iter().any(|earlier| earlier.name == *name) {
+                return Err(
+                    SqlState::AMBIGUOUS_COLUMN.error(format!("column \"{name}\" of UNION BY NAME is ambiguous"))
+                );
+            }
+            if !names.contains(name) {
+                names.push(Arc::clone(name));
+            }
+        }
+    }
+    Ok(operands.map(|rows| {
+        let column = |name: &Arc<str>| {
+            let own = rows.columns.iter().find(|column| column.name == *name).cloned();
+            own.unwrap_or_else(|| Column { name: Arc::clone(name), value: build::null(Type::UNKNOWN) })
+        };
+        Rows { columns: names.iter().map(column).collect(), ..rows }
+    }))
+}
+
 pub(super) fn is_all(quantifier: SetQuantifier) -> Result<bool> {
     match quantifier {
         SetQuantifier::All => Ok(true),
         SetQuantifier::Distinct | SetQuantifier::None => Ok(false),
-        _ => Err(Error::unsupported("a set operation BY NAME").with_hint("List the columns in the same order.")),
+        _ => Err(Error::unsupported("this set operation BY NAME").with_hint("List the columns in the same order.")),
     }
 }

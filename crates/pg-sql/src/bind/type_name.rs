@@ -75,7 +75,8 @@ fn modifier(data_type: &Type, numbers: &[i64]) -> Result<Option<Modifier>> {
     use Scalar::{Bpchar, Interval, Numeric, Time, TimeTz, Timestamp, TimestampTz, Varchar};
     let is_scale = |scale: &i64| scale.unsigned_abs() <= DECIMAL_DIGITS_MAX.unsigned_abs();
     Ok(Some(match (data_type.scalar(), numbers) {
-        (_, []) => return Ok(None),
+        // Flink's `BINARY(n)` and `VARBINARY(n)` have a length, which queries have never enforced.
+        (_, []) | (Some(Scalar::Bytea), [_]) => return Ok(None),
         (Some(Varchar | Bpchar), [length @ 1..=LENGTH_MAX]) => Modifier::Length(*length as u32),
         (Some(Numeric), [precision @ 1..=DECIMAL_DIGITS_MAX]) => Modifier::Decimal(*precision as u16, 0),
         (Some(Numeric), [precision @ 1..=DECIMAL_DIGITS_MAX, scale]) if is_scale(scale) => {
@@ -115,6 +116,9 @@ impl Binder<'_> {
         };
         if *kind == CastKind::TryCast {
             return self.try_cast(operand, target);
+        }
+        if target.data_type == Type::INT8 && [Type::TIMESTAMP, Type::TIMESTAMPTZ].contains(&operand.data_type) {
+            return Ok(build::call(intrinsics::epoch_units(operand.modifier), vec![operand], Type::INT8));
         }
         match target.fields {
             Some(fields) => self.cast_to_fields(operand, &target, fields),

@@ -53,6 +53,10 @@ fn forms_of_other_dialects_are_accepted_where_postgresql_fails() {
         ("SELECT r.v, s.r.k, r['v'] FROM (SELECT t AS r FROM t LIMIT 1) s", "a|1|a"),
         ("SELECT v FROM t LEFT SEMI JOIN (VALUES (2), (2)) u (k) USING (k)", "c"),
         ("SELECT count(*) FROM t LEFT ANTI JOIN (VALUES (2)) u (n) ON n = k", "2"),
+        ("SELECT count() FROM t JOIN t u WHERE t.v <=> u.v", "3"),
+        ("SELECT k, v FROM t WHERE k = 2 UNION ALL BY NAME SELECT 5 AS n, 3 AS k ORDER BY k", "2|c|; 3||5"),
+        ("SELECT ts::bigint, ts::timestamp(3)::bigint FROM t LIMIT 1", "1798978020000000|1798978020000"),
+        ("SELECT CASE WHEN k = 1 THEN k ELSE v END, 'ab'::varbinary(4) FROM t ORDER BY 1 DESC LIMIT 1", "c|\\x6162"),
         ("SELECT k FROM t UNION SELECT 3 ORDER BY -k", "3; 2; 1"),
         ("SELECT ts - INTERVAL '2' DAYS + INTERVAL 1 HOUR FROM t LIMIT 1", "2027-01-01 13:07:00"),
         (
@@ -100,7 +104,7 @@ fn missing_features_are_rejected_instead_of_ignored() {
         "SELECT * FROM json_table('[]', '$[*]' COLUMNS (a int PATH '$.a'))",
         ", u (n) AS (SELECT 1) CYCLE n SET is_cycle USING path TABLE u",
         ", u (n) AS (SELECT 1) SEARCH DEPTH FIRST BY n SET position TABLE u",
-        "SELECT 1 UNION BY NAME SELECT 1",
+        "SELECT 1 EXCEPT BY NAME SELECT 1",
         ", u AS (DELETE FROM t RETURNING k) SELECT 1",
     ];
     for sql in queries {

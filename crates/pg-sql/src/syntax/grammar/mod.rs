@@ -161,6 +161,10 @@ impl Grammar<'_, '_> {
 
     /// Parses what follows a binary operator. A [`Expr::Subquery`] after `ANY` or `ALL` stands for its rows.
     fn right_operand(&mut self, left: Expr, symbol: &str, precedence: Precedence) -> Parsed<Expr> {
+        // This is an extension from MySQL.
+        if symbol == "<=>" {
+            return Ok(Expr::IsNotDistinctFrom(Box::new(left), Box::new(self.above(precedence)?)));
+        }
         if !self.is_at_quantifier() {
             return Ok(binary(left, symbol, self.above(precedence)?));
         }
@@ -377,7 +381,7 @@ fn symbol(token: &Token) -> Option<String> {
 
 fn symbol_precedence(symbol: &str) -> Precedence {
     match symbol {
-        "=" | "<>" | "<" | "<=" | ">" | ">=" => Precedence::Comparison,
+        "=" | "<>" | "<" | "<=" | ">" | ">=" | "<=>" => Precedence::Comparison,
         "+" | "-" => Precedence::Sum,
         "*" | "/" | "%" => Precedence::Product,
         "^" => Precedence::Power,

@@ -10,7 +10,7 @@ use super::operands::{cast, string_text};
 use super::{Grammar, Parsed, string};
 
 /// The names in the standard, and those of Flink's dialect, with the internal names of their types.
-const SYNONYMS: [(&str, &str); 16] = [
+const SYNONYMS: [(&str, &str); 17] = [
     ("bigint", "int8"),
     ("boolean", "bool"),
     ("dec", "numeric"),
@@ -19,6 +19,7 @@ const SYNONYMS: [(&str, &str); 16] = [
     ("integer", "int4"),
     ("real", "float4"),
     ("smallint", "int2"),
+    ("binary", "bytea"),
     ("bytes", "bytea"),
     ("datetime", "timestamp"),
     ("double", "float8"),

@@ -5,7 +5,6 @@ SELECT * FROM members WHERE -- fails
 SELECT * -- fails
 SELECT 1abc -- fails
 SELECT order FROM members -- fails
-SELECT * FROM members JOIN loans -- fails
 SELECT * FROM (SELECT 1 +) t -- fails
 SELECT coalesce() -- fails
 SELECT () -- fails
@@ -89,7 +88,6 @@ SELECT count(*) FROM members GROUP BY 1 -- fails
 SELECT max(count(*)) FROM members -- fails
 SELECT count(*) FILTER (WHERE max(id) > 1) FROM members -- fails
 SELECT grouping(id) FROM members GROUP BY city -- fails
-SELECT count() FROM members -- fails
 SELECT lower(DISTINCT name) FROM members -- fails
 SELECT lower(name) OVER () FROM members -- fails
 SELECT rank() FROM members -- fails
