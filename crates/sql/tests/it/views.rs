@@ -83,9 +83,11 @@ fn a_view_that_could_differ_from_its_select_is_rejected_or_has_a_warning() {
         let error = result.map(|planned| planned.warnings).expect_err(items);
         assert!(error.message.contains(expected) && error.hint.is_some(), "{items}: {error}");
     }
-    let of_flink = planned("VIEW", "SELECT id > ALL (1, 2) AS large FROM orders", &PlanContext::default()).unwrap();
-    assert!(of_flink.warnings.concat().contains("view v follows Flink's rules"), "{:?}", of_flink.warnings);
-    assert_eq!(flink_tables(&of_flink.graph.unwrap()).collect::<Vec<_>>(), ["v"]);
+    for item in ["id > ALL (1, 2)", "JSON_ARRAYAGG(id)", "JSON_OBJECTAGG(note VALUE id)"] {
+        let of_flink = planned("VIEW", &format!("SELECT {item} AS a FROM orders"), &PlanContext::default()).unwrap();
+        assert!(of_flink.warnings.concat().contains("view v follows Flink's rules"), "{:?}", of_flink.warnings);
+        assert_eq!(flink_tables(&of_flink.graph.unwrap()).collect::<Vec<_>>(), ["v"]);
+    }
 }
 
 #[test]

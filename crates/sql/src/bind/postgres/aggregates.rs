@@ -46,6 +46,11 @@ impl Context<'_> {
             self.check_days_are_known(&ast::Expr::Function(call.clone()), std::slice::from_ref(&element), &Type::TEXT)?;
             return self.formula_of_terms(text, &[element]).map(Some);
         }
+        // The parser has expanded the call into Flink's functions, which write other text than PostgreSQL's.
+        if name == "$json_text" {
+            let what = "JSON_ARRAYAGG or JSON_OBJECTAGG in a materialized view";
+            return Err(unsupported(self.at, what, "Use json_agg or json_object_agg."));
+        }
         if call.over.is_none() && Aggregate::named(&name.to_uppercase()).is_none() && name != "grouping" {
             if registry().overloads(&name).iter().any(|it| matches!(it.body, Body::Aggregate(_) | Body::OrderedSet(_)))
             {
