@@ -59,8 +59,16 @@ fn register_boolean(registry: &mut Registry) {
 
 /// Accepts any unambiguous prefix of a word for a Boolean value.
 fn parse_boolean(text: &str) -> Option<bool> {
-    const WORDS: [(&str, bool); 8] =
-        [("true", true), ("yes", true), ("on", true), ("1", true), ("false", false), ("no", false), ("off", false), ("0", false)];
+    const WORDS: [(&str, bool); 8] = [
+        ("true", true),
+        ("yes", true),
+        ("on", true),
+        ("1", true),
+        ("false", false),
+        ("no", false),
+        ("off", false),
+        ("0", false),
+    ];
     let prefix = text.trim_matches(is_space).to_ascii_lowercase();
     let mut matching = WORDS.iter().filter(|(word, _)| word.starts_with(&prefix));
     matching.next().filter(|_| matching.next().is_none()).map(|(_, value)| *value)

@@ -29,7 +29,10 @@ pub(crate) async fn read(
         request.log_index,
         engine.statement_timeout,
     );
-    let tables = engine.tables(&scope, &[std::slice::from_ref(&changelog.table)]).await.map_err(weir_pg_types::Error::into_report)?;
+    let tables = engine
+        .tables(&scope, &[std::slice::from_ref(&changelog.table)])
+        .await
+        .map_err(weir_pg_types::Error::into_report)?;
     let version = tables.tables.get(&changelog.table).and_then(|table| table.version(request.log_index));
     let version = version.ok_or_else(|| Error::not_found("the table does not exist"))??;
     let columns = changelog.columns_in(&version.definition);

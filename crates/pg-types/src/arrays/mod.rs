@@ -50,7 +50,9 @@ fn stacked(arrays: &[Datum]) -> Result<Datum> {
     let parts = arrays.iter().map(|array| if let Datum::Array(array) = array { array } else { &empty });
     let inner = &parts.clone().next().unwrap_or(&empty).dimensions;
     if parts.clone().any(|part| part.dimensions != *inner) {
-        return Err(SqlState::ARRAY_SUBSCRIPT_ERROR.error("the parts of a multidimensional array must have equal dimensions"));
+        return Err(
+            SqlState::ARRAY_SUBSCRIPT_ERROR.error("the parts of a multidimensional array must have equal dimensions")
+        );
     }
     check_length(parts.clone().map(|part| part.elements.len()).sum())?;
     let dimensions = [&[Dimension { length: arrays.len(), lower_bound: 1 }], &inner[..]].concat();

@@ -22,14 +22,19 @@ fn subject(data_type: &Type) -> &'static str {
 fn send_function(data_type: &Type) -> String {
     use Scalar::{Date, Interval, Json, JsonPath, Jsonb, Numeric, Time, TimeTz, Timestamp, TimestampTz, Uuid};
     let has_underscore = |scalar| {
-        matches!(scalar, Date | Interval | Json | JsonPath | Jsonb | Numeric | Time | TimeTz | Timestamp | TimestampTz | Uuid)
+        matches!(
+            scalar,
+            Date | Interval | Json | JsonPath | Jsonb | Numeric | Time | TimeTz | Timestamp | TimestampTz | Uuid
+        )
     };
     format!("{}{}send", subject(data_type), if data_type.scalar().is_none_or(has_underscore) { "_" } else { "" })
 }
 
 fn modifiers(data_type: &Type) -> Vec<(Modifier, String)> {
     match data_type.element().unwrap_or(data_type).scalar() {
-        Some(Scalar::Varchar | Scalar::Bpchar) => [1, 3].map(|length| (Modifier::Length(length), length.to_string())).into(),
+        Some(Scalar::Varchar | Scalar::Bpchar) => {
+            [1, 3].map(|length| (Modifier::Length(length), length.to_string())).into()
+        }
         Some(Scalar::Numeric) => {
             let decimal = |(precision, scale)| (Modifier::Decimal(precision, scale), format!("{precision}, {scale}"));
             [(3, 0), (5, 2), (2, -1), (2, 3)].map(decimal).into()
@@ -75,7 +80,10 @@ fn add_binary_format(oracle: &mut Oracle, literal: &Literal) {
         let value = literal.value(context)?;
         let mut bytes = Vec::new();
         io::send(&value, data_type, &mut bytes);
-        assert_eq!(io::to_text(&io::receive(&bytes, data_type)?, data_type, context), io::to_text(&value, data_type, context));
+        assert_eq!(
+            io::to_text(&io::receive(&bytes, data_type)?, data_type, context),
+            io::to_text(&value, data_type, context)
+        );
         // Truncated input may be valid, but must not cause a panic.
         (0..bytes.len().min(40)).for_each(|length| _ = io::receive(&bytes[..length], data_type));
         Ok((Type::BYTEA, vec![Datum::from(bytes)]))

@@ -124,10 +124,7 @@ impl Planner<'_> {
         let cx = Context::new(Scope::nameless(&rel.columns), at, self.time_zone());
         let typed = |(index, column): (usize, &Column)| {
             let data_type = if column.data_type == DataType::Null { DataType::Utf8 } else { column.data_type.clone() };
-            Ok((
-                cx.cast(cx.column(index), &data_type)?.expr,
-                Column { data_type, lossy_type: None, ..column.clone() },
-            ))
+            Ok((cx.cast(cx.column(index), &data_type)?.expr, Column { data_type, lossy_type: None, ..column.clone() }))
         };
         let columns = rel.columns.iter().enumerate().map(typed).collect::<Result<Vec<_>>>()?;
         Ok(rel.project(columns))

@@ -24,7 +24,11 @@ const OBJECTS: Samples = Samples {
         (Scalar::Int2Vector, &["1 3", "x"]),
     ],
     arguments: &[
-        (&["array_length", "array_lower", "array_upper", "generate_subscripts", "trim_array"], 1, &["0", "1", "2", "3"]),
+        (
+            &["array_length", "array_lower", "array_upper", "generate_subscripts", "trim_array"],
+            1,
+            &["0", "1", "2", "3"],
+        ),
         (&["array_fill"], 1, &["{2}", "{2,3}", "{0}", "{}", "{NULL}", "{{1}}"]),
         (&["string_to_array"], 0, &["a,b,,c", "", "äb"]),
         (&["string_to_array"], 1, &[",", "", "b"]),
@@ -34,10 +38,31 @@ const OBJECTS: Samples = Samples {
 
 const FAMILIES: [&Samples; 5] = [&OBJECTS, &numbers::SAMPLES, &strings::SAMPLES, &times::SAMPLES, &json::SAMPLES];
 
-const INTEGER_ARRAYS: &[&str] =
-    &["{}", "{1}", "{2,1,NULL,2}", "{1,2}", "{{1,2},{3,0}}", "[0:1]={7,1}", "{{},{}}", "{{1},2}", "{1,{2}}", "{1,}", "{x}", "1", "{1} 2"];
-const STRING_ARRAYS: &[&str] =
-    &["{}", "{a}", "{b,a,NULL}", r#"{ a b ,"NULL","q\"\\,", "",\ }"#, "{{a,b},{c,d}}", "{a,0}", r#"{"a"b}"#, r#"{a"b"}"#];
+const INTEGER_ARRAYS: &[&str] = &[
+    "{}",
+    "{1}",
+    "{2,1,NULL,2}",
+    "{1,2}",
+    "{{1,2},{3,0}}",
+    "[0:1]={7,1}",
+    "{{},{}}",
+    "{{1},2}",
+    "{1,{2}}",
+    "{1,}",
+    "{x}",
+    "1",
+    "{1} 2",
+];
+const STRING_ARRAYS: &[&str] = &[
+    "{}",
+    "{a}",
+    "{b,a,NULL}",
+    r#"{ a b ,"NULL","q\"\\,", "",\ }"#,
+    "{{a,b},{c,d}}",
+    "{a,0}",
+    r#"{"a"b}"#,
+    r#"{a"b"}"#,
+];
 
 /// Returns the texts for the input of a type, including invalid ones.
 pub(crate) fn texts(data_type: &Type) -> Vec<String> {
