@@ -5,9 +5,20 @@
 //!
 //! The modules below are layered: each imports only from those listed before it.
 
-pub mod bind;
-pub mod execute;
-pub mod optimize;
+// The typed plan, which the binder creates and the later layers consume.
 pub mod plan;
+
+// The fixed scales of numeric results, for clients and columns that need one.
 pub mod scale;
+
+// Parsing.
 pub mod syntax;
+
+// Resolves names, types and overloads.
+pub mod bind;
+
+// Chooses the order and the algorithms of operators.
+pub mod optimize;
+
+// Computes the rows.
+pub mod execute;

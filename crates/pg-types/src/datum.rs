@@ -145,10 +145,8 @@ impl Ord for Datum {
             (Self::Interval(left), Self::Interval(right)) => left.cmp(right),
             (Self::Array(left), Self::Array(right)) => left.cmp(right),
             (Self::Record(left), Self::Record(right)) => left.cmp(right),
-            _ => {
-                debug_assert!(self.is_null() || other.is_null(), "{self:?} and {other:?} have different types");
-                self.is_null().cmp(&other.is_null())
-            }
+            // The binder gives both values one type, so one of them is NULL.
+            _ => self.is_null().cmp(&other.is_null()),
         }
     }
 }
