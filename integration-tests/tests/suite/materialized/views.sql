@@ -66,6 +66,8 @@ SELECT shop, to_jsonb(a), jsonb_build_array(e, t.a[1]) FROM (SELECT shop, array_
 SELECT shop, sum(answered - written)::text AS total, avg(answered - written)::text AS mean, max(answered - written)::text AS longest, extract(hour FROM sum(stars * interval '10 hours')) FROM reviews GROUP BY shop
 SELECT id, extract(epoch FROM hours), written + days AS due, extract(hour FROM delay) AS hour FROM (SELECT *, stars * interval '10 hours' AS hours, stars * interval '1 day' AS days, answered - written AS delay FROM reviews) t
 SELECT string_agg(c, ',' ORDER BY id) FROM (SELECT id, body::char(7) AS c FROM reviews) t
+-- A quotient with more digits than a column has
+SELECT id FROM reviews WHERE stars / 700.0 = (SELECT max(stars / 700.0) FROM reviews)
 -- Filters, keys and JSON in aggregates
 SELECT shop, sum(100 / (stars - 4)) FILTER (WHERE stars <> 4), array_agg(id ORDER BY 8 / (stars - 4), id) FILTER (WHERE stars <> 4), string_agg((8 / (stars - 4))::text, ',' ORDER BY id) FILTER (WHERE stars <> 4) FROM reviews GROUP BY shop
 SELECT s.id, upper(s.shopName), count(r.id) FROM shops s LEFT JOIN reviews r ON r.shop = s.id GROUP BY s.id HAVING s.city = 'Ulm'

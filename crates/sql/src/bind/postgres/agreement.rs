@@ -6,6 +6,7 @@ use datafusion::prelude::Expr;
 use sqlparser::ast::{self, BinaryOperator};
 use weir_functions::types;
 use weir_pg_sql::scale::has_bounded_scale;
+use weir_pg_types::arrow::DEFAULT_SCALE;
 use weir_pg_types::{Scalar, Type};
 use weir_types::Result;
 
@@ -58,7 +59,12 @@ impl Context<'_> {
     fn agreed_comparison(self, node: &ast::Expr, terms: &[Term]) -> Result<Option<Value>> {
         if !terms.iter().flat_map(Term::operands).any(|operand| reads_clock(&operand.expr)) {
             let is_exact = |term: &Term| if let Term::Text(it) = term { has_bounded_scale(&it.plan) } else { true };
-            let is_alike = terms.iter().all(is_exact) && have_comparable_types(terms);
+            // A quotient from a subquery or an aggregate has been rounded, so it equals only one that is rounded too.
+            let is_rounded = |term: &Term| {
+                matches!(term, Term::Native(Value { data_type: DataType::Decimal128(_, scale), .. })
+                    if scale.cast_unsigned() == DEFAULT_SCALE)
+            };
+            let is_alike = (terms.iter().all(is_exact) || terms.iter().any(is_rounded)) && have_comparable_types(terms);
             return Ok(is_alike.then(|| self.compared_natively(node, terms).ok()).flatten());
         }
         // Only a native comparison can follow the clock. Rounding its operands moves the time of a change imperceptibly.

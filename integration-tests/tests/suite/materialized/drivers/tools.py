@@ -1,7 +1,9 @@
 """Tests ADBC, Django, Ibis and pgcli against the server whose URL is the first argument."""
 
 import io
+import runpy
 import sys
+import tempfile
 from decimal import Decimal
 from urllib.parse import urlparse
 
@@ -43,8 +45,10 @@ def check_django():
     django.setup()
     source = io.StringIO()
     call_command("inspectdb", stdout=source)
-    models = {"__name__": "models"}
-    exec(source.getvalue().replace("managed = False", "app_label = 'weir'"), models)
+    with tempfile.NamedTemporaryFile("w", encoding="utf-8", suffix=".py") as module:
+        module.write(source.getvalue().replace("managed = False", "app_label = 'weir'"))
+        module.flush()
+        models = runpy.run_path(module.name, run_name="models")
     things = models["Things"].objects
     with transaction.atomic(), transaction.atomic():
         check(things.get(name__icontains="TÉ").pk, 1)
