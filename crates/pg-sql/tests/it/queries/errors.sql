@@ -45,7 +45,7 @@ SELECT lower(1) -- fails
 SELECT * FROM members WHERE id -- fails
 SELECT 1 AND true -- fails
 SELECT NOT 'a' -- fails
-SELECT CASE WHEN true THEN 1 ELSE 'a'::text END -- fails
+SELECT CASE WHEN true THEN 1 ELSE false END -- fails
 SELECT coalesce(1, true) -- fails
 SELECT ARRAY[] -- fails
 SELECT ARRAY[1, true] -- fails
