@@ -26,7 +26,9 @@ use model::setup::Aggregates;
 use system::servers::Servers;
 
 /// The seeds of the test suite. They are chosen to cover many pairs of features in little time.
-const FIXED_SEEDS: [u64; 12] = [956, 1534, 2705, 2891, 3788, 3925, 4199, 4257, 5032, 5321, 5368, 5464];
+const FIXED_SEEDS: [u64; 10] = [956, 1534, 2891, 3788, 3925, 4199, 4257, 5321, 5368, 5464];
+/// The further seeds of the full size, which combine the same features in other ways.
+const FULL_SIZE_SEEDS: [u64; 2] = [2705, 5032];
 
 #[test]
 fn fixed_seeds_include_every_connector_operation_and_kind_of_input() {
@@ -44,7 +46,8 @@ fn fixed_seeds_include_every_connector_operation_and_kind_of_input() {
 #[test]
 fn scenarios_of_fixed_seeds_give_exact_results() {
     let Some(servers) = Servers::new() else { return };
-    let mut scenarios = FIXED_SEEDS.map(Scenario::generate).to_vec();
+    let seeds = FIXED_SEEDS.iter().chain(weir_testkit::size::sized(&[][..], &FULL_SIZE_SEEDS));
+    let mut scenarios: Vec<Scenario> = seeds.copied().map(Scenario::generate).collect();
     // The seeds were chosen for their coverage of built-in aggregates, and workers would lengthen their runs.
     for scenario in &mut scenarios {
         scenario.setup.aggregates = Aggregates::BuiltIn;
