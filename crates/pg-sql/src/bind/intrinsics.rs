@@ -1,4 +1,4 @@
-//! The functions behind syntax that no function of the registry implements.
+//! The functions that implement syntax for which the registry has no function.
 
 use std::iter;
 use std::sync::Arc;

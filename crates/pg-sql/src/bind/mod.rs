@@ -110,7 +110,7 @@ impl Parameter {
     }
 }
 
-/// What is known about a [`ColumnId`].
+/// The type, the origin and the role of a [`ColumnId`].
 struct ColumnInfo {
     data_type: Type,
     origin: Option<(TableRef, usize)>,

@@ -25,7 +25,7 @@ enum Progress {
     NotStarted,
     Started,
     Finished,
-    /// A query can go on after an error in a cache or in the key of a lookup, and must then meet the error again.
+    /// The error is kept, because a cache or a lookup may ignore it, and a later read must then report it.
     Failed(Error),
 }
 

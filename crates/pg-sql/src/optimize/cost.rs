@@ -18,7 +18,7 @@ const TRIVIAL_ROWS_MAX: f64 = 32.0;
 const QUICK_FUNCTIONS: &[&str] =
     &["+", "-", "*", "/", "%", "||", "->", "->>", "abs", "round", "length", "lower", "upper", "now", "count", "sum"];
 
-/// What is known about the common tables of a query.
+/// The row estimates of a query's common table expressions, and the working tables of its recursions.
 #[derive(Default)]
 pub(super) struct Statistics {
     cte_rows: BTreeMap<CteId, f64>,

@@ -1,4 +1,4 @@
-//! The functions behind subscripts and array constructors. They have no SQL name, so the binder gives them their types.
+//! The functions for subscripts and array constructors. They have no SQL name, so the binder gives them their types.
 
 use std::sync::Arc;
 

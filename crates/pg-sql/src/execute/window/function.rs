@@ -36,7 +36,7 @@ enum Kind {
     Aggregate(Box<RunningAggregate>),
 }
 
-/// An aggregate that follows the frame. It starts anew only if it cannot retract the rows that leave it.
+/// An aggregate over a moving frame. It is recomputed only if it cannot retract the rows that leave the frame.
 struct RunningAggregate {
     function: AggregateFunction,
     /// The positions in a row of the result of the filter, and of the arguments.
